@@ -54,6 +54,8 @@ class Play:
 
     def try_without(self, mutant: Mutant, built: Built) -> None:
         result = run(mutant, built, self.root, 0, None)
+        if result.code:
+            print(f"{mutant.task()} fails without a mutant:\n{result.output}", flush=True)
         self.sound[mutant.task()] = None if result.code or not result.passed() else result.seconds
 
     def play(self, mutant: Mutant, built: Built, number: int) -> None:

@@ -145,13 +145,18 @@ impl LeaseStore for Line {
         condition: &Condition,
         change: &Change,
     ) -> Result<Update, StoreError> {
-        let (run, key, condition, change) =
-            (self.run, key.clone(), condition.clone(), change.clone());
-        let update = self.call(move |world| world.update(run, &key, &condition, &change));
-        Ok(match update.await.map_err(store_error)? {
+        lock(&self.world).check_request(self.run, key, condition);
+        let update = self.call({
+            let (run, key, condition, change) =
+                (self.run, key.clone(), condition.clone(), change.clone());
+            move |world| world.update(run, &key, &condition, &change)
+        });
+        let reply = match update.await.map_err(store_error)? {
             Update::Refused(_) if self.weather.terse => Update::Refused(None),
-            told => told,
-        })
+            reply => reply,
+        };
+        lock(&self.world).note_reply(self.run, key, condition, &reply);
+        Ok(reply)
     }
 }
 

@@ -113,6 +113,8 @@ pub struct World {
     pub now: u64,
     pub rng: fastrand::Rng,
     pub blind: Blind,
+    /// Leases that a reply has shown a run to be gone.
+    known_lost: BTreeSet<(usize, LeaseKey)>,
     /// Whether calls get lost, refused or slow.
     pub bad_weather: bool,
     pub frozen: BTreeSet<usize>,
@@ -144,6 +146,7 @@ impl World {
             now: 0,
             rng: fastrand::Rng::with_seed(seed),
             blind,
+            known_lost: BTreeSet::new(),
             bad_weather: false,
             frozen: BTreeSet::new(),
             thawed: BTreeMap::new(),

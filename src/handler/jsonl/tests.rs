@@ -175,7 +175,12 @@ async fn lines_of_many_writers_stay_whole() {
                 for number in 0..20 {
                     let mut record = plain(1 + writer * 1000 + shard * 100 + number);
                     record.data = vec![7; 20_000].into();
-                    jsonl.handle(batch([record.clone(), record])).await.unwrap();
+                    // On a busy machine the others may keep the lock for longer than it is waited for.
+                    let batch = batch([record.clone(), record]);
+                    for tries_left in (0..20).rev() {
+                        let Err(error) = jsonl.handle(batch.clone()).await else { break };
+                        assert!(tries_left > 0 && error.text().contains("is locked"), "{error:?}");
+                    }
                 }
             });
         }

@@ -127,6 +127,22 @@ async fn a_parent_that_is_listed_again_while_its_children_are_taken_is_read() {
     }
 }
 
+/// §nothing-lost: not even where this run has read the child to its end by then.
+#[tokio::test(start_paused = true)]
+async fn a_parent_that_is_listed_again_after_its_child_has_ended_is_read() {
+    let scene = Scene::new(1);
+    let root = scene.shard(0);
+    scene.put(&root, ["parent"]);
+    let [child, _] = scene.stream.split(&root);
+    scene.put(&child, ["child"]);
+    scene.stream.split(&child);
+    let back_at = tokio::time::Instant::now() + secs(30);
+    let stream =
+        Scripted::new(&scene).lacking(&root, move |_| tokio::time::Instant::now() < back_at);
+    stream.noting_from(&scene, Position::TrimHorizon).run(Run::lasting(secs(150))).await.unwrap();
+    assert_eq!(scene.notes.all(), ["child", "parent"]);
+}
+
 /// The takes of both children are throttled so often.
 async fn listed_again_while_children_are_taken(throttled: usize) {
     let scene = Scene::new(2);

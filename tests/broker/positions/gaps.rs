@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use leasehold::lease::{Change, Edit};
+use leasehold::lease::{Change, Edit, LeaseKey, LeaseStore};
 use leasehold::time::Clock;
 use leasehold::{Batch, Error, OnGap, Outcome, Position, Run, Subscription, Summary};
 use tokio::time::sleep;
 
 use super::{HOUR, MINUTE, calls, pass, read_all};
-use crate::support::{Scene, name, told};
+use crate::support::{STREAM, Scene, name, told};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -108,6 +108,9 @@ async fn what_was_saved_while_nobody_read_is_read_once_and_is_no_gap() {
         let expected: Vec<_> = (0..96).map(|n| n.to_string()).collect();
         assert_eq!((summary.gaps, scene.notes.take()), (0, expected), "{refuses}");
         assert!(calls(&scene, "iterator") - before < 10, "it is not opened anew for each page");
+        let row = scene.table.read_stream(&LeaseKey::stream(None, STREAM)).await.unwrap();
+        let reach = scene.clock.wall().since(row.retention.unwrap().gone);
+        assert!(reach >= 2 * DAY - HOUR, "what has come was kept: {reach:?}");
         pass(HOUR).await;
         scene.put(&shard, ["new"]);
         let before = calls(&scene, "records");

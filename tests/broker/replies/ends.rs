@@ -120,7 +120,10 @@ async fn a_closed_shard_with_a_backlog_does_not_end_with_one_reply() {
 /// Days without records have many pages, and what an odd one says is over where the next ones lead on.
 #[tokio::test(start_paused = true)]
 async fn a_closed_shard_does_not_end_with_replies_that_lie_apart() {
-    for wrong in [thin, nothing] {
+    // Three in a row use an iterator up.
+    for (wrong, every, in_a_row) in
+        [thin, nothing].into_iter().flat_map(|wrong| [(wrong, 5, 1), (wrong, 50, 3)])
+    {
         let (scene, shard) = ten();
         sleep(secs(24 * 3_600)).await;
         scene.put(&shard, 10..12);
@@ -128,7 +131,7 @@ async fn a_closed_shard_does_not_end_with_replies_that_lie_apart() {
         scene.stream.look_through(secs(600));
         let service = Scripted::new(&scene).without_children();
         let service = service.replying(move |asked, page| {
-            Ok(if asked.n < 200 && asked.n % 5 == 4 { wrong() } else { page })
+            Ok(if asked.n < 200 && asked.n % every >= every - in_a_row { wrong() } else { page })
         });
         service.noting(&scene).run(Run::lasting(secs(120))).await.unwrap();
         assert_eq!(scene.notes.of(&shard), in_order(0..12));

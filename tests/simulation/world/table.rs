@@ -90,6 +90,33 @@ impl World {
         Update::Applied(row.attributes())
     }
 
+    /// A run has the reply to a write, which may show that its lease is gone.
+    pub fn note_reply(
+        &mut self,
+        run: usize,
+        key: &LeaseKey,
+        condition: &Condition,
+        reply: &Update,
+    ) {
+        if let (Condition::Held { owner, .. }, Update::Refused(Some(row))) = (condition, reply)
+            && Row::try_from(row).is_ok_and(|row| !row.is_owned_by(owner))
+        {
+            self.known_lost.insert((run, key.clone()));
+        }
+    }
+
+    /// `lost-means-stop`: a run that knows its lease gone writes as the owner no more, until it takes the lease again.
+    pub fn check_request(&mut self, run: usize, key: &LeaseKey, condition: &Condition) {
+        let lease = (run, key.clone());
+        match condition {
+            Condition::Free { .. } => drop(self.known_lost.remove(&lease)),
+            Condition::Held { .. } if self.known_lost.contains(&lease) => {
+                self.violated("lost-means-stop", format!("run {run}, {key}"));
+            }
+            _ => {}
+        }
+    }
+
     /// `a-hand-stands`: nobody writes over what a hand has put who has not begun from there.
     fn check_edit(&mut self, run: usize, shard: &str, change: &Change) {
         let Some(state) = self.shards.get_mut(shard) else { return };
