@@ -359,8 +359,9 @@ Conditions:
   HasReservedConcurrency: !Not [!Equals [!Ref ReservedConcurrency, 0]]
   HasTracing: !Equals [!Ref Tracing, Active]
   HasAlarmTopic: !Not [!Equals [!Ref AlarmTopicArn, ""]]
+  TicksEachMinute: !Equals [!Ref Schedule, rate(1 minute)]
   # On a sparser schedule, each run takes a gauge's alarm from INSUFFICIENT_DATA to OK, which is no news.
-  NotifiesGaugeRecovery: !And [!Condition HasAlarmTopic, !Equals [!Ref Schedule, rate(1 minute)]]
+  NotifiesGaugeRecovery: !And [!Condition HasAlarmTopic, !Condition TicksEachMinute]
 
 Resources:
   # The positions. It outlives the stack: without it every shard would start again at `StartAt`. The next stack goes on
@@ -753,6 +754,14 @@ Resources:
       MetricTransformations:
         - { MetricNamespace: !Sub "leasehold/${AWS::StackName}", MetricName: GivenUpRecords, MetricValue: $.GivenUpRecords }
 
+  PausedMetric:
+    Type: AWS::Logs::MetricFilter
+    Properties:
+      LogGroupName: !Ref FunctionLogs
+      FilterPattern: "{ $.Paused > 0 }"
+      MetricTransformations:
+        - { MetricNamespace: !Sub "leasehold/${AWS::StackName}", MetricName: Paused, MetricValue: $.Paused }
+
   GapsMetric:
     Type: AWS::Logs::MetricFilter
     Properties:
@@ -936,6 +945,22 @@ Resources:
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
       OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
+  # After an hour. Another schedule may not report in each period, so there one paused run is enough.
+  PausedAlarm:
+    Type: AWS::CloudWatch::Alarm
+    Properties:
+      AlarmDescription: A stream is paused, and its records keep expiring. See docs/operations.md#pausedalarm.
+      Namespace: !Sub leasehold/${AWS::StackName}
+      MetricName: Paused
+      Statistic: Maximum
+      Period: 300
+      EvaluationPeriods: !If [TicksEachMinute, 12, 1]
+      ComparisonOperator: GreaterThanOrEqualToThreshold
+      Threshold: 1
+      TreatMissingData: notBreaching
+      AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesGaugeRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+
   GapsAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
@@ -1030,7 +1055,7 @@ Resources:
         - |
           { "widgets": [
             { "type": "alarm", "width": 24, "height": 3, "properties": { "title": "Alarms", "alarms": [
-              "${NoSuccessfulRunAlarm.Arn}", "${UnreadShardsAlarm.Arn}", "${LagTooHighAlarm.Arn}",
+              "${NoSuccessfulRunAlarm.Arn}", "${UnreadShardsAlarm.Arn}", "${LagTooHighAlarm.Arn}", "${PausedAlarm.Arn}",
               "${FailedRunsAlarm.Arn}", "${ErrorsAlarm.Arn}", "${GivenUpRecordsAlarm.Arn}", "${GapsAlarm.Arn}",
               "${LeasesLostAlarm.Arn}", "${StreamThrottlesAlarm.Arn}", "${FunctionThrottlesAlarm.Arn}",
               "${DeadLettersAlarm.Arn}"${FilterAlarm}] } },

@@ -8,7 +8,7 @@ pub(crate) use metered::Metered;
 pub(crate) use table::counted;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -44,6 +44,8 @@ macro_rules! counters {
             pub(crate) most_held: Counter,
             /// 1 once the work on the stream has ended with a failure.
             pub(crate) failures: Counter,
+            /// Whether the stream's row showed a pause when it was read last.
+            pub(crate) is_paused: AtomicBool,
             pub(crate) lags: Lags,
             pub(crate) unread: UnreadShards,
         }

@@ -1,6 +1,7 @@
 //! What a run tells of a stream while it goes on, for CloudWatch or whoever watches.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 #[cfg(feature = "json")]
 use serde_json::json;
@@ -97,6 +98,8 @@ counted!(stream_metrics {
     /// Shards that could be read, and that nobody has read for two minutes or more (§unread-shards). Known while the
     /// run looks at rows.
     unread_shards: Option<u64> = "UnreadShards" "Count", gauge: true;
+    /// 1 while an operator has paused the stream, and absent otherwise.
+    paused: Option<u64> = "Paused" "Count", gauge: true;
     /// Leases held by this run now. A run of under a minute reports the most that it held at once.
     leases_held: u64 = "LeasesHeld" "Count", gauge: true;
     /// The lag of the shard that is furthest behind, in milliseconds, whoever holds it, if anybody. It is the age of
@@ -161,6 +164,7 @@ impl Meter {
         self.is_first = false;
         StreamMetrics {
             unread_shards: self.counters.unread.count(),
+            paused: self.counters.is_paused.load(Ordering::Relaxed).then_some(1),
             leases_held: self.counters.held(),
             lag_ms: self.counters.lags.most(),
             ..self.reported.renewed(&self.counters)

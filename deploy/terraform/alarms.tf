@@ -60,6 +60,18 @@ resource "aws_cloudwatch_log_metric_filter" "given_up_records_metric" {
   }
 }
 
+resource "aws_cloudwatch_log_metric_filter" "paused_metric" {
+  name           = "${var.name}-PausedMetric"
+  log_group_name = aws_cloudwatch_log_group.function_logs.name
+  pattern        = "{ $.Paused > 0 }"
+
+  metric_transformation {
+    namespace = "leasehold/${var.name}"
+    name      = "Paused"
+    value     = "$.Paused"
+  }
+}
+
 resource "aws_cloudwatch_log_metric_filter" "gaps_metric" {
   name           = "${var.name}-GapsMetric"
   log_group_name = aws_cloudwatch_log_group.function_logs.name
@@ -279,6 +291,22 @@ resource "aws_cloudwatch_metric_alarm" "everything_filtered_alarm" {
       stat        = "Sum"
     }
   }
+}
+
+resource "aws_cloudwatch_metric_alarm" "paused_alarm" {
+  alarm_name          = "${var.name}-PausedAlarm"
+  alarm_description   = "A stream is paused, and its records keep expiring. See docs/operations.md#pausedalarm."
+  namespace           = "leasehold/${var.name}"
+  metric_name         = "Paused"
+  statistic           = "Maximum"
+  period              = 300
+  evaluation_periods  = local.ticks_each_minute ? 12 : 1
+  comparison_operator = "GreaterThanOrEqualToThreshold"
+  threshold           = 1
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_gauge_recovery ? [var.alarm_topic_arn] : null
+  tags                = var.tags
 }
 
 resource "aws_cloudwatch_metric_alarm" "gaps_alarm" {

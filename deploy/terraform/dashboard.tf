@@ -5,7 +5,7 @@ resource "aws_cloudwatch_dashboard" "dashboard" {
   dashboard_body = <<-EOT
     { "widgets": [
       { "type": "alarm", "width": 24, "height": 3, "properties": { "title": "Alarms", "alarms": [
-        "${aws_cloudwatch_metric_alarm.no_successful_run_alarm.arn}", "${aws_cloudwatch_metric_alarm.unread_shards_alarm.arn}", "${aws_cloudwatch_metric_alarm.lag_too_high_alarm.arn}",
+        "${aws_cloudwatch_metric_alarm.no_successful_run_alarm.arn}", "${aws_cloudwatch_metric_alarm.unread_shards_alarm.arn}", "${aws_cloudwatch_metric_alarm.lag_too_high_alarm.arn}", "${aws_cloudwatch_metric_alarm.paused_alarm.arn}",
         "${aws_cloudwatch_metric_alarm.failed_runs_alarm.arn}", "${aws_cloudwatch_metric_alarm.errors_alarm.arn}", "${aws_cloudwatch_metric_alarm.given_up_records_alarm.arn}", "${aws_cloudwatch_metric_alarm.gaps_alarm.arn}",
         "${aws_cloudwatch_metric_alarm.leases_lost_alarm.arn}", "${aws_cloudwatch_metric_alarm.stream_throttles_alarm.arn}", "${aws_cloudwatch_metric_alarm.function_throttles_alarm.arn}",
         "${aws_cloudwatch_metric_alarm.dead_letters_alarm.arn}"${local.filter_alarm}] } },

@@ -1,5 +1,6 @@
 //! The operator's pause: the stream's own row, read by every run, whatever else it does or waits for.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
@@ -18,7 +19,9 @@ const AGAIN: Duration = Duration::from_millis(250);
 
 /// Whether the stream is paused now.
 pub(crate) async fn is_paused(context: &Context) -> Result<bool, StoreError> {
-    Ok(context.store.read_stream(&context.stream_key()).await?.is_paused())
+    let is_paused = context.store.read_stream(&context.stream_key()).await?.is_paused();
+    context.counters.is_paused.store(is_paused, Ordering::Relaxed);
+    Ok(is_paused)
 }
 
 /// Returns when the stream has been paused; with an error, if its row cannot be read for good.

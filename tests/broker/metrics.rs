@@ -71,6 +71,24 @@ async fn a_failure_counts_for_its_own_stream() {
     assert_eq!(verdicts(&reports), [Some((1, 0)), Some((0, 1))]);
 }
 
+/// §pause: such runs succeed and have no lag, so nothing else would show a pause that was forgotten.
+#[tokio::test(start_paused = true)]
+async fn a_pause_is_reported_by_every_run_until_it_ends() {
+    let scene = Scene::new(1);
+    let paused = async || {
+        let reports = reports(reading(&scene), Run::lasting(secs(100))).await;
+        reports.iter().map(|report| report.paused).collect::<Vec<_>>()
+    };
+    let operator = async {
+        sleep(secs(70)).await;
+        scene.table.pause(true);
+    };
+    assert_eq!(tokio::join!(paused(), operator).0, [None, Some(1)]);
+    assert_eq!(paused().await, [Some(1)]);
+    scene.table.pause(false);
+    assert_eq!(paused().await, [None, None]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_short_run_shows_the_leases_that_it_held() {
     let scene = Scene::new(3);

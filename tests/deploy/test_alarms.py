@@ -121,6 +121,18 @@ class Alarms(unittest.TestCase):
             account.relay(stack, HOUR, 2 * HOUR, **metrics)
             self.assert_rings(account, stack, {alarm}, HOUR, minutes * MINUTE)
 
+    def test_a_forgotten_pause_is_told_from_a_short_one(self):
+        for minutes, alarms in (40, set()), (70, {"PausedAlarm"}):
+            account = self.healthy(stack := Stack())
+            account.relay(stack, 30 * MINUTE, (30 + minutes) * MINUTE, Paused=1)
+            self.assert_rings(account, stack, alarms, 80 * MINUTE, 10 * MINUTE)
+
+    def test_a_nightly_job_that_is_paused(self):
+        stack, account = Stack(Schedule="rate(1 day)", NoRunAlarm=93600), self.account()
+        account.run(stack, 0, 20)
+        account.run(stack, DAY, 1, Paused=1)
+        self.assert_rings(account, stack, {"PausedAlarm"}, DAY, 2 * MINUTE)
+
     def test_a_throttled_tick(self):
         account = self.healthy(stack := Stack())
         account.of_lambda(stack, "Throttles", 1, HOUR, HOUR)

@@ -75,8 +75,9 @@ class Cost(unittest.TestCase):
         self.assertEqual(usage["Alarms"], str(made("AWS::CloudWatch::Alarm")).count("'MetricName'"))
         self.assertEqual(usage["Dashboard"], len(made("AWS::CloudWatch::Dashboard")))
         # A filter's metric is billed in the hours in which it matches; those for failures do not in a healthy stack.
+        # Nor is `Paused` emitted there.
         copied = re.findall(r">= 0|SuccessfulRuns > 0", str(made("AWS::Logs::MetricFilter")))
-        emitted = re.findall(r"\| (counter|gauge) \|", text("docs/metrics.md"))
+        emitted = re.findall(r"(?<!`Paused` )\| (counter|gauge) \|", text("docs/metrics.md"))
         self.assertEqual(usage["Metrics"], len(emitted) + len(copied))
 
     def test_the_intervals_are_the_codes(self):

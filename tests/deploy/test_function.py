@@ -100,7 +100,7 @@ class Metrics(Deployed):
         cloudwatch = self.watch(stack, self.succeeds(stack))
         emitted = {metric for metric in cloudwatch.points if metric[0] == "leasehold"}
         self.assertEqual({metric for metric in drawn(stack) if metric[0] == "leasehold"}, emitted)
-        self.assertEqual({name for _, name, _ in emitted}, METRICS)
+        self.assertEqual({name for _, name, _ in emitted}, METRICS - {"Paused"})
         self.assertEqual(cloudwatch.ringing(stack, 60, 600), set())
 
     def test_the_dashboard_draws_what_is_emitted_even_at_the_quietest_log_level(self):
@@ -118,6 +118,12 @@ class Metrics(Deployed):
         self.aws.client("kinesis").delete_stream(StreamName="orders")
         cloudwatch = self.watch(stack, self.aws.invoke(stack.environment))
         self.assertEqual(cloudwatch.ringing(stack, 60, 600), {"FailedRunsAlarm", "NoSuccessfulRunAlarm"})
+
+    def test_a_pause_rings(self):
+        stack = self.deploy(Schedule="rate(1 hour)")
+        row = {"lease_key": {"S": "orders"}, "paused_at": {"N": str(int(time.time()) * 1000)}}
+        self.aws.client("dynamodb").put_item(TableName=stack.ref("LeaseTable"), Item=row)
+        self.assertEqual(self.watch(stack, self.aws.invoke(stack.environment)).ringing(stack, 60, 600), {"PausedAlarm"})
 
     def test_a_shard_that_nobody_can_take_rings(self):
         stack = self.deploy()
