@@ -27,7 +27,7 @@ use crate::limit::{ConfigError, Wrong};
 use crate::metrics::{Meter, StreamMetrics};
 use crate::panics::{catch_panic, catch_panic_sync};
 use crate::run::{Ends, Run};
-use crate::sharing::{Company, Coordinator, Membership, StreamReport};
+use crate::sharing::{Coordinator, Membership, SiblingStreams, StreamReport};
 use crate::spans;
 use crate::stream::{Source, StreamName};
 use crate::subscription::Subscription;
@@ -212,7 +212,7 @@ impl Broker {
 
         let _awake = Awake::keep(handlers);
         let clockwork = run_phases(phases, ends, run.margin, run.stop.clone(), over.clone());
-        let company = Company::default();
+        let company = SiblingStreams::default();
         let streams_read = contexts.into_iter().map(|context| read(context, company.membership()));
         let reading = async {
             let reports = futures_util::future::join_all(streams_read).await;
@@ -233,9 +233,9 @@ impl Broker {
     }
 
     fn elapsed(&self, (began, moment): (Instant, Option<Moment>)) -> Duration {
-        let reported =
+        let elapsed =
             catch_panic_sync("the clock", || moment.map(|began| began.elapsed(&*self.clock)));
-        reported.ok().flatten().unwrap_or_else(|| began.elapsed())
+        elapsed.ok().flatten().unwrap_or_else(|| began.elapsed())
     }
 
     fn contexts(

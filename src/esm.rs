@@ -41,8 +41,8 @@ mod tests {
             let mut record = plain(1_000);
             (record.data, record.partition_key) = (vec![0; data].into(), key.map(str::to_owned));
             let written = serde_json::to_vec(&place.entry(&record)).unwrap().len();
-            let reported = size_of(&record);
-            assert!((written..written + 100).contains(&reported), "{written} {reported}");
+            let estimate = size_of(&record);
+            assert!((written..written + 100).contains(&estimate), "{written} {estimate}");
         }
     }
 }

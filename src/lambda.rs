@@ -24,7 +24,7 @@ use tower::util::AndThenLayer;
 use tracing::Instrument;
 
 use self::event::{Allowance, Narrowed};
-use self::making::Making;
+use self::making::BrokerInit;
 use self::outcome::{InvocationError, report};
 use self::signal::Shutdown;
 use crate::aws::causes;
@@ -90,7 +90,7 @@ where
 
 /// The function of this process.
 struct Function {
-    broker: Arc<Making>,
+    broker: Arc<BrokerInit>,
     warned_of_budget: AtomicBool,
 }
 
@@ -178,7 +178,7 @@ impl Function {
             async move { Ok(made.await?.observe_here(emit)) }
         };
         Self {
-            broker: Arc::new(Making::new(config, make)),
+            broker: Arc::new(BrokerInit::new(config, make)),
             warned_of_budget: AtomicBool::new(false),
         }
     }
@@ -207,7 +207,7 @@ impl Function {
         let Some(broker) = made.ok_or_else(stopped)? else {
             // What makes it may block its thread, or wait on a connection that is long dead.
             stuck.store(true, Ordering::Release);
-            return Err(self.broker.in_vain());
+            return Err(self.broker.timed_out());
         };
         let (broker, allowance) = (broker?, allowance());
         if allowance.is_budget && !self.warned_of_budget.swap(true, Ordering::Relaxed) {

@@ -56,7 +56,7 @@ pub(crate) fn text(panic: &(dyn Any + Send)) -> String {
 mod tests {
     use super::*;
 
-    fn reported<T>(result: Result<T, Panicked>) -> Option<String> {
+    fn message<T>(result: Result<T, Panicked>) -> Option<String> {
         result.err().map(|panicked| panicked.to_string())
     }
 
@@ -64,16 +64,15 @@ mod tests {
     async fn a_panic_is_told_with_its_words() {
         let number = 7;
         let at_once = catch_panic_sync("it", || panic!("no"));
-        assert_eq!(reported::<()>(at_once).as_deref(), Some("it panicked: no"));
+        assert_eq!(message::<()>(at_once).as_deref(), Some("it panicked: no"));
         let later = catch_panic("it", async { panic!("number {number}") }).await;
-        assert_eq!(reported::<()>(later).as_deref(), Some("it panicked: number 7"));
+        assert_eq!(message::<()>(later).as_deref(), Some("it panicked: number 7"));
         assert_eq!(catch_panic("it", async { number }).await, Ok(7));
     }
 
     #[test]
     fn no_panic_is_told_at_length() {
-        let reported =
-            reported::<()>(catch_panic_sync("it", || panic!("{}", "x".repeat(1_000_000))));
-        assert!(reported.is_some_and(|reported| reported.len() < 2 * ONE_ERROR));
+        let message = message::<()>(catch_panic_sync("it", || panic!("{}", "x".repeat(1_000_000))));
+        assert!(message.is_some_and(|message| message.len() < 2 * ONE_ERROR));
     }
 }

@@ -74,7 +74,7 @@ pub enum Cause {
     /// a fault of it, or that of a source or a clock.
     Panic(Panicked),
     /// It was read from a summary's JSON, which has the text alone.
-    Told,
+    Deserialized,
 }
 
 impl Failure {
@@ -144,7 +144,7 @@ impl Error for Problem {
             | Cause::StuckThread
             | Cause::ParentMissing
             | Cause::FailedBefore
-            | Cause::Told => None,
+            | Cause::Deserialized => None,
         }
     }
 }
@@ -158,7 +158,7 @@ impl Serialize for Problem {
 
 impl<'de> Deserialize<'de> for Problem {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self::new(Cause::Told, String::deserialize(deserializer)?))
+        Ok(Self::new(Cause::Deserialized, String::deserialize(deserializer)?))
     }
 }
 

@@ -21,7 +21,7 @@ const RELEASING: Duration = Duration::from_millis(1_500);
 
 /// The most of that which is kept for what comes behind the end: a handler that blocks its thread is joined in
 /// vain, and the observer is told.
-const LAST_WORDS: Duration = Duration::from_millis(300);
+const REPORTING: Duration = Duration::from_millis(300);
 
 /// A day: nobody means a longer margin, or wait for a release.
 const LONGEST_MS: u64 = 24 * 3600 * 1000;
@@ -221,7 +221,7 @@ impl Ends {
         Self {
             stop: deadline - margin,
             cancel: deadline - releasing,
-            end: deadline - LAST_WORDS.min(releasing * 2 / 3),
+            end: deadline - REPORTING.min(releasing * 2 / 3),
             deadline,
         }
     }

@@ -68,17 +68,17 @@ mod tests {
     #[test]
     fn a_long_text_keeps_its_beginning_and_its_end_and_says_how_long_it_was() {
         let text = format!("first {} last", "x".repeat(10_000_000));
-        let reported = cut(text, ONE_ERROR);
-        assert!(reported.starts_with("first ") && reported.ends_with(" last"), "{reported}");
-        assert!(reported.contains("10000011 bytes"), "{reported}");
+        let shortened = cut(text, ONE_ERROR);
+        assert!(shortened.starts_with("first ") && shortened.ends_with(" last"), "{shortened}");
+        assert!(shortened.contains("10000011 bytes"), "{shortened}");
     }
 
     proptest! {
         #[test]
         fn a_text_is_never_longer_than_it_may_be(text in ".{0,300}", most in 40_usize..200) {
-            let reported = cut(text.as_str(), most);
-            prop_assert!(reported.len() <= most, "{}: {reported}", reported.len());
-            prop_assert!(text.len() > most || reported == text);
+            let shortened = cut(text.as_str(), most);
+            prop_assert!(shortened.len() <= most, "{}: {shortened}", shortened.len());
+            prop_assert!(text.len() > most || shortened == text);
         }
 
         #[test]
@@ -90,8 +90,8 @@ mod tests {
         fn a_text_is_never_longer_in_json_than_it_may_be(
             text in "[\"\\\\\u{1}a-zä]{0,600}", most in 100_usize..400,
         ) {
-            let reported = cut_in_json(text, most);
-            prop_assert!(in_json(&reported) <= most, "{}: {reported}", in_json(&reported));
+            let shortened = cut_in_json(text, most);
+            prop_assert!(in_json(&shortened) <= most, "{}: {shortened}", in_json(&shortened));
         }
     }
 }

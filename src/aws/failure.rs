@@ -57,7 +57,7 @@ impl SdkFailure {
 
     fn answered(meta: &ErrorMetadata, status: u16, error: &(dyn Error + 'static)) -> Self {
         let meaning = meaning(meta.code(), meta.message().unwrap_or_default(), status);
-        let reported = meta.message().map(|message| cut(without_tokens(message), ONE_ERROR));
+        let message = meta.message().map(|message| cut(without_tokens(message), ONE_ERROR));
         let fallback = || match meta.code() {
             Some(_) => String::new(),
             None => format!("HTTP status {status}: {}", causes(error)),
@@ -65,7 +65,7 @@ impl SdkFailure {
         Self {
             meaning,
             code: meta.code().map(|code| cut(code, ONE_NAME)),
-            message: reported.unwrap_or_else(fallback),
+            message: message.unwrap_or_else(fallback),
         }
     }
 
@@ -229,7 +229,7 @@ mod tests {
             assert!(text.contains("does not match") && text.ends_with("e3b0c4'"), "{text}");
             assert!(!text.contains("IQoJ") && !text.contains("X2Vj"), "{text}");
         }
-        for (text, reported) in [
+        for (text, expected) in [
             ("X-Amz-Security-Token=a%2Fb&X-Amz-Date=1", "X-Amz-Security-Token:…&X-Amz-Date=1"),
             (r"x-amz-security-token:a\nb", r"x-amz-security-token:…\nb"),
             ("x-amz-security-token", "x-amz-security-token"),
@@ -244,14 +244,14 @@ mod tests {
             ),
             ("ä", "ä"),
         ] {
-            assert_eq!(without_tokens(text), reported);
+            assert_eq!(without_tokens(text), expected);
         }
     }
 
     #[test]
     fn texts_name_the_code_and_the_first_cause() {
-        let reported = SdkFailure::of(&answer(Some("ThrottlingException"), 400));
-        assert_eq!(reported.to_string(), "ThrottlingException: told");
+        let failure = SdkFailure::of(&answer(Some("ThrottlingException"), 400));
+        assert_eq!(failure.to_string(), "ThrottlingException: told");
         let refused = Failed::dispatch_failure(ConnectorError::io("connection refused".into()));
         let text = SdkFailure::of(&refused).to_string();
         assert!(text.starts_with("dispatch failure: io error"), "{text}");

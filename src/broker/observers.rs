@@ -49,10 +49,10 @@ impl Observer {
                 () = sleep(INTERVAL) => false,
             };
             let read = if is_over { Meter::last_report } else { Meter::report };
-            for reported in meters.iter_mut().map(read) {
+            for metrics in meters.iter_mut().map(read) {
                 let (report, span) = (self.report.clone(), Span::current());
                 let report =
-                    move || span.in_scope(|| catch_panic_sync(OBSERVER, || report(reported)));
+                    move || span.in_scope(|| catch_panic_sync(OBSERVER, || report(metrics)));
                 let observed = match self.is_ours {
                     true => report(),
                     false => threads

@@ -38,7 +38,7 @@ impl Share {
     }
 
     /// Whether nothing of the shard is in memory.
-    pub(crate) fn is_empty_handed(&self) -> bool {
+    pub(crate) fn holds_nothing(&self) -> bool {
         !self.budget.state().in_use.contains_key(&self.number)
     }
 

@@ -178,7 +178,7 @@ async fn a_stream_that_was_never_read_needs_room_for_a_record_as_it_may_have() {
     let quiet: Vec<_> = (0..9).map(|_| share(Some(MIB))).collect();
     let first: Vec<_> = quiet.iter().map(|share| share.room(|| {}).now_or_never()).collect();
     assert!(first.iter().all(Option::is_some), "several at once");
-    assert!(fallback.is_empty_handed() && !quiet[0].is_empty_handed());
+    assert!(fallback.holds_nothing() && !quiet[0].holds_nothing());
     drop(stuck);
 }
 

@@ -135,10 +135,10 @@ fn a_read_may_end_at_a_time() {
     let (before, after) = ("2026-01-31T11:59:59.999Z", "2026-01-31T12:00:00.001Z");
     assert!(read_as(&[("START_AT", noon), ("UNTIL", after)]).until.is_some());
     for until in [before, noon] {
-        let reported = problem(&[("START_AT", noon), ("UNTIL", until)]);
+        let message = problem(&[("START_AT", noon), ("UNTIL", until)]);
         assert!(
-            reported.contains("LEASEHOLD_UNTIL") && reported.contains("LEASEHOLD_START_AT"),
-            "{reported}"
+            message.contains("LEASEHOLD_UNTIL") && message.contains("LEASEHOLD_START_AT"),
+            "{message}"
         );
     }
     refused("ON_GAP", &["stop", "1"], "give continue or fail");

@@ -199,10 +199,10 @@ struct ResponseContext<'a> {
 
 impl<'a> ResponseContext<'a> {
     fn of(batch: &'a FailedBatch) -> Self {
-        let reported = batch.reply.as_ref().and_then(|reply| reply.executed_version.as_deref());
+        let version = batch.reply.as_ref().and_then(|reply| reply.executed_version.as_deref());
         Self {
             status_code: 200,
-            executed_version: reported.or_else(|| version_of(batch.function.as_deref())),
+            executed_version: version.or_else(|| version_of(batch.function.as_deref())),
             function_error: match &batch.reply {
                 Some(reply) => reply.function_error.as_deref(),
                 None => Some("Unhandled"),

@@ -338,12 +338,12 @@ mod tests {
         let handlers = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build();
         let handlers = handlers.unwrap();
         let (go_on, until) = std::sync::mpsc::channel::<()>();
-        let (reported, begun) = tokio::sync::oneshot::channel();
+        let (started, begun) = tokio::sync::oneshot::channel();
         let asks = provider.clone();
         handlers.spawn(async move {
             let mut asked = Box::pin(asks.credentials());
             assert!(futures_util::FutureExt::now_or_never(&mut asked).is_none());
-            reported.send(()).unwrap();
+            started.send(()).unwrap();
             let _ = until.recv();
         });
         begun.await.unwrap();

@@ -157,7 +157,11 @@ impl Batcher {
     }
 
     /// What waits to fill, if there is time for a call of it where so much is left until it is cancelled.
-    pub(crate) fn at_hand(&mut self, left: Option<Duration>, run: &RunSettings) -> Option<Items> {
+    pub(crate) fn take_pending(
+        &mut self,
+        left: Option<Duration>,
+        run: &RunSettings,
+    ) -> Option<Items> {
         let fits = self.has_time(left, run);
         (fits && self.batch.len() > 0).then(|| self.go())
     }

@@ -85,7 +85,7 @@ pub(crate) async fn call(
         Ok(Ok(Handled::Failed(records))) if records.is_empty() => (Called::Done, batch.len()),
         Ok(Ok(Handled::Failed(records))) => {
             let left = &batch[done..][..begun(handler, batch, done)];
-            let (failure, more) = reported(left, &records);
+            let (failure, more) = partial_failure(left, &records);
             (Called::Failed(failure), done + more)
         }
         Ok(Err(error)) => failed(error.kind(), error),
@@ -99,7 +99,7 @@ pub(crate) async fn call(
 /// What it comes to that the handler names these records among what it had begun and not called done, and
 /// how many of that are done too. Records of one aggregate share their sequence number: what is done of them
 /// stays done.
-fn reported(left: &[Record], named: &[SequenceNumber]) -> (BatchFailure, usize) {
+fn partial_failure(left: &[Record], named: &[SequenceNumber]) -> (BatchFailure, usize) {
     let named: HashSet<_> = named.iter().collect();
     let Some(first) = left.iter().position(|record| named.contains(&record.sequence)) else {
         // As the event source mapping does: unknown identifiers fail the whole batch.

@@ -138,12 +138,12 @@ fn shortened(line: &[u8]) -> Vec<u8> {
     };
     let mut most = LINE / 2;
     loop {
-        let mut reported = whole.clone();
-        cut_texts(&mut reported, most);
-        let mut reported = reported.to_string().into_bytes();
-        reported.push(b'\n');
-        if reported.len() <= LINE {
-            return reported;
+        let mut shortened = whole.clone();
+        cut_texts(&mut shortened, most);
+        let mut shortened = shortened.to_string().into_bytes();
+        shortened.push(b'\n');
+        if shortened.len() <= LINE {
+            return shortened;
         }
         if most == 0 {
             // Thousands of fields: nothing of ours, nor of anybody's whom we know.
@@ -294,12 +294,12 @@ mod tests {
             ("fatal", 1),
             ("WARNING", 3),
         ] {
-            let reported = logged(&lambda_level(level).to_string(), || {
+            let written = logged(&lambda_level(level).to_string(), || {
                 tracing::error!("one");
                 tracing::warn!("two");
                 tracing::info!("three");
             });
-            assert_eq!(reported.len(), lines, "{level}");
+            assert_eq!(written.len(), lines, "{level}");
         }
     }
 
@@ -312,22 +312,19 @@ mod tests {
             "x".repeat(LINE),
         ];
         for text in texts {
-            let lines = logged("info", || tracing::info!(reported = text, other = text, "message"));
+            let lines = logged("info", || tracing::info!(first = text, other = text, "message"));
             let [line] = &lines[..] else { panic!("{} lines", lines.len()) };
             assert!(line.len() < LINE, "{} bytes", line.len());
             let line: Value = serde_json::from_str(line).unwrap();
             assert_eq!((&line["message"], &line["level"]), (&"message".into(), &"INFO".into()));
-            assert!(
-                line["reported"].as_str().unwrap().contains("bytes"),
-                "it says that it was cut"
-            );
+            assert!(line["first"].as_str().unwrap().contains("bytes"), "it says that it was cut");
         }
     }
 
     #[test]
     fn a_line_that_fits_is_written_as_it_is() {
         let text = "x".repeat(60_000);
-        let lines = logged("info", || tracing::info!(reported = text, "message"));
+        let lines = logged("info", || tracing::info!(first = text, "message"));
         assert!(lines[0].contains(&text));
     }
 }

@@ -38,14 +38,14 @@ const BROKER: &str = "the broker, which lambda::serve was given a function to ma
 type MakeBroker = dyn Fn(Environment) -> BoxFuture<'static, Result<Broker, Error>> + Send + Sync;
 
 /// The function's broker, and what makes it.
-pub(super) struct Making {
+pub(super) struct BrokerInit {
     pub(super) config: Config,
     make: Arc<MakeBroker>,
     env: OnceCell<Environment>,
     broker: OnceCell<Broker>,
 }
 
-impl Making {
+impl BrokerInit {
     pub(super) fn new<F>(
         config: Config,
         make: impl Fn(Environment) -> F + Send + Sync + 'static,
@@ -76,7 +76,7 @@ impl Making {
     }
 
     /// What an invocation says that has waited in vain.
-    pub(super) fn in_vain(&self) -> InvocationError {
+    pub(super) fn timed_out(&self) -> InvocationError {
         let what = if self.env.initialized() { BROKER } else { WAY_TO_AWS };
         let text = format!(
             "nothing was read, as the invocation has waited in vain for {what}: see what that waits for, or give \
@@ -121,13 +121,13 @@ mod tests {
     use crate::handler::Count;
 
     /// Of a process that has its way to AWS.
-    fn making<F>(make: impl Fn(Environment) -> F + Send + Sync + 'static) -> Arc<Making>
+    fn making<F>(make: impl Fn(Environment) -> F + Send + Sync + 'static) -> Arc<BrokerInit>
     where
         F: Future<Output = Result<Broker, Error>> + Send + 'static,
     {
         let env = Environment::of_a_test();
-        let making = Making::new(env.config().clone(), make);
-        Arc::new(Making { env: OnceCell::new_with(Some(env)), ..making })
+        let making = BrokerInit::new(env.config().clone(), make);
+        Arc::new(BrokerInit { env: OnceCell::new_with(Some(env)), ..making })
     }
 
     #[tokio::test(start_paused = true)]
@@ -140,7 +140,7 @@ mod tests {
             assert!(making.within(time).await.is_none());
             assert!(began.elapsed() < time, "{:?} of {time:?}", began.elapsed());
         }
-        let text = lambda_runtime::Diagnostic::from(making.in_vain()).error_message;
+        let text = lambda_runtime::Diagnostic::from(making.timed_out()).error_message;
         assert!(text.contains("lambda::serve"), "{text}");
     }
 

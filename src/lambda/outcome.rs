@@ -72,13 +72,13 @@ pub(super) fn report(
 /// The summary with as many shards as there is room for: those that failed first, then those that did
 /// something; and how many are left out.
 fn truncated(summary: &Summary) -> Summary {
-    let mut reported = Summary { shards: Vec::new(), ..summary.clone() };
-    reported.invocation = cut(reported.invocation, ONE_NAME);
-    reported.owner = cut(reported.owner, ONE_NAME);
+    let mut shortened = Summary { shards: Vec::new(), ..summary.clone() };
+    shortened.invocation = cut(shortened.invocation, ONE_NAME);
+    shortened.owner = cut(shortened.owner, ONE_NAME);
     let shards: Vec<_> = summary.shards.iter().map(bounded).collect();
     let mut order: Vec<usize> = (0..shards.len()).collect();
     order.sort_by_key(|&index| rank(&shards[index]));
-    let mut room = SUMMARY.saturating_sub(size(&reported));
+    let mut room = SUMMARY.saturating_sub(size(&shortened));
     let mut kept = vec![false; shards.len()];
     for index in order {
         match room.checked_sub(size(&shards[index]) + 1) {
@@ -86,10 +86,10 @@ fn truncated(summary: &Summary) -> Summary {
             None => break,
         }
     }
-    reported.omitted += kept.iter().filter(|kept| !**kept).count() as u64;
-    reported.shards =
+    shortened.omitted += kept.iter().filter(|kept| !**kept).count() as u64;
+    shortened.shards =
         shards.into_iter().zip(kept).filter_map(|(shard, kept)| kept.then_some(shard)).collect();
-    reported
+    shortened
 }
 
 /// What is told first.
@@ -117,8 +117,8 @@ fn truncated_problem(problem: &Problem) -> Problem {
 }
 
 /// How many bytes it takes in an error's text, where it is a part of JSON once more.
-fn size(reported: &impl serde::Serialize) -> usize {
-    serde_json::to_string(reported).map_or(usize::MAX, |json| in_json(&json))
+fn size(value: &impl serde::Serialize) -> usize {
+    serde_json::to_string(value).map_or(usize::MAX, |json| in_json(&json))
 }
 
 #[cfg(test)]
@@ -156,10 +156,10 @@ mod tests {
         let failed = |index| shard(index, Outcome::Failed, Some("the handler failed"));
         let released = |index| shard(index, Outcome::Released, None);
         let shards = (0..5_000).map(released).chain((5_000..5_010).map(failed)).collect();
-        let reported = report(&summary(shards), None).unwrap();
-        assert!(line(&reported.to_string()) < LIMIT, "{}", reported.to_string().len());
-        let shards = reported["shards"].as_array().unwrap();
-        assert_eq!(shards.len() as u64 + reported["omitted"].as_u64().unwrap(), 5_010);
+        let reply = report(&summary(shards), None).unwrap();
+        assert!(line(&reply.to_string()) < LIMIT, "{}", reply.to_string().len());
+        let shards = reply["shards"].as_array().unwrap();
+        assert_eq!(shards.len() as u64 + reply["omitted"].as_u64().unwrap(), 5_010);
         let failed = shards.iter().filter(|shard| shard["outcome"] == "failed").count();
         assert_eq!(failed, 10);
         assert!(shards.len() > 50, "{}", shards.len());
@@ -170,9 +170,9 @@ mod tests {
     #[test]
     fn an_error_stays_below_64_kib_whatever_failed() {
         let odd = "\"\\\u{1}".repeat(10_000);
-        let reported =
+        let failed_shards =
             |error: &str| (0..600).map(|i| shard(i, Outcome::Failed, Some(error))).collect();
-        let mut named = summary(reported(&odd));
+        let mut named = summary(failed_shards(&odd));
         named.invocation.clone_from(&odd);
         named.owner.clone_from(&odd);
         for shard in &mut named.shards {
@@ -180,7 +180,7 @@ mod tests {
             shard.checkpoint = Some(odd.clone());
         }
         for (summary, failures) in
-            [(summary(reported("it failed")), "x".repeat(20_000_000)), (named, odd)]
+            [(summary(failed_shards("it failed")), "x".repeat(20_000_000)), (named, odd)]
         {
             let error = Diagnostic::from(report(&summary, Some(failures)).unwrap_err());
             assert_eq!(error.error_type, "Failed");

@@ -212,7 +212,7 @@ fn lost(hold: Hold) -> Result<Option<Row>, Broken> {
 fn unanswered(answer: Result<Hold, StoreError>) -> CaseResult {
     match answer {
         Err(error) if error.is_transient() => Ok(()),
-        reported => Err(Broken(format!("a call without a reply came to {reported:?}"))),
+        result => Err(Broken(format!("a call without a reply came to {result:?}"))),
     }
 }
 

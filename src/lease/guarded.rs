@@ -22,7 +22,7 @@ pub(crate) struct Guarded {
     /// Who is called, and for what.
     name: String,
     /// The time that the store told last, and when.
-    reported: Mutex<Option<(Timestamp, Instant)>>,
+    last_time: Mutex<Option<(Timestamp, Instant)>>,
     /// What its clock panicked with, and when: nobody can read a stream without one.
     clockless: Mutex<Option<(StoreError, Instant)>>,
 }
@@ -31,7 +31,7 @@ impl Guarded {
     /// In front of `store`, for the work on this stream.
     pub(crate) fn new(store: Arc<dyn LeaseStore>, stream: &StreamName) -> Self {
         let name = format!("the lease store, called for the stream {stream},");
-        Self { store, name, reported: Mutex::default(), clockless: Mutex::default() }
+        Self { store, name, last_time: Mutex::default(), clockless: Mutex::default() }
     }
 
     /// Once the clock has panicked nothing is read for a while, which ends the work on the stream; what is
@@ -73,12 +73,12 @@ impl LeaseStore for Guarded {
 
     fn now(&self) -> Timestamp {
         let asked = catch_panic_sync(&self.name, || self.store.now());
-        let mut reported = lock(&self.reported);
+        let mut last_time = lock(&self.last_time);
         match asked {
-            Ok(now) => *reported = Some((now, Instant::now())),
+            Ok(now) => *last_time = Some((now, Instant::now())),
             Err(panic) => *lock(&self.clockless) = Some((panicked(panic), Instant::now())),
         }
-        reported.map_or_else(Timestamp::default, |(time, at)| time + at.elapsed())
+        last_time.map_or_else(Timestamp::default, |(time, at)| time + at.elapsed())
     }
 
     async fn read(

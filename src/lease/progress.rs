@@ -34,12 +34,12 @@ pub(super) trait CheckpointBound: Sized {
     }
 
     /// What a row tells that has this checkpoint: nothing, where it belongs to another.
-    fn behind(checkpoint: Option<&Checkpoint>, reported: Option<&Behind<Self>>) -> Option<Self>
+    fn behind(checkpoint: Option<&Checkpoint>, stored: Option<&Behind<Self>>) -> Option<Self>
     where
         Self: Clone,
     {
-        let reported = reported.filter(|reported| reported.checkpoint.as_ref() == checkpoint);
-        reported.map(|reported| reported.value.clone().plausible())
+        let stored = stored.filter(|stored| stored.checkpoint.as_ref() == checkpoint);
+        stored.map(|stored| stored.value.clone().plausible())
     }
 }
 
@@ -47,11 +47,11 @@ impl<T: CheckpointBound> Stored for Behind<T> {
     const EXPECTED: &'static str = T::EXPECTED;
 
     fn store(&self) -> Value {
-        let mut reported = self.value.members();
-        if let (Value::Map(members), Some(checkpoint)) = (&mut reported, &self.checkpoint) {
+        let mut value = self.value.members();
+        if let (Value::Map(members), Some(checkpoint)) = (&mut value, &self.checkpoint) {
             members.insert(CHECKPOINT.to_owned(), checkpoint.store());
         }
-        reported
+        value
     }
 
     fn load(value: &Value) -> Option<Self> {

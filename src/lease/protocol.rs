@@ -88,8 +88,8 @@ impl Lease {
         let (found, seen) = (Fingerprint::of(row), Fingerprint::of(&self.row));
         let of_one_expiry = |mark: &&Fingerprint| mark.expiry == found.expiry;
         let marks = || std::iter::once(&seen).chain(&self.sent).filter(of_one_expiry);
-        let reported = marks().all(|mark| mark.checkpoint == found.checkpoint);
-        marks().any(|mark| reported || *mark == found)
+        let same_checkpoint = marks().all(|mark| mark.checkpoint == found.checkpoint);
+        marks().any(|mark| same_checkpoint || *mark == found)
     }
 
     /// Whether the row, which this owner does not hold, may have come of a release of its own whose reply
@@ -419,8 +419,8 @@ fn leaves<'a>(lease: &'a Lease, standing: &'a Standing) -> Option<&'a Checkpoint
 }
 
 /// What the owner tells, bound to that.
-fn bound<T>(lease: &Lease, standing: &Standing, reported: Option<T>) -> Option<Behind<T>> {
-    reported.map(|value| Behind { checkpoint: leaves(lease, standing).cloned(), value })
+fn bound<T>(lease: &Lease, standing: &Standing, value: Option<T>) -> Option<Behind<T>> {
+    value.map(|value| Behind { checkpoint: leaves(lease, standing).cloned(), value })
 }
 
 /// What the owner tells beyond its checkpoint.

@@ -72,11 +72,11 @@ impl Row {
     /// When the record at the checkpoint arrived, if that is told of this checkpoint. Who knows only the first four
     /// attributes, or sets the checkpoint by hand, leaves the time of another one beside it: what else is told shows that.
     pub fn passed_at(&self) -> Option<Timestamp> {
-        let is_of_another = |reported: Option<&Option<Checkpoint>>| {
-            reported.is_some_and(|checkpoint| *checkpoint != self.checkpoint)
+        let is_of_another = |bound_to: Option<&Option<Checkpoint>>| {
+            bound_to.is_some_and(|checkpoint| *checkpoint != self.checkpoint)
         };
-        let has_moved = is_of_another(self.resume.as_ref().map(|reported| &reported.checkpoint))
-            || is_of_another(self.attempts.as_ref().map(|reported| &reported.checkpoint));
+        let has_moved = is_of_another(self.resume.as_ref().map(|resume| &resume.checkpoint))
+            || is_of_another(self.attempts.as_ref().map(|attempts| &attempts.checkpoint));
         self.checkpoint_at.filter(|_| self.checkpoint.is_some() && !has_moved)
     }
 
@@ -131,9 +131,8 @@ impl Row {
     /// What the last one to work on the shard has failed with, if nobody has tried it since. Void where
     /// somebody holds the shard, be it one who knows nothing of this, or has moved its checkpoint.
     pub fn failed_with(&self) -> Option<&ShardFailure> {
-        let reported =
-            self.failure.as_ref().filter(|reported| reported.checkpoint == self.checkpoint);
-        reported.filter(|_| self.owner.is_none()).map(|reported| &reported.value)
+        let failure = self.failure.as_ref().filter(|failure| failure.checkpoint == self.checkpoint);
+        failure.filter(|_| self.owner.is_none()).map(|failure| &failure.value)
     }
 
     /// Until when the shard is left alone, as it has failed a moment ago. A time further ahead than any
@@ -181,11 +180,11 @@ mod tests {
             Some(Behind { checkpoint, value: Attempts { tries: 2, ..Attempts::default() } })
         };
         let mut row = Row { attempts: attempts(None), ..Row::default() };
-        assert_eq!(row.progress().attempts.map(|reported| reported.tries), Some(2));
+        assert_eq!(row.progress().attempts.map(|attempts| attempts.tries), Some(2));
         row.checkpoint = Some("7".parse().unwrap());
         assert_eq!(row.progress(), Progress::default(), "somebody else stored a checkpoint");
         row.attempts = attempts(Some("7"));
-        assert_eq!(row.progress().attempts.map(|reported| reported.tries), Some(2));
+        assert_eq!(row.progress().attempts.map(|attempts| attempts.tries), Some(2));
     }
 
     #[test]

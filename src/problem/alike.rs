@@ -28,8 +28,8 @@ pub(crate) fn texts(failures: &[Failure]) -> Vec<String> {
             None => causes.push(Alike { first: failed, named: vec![failed], count: 1 }),
         }
     }
-    let (reported, others) = causes.split_at(causes.len().min(MAX_CAUSES));
-    let mut texts: Vec<String> = reported.iter().map(Alike::text).collect();
+    let (shown, others) = causes.split_at(causes.len().min(MAX_CAUSES));
+    let mut texts: Vec<String> = shown.iter().map(Alike::text).collect();
     if !others.is_empty() {
         let count: usize = others.iter().map(|cause| cause.count).sum();
         texts.push(format!("and {count} more failures, of {} other causes", others.len()));
@@ -118,7 +118,7 @@ mod tests {
     use super::super::{Cause, Problem};
     use super::*;
 
-    fn reported(failed: &[(&str, Option<&str>, &str)]) -> Vec<String> {
+    fn texts_of(failed: &[(&str, Option<&str>, &str)]) -> Vec<String> {
         let failure = |&(stream, shard, error): &(&str, Option<&str>, &str)| {
             Failure::new(stream, shard, Problem::new(Cause::NoTime, error))
         };
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn one_failure_is_told_as_it_is() {
         assert_eq!(
-            reported(&[
+            texts_of(&[
                 ("orders", Some("shard-1"), "GetRecords on shard-1 is not allowed"),
                 ("payments", None, "stream payments does not exist"),
             ]),
@@ -154,7 +154,7 @@ mod tests {
             .zip(&errors)
             .map(|(name, error)| ("orders", Some(name.as_str()), error.as_str()))
             .collect();
-        let texts = reported(&failed);
+        let texts = texts_of(&failed);
         assert_eq!(texts.len(), 1, "{texts:?}");
         assert!(
             texts[0].starts_with(
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn the_records_of_a_batch_make_no_difference() {
-        let texts = reported(&[
+        let texts = texts_of(&[
             ("orders", Some("a-1"), "the handler failed on the record 7 of a-1: status 500"),
             ("orders", Some("a-2"), "the handler failed on the record 12 of a-2: status 500"),
             ("orders", Some("a-1"), "the handler failed on 3 records from 7 to 9 of a-1: no"),
@@ -184,7 +184,7 @@ mod tests {
             |time| format!("the handler did not finish and was cancelled after {time} ms"),
         ] {
             let (one, other) = (told_of(889), told_of(1_200));
-            let texts = reported(&[("orders", Some("a-1"), &one), ("orders", Some("a-2"), &other)]);
+            let texts = texts_of(&[("orders", Some("a-1"), &one), ("orders", Some("a-2"), &other)]);
             assert_eq!(texts.len(), 1, "{texts:?}");
         }
     }
@@ -197,7 +197,7 @@ mod tests {
         let failed: Vec<_> =
             names.iter().zip(&errors).map(|(n, e)| (n.as_str(), None, e.as_str())).collect();
         assert_eq!(
-            reported(&failed),
+            texts_of(&failed),
             ["stream-000, stream-001, stream-002 and 97 more streams failed alike: stream \
               stream-000 does not exist"]
         );
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn errors_that_differ_are_told_apart() {
-        let texts = reported(&[
+        let texts = texts_of(&[
             ("orders", Some("a-1"), "status 500"),
             ("orders", Some("a-2"), "status 503"),
             ("orders", None, "status 500"),
@@ -222,7 +222,7 @@ mod tests {
             .iter()
             .map(|error| (name.as_str(), Some(name.as_str()), error.as_str()))
             .collect();
-        let texts = reported(&failed);
+        let texts = texts_of(&failed);
         assert_eq!(texts.len(), MAX_CAUSES + 1);
         assert_eq!(texts[MAX_CAUSES], "and 588 more failures, of 588 other causes");
         assert!(texts.iter().all(|text| text.len() < 3_000), "{}", texts[0].len());

@@ -137,10 +137,10 @@ impl OpenStream {
         self.last().time.map_or(else_now, |(time, at)| time + at.elapsed())
     }
 
-    /// Kinesis's clock as a reply has `reported` it, or `else_now` where none ever did. No reply is believed
+    /// Kinesis's clock as a reply has reported it, or `else_now` where none ever did. No reply is believed
     /// that it is later than by the clock of the opening: what arrives until then would be taken for read.
-    pub(crate) fn now_by(&self, reported: Option<Timestamp>, else_now: Timestamp) -> Timestamp {
-        reported.map_or_else(|| self.now(else_now), |time| time.min(self.now(time)))
+    pub(crate) fn now_by(&self, server_time: Option<Timestamp>, else_now: Timestamp) -> Timestamp {
+        server_time.map_or_else(|| self.now(else_now), |time| time.min(self.now(time)))
     }
 }
 
@@ -157,8 +157,8 @@ impl Clocked {
 }
 
 impl StreamFacts for Clocked {
-    fn now(&self, reported: Option<Timestamp>) -> Timestamp {
-        self.opened.now_by(reported, self.store.now())
+    fn now(&self, server_time: Option<Timestamp>) -> Timestamp {
+        self.opened.now_by(server_time, self.store.now())
     }
 
     fn retention(&self) -> Option<Duration> {

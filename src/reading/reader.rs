@@ -111,8 +111,8 @@ impl Reader {
         let failing = self.failing(&state, pages.unanswered());
         // How far it was behind then says nothing of now.
         let behind_ms = state.behind_ms.filter(|_| failing.is_none());
-        let in_vain = pages.is_in_vain().then(|| self.in_vain(&state));
-        Read { end, behind_ms, unread: in_vain.or(failing) }
+        let stalled = pages.is_stalled().then(|| self.stalled(&state));
+        Read { end, behind_ms, unread: stalled.or(failing) }
     }
 
     fn state(&self, beginning: &Beginning) -> ReaderState {

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 /// The streams of a run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Company(Arc<watch::Sender<Vec<Seat>>>);
+pub(crate) struct SiblingStreams(Arc<watch::Sender<Vec<Seat>>>);
 
 /// What is known of one of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ struct Seat {
 /// The place of a stream among them. It is read until it leaves or is dropped.
 #[derive(Debug)]
 pub(crate) struct Membership {
-    company: Company,
+    company: SiblingStreams,
     index: usize,
 }
 
@@ -58,7 +58,7 @@ impl Elsewhere {
 /// Whether the run works on any stream.
 pub(crate) struct Activity(watch::Receiver<Vec<Seat>>);
 
-impl Company {
+impl SiblingStreams {
     /// One more stream is to be read.
     pub(crate) fn membership(&self) -> Membership {
         let mut index = 0;
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_stream_waits_only_as_long_as_another_is_read() {
-        let company = Company::default();
+        let company = SiblingStreams::default();
         let [one, other, third] = [(); 3].map(|()| company.membership());
         drop(third);
         one.leave();
@@ -166,7 +166,7 @@ mod tests {
     /// §one-heir
     #[test]
     fn the_first_stream_that_is_read_decides_who_gets_all_of_them() {
-        let company = Company::default();
+        let company = SiblingStreams::default();
         let [one, other] = [(); 2].map(|()| company.membership());
         let of = |membership: &Membership| {
             (membership.elsewhere().works, membership.elsewhere().decides)
@@ -184,7 +184,7 @@ mod tests {
     /// All of it is a foreign service's, say, or held by runs that are full: the others are still to have one heir.
     #[test]
     fn a_stream_with_nothing_to_take_decides_nothing() {
-        let company = Company::default();
+        let company = SiblingStreams::default();
         let [one, other] = [(); 2].map(|()| company.membership());
         assert!(other.elsewhere().decides);
         one.plans(false, true);

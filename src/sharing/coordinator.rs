@@ -460,8 +460,8 @@ impl Coordinator {
             Outcome::Failed
                 if !given && !self.context.run.stop_when_caught_up && !report.had_no_time =>
             {
-                let reported = row.as_ref().and_then(|row| row.rests_until(now));
-                view.retry_at = reported.or(Some(now + FAILED_AGAIN));
+                let rests_until = row.as_ref().and_then(|row| row.rests_until(now));
+                view.retry_at = rests_until.or(Some(now + FAILED_AGAIN));
             }
             _ if given || report.was_asked => {}
             Outcome::Released | Outcome::Failed if self.context.run.outlasts_others() => {

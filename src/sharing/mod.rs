@@ -24,5 +24,5 @@ mod take;
 mod trouble;
 
 pub(crate) use account::StreamReport;
-pub(crate) use company::{Company, Membership};
+pub(crate) use company::{Membership, SiblingStreams};
 pub(crate) use coordinator::Coordinator;

@@ -164,7 +164,7 @@ async fn renew(opened: &OpenStream, context: &Context) -> Result<(), Problem> {
     check_identity(context, &row, &found)?;
     let gone = |gone: Timestamp| kept.map_or(gone, |kept| gone.min(kept));
     let retention =
-        found.retention.map(|reported| Retention { gone: gone(reported.gone), ..reported });
+        found.retention.map(|retention| Retention { gone: gone(retention.gone), ..retention });
     if retention.is_some() && retention != row.retention {
         row.retention = retention;
         let offered = StreamRow { retention, ..StreamRow::default() };
@@ -205,8 +205,8 @@ fn offer(
     stored: &StreamRow,
     now: Timestamp,
 ) -> StreamRow {
-    let reported = Some(description.arn.clone());
-    let arn = reported.filter(|arn| !arn.is_empty()).or_else(|| stream.arn().map(str::to_owned));
+    let described = Some(description.arn.clone());
+    let arn = described.filter(|arn| !arn.is_empty()).or_else(|| stream.arn().map(str::to_owned));
     known(StreamRow {
         arn,
         created_at: description.created_at,

@@ -50,7 +50,7 @@ pub(crate) enum Awaited {
 
 impl Awaited {
     /// The run ended before it came.
-    fn in_vain(&self) -> Problem {
+    fn timed_out(&self) -> Problem {
         let text = |what: &str| format!("the run ended before {what}");
         match self {
             Self::Kinesis(what) => {
@@ -65,7 +65,7 @@ impl Trouble {
     /// A stream that is to be opened.
     pub(crate) fn new() -> Self {
         let table = Awaited::Table("the lease table had been read".to_owned());
-        let opening = Some((Instant::now(), table.in_vain()));
+        let opening = Some((Instant::now(), table.timed_out()));
         let state = TroubleState { opening, ..TroubleState::default() };
         Self(Mutex::new(state))
     }
@@ -83,7 +83,7 @@ impl Trouble {
     /// A call is made that the opening waits for, if it is not over.
     pub(crate) fn waits(&self, what: &Awaited) {
         if let Some(opening) = &mut self.state().opening {
-            *opening = (Instant::now(), what.in_vain());
+            *opening = (Instant::now(), what.timed_out());
         }
     }
 

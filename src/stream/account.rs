@@ -156,15 +156,15 @@ mod tests {
         let now = Instant::now();
         let mut turns = Turns::new(now);
         times(&mut turns, now, 5);
-        let reported = now + Duration::from_millis(20);
-        turns.refused(now, reported);
+        let refused_at = now + Duration::from_millis(20);
+        turns.refused(now, refused_at);
         let next = turns.next();
         assert!(
-            next >= reported + RETRY.0 / 2 && next <= reported + RETRY.0,
+            next >= refused_at + RETRY.0 / 2 && next <= refused_at + RETRY.0,
             "{:?}",
-            next - reported
+            next - refused_at
         );
-        turns.refused(now, reported + Duration::from_millis(1));
+        turns.refused(now, refused_at + Duration::from_millis(1));
         assert_eq!(turns.next(), next);
         let after = times(&mut turns, next, 3);
         assert_eq!(after, [0, 100, 200], "one by one");

@@ -43,7 +43,7 @@ const MOST_RECORDS: u32 = 10_000;
 const LISTINGS: usize = 3;
 
 /// So many pages of a listing in a row that name no new shard lead nowhere, whatever their tokens are.
-const PAGES_IN_VAIN: usize = 8;
+const EMPTY_PAGES: usize = 8;
 
 /// How often a page of a listing is asked for that is throttled or gets no answer, and how long the
 /// first wait is; each one after it is twice as long.
@@ -134,7 +134,7 @@ impl KinesisSource {
         // By id: a page that comes twice names no shard twice.
         let mut shards = BTreeMap::<String, Shard>::new();
         let mut token: Option<String> = None;
-        let mut in_vain = 0;
+        let mut empty_pages = 0;
         loop {
             let before = shards.len();
             let page = match self.persistent_page(stream, token.as_deref()).await {
@@ -155,8 +155,8 @@ impl KinesisSource {
             if next.is_some() && next == token {
                 return Err(call.odd("a page leads to itself"));
             }
-            in_vain = if shards.len() > before { 0 } else { in_vain + 1 };
-            if next.is_some() && in_vain >= PAGES_IN_VAIN {
+            empty_pages = if shards.len() > before { 0 } else { empty_pages + 1 };
+            if next.is_some() && empty_pages >= EMPTY_PAGES {
                 return Err(call.odd("its pages lead on for ever, and name no other shard"));
             }
             token = next;

@@ -24,8 +24,8 @@ pub(crate) trait Consumer: Send + Sync {
 
 /// What is known of a stream by now.
 pub(crate) trait StreamFacts: Send + Sync {
-    /// The time by the service's clock, when a reply came that has `reported` it.
-    fn now(&self, reported: Option<Timestamp>) -> Timestamp;
+    /// The time by the service's clock, when a reply came that has reported it.
+    fn now(&self, server_time: Option<Timestamp>) -> Timestamp;
 
     /// How long it has kept its records, if it told.
     fn retention(&self) -> Option<Duration>;
@@ -74,7 +74,7 @@ pub(crate) trait Pages: Send {
     }
 
     /// Whether the shard did not get on, wherever it was opened.
-    fn is_in_vain(&self) -> bool {
+    fn is_stalled(&self) -> bool {
         false
     }
 }

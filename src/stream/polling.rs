@@ -129,8 +129,8 @@ impl Pages for Polled {
         self.asked
     }
 
-    fn is_in_vain(&self) -> bool {
-        self.progress.is_in_vain()
+    fn is_stalled(&self) -> bool {
+        self.progress.is_stalled()
     }
 }
 

@@ -70,8 +70,8 @@ impl Tip {
         lag: Option<Duration>,
         now: Timestamp,
     ) -> Option<ReadTo> {
-        let reported = lag.map(|lag| (lag, now));
-        let ((before, earlier), (lag, now)) = replace(&mut self.last, reported).zip(reported)?;
+        let sample = lag.map(|lag| (lag, now));
+        let ((before, earlier), (lag, now)) = replace(&mut self.last, sample).zip(sample)?;
         let both = before.max(lag);
         let first = *self.first.get_or_insert(both);
         // Less than what a later run looks back would be of no use to it.

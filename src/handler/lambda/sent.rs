@@ -208,7 +208,7 @@ mod tests {
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            reported = call => reported,
+            result = call => result,
             () = serving => unreachable!("it never ends"),
         }
     }

@@ -15,7 +15,7 @@ impl OncePerRun {
     pub(super) fn is_first(&self, run: &str) -> bool {
         // Nothing panics while it holds the lock.
         let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if runs.iter().any(|reported| reported == run) {
+        if runs.iter().any(|seen| seen == run) {
             return false;
         }
         if runs.len() == REMEMBERED {
@@ -32,12 +32,12 @@ mod tests {
 
     #[test]
     fn each_run_is_told_once_though_they_overlap() {
-        let reported = OncePerRun::default();
-        assert!(reported.is_first("a") && reported.is_first("b"));
-        assert!(!reported.is_first("a") && !reported.is_first("b"));
+        let once = OncePerRun::default();
+        assert!(once.is_first("a") && once.is_first("b"));
+        assert!(!once.is_first("a") && !once.is_first("b"));
         for n in 0..1_000 {
-            assert!(reported.is_first(&n.to_string()));
+            assert!(once.is_first(&n.to_string()));
         }
-        assert_eq!(reported.0.lock().unwrap().len(), REMEMBERED, "it does not grow");
+        assert_eq!(once.0.lock().unwrap().len(), REMEMBERED, "it does not grow");
     }
 }

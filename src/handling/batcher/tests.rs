@@ -22,9 +22,9 @@ enum Told {
 struct Sender(Inlet);
 
 impl Sender {
-    fn send(&self, reported: Told) -> Result<(), SendError<Records>> {
+    fn send(&self, input: Told) -> Result<(), SendError<Records>> {
         let Inlet { pages, ahead, .. } = &self.0;
-        match reported {
+        match input {
             Told::Page(page, more_coming) => {
                 let coming = more_coming && !page.entries.is_empty();
                 pages.send(page)?;
@@ -140,7 +140,7 @@ fn single(index: u64, key: Option<&str>, what: Disposition) -> Entry {
 
 /// The numbers of what comes, batch by batch, in brackets where it is broken and in round ones where
 /// it is passed.
-async fn reported(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
+async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
     let (sender, Lane { pages, ahead, .. }) = lane();
     (batcher.lane.pages, batcher.lane.ahead) = (pages, ahead);
     sender.send(Told::Page(Records::new(entries, Some(0)), false)).unwrap();
@@ -182,7 +182,7 @@ async fn what_cannot_be_handled_takes_nothing_along_that_stands_before_it() {
         (10, &["0 1 2", "[3]", "[4]", "(7)", "5 6", "[8]", "9"][..]),
         (2, &["0 1", "2", "[3]", "[4]", "5 6", "(7)", "[8]", "9"]),
     ] {
-        assert_eq!(reported(batcher(lane().1, size, 0), all()).await, expected, "{size}");
+        assert_eq!(batches_of(batcher(lane().1, size, 0), all()).await, expected, "{size}");
     }
 
     // With several lanes each looks through what others have of an aggregate.
@@ -203,8 +203,8 @@ async fn what_cannot_be_handled_takes_nothing_along_that_stands_before_it() {
             broken(6, Some(mine)),
             single(7, Some(mine), Disposition::Handle),
         ];
-        let reported = reported(batcher(keyed(number), 10, 0), entries).await;
-        assert_eq!(reported, ["0 2", "[6]", "7"], "lane {number}");
+        let batches_of = batches_of(batcher(keyed(number), 10, 0), entries).await;
+        assert_eq!(batches_of, ["0 2", "[6]", "7"], "lane {number}");
     }
 }
 
@@ -215,7 +215,7 @@ async fn what_the_filter_leaves_out_does_not_bring_a_broken_one_into_a_batch() {
     batcher.filter = Some(Arc::new(filter.unwrap()));
     let broken = single(4, Some("b"), Disposition::Broken("it is torn".into()));
     let entries = vec![aggregate(0, &["a", "b", "a", "b"]), broken, aggregate(5, &["a"])];
-    assert_eq!(reported(batcher, entries).await, ["(1 3)", "0 2", "[4]", "5"]);
+    assert_eq!(batches_of(batcher, entries).await, ["(1 3)", "0 2", "[4]", "5"]);
 }
 
 #[tokio::test(start_paused = true)]

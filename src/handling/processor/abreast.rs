@@ -78,7 +78,7 @@ impl Processor {
         let cancel_at = phases.cancel_at.get().copied().or(run.cancel_at);
         let left = |at: Instant| at.saturating_duration_since(Instant::now());
         if !replace(&mut ending.has_flushed, true)
-            && let Some(waiting) = self.batcher.at_hand(cancel_at.map(left), run)
+            && let Some(waiting) = self.batcher.take_pending(cancel_at.map(left), run)
         {
             return Some(Ready::Batch(waiting));
         }

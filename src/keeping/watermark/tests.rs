@@ -106,8 +106,8 @@ fn the_mark_stays_before_a_record_that_was_left_out() {
 #[test]
 fn tries_belong_to_what_follows_the_mark() {
     let items = items(&[0, 0, 0]);
-    let reported = Progress { attempts: Some(tries(2)), ..Progress::default() };
-    let mut mark = Watermark::opened(None, reported, BTreeSet::new());
+    let progress = Progress { attempts: Some(tries(2)), ..Progress::default() };
+    let mut mark = Watermark::opened(None, progress, BTreeSet::new());
     assert_eq!(mark.attempts(0).tries, 2, "of an earlier run");
     mark.tried(2, tries(1));
     assert_eq!(mark.standing().progress.unwrap().attempts.unwrap().tries, 2);
@@ -156,18 +156,18 @@ fn a_user_record_that_is_done_above_the_mark_takes_two_numbers() {
 
 #[test]
 fn that_a_run_had_no_time_for_what_follows_the_mark_is_told_until_it_rises() {
-    let reported = |mark: &Watermark| mark.standing().progress.unwrap().attempts;
+    let attempts = |mark: &Watermark| mark.standing().progress.unwrap().attempts;
     let [first, second, third] = [10, 20, 30].map(Timestamp::from_secs);
     let mut mark = Watermark::default();
     assert_eq!([mark.leave(first), mark.leave(second)], [first; 2], "two lanes of one run");
-    let progress = Progress { attempts: reported(&mark), ..Progress::default() };
+    let progress = Progress { attempts: attempts(&mark), ..Progress::default() };
     let mut mark = Watermark::opened(None, progress, BTreeSet::new());
     assert_eq!(mark.attempts(0), Attempts::default(), "no try was made");
     mark.tried(0, tries(1));
     assert_eq!(mark.leave(third), first);
-    assert_eq!(reported(&mark), Some(Attempts { left_at: Some(first), ..tries(1) }));
+    assert_eq!(attempts(&mark), Some(Attempts { left_at: Some(first), ..tries(1) }));
     done(&mut mark, &items(&[0]));
-    assert_eq!(reported(&mark), None);
+    assert_eq!(attempts(&mark), None);
     assert_eq!(mark.leave(third), third);
 }
 
@@ -177,8 +177,8 @@ fn since_when_the_first_record_waits_is_told_until_the_checkpoint_passes_it() {
     let waits = |mark: &Watermark| mark.standing().progress.unwrap().resume?.waits_since;
     let [begun, arrived] = [10, 20].map(Timestamp::from_secs);
     let begins = Resume { waits_since: Some(begun), ..Resume::default() };
-    let reported = Progress { resume: Some(begins), ..Progress::default() };
-    let mut mark = Watermark::opened(None, reported, BTreeSet::new());
+    let progress = Progress { resume: Some(begins), ..Progress::default() };
+    let mut mark = Watermark::opened(None, progress, BTreeSet::new());
     mark.reached(reached(0, 11, false));
     assert_eq!(waits(&mark), Some(begun), "nothing was read, and there may be more");
     mark.reached(reached(0, 9, true));
@@ -204,7 +204,7 @@ fn since_when_the_first_record_waits_is_told_until_the_checkpoint_passes_it() {
 #[test]
 fn a_record_that_comes_shows_that_the_shard_was_not_at_its_end() {
     let items = items(&[0, 0]);
-    let reported = |mark: &Watermark| {
+    let state = |mark: &Watermark| {
         let resume = mark.standing().progress.unwrap().resume.unwrap();
         (resume.empty_at.is_some(), resume.waits_since.is_some())
     };
@@ -213,14 +213,14 @@ fn a_record_that_comes_shows_that_the_shard_was_not_at_its_end() {
         mark.reached(reached(1, 10, true));
         if is_done_first {
             done(&mut mark, &items[..1]);
-            assert_eq!(reported(&mark), (true, false));
+            assert_eq!(state(&mark), (true, false));
         }
         mark.begins_with(1, Timestamp::from_secs(2));
         if !is_done_first {
             done(&mut mark, &items[..1]);
         }
         // Whoever reads the row takes the earlier of the two times.
-        assert_eq!(reported(&mark), (is_done_first, is_done_first));
+        assert_eq!(state(&mark), (is_done_first, is_done_first));
     }
 }
 
@@ -240,13 +240,13 @@ fn what_was_told_is_void_where_records_are_lost() {
     // §gap-is-counted
     let partial = Partial { sequence: SequenceNumber::parse("2").unwrap(), done: 2 };
     let attempts = Attempts { left_at: Some(Timestamp::from_secs(1)), ..tries(2) };
-    let reported = Progress { partial: Some(partial), attempts: Some(attempts), resume: None };
-    let mut mark = Watermark::opened(None, reported.clone(), BTreeSet::new());
+    let progress = Progress { partial: Some(partial), attempts: Some(attempts), resume: None };
+    let mut mark = Watermark::opened(None, progress.clone(), BTreeSet::new());
     mark.lack(0);
     assert_eq!((mark.attempts(0), mark.standing().progress), (tries(0), Some(Progress::default())));
-    let mut mark = Watermark::opened(None, reported.clone(), BTreeSet::new());
+    let mut mark = Watermark::opened(None, progress.clone(), BTreeSet::new());
     mark.lack(1);
-    assert_eq!(mark.standing().progress, Some(reported), "the gap is behind them");
+    assert_eq!(mark.standing().progress, Some(progress), "the gap is behind them");
 }
 
 #[test]

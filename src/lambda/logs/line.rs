@@ -41,11 +41,11 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let (mut timestamp, mut reported) = (String::new(), String::new());
+        let (mut timestamp, mut event_fields) = (String::new(), String::new());
         SystemTime.format_time(&mut Writer::new(&mut timestamp))?;
-        context.format_fields(Writer::new(&mut reported), event)?;
+        context.format_fields(Writer::new(&mut event_fields), event)?;
         let mut fields = Map::new();
-        add(&mut fields, &reported);
+        add(&mut fields, &event_fields);
         for span in context.event_scope().into_iter().flatten() {
             if let Some(said) = span.extensions().get::<FormattedFields<N>>() {
                 add(&mut fields, said);

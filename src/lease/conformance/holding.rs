@@ -78,7 +78,7 @@ async fn progress_is_stored_with_the_checkpoint_that_it_belongs_to(bench: &Bench
     let row = kept(bench.store.renew(&mut lease, &standing).await?)?;
     same(
         "its checkpoint",
-        row.attempts.and_then(|reported| reported.checkpoint),
+        row.attempts.and_then(|attempts| attempts.checkpoint),
         at("12")?.checkpoint,
     )?;
     let row = kept(bench.store.renew(&mut lease, &Standing::default()).await?)?;

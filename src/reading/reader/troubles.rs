@@ -66,7 +66,7 @@ impl Reader {
                 granted = &mut room => break granted,
                 () = sleep(LASTING) => {}
             }
-            if !share.is_empty_handed() {
+            if !share.holds_nothing() {
                 *stall = None;
                 continue;
             }
@@ -87,7 +87,7 @@ impl Reader {
     }
 
     /// What kept the run from getting on, though pages came.
-    pub(super) fn in_vain(&self, state: &ReaderState) -> Problem {
+    pub(super) fn stalled(&self, state: &ReaderState) -> Problem {
         let (stream, shard) = (&self.context.stream, &self.shard);
         let behind_ms = state.behind_ms.unwrap_or_default();
         let text = format!(

@@ -155,8 +155,8 @@ impl View {
     /// When the shard is tried again, where that is not now: the last try has failed, be it this run's or,
     /// as the row tells, another's.
     pub(super) fn again_at(&self, now: Timestamp) -> Option<Timestamp> {
-        let reported = self.row().and_then(|row| row.rests_until(now));
-        self.retry_at.max(reported).filter(|at| *at > now)
+        let rests_until = self.row().and_then(|row| row.rests_until(now));
+        self.retry_at.max(rests_until).filter(|at| *at > now)
     }
 
     /// What somebody has failed with on the shard, if nobody has tried it since. An older look does not tell:

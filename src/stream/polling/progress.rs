@@ -99,7 +99,7 @@ impl Headway {
     }
 
     /// Whether the shard was opened anew and did not get on either, for more than a minute in all.
-    pub(super) fn is_in_vain(&self) -> bool {
+    pub(super) fn is_stalled(&self) -> bool {
         self.anew > 0 && self.in_vain + self.stood > STANDSTILL
     }
 }
@@ -163,15 +163,15 @@ mod tests {
         let mut progress = Headway::new(None);
         for n in 1..4 {
             assert!(stands(&mut progress, |_| Some(9)).is_some());
-            assert_eq!((progress.begin_anew(), progress.is_in_vain()), (n, n > 1));
+            assert_eq!((progress.begin_anew(), progress.is_stalled()), (n, n > 1));
         }
         assert!(stands(&mut progress, |n| Some(900 - n)).is_none());
-        assert!(!progress.is_in_vain(), "it falls");
+        assert!(!progress.is_stalled(), "it falls");
         let mut short = Headway::new(Some(Duration::from_secs(40)));
         for n in 1..9 {
             assert!(stands(&mut short, |_| Some(9)).is_some());
             short.begin_anew();
-            assert_eq!(short.is_in_vain(), n > 6, "{n} times 10 s");
+            assert_eq!(short.is_stalled(), n > 6, "{n} times 10 s");
         }
     }
 
@@ -187,6 +187,6 @@ mod tests {
             stands
         });
         assert_eq!(stood.collect::<Vec<_>>(), [61, 122, 183, 244, 305, 366]);
-        assert!(progress.is_in_vain());
+        assert!(progress.is_stalled());
     }
 }

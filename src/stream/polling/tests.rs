@@ -13,8 +13,8 @@ use crate::time::{Clock, TestClock};
 struct Told(Arc<TestClock>);
 
 impl StreamFacts for Told {
-    fn now(&self, reported: Option<Timestamp>) -> Timestamp {
-        reported.unwrap_or_else(|| self.0.wall())
+    fn now(&self, server_time: Option<Timestamp>) -> Timestamp {
+        server_time.unwrap_or_else(|| self.0.wall())
     }
 
     fn has_kept(&self, _: Timestamp, _: Timestamp) {}
