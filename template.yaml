@@ -224,7 +224,7 @@ Parameters:
     Type: Number
     Default: 5000
     Description: Milliseconds before its timeout at which a run stops reading. At most a fifth of Timeout is used.
-    MinValue: 0
+    MinValue: 300
     MaxValue: 360000
   RelayMs:
     Type: String

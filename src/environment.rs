@@ -151,7 +151,7 @@ impl Environment {
         let subscriptions = self.config.subscriptions.clone();
         let Some(setting) = &self.config.on_failure else { return Ok(subscriptions) };
         let destination = destination::from_setting(setting, &self.aws_for_handlers);
-        let destination = destination.map_err(|error| Error::Aws(error.to_string()))?;
+        let destination = destination.map_err(Error::Destination)?;
         let with = |subscription: Subscription| subscription.on_failure(destination.clone());
         Ok(subscriptions.into_iter().map(with).collect())
     }

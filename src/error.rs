@@ -1,5 +1,6 @@
 //! What a broker or a function can fail with.
 
+use crate::destination::DestinationError;
 use crate::limit::ConfigError;
 use crate::problem::{Failure, texts};
 use crate::stream::StreamName;
@@ -57,8 +58,24 @@ pub enum Error {
     #[error("this run is to read none of the broker's streams ({})", names(.0))]
     NothingToRead(Vec<StreamName>),
     /// The AWS SDK has no region or no credentials.
-    #[error("{0}")]
-    Aws(String),
+    #[error("{message}")]
+    Aws {
+        /// What is missing, and what to set.
+        message: String,
+        /// The SDK's error, if it gave one.
+        source: Option<Box<dyn std::error::Error + Send + Sync>>,
+    },
+    /// The on-failure destination of the settings cannot be made.
+    #[error(transparent)]
+    Destination(DestinationError),
+    /// The process cannot serve invocations: it is not in Lambda, or has lost the runtime API.
+    #[error("{message}")]
+    Runtime {
+        /// What failed.
+        message: String,
+        /// The error of the runtime or of the system, if there was one.
+        source: Option<Box<dyn std::error::Error + Send + Sync>>,
+    },
     /// What a program's own code has failed with: see [`Error::other`].
     #[error(transparent)]
     Other(Box<dyn std::error::Error + Send + Sync>),

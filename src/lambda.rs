@@ -97,14 +97,12 @@ struct Function {
 async fn serve_function(function: Result<Function, ConfigError>) -> Result<(), Error> {
     logs::init();
     if std::env::var_os("AWS_LAMBDA_RUNTIME_API").is_none() {
-        return Err(Error::Aws(
-            "this is a Lambda function: deploy it, or start it with `cargo lambda watch` \
-             (AWS_LAMBDA_RUNTIME_API is not set)"
-                .to_owned(),
-        ));
+        let message = "this is a Lambda function: deploy it, or start it with `cargo lambda watch` \
+             (AWS_LAMBDA_RUNTIME_API is not set)";
+        return Err(Error::Runtime { message: message.to_owned(), source: None });
     }
-    let deaf = |error| Error::Aws(format!("the process cannot listen for signals: {error}"));
-    let signals = Signals::listen().map_err(deaf)?;
+    let signals = Signals::listen()
+        .map_err(|error| runtime_error("the process cannot listen for signals", error.into()))?;
     let ending = Arc::new(Shutdown::default());
     signal::until_signal(&ending, signals, invocations(Arc::new(function), ending.clone())).await
 }
@@ -145,7 +143,11 @@ async fn invocations(
         Ok::<(), lambda_runtime::Error>(())
     }));
     let ended = runtime.run().await;
-    ended.map_err(|error| Error::Aws(format!("the Lambda runtime ended: {}", causes(&*error))))
+    ended.map_err(|error| runtime_error("the Lambda runtime ended", error))
+}
+
+fn runtime_error(what: &str, source: lambda_runtime::Error) -> Error {
+    Error::Runtime { message: format!("{what}: {}", causes(&*source)), source: Some(source) }
 }
 
 /// CloudWatch finds the metrics in the log (§one-account).

@@ -89,6 +89,7 @@
 //! | `signals` | SIGTERM and SIGINT, for the function and the tool |
 //! | `panics` | what comes of a panic, in code of others or this crate's own |
 //! | `limit` | what a setting may be, for builders and environment |
+//! | `visits` | a count of steps, by which tests find work that grows faster than the stream |
 //! | `words` | texts of a bounded length |
 //! | [`time`] | timestamps and the injected clock |
 //!
@@ -196,7 +197,10 @@ mod worker;
 // What stands in signatures here, so that nobody has to guess a version.
 pub use async_trait::async_trait;
 pub use bytes::Bytes;
+pub use tokio::runtime::Handle;
 pub use tokio_util::sync::CancellationToken;
+#[cfg(feature = "esm")]
+pub use {aws_lambda_events, lambda_runtime};
 
 pub use broker::Broker;
 pub use destination::{Destination, Discard};

@@ -15,6 +15,7 @@ pub(crate) fn is_ahead(time: Timestamp, now: Timestamp) -> bool {
 /// What to do where the stream no longer has what follows a shard's position: nobody read the shard
 /// for longer than the stream keeps its records (§gap-is-counted).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum OnGap {
     /// Go on at the oldest record that is left. The gap is counted
     /// ([`Summary::gaps`](crate::Summary)) and logged with both of its ends.
@@ -27,6 +28,7 @@ pub enum OnGap {
 
 /// Where a shard begins that has no stored position. The names are Kinesis's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Position {
     /// At what arrives from now on, where "now" is when the stream was first opened with this lease
     /// table: later runs go on from there, so nothing is missed between them (§durable-latest).

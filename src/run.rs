@@ -14,7 +14,7 @@ use crate::stream::StreamName;
 const DEFAULT_MARGIN: Duration = Duration::from_secs(5);
 
 /// Less than this is no time to give shards back in.
-const LEAST_MARGIN: Duration = Duration::from_millis(300);
+const LEAST_MARGIN_MS: u64 = 300;
 
 /// The most of the margin that is kept for checkpoints and releases, after the handlers.
 const RELEASING: Duration = Duration::from_millis(1_500);
@@ -26,7 +26,8 @@ const REPORTING: Duration = Duration::from_millis(300);
 /// A day: nobody means a longer margin, or wait for a release.
 const LONGEST_MS: u64 = 24 * 3600 * 1000;
 
-pub(crate) const MARGIN: Limit = Limit::millis("MARGIN_MS", "Run::margin", 0..=LONGEST_MS);
+pub(crate) const MARGIN: Limit =
+    Limit::millis("MARGIN_MS", "Run::margin", LEAST_MARGIN_MS..=LONGEST_MS);
 
 pub(crate) const RELAY: Limit = Limit::millis("RELAY_MS", "Run::relay", 1..=LONGEST_MS);
 
@@ -102,9 +103,9 @@ impl Run {
         self
     }
 
-    /// Stops reading this long before the deadline, so that running handler calls can finish; at most
-    /// a fifth of the run, and a day. 5 s by default. A run without a deadline takes as long to end, at most, when it
-    /// is told to stop.
+    /// Stops reading this long before the deadline, so that running handler calls can finish. From 300 ms to a day,
+    /// 5 s by default; at most a fifth of the run is used. A run without a deadline takes as long to end, at most,
+    /// when it is told to stop.
     pub fn margin(mut self, margin: Duration) -> Self {
         self.margin = margin;
         self
@@ -212,7 +213,7 @@ impl Ends {
     /// The margin scales: it is at most a fifth of the total, so that a run of 3 s does work too.
     fn new(now: Instant, deadline: Instant, margin: Duration) -> Self {
         let fifth = deadline.saturating_duration_since(now) / 5;
-        Self::within(margin.max(LEAST_MARGIN).min(fifth), deadline)
+        Self::within(margin.min(fifth), deadline)
     }
 
     /// With a margin that is there before the deadline.
@@ -233,10 +234,7 @@ impl Ends {
         margin: Duration,
         stopped: Instant,
     ) -> (Instant, Instant) {
-        let ends = ends.unwrap_or_else(|| {
-            let margin = margin.max(LEAST_MARGIN);
-            Self::within(margin, stopped + margin)
-        });
+        let ends = ends.unwrap_or_else(|| Self::within(margin, stopped + margin));
         let early = ends.stop.saturating_duration_since(stopped);
         (ends.cancel - early, ends.end - early)
     }
@@ -281,7 +279,7 @@ mod tests {
     async fn a_service_has_its_margin_when_it_is_told_to_stop() {
         let now = Instant::now();
         for (margin, cancel, end) in
-            [(5_000, 3_500, 4_700), (30_000, 28_500, 29_700), (0, 150, 200)]
+            [(5_000, 3_500, 4_700), (30_000, 28_500, 29_700), (300, 150, 200)]
         {
             let steps = Ends::after_stop(None, Duration::from_millis(margin), now);
             let expected = [cancel, end].map(|millis| now + Duration::from_millis(millis));

@@ -108,7 +108,8 @@ class Api:
             self.module(item, path)
             return
         ends = {"struct": "{(;", "constant": ";"}.get(kind, "{")
-        self.lines.append(f"{path}: {self.head(item, ends)}")
+        is_open = "non_exhaustive" in str(item["attrs"])
+        self.lines.append(f"{path}: {'#[non_exhaustive] ' * is_open}{self.head(item, ends)}")
         for member in self.members(kind, what):
             self.lines.append(f"    {member}")
 

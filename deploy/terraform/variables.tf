@@ -332,8 +332,8 @@ variable "margin_ms" {
   default     = 5000
 
   validation {
-    condition     = var.margin_ms >= 0 && var.margin_ms <= 360000
-    error_message = "Expected: at least 0 and at most 360000."
+    condition     = var.margin_ms >= 300 && var.margin_ms <= 360000
+    error_message = "Expected: at least 300 and at most 360000."
   }
 }
 

@@ -178,7 +178,7 @@ fn whole_numbers_have_bounds() {
         ("MAX_SHARDS", "1"),
         ("RELAY_MS", "75000"),
         ("RUN_MS", "1"),
-        ("MARGIN_MS", "0"),
+        ("MARGIN_MS", "300"),
         ("POLL_MS", "200"),
         ("BATCH_SIZE", "10000"),
         ("MAXIMUM_BATCHING_WINDOW_IN_SECONDS", "300"),
@@ -187,14 +187,14 @@ fn whole_numbers_have_bounds() {
     assert_eq!(all.run.max_shards, NonZeroUsize::new(1));
     assert_eq!(all.run.relay.map(millis_of), Some(75_000));
     let read = &all.subscriptions[0].read;
-    assert_eq!([all.run_time, all.run.margin, read.pages.poll].map(millis_of), [1, 0, 200]);
+    assert_eq!([all.run_time, all.run.margin, read.pages.poll].map(millis_of), [1, 300, 200]);
     assert_eq!((read.batch_size, all.memory_mb), (10_000, 128));
     assert_eq!(read.batching_window, Duration::from_secs(300));
 
     refused("MAX_SHARDS", &["0", "-1", "all"], "shards from 1 to");
     refused("RELAY_MS", &["0", "1m", "86400001"], "milliseconds from 1 to 86400000");
     refused("RUN_MS", &["0", "6e4"], "milliseconds from 1 to");
-    refused("MARGIN_MS", &["-1", "5s"], "milliseconds from 0 to");
+    refused("MARGIN_MS", &["-1", "0", "299", "5s"], "milliseconds from 300 to");
     refused("POLL_MS", &["199", "0", "240001"], "milliseconds from 200 to 240000");
     refused("READ_SHARE", &["0", "0.001", "1.1", "-1", "NaN", "50%"], "a part from 0.01 to 1");
     refused("BATCH_SIZE", &["0", "10001", "1.5"], "records from 1 to 10000");

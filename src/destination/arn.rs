@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 /// A service that takes batches which are given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum Service {
     /// Amazon SQS: a queue.
     Sqs,

@@ -71,12 +71,15 @@ pub(crate) async fn with_credentials(
     let chain = chain(&aws, region, http, profile.clone());
     let make = move || -> BoxFuture<'static, SharedCredentialsProvider> { Box::pin(chain()) };
     let provider = Provider::new(Arc::new(SystemClock), make);
-    provider.try_out().await.map_err(|error| match profile {
-        Some(name) => Error::Aws(format!(
-            "the profile {name} does not exist, or gives no credentials ({})",
-            causes(&error)
-        )),
-        None => no_credentials(&error),
+    provider.try_out().await.map_err(|error| {
+        let message = match profile {
+            Some(name) => format!(
+                "the profile {name} does not exist, or gives no credentials ({})",
+                causes(&error)
+            ),
+            None => no_credentials(&error),
+        };
+        Error::Aws { message, source: Some(error.into()) }
     })?;
     let provider = SharedCredentialsProvider::new(provider);
     Ok(aws.into_builder().credentials_provider(provider).build())
@@ -127,10 +130,10 @@ fn no_region() -> Error {
         }
         _ => String::new(),
     };
-    Error::Aws(format!("there is no AWS region{profile}: set AWS_REGION"))
+    Error::Aws { message: format!("there is no AWS region{profile}: set AWS_REGION"), source: None }
 }
 
-fn no_credentials(error: &CredentialsError) -> Error {
+fn no_credentials(error: &CredentialsError) -> String {
     let is_nowhere = matches!(error, CredentialsError::CredentialsNotLoaded(_));
     let set = SOURCES.iter().filter_map(|name| {
         let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
@@ -146,11 +149,11 @@ fn no_credentials(error: &CredentialsError) -> Error {
     });
     let set = set.collect::<Vec<_>>().join(", ");
     let from = if set.is_empty() { String::new() } else { format!("; {set}") };
-    Error::Aws(format!(
+    format!(
         "there are no AWS credentials ({}{from}): give the function a role, or set \
          AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE",
         causes(error)
-    ))
+    )
 }
 
 type MakeProvider = dyn Fn() -> BoxFuture<'static, SharedCredentialsProvider> + Send + Sync;

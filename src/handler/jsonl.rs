@@ -33,6 +33,7 @@ const ABANDONED_CHECK: Duration = Duration::from_millis(500);
 
 /// Where JSON lines go.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum JsonlOutput {
     /// To standard output.
     Stdout,

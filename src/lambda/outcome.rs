@@ -36,11 +36,12 @@ impl InvocationError {
 impl From<Error> for InvocationError {
     fn from(error: Error) -> Self {
         let kind = match &error {
-            Error::Config(_) | Error::DuplicateSubscription(_) | Error::SameRows(_) => {
-                "Configuration"
-            }
+            Error::Config(_)
+            | Error::Destination(_)
+            | Error::DuplicateSubscription(_)
+            | Error::SameRows(_) => "Configuration",
             Error::UnknownStream { .. } | Error::NothingToRead(_) => "Event",
-            Error::Aws(_) => "Aws",
+            Error::Aws { .. } | Error::Runtime { .. } => "Aws",
             Error::Other(_) => "Other",
             Error::Failed { .. } => "Failed",
         };

@@ -45,6 +45,8 @@ pub enum Condition {
 }
 
 /// What is asked of one attribute. What is not there is neither equal to anything nor above or below it.
+///
+/// Exhaustive on purpose: a store that missed a new case would be wrong, so it must not compile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Test {
     /// It is not there.

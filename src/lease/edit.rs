@@ -3,6 +3,8 @@
 use super::value::{Attributes, Value};
 
 /// What a write does to one attribute.
+///
+/// Exhaustive on purpose: a store that missed a new case would be wrong, so it must not compile.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Edit<T> {
     /// Leave it alone.

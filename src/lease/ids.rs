@@ -87,6 +87,8 @@ impl fmt::Debug for LeaseKey {
 }
 
 /// How far a shard is done. Ordered: nothing comes after [`Checkpoint::ShardEnd`].
+///
+/// Exhaustive on purpose: these are the values that other readers of the table understand.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Checkpoint {
     /// All records up to and including this one are done.

@@ -74,6 +74,8 @@ pub const CLAIM_DURATION: Duration = Duration::from_secs(10);
 pub const FAILED_AGAIN: Duration = Duration::from_secs(55);
 
 /// What a conditional write did.
+///
+/// Exhaustive on purpose: a write is applied or it is not.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Update<R = Attributes> {
     /// It was applied; the row as it is now.

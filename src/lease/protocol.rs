@@ -146,6 +146,8 @@ pub struct Taken {
 }
 
 /// What came of an attempt to take a shard.
+///
+/// Exhaustive on purpose: a lease is taken or it is not.
 #[derive(Clone, Debug)]
 pub enum Acquire {
     /// It is ours.
@@ -155,6 +157,8 @@ pub enum Acquire {
 }
 
 /// What came of a write by an owner.
+///
+/// Exhaustive on purpose: a lease is kept or it is not.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Hold {
     /// It was applied; the row as it is now.

@@ -14,6 +14,8 @@ use crate::words::cut;
 pub type Attributes = BTreeMap<String, Value>;
 
 /// A value of an attribute.
+///
+/// Exhaustive on purpose: a store that missed a new case would be wrong, so it must not compile.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Value {
     /// A text.

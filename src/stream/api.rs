@@ -57,6 +57,8 @@ impl Shard {
 }
 
 /// Where an iterator starts. The names are Kinesis's.
+///
+/// Exhaustive on purpose: a source that missed a new case would be wrong, so it must not compile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
     /// At the oldest record that the stream still has.

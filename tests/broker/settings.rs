@@ -138,7 +138,11 @@ async fn what_cannot_be_meant_is_refused_and_not_changed() {
         ("maximum_record_age", subscription().maximum_record_age(secs(59))),
         ("maximum_record_age", subscription().maximum_record_age(Duration::MAX)),
     ];
-    let runs = [("margin", run().margin(Duration::MAX)), ("relay", run().relay(Duration::ZERO))];
+    let runs = [
+        ("margin", run().margin(Duration::ZERO)),
+        ("margin", run().margin(Duration::MAX)),
+        ("relay", run().relay(Duration::ZERO)),
+    ];
     let subscriptions = subscriptions.map(|(set, wrong)| (set, wrong.on_failure(Discard), run()));
     let runs = runs.map(|(set, wrong)| (set, subscription(), wrong));
     for (set, subscription, run) in subscriptions.into_iter().chain(runs) {

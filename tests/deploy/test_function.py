@@ -121,7 +121,7 @@ class Metrics(Deployed):
 
     def test_a_pause_rings(self):
         stack = self.deploy(Schedule="rate(1 hour)")
-        row = {"lease_key": {"S": "orders"}, "paused_at": {"N": str(int(time.time()) * 1000)}}
+        row = {"lease_key": {"S": "orders"}, "paused": {"S": "paused"}}
         self.aws.client("dynamodb").put_item(TableName=stack.ref("LeaseTable"), Item=row)
         self.assertEqual(self.watch(stack, self.aws.invoke(stack.environment)).ringing(stack, 60, 600), {"PausedAlarm"})
 

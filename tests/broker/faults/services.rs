@@ -61,10 +61,10 @@ async fn throttled_reads_lose_nothing_and_are_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_margin_shards_are_given_back_all_the_same() {
+async fn with_the_least_margin_shards_are_given_back_all_the_same() {
     let scene = Scene::new(2);
     let broker = scene.noting(HORIZON);
-    let summary = broker.run(Run::lasting(secs(20)).margin(secs(0))).await.unwrap();
+    let summary = broker.run(Run::lasting(secs(20)).margin(secs(3) / 10)).await.unwrap();
     assert!(!summary.stuck && summary.shards.iter().all(|s| s.outcome == Outcome::Released));
 }
 
