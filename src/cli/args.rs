@@ -176,7 +176,7 @@ pub(super) struct RedriveArguments {
     /// The SQS queue or S3 bucket (default: LEASEHOLD_ON_FAILURE)
     #[arg(long, value_name = "ARN")]
     pub(super) from: Option<DestinationArn>,
-    /// lambda:NAME or jsonl:PATH (default: LEASEHOLD_HANDLER)
+    /// lambda:NAME or jsonl:PATH, a regular file (default: LEASEHOLD_HANDLER)
     #[arg(long)]
     pub(super) handler: Option<String>,
     /// A shard's id or number; may be repeated (default: all shards)

@@ -1,4 +1,7 @@
-//! `redrive`: its progress goes to standard error, as the handler `jsonl:-` has standard output.
+//! `redrive`: which handlers it accepts, how it is stopped, and what it prints.
+
+use std::io;
+use std::path::Path;
 
 use tokio_util::sync::CancellationToken;
 
@@ -24,20 +27,19 @@ pub(super) async fn run(
             "no queue or bucket is given: use --from, --function or LEASEHOLD_ON_FAILURE",
         ));
     };
-    if apply && session.handler == HandlerSetting::Count {
-        let text = "a redrive needs a handler that keeps the records: use --handler lambda:NAME or jsonl:PATH";
-        return Err(ToolError::new(Exit::Usage, text));
-    }
     let is_inherited = global.function.is_some() && handler.is_none();
     if apply && is_inherited && matches!(session.handler, HandlerSetting::Jsonl(_)) {
         let text = "the function's jsonl: output is not on this machine: say with --handler where the records go";
         return Err(ToolError::new(Exit::Usage, text));
     }
+    let file = if apply { output_file(&session.handler)? } else { None };
     let mut redrive =
         operator.redrive(&operator.survey().await?, (&session.aws, from), shard, skip)?;
-    stop_on_signal(redrive.list.stop.clone())?;
+    stop_on_signal(redrive.list.stop.clone()).map_err(|error| {
+        ToolError::new(Exit::Failed, format!("cannot listen for signals: {error}"))
+    })?;
     let result = match redrive.collect().await {
-        Ok(()) if apply => handle(&mut redrive, session).await,
+        Ok(()) if apply => handle(&mut redrive, session, file).await,
         Ok(()) => list(&redrive.list, from.is_fifo()),
         failed => failed,
     };
@@ -47,11 +49,27 @@ pub(super) async fn run(
     }
 }
 
+/// The file that a handler writes to, if any. A handler that may not keep the records is refused: a pipe accepts
+/// them before its reader has done anything with them.
+fn output_file(handler: &HandlerSetting) -> Result<Option<&Path>, ToolError> {
+    // The handler creates a file that is missing, or says why it cannot.
+    let is_regular = |path: &Path| path.metadata().map_or(true, |found| found.is_file());
+    match handler {
+        HandlerSetting::Lambda(_) => Ok(None),
+        HandlerSetting::Jsonl(JsonlOutput::File(path)) if is_regular(path) => Ok(Some(path)),
+        HandlerSetting::Jsonl(_) | HandlerSetting::Count => Err(ToolError::new(
+            Exit::Usage,
+            "a redrive deletes each batch, so it needs a handler that keeps the records: use --handler \
+             lambda:NAME, or jsonl:PATH with a regular file (not standard output, a pipe or a device)",
+        )),
+    }
+}
+
 /// A call that is dropped goes on in the target, and the messages of a dropped receive stay hidden.
-fn stop_on_signal(stop: CancellationToken) -> Result<(), ToolError> {
-    let mut signals = Signals::listen().map_err(|error| {
-        ToolError::new(Exit::Failed, format!("cannot listen for signals: {error}"))
-    })?;
+fn stop_on_signal(stop: CancellationToken) -> io::Result<()> {
+    #[cfg(unix)]
+    stop_on_hangup(stop.clone())?;
+    let mut signals = Signals::listen()?;
     tokio::spawn(async move {
         let name = signals.next().await.name;
         progress(format!("{name}: stopping after the batch at hand; repeat it to quit at once."));
@@ -61,12 +79,31 @@ fn stop_on_signal(stop: CancellationToken) -> Result<(), ToolError> {
     Ok(())
 }
 
-async fn handle(redrive: &mut Redrive<'_>, session: &Session) -> Result<(), ToolError> {
+/// SIGHUP never ends the process at once: a terminal that closes may send it twice.
+#[cfg(unix)]
+fn stop_on_hangup(stop: CancellationToken) -> io::Result<()> {
+    use tokio::signal::unix::{SignalKind, signal};
+
+    // Listening would undo `nohup`. Only Linux shows the ignored signals to safe code; SIGHUP is the lowest bit.
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = |line: &str| u128::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok();
+    if status.lines().find_map(mask).is_some_and(|ignored| ignored & 1 == 1) {
+        return Ok(());
+    }
+    let mut hangup = signal(SignalKind::hangup())?;
+    tokio::spawn(async move {
+        hangup.recv().await;
+        stop.cancel();
+    });
+    Ok(())
+}
+
+async fn handle(
+    redrive: &mut Redrive<'_>,
+    session: &Session,
+    file: Option<&Path>,
+) -> Result<(), ToolError> {
     let handler = session.handler.build(session.target_timeout, &session.aws);
-    let file = match &session.handler {
-        HandlerSetting::Jsonl(JsonlOutput::File(path)) => Some(path.as_path()),
-        _ => None,
-    };
     let (mut batches, mut records) = (0, 0);
     while let Some(batch) = redrive.step(&handler, file).await? {
         (batches, records) = (batches + 1, records + batch.records);

@@ -147,7 +147,22 @@ async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolError> {
         return Err(ToolError::new(Exit::Usage, text));
     }
     let aws = with_credentials(aws, http, global.profile.clone()).await;
-    aws.map_err(|error| ToolError::new(Exit::Denied, error.to_string()))
+    aws.map_err(|error| without_credentials(error.to_string(), global.profile.as_deref()))
+}
+
+/// For a profile that signs in, the SDK asks for a cargo feature, which is no help to an operator. It passes that
+/// error on only as text.
+fn without_credentials(error: String, profile: Option<&str>) -> ToolError {
+    if !error.contains("cargo feature") {
+        return ToolError::new(Exit::Denied, error);
+    }
+    let option = profile.map(|name| format!(" --profile {name}")).unwrap_or_default();
+    let how = if profile.is_some() { " with --region instead of --profile" } else { "" };
+    let text = format!(
+        "this tool cannot sign in through IAM Identity Center (SSO) or `aws login`: run \
+         `eval \"$(aws configure export-credentials{option} --format env)\"`, then repeat the command{how}"
+    );
+    ToolError::new(Exit::Denied, text)
 }
 
 async fn variables_of(

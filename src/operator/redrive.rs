@@ -6,6 +6,7 @@ mod queue;
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use async_trait::async_trait;
@@ -213,13 +214,21 @@ impl Redrive<'_> {
     }
 }
 
-/// Forces a file to the disk: it is about to be the only copy. A pipe or a device has nothing to force.
+/// Forces a file to the disk: it is about to be the only copy.
 fn sync(path: &Path) -> Result<(), ToolError> {
-    let synced = path.metadata().and_then(|found| match found.is_file() {
-        true => File::options().append(true).open(path)?.sync_all(),
-        false => Ok(()),
+    let synced = path.canonicalize().and_then(|file| {
+        File::options().append(true).open(&file)?.sync_all()?;
+        // The name of a new file is in its directory, and the handler may create the file with any batch.
+        let Some(directory) = file.parent().filter(|_| cfg!(unix)) else { return Ok(()) };
+        File::open(directory)?.sync_all().or_else(|error| match error.kind() {
+            // Some file systems cannot sync a directory.
+            ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
+            _ => Err(error),
+        })
     });
-    synced.map_err(|error| ToolError::new(Exit::Failed, format!("cannot sync {path:?}: {error}")))
+    synced.map_err(|error| {
+        ToolError::new(Exit::Failed, format!("cannot sync {path:?} or its directory: {error}"))
+    })
 }
 
 /// The user record of this number in an aggregate; without a number, the record as it is.

@@ -95,6 +95,23 @@ async fn options_win_over_the_environment() {
     tool.fails(&line, 3, "does not exist in eu-north-1").await;
 }
 
+#[tokio::test]
+async fn a_profile_that_signs_in_is_told_how_to_export_its_keys() {
+    let config = tempfile::NamedTempFile::new().unwrap();
+    let profiles = "[profile sso]\nsso_session = work\nsso_account_id = 123456789012\nsso_role_name = ops\n\
+        [sso-session work]\nsso_region = us-east-1\nsso_start_url = https://example.com/start\n\
+        [profile role]\nsource_profile = sso\nrole_arn = arn:aws:iam::123456789012:role/ops\n\
+        [profile login]\nlogin_session = arn:aws:iam::123456789012:user/ops\n";
+    std::fs::write(&config, profiles).unwrap();
+    let tool = Tool(Vec::new()).with("AWS_CONFIG_FILE", config.path().display());
+    let line = "status --stream orders --table leases --region us-east-1";
+    for name in ["sso", "role", "login"] {
+        let advice = format!("aws configure export-credentials --profile {name} --format env");
+        tool.fails(&format!("{line} --profile {name}"), 4, &advice).await;
+    }
+    tool.with("AWS_PROFILE", "sso").fails(line, 4, "export-credentials --format env").await;
+}
+
 /// §check-changes-nothing
 #[tokio::test]
 async fn check_makes_every_call_of_the_function_and_names_all_that_are_denied() {

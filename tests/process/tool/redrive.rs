@@ -44,7 +44,25 @@ async fn given_up(world: &World, arn: &str, batches: &[FailedBatch]) -> Tool {
         destination.put(batch).await.unwrap();
     }
     let tool = Tool::of(world).with("AWS_ENDPOINT_URL", Moto::shared().url());
-    tool.with("LEASEHOLD_ON_FAILURE", arn).with("LEASEHOLD_HANDLER", "jsonl:-")
+    tool.with("LEASEHOLD_ON_FAILURE", arn)
+}
+
+impl Tool {
+    /// What a redrive with these options writes to a new file.
+    async fn exported(&self, options: &str) -> String {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("records");
+        self.ok(&format!("redrive --apply --handler jsonl:{} {options}", file.display())).await;
+        std::fs::read_to_string(file).unwrap()
+    }
+
+    /// A redrive with these options [fails](Self::fails) before it handles a record.
+    async fn exports_nothing(&self, options: &str, code: i32, part: &str) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let line = format!("redrive --apply --handler jsonl:{} {options}", file.path().display());
+        self.fails(&line, code, part).await;
+        assert_eq!(std::fs::read_to_string(file).unwrap(), "");
+    }
 }
 
 /// Leaves one batch, which is of another namespace.
@@ -77,8 +95,8 @@ async fn stops_at_a_failure_and_goes_on_there(arn: &str) {
     assert_eq!(records[0]["kinesis"]["data"], "/wA=");
     assert_eq!(records[0]["kinesis"]["approximateArrivalTimestamp"], 1_700_000_000.123);
 
-    assert_eq!(sequences(&tool.ok(&format!("redrive --apply --skip {poison}")).await), ["20"]);
-    assert_eq!(sequences(&tool.ok("redrive --apply").await), ["11", "12"]);
+    assert_eq!(sequences(&tool.exported(&format!("--skip {poison}")).await), ["20"]);
+    assert_eq!(sequences(&tool.exported("").await), ["11", "12"]);
 }
 
 #[tokio::test]
@@ -98,12 +116,12 @@ async fn a_fifo_queue_is_redriven_parents_first_and_not_while_messages_are_hidde
         (1..=14).map(|number| failed(&world, u32::from(number > 12), &[number])).collect();
     let tool = given_up(&world, &queue.arn, &batches).await;
     let expected: Vec<_> = (1..=14).map(|number| number.to_string()).collect();
-    assert_eq!(sequences(&tool.ok("redrive --apply").await), expected);
+    assert_eq!(sequences(&tool.exported("").await), expected);
     assert!(queue.bodies().await.is_empty());
 
     given_up(&world, &queue.arn, &[failed(&world, 0, &[15])]).await;
     queue.hide_one().await;
-    tool.fails("redrive --apply", 5, "hidden").await;
+    tool.exports_nothing("", 5, "hidden").await;
 }
 
 /// As after a redrive that was killed.
@@ -113,7 +131,7 @@ async fn nothing_overtakes_a_hidden_message() {
     let tool =
         given_up(&world, &queue.arn, &[failed(&world, 0, &[1]), failed(&world, 0, &[2])]).await;
     queue.hide_one().await;
-    assert_eq!(tool.fails("redrive --apply", 5, "hidden").await, "");
+    tool.exports_nothing("", 5, "hidden").await;
     assert_eq!(queue.bodies().await.len(), 1);
 }
 
@@ -135,7 +153,7 @@ async fn a_record_that_did_not_fit_into_its_message_comes_from_the_stream() {
         &[FailedBatch { records: [large].into(), ..failed(&world, 0, &[]) }],
     )
     .await;
-    let line: Value = serde_json::from_str(&tool.ok("redrive --apply").await).unwrap();
+    let line: Value = serde_json::from_str(&tool.exported("").await).unwrap();
     assert!(line["partition_key"] == "large" && line["data"].as_str().unwrap().len() == 400_000);
 }
 
@@ -170,18 +188,16 @@ async fn scripted(
     Tool::of(world)
         .with("AWS_ENDPOINT_URL_SQS", serve(axum::Router::new().fallback(answer)).await)
         .with("LEASEHOLD_ON_FAILURE", format!("arn:aws:sqs:us-east-1:123456789012:{name}"))
-        .with("LEASEHOLD_HANDLER", "jsonl:-")
 }
 
 /// As when the work on a parent takes longer than the messages of its children stay hidden.
 #[tokio::test]
 async fn messages_that_come_again_do_not_end_a_shard_of_a_fifo_queue() {
-    let (world, file) = (world(1).await, tempfile::NamedTempFile::new().unwrap());
+    let world = world(1).await;
     let receives: [&[_]; _] =
         [&[(0, 1), (1, 3), (2, 4)], &[], &[], &[(1, 3)], &[(2, 4)], &[(0, 2)]];
     let tool = scripted(&world, "slow.fifo", [[4, 0], [1, 3]], &receives).await;
-    tool.ok(&format!("redrive --apply --handler jsonl:{}", file.path().display())).await;
-    assert_eq!(sequences(&std::fs::read_to_string(file).unwrap()), ["1", "2", "3", "4"]);
+    assert_eq!(sequences(&tool.exported("").await), ["1", "2", "3", "4"]);
 }
 
 /// The reply with the one message that was counted is lost, and another message has arrived since.
@@ -189,14 +205,14 @@ async fn messages_that_come_again_do_not_end_a_shard_of_a_fifo_queue() {
 async fn a_new_message_does_not_make_up_for_a_hidden_one() {
     let world = world(1).await;
     let tool = scripted(&world, "busy", [[1, 0], [0, 2]], &[&[(0, 2)]]).await;
-    assert_eq!(tool.fails("redrive --apply", 5, "order cannot be kept").await, "");
+    tool.exports_nothing("", 5, "order cannot be kept").await;
 }
 
 #[tokio::test]
 async fn a_failure_also_says_if_messages_stay_hidden() {
     let world = world(1).await;
     let tool = scripted(&world, "denied", [[1, 0], [0, 1]], &[&[(0, 1)]]).await;
-    let [_, error] = tool.run("redrive --apply --handler jsonl:/", 1).await;
+    let [_, error] = tool.run("redrive --apply --handler jsonl:/no/such/file", 1).await;
     assert!(error.contains("handler failed") && error.contains("stay hidden"), "{error}");
 }
 
@@ -204,7 +220,7 @@ async fn a_failure_also_says_if_messages_stay_hidden() {
 async fn a_mistyped_skip_handles_nothing() {
     let (world, bucket) = (world(1).await, bucket("mistyped").await);
     let tool = given_up(&world, &bucket.arn, &[failed(&world, 0, &[1])]).await;
-    assert_eq!(tool.fails("redrive --apply --skip typo", 3, "no batch typo").await, "");
+    tool.exports_nothing("--skip typo", 3, "no batch typo").await;
     assert_eq!(bucket.objects().await.len(), 1);
 }
 
@@ -221,25 +237,64 @@ async fn an_archived_object_can_be_skipped() {
     );
 }
 
+/// Standard output is a pipe here.
 #[tokio::test]
-async fn sigterm_finishes_the_batch_and_gives_the_rest_back() {
-    static PROCESS: OnceLock<u32> = OnceLock::new();
-    let (world, queue) = (world(1).await, queue("terminated").await);
-    let target = Target::start(|_| {
-        Command::new("sh")
-            .arg("-c")
-            .arg(format!("kill {}", PROCESS.get().unwrap()))
-            .status()
-            .unwrap();
+async fn records_are_not_moved_into_a_pipe_or_a_device() {
+    let (world, bucket) = (world(1).await, bucket("piped").await);
+    let tool = given_up(&world, &bucket.arn, &[failed(&world, 0, &[1])]).await;
+    for output in ["-", "/dev/stdout", "/dev/null"] {
+        tool.fails(&format!("redrive --apply --handler jsonl:{output}"), 2, "regular file").await;
+    }
+    assert!(tool.ok("redrive --handler jsonl:-").await.contains("1 batch with"));
+}
+
+/// Redrives two batches from a queue of this name, started by `env` with `option`, and sends signals during each call.
+/// Returns the exit code, the number of calls, and how many messages are visible afterwards.
+async fn signalled(
+    name: &str,
+    option: &str,
+    signals: &'static [&str],
+) -> (Option<i32>, u64, usize) {
+    let (world, queue) = (world(1).await, queue(name).await);
+    let id = Arc::new(OnceLock::<u32>::new());
+    let known = id.clone();
+    let target = Target::start(move |_| {
+        for signal in signals {
+            let kill = format!("kill -{signal} {}", known.get().unwrap());
+            Command::new("sh").arg("-c").arg(kill).status().unwrap();
+        }
         Reply::ok(json!(null))
     })
     .await;
     let tool =
         given_up(&world, &queue.arn, &[failed(&world, 0, &[1]), failed(&world, 0, &[2])]).await;
     let tool = tool.with("AWS_ENDPOINT_URL_LAMBDA", target.url());
-    let mut process = tool.command("redrive --apply --handler lambda:target").spawn().unwrap();
-    PROCESS.set(process.id()).unwrap();
+    let mut command = Command::new("env");
+    command.env_clear().envs(tool.0).args([option, env!("CARGO_BIN_EXE_leasehold")]);
+    let mut process =
+        command.args(["redrive", "--apply", "--handler=lambda:target"]).spawn().unwrap();
+    id.set(process.id()).unwrap();
     let status = within("its end", tokio::task::spawn_blocking(move || process.wait())).await;
-    assert_eq!(status.unwrap().unwrap().code(), Some(1));
-    assert_eq!((target.calls(), queue.bodies().await.len()), (1, 1));
+    (status.unwrap().unwrap().code(), target.calls(), queue.bodies().await.len())
+}
+
+#[tokio::test]
+async fn sigterm_finishes_the_batch_and_gives_the_rest_back() {
+    assert_eq!(signalled("terminated", "--", &["TERM"]).await, (Some(1), 1, 1));
+}
+
+/// When a terminal closes, both the shell and the kernel may send one.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn sighup_does_the_same_even_if_it_comes_twice() {
+    assert_eq!(
+        signalled("hung-up", "--default-signal=HUP", &["HUP", "HUP"]).await,
+        (Some(1), 1, 1)
+    );
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn sighup_stays_ignored_under_nohup() {
+    assert_eq!(signalled("nohup", "--ignore-signal=HUP", &["HUP"]).await, (Some(0), 2, 0));
 }
