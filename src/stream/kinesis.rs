@@ -1,6 +1,7 @@
 //! Kinesis through the AWS SDK.
 
 mod body;
+mod decoder;
 mod fault;
 
 use std::collections::{BTreeMap, HashMap};
@@ -20,7 +21,7 @@ use aws_smithy_runtime_api::client::result::SdkError;
 use aws_smithy_types::DateTime;
 use tokio::time::sleep;
 
-use self::body::Gather;
+use self::body::FirstRecords;
 use self::fault::KinesisCall;
 use super::{KinesisApi, Page, Shard, SourceError, Start, StreamDescription, StreamName};
 use crate::aws::{
@@ -54,6 +55,7 @@ const PAGE_RETRY: Duration = Duration::from_millis(200);
 ///
 /// The client's endpoint, credentials and region are kept; its retries and timeouts are replaced
 /// by ones that suit a reader. A stream that is given by an ARN of another region is read there.
+/// Records are decoded as they arrive, so the client's interceptors do not find them in the output of `GetRecords`.
 #[derive(Debug)]
 pub struct KinesisSource {
     home: Client,
@@ -308,17 +310,19 @@ impl KinesisApi for KinesisSource {
             .limit(limit.clamp(1, MOST_RECORDS).cast_signed());
         let send = || {
             let (date, watch) = date();
-            let sent = request.clone().customize().interceptor(watch).interceptor(Gather).send();
-            async move { sent.await.map(|answer| (answer, date.get().copied())) }
+            let first = FirstRecords::default();
+            let sent =
+                request.clone().customize().interceptor(watch).interceptor(first.clone()).send();
+            async move { sent.await.map(|answer| (first.take(), answer, date.get().copied())) }
         };
         let call = self.call("GetRecords", stream);
         let sent = self.keys.signed(send).await;
-        let (answer, date) = sent.map_err(|error| {
+        let (first, answer, date) = sent.map_err(|error| {
             let failed = call.failed(&SdkFailure::of(&error));
             if is_cut_short(&error) { failed.cut_short() } else { failed }
         })?;
         // The next reply may have the numbers of the same records.
-        let page = page(answer).map_err(|odd| call.odd(&odd.to_string()))?;
+        let page = page(first, answer).map_err(|odd| call.odd(&odd.to_string()))?;
         Ok(Page { server_time: date, ..page })
     }
 }
@@ -368,9 +372,14 @@ fn is_cut_short<E>(error: &SdkError<E, HttpResponse>) -> bool {
     }
 }
 
-fn page(answer: GetRecordsOutput) -> Result<Page, NotASequenceNumber> {
+/// The page of a reply out of which these first `records` were taken.
+fn page(mut records: Vec<Record>, answer: GetRecordsOutput) -> Result<Page, NotASequenceNumber> {
+    records.reserve_exact(answer.records.len());
+    for read in answer.records {
+        records.push(record(read)?);
+    }
     Ok(Page {
-        records: answer.records.into_iter().map(record).collect::<Result<_, _>>()?,
+        records,
         next: answer.next_shard_iterator.filter(|iterator| !iterator.is_empty()),
         behind_ms: answer.millis_behind_latest.and_then(|millis| u64::try_from(millis).ok()),
         server_time: None,

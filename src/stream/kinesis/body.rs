@@ -1,9 +1,10 @@
-//! The body of a page, gathered in one buffer as it arrives.
+//! The body of a page, decoded as it arrives.
 //!
-//! The SDK keeps every chunk of a reply until the last has come, and then copies them together: the page is in
-//! memory twice, and the connection needs a new buffer for each read. A body of one chunk it takes as it is.
+//! The SDK keeps every chunk of a reply until the last has come, copies them together, and decodes them then: that
+//! takes several times the memory of the records, and most of the time that a reader spends.
 
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use aws_smithy_runtime_api::box_error::BoxError;
@@ -15,16 +16,27 @@ use aws_smithy_types::config_bag::ConfigBag;
 use bytes::Bytes;
 use http_body::{Body, Frame};
 
-/// The most that is reserved on the word of a header: 10 MiB in base64, and 10,000 records around them.
-const LARGEST_PAGE: usize = 20 << 20;
+use super::decoder::PageDecoder;
+use crate::record::Record;
 
-/// Has a reply's body gathered, if it announces the length of a page.
-#[derive(Debug)]
-pub(super) struct Gather;
+/// The first records of one call's reply. The SDK's output has those that follow them, if any.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FirstRecords(Arc<Mutex<Vec<Record>>>);
 
-impl Intercept for Gather {
+impl FirstRecords {
+    /// They count only if the call has succeeded.
+    pub(super) fn take(&self) -> Vec<Record> {
+        self.replace(Vec::new())
+    }
+
+    fn replace(&self, records: Vec<Record>) -> Vec<Record> {
+        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), records)
+    }
+}
+
+impl Intercept for FirstRecords {
     fn name(&self) -> &'static str {
-        "Gather"
+        "FirstRecords"
     }
 
     fn modify_before_deserialization(
@@ -34,23 +46,22 @@ impl Intercept for Gather {
         _: &mut ConfigBag,
     ) -> Result<(), BoxError> {
         let response = context.response_mut();
-        let length = response.headers().get("content-length").and_then(|text| text.parse().ok());
-        if let Some(length) = length.filter(|length| *length <= LARGEST_PAGE) {
-            let buffer = Some(Vec::with_capacity(length));
-            let gathered = Gathered { chunks: response.take_body(), buffer };
-            *response.body_mut() = SdkBody::from_body_1_x(gathered);
-        }
+        let (chunks, decoder) = (response.take_body(), Some(PageDecoder::default()));
+        let body = DecodingBody { chunks, decoder, records: self.clone() };
+        *response.body_mut() = SdkBody::from_body_1_x(body);
         Ok(())
     }
 }
 
-struct Gathered {
+/// Yields one chunk: the reply without its first records.
+struct DecodingBody {
     chunks: SdkBody,
-    /// `None` once it was handed on.
-    buffer: Option<Vec<u8>>,
+    /// `None` once that was handed on.
+    decoder: Option<PageDecoder>,
+    records: FirstRecords,
 }
 
-impl Body for Gathered {
+impl Body for DecodingBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -58,15 +69,18 @@ impl Body for Gathered {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let Self { chunks, buffer } = self.get_mut();
-        while let Some(buffer) = buffer.as_mut()
+        let Self { chunks, decoder, records } = self.get_mut();
+        while let Some(decoder) = decoder.as_mut()
             && let Some(frame) = ready!(Pin::new(&mut *chunks).poll_frame(context))
         {
             if let Some(chunk) = frame?.data_ref() {
-                buffer.extend_from_slice(chunk);
+                decoder.push(chunk);
             }
         }
-        Poll::Ready(buffer.take().map(|whole| Ok(Frame::data(whole.into()))))
+        let Some(decoder) = decoder.take() else { return Poll::Ready(None) };
+        let (first, rest) = decoder.finish();
+        records.replace(first);
+        Poll::Ready(Some(Ok(Frame::data(rest.into()))))
     }
 }
 
@@ -87,8 +101,8 @@ mod tests {
     const PAGE: &[u8] =
         br#"{"Records":[{"SequenceNumber":"7","Data":"b25l"}],"NextShardIterator":"next"}"#;
 
-    /// A byte every 100 ms.
-    struct Trickle(Bytes, Interval);
+    /// So many bytes every 100 ms.
+    struct Trickle(Bytes, usize, Interval);
 
     impl Body for Trickle {
         type Data = Bytes;
@@ -101,34 +115,42 @@ mod tests {
             if self.0.is_empty() {
                 return Poll::Ready(None);
             }
-            ready!(self.1.poll_tick(context));
-            Poll::Ready(Some(Ok(Frame::data(self.0.split_to(1)))))
+            ready!(self.2.poll_tick(context));
+            let size = self.1.min(self.0.len());
+            Poll::Ready(Some(Ok(Frame::data(self.0.split_to(size)))))
         }
     }
 
-    /// Sends the page, and announces this length.
-    #[derive(Debug)]
-    struct Announcing(usize);
+    /// Answers each call with the same body.
+    #[derive(Clone, Debug)]
+    struct Canned {
+        body: Bytes,
+        chunk: usize,
+        announced: usize,
+    }
 
-    impl HttpConnector for Announcing {
+    impl HttpConnector for Canned {
         fn call(&self, _: HttpRequest) -> HttpConnectorFuture {
-            let body = Trickle(PAGE.into(), interval(Duration::from_millis(100)));
+            let body = Trickle(self.body.clone(), self.chunk, interval(Duration::from_millis(100)));
             let mut reply =
                 HttpResponse::new(200.try_into().unwrap(), SdkBody::from_body_1_x(body));
-            reply.headers_mut().insert("content-length", self.0.to_string());
+            reply.headers_mut().insert("content-length", self.announced.to_string());
             HttpConnectorFuture::ready(Ok(reply))
         }
     }
 
-    async fn read(announced: usize) -> Result<Page, SourceError> {
+    fn client(reply: Canned) -> aws_sdk_kinesis::Client {
         let config = aws_sdk_kinesis::Config::builder()
             .behavior_version(BehaviorVersion::latest())
             .region(Region::new("us-east-1"))
             .credentials_provider(Credentials::new("id", "secret", None, None, "test"))
-            .http_client(http_client_fn(move |_, _| {
-                SharedHttpConnector::new(Announcing(announced))
-            }));
-        let source = KinesisSource::new(&aws_sdk_kinesis::Client::from_conf(config.build()));
+            .retry_config(crate::aws::no_retries())
+            .http_client(http_client_fn(move |_, _| SharedHttpConnector::new(reply.clone())));
+        aws_sdk_kinesis::Client::from_conf(config.build())
+    }
+
+    async fn read(announced: usize) -> Result<Page, SourceError> {
+        let source = KinesisSource::new(&client(Canned { body: PAGE.into(), chunk: 1, announced }));
         source.records(&"orders".parse().unwrap(), "iterator", 1).await
     }
 
@@ -140,5 +162,64 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn no_memory_is_reserved_for_a_length_that_no_page_has() {
         assert_eq!(read(usize::MAX).await.unwrap().records.len(), 1);
+    }
+
+    /// Mostly the first.
+    fn usually<'a>(rng: &mut fastrand::Rng, all: &[&'a str]) -> &'a str {
+        all[if rng.u8(..6) == 0 { rng.usize(..all.len()) } else { 0 }]
+    }
+
+    fn any_record(rng: &mut fastrand::Rng) -> String {
+        let number = format!("\"{}\"", rng.u128(..));
+        let time = format!("1.7{:011}E9", rng.u64(..100_000_000_000));
+        let members: [(&str, &[&str]); 5] = [
+            ("SequenceNumber", &[&number, r#""007""#, r#""x""#, "7", "null", ""]),
+            ("Data", &[r#""b25l""#, r#""\/w==""#, r#""""#, r#""b2""#, "null", ""]),
+            ("PartitionKey", &[r#""k""#, r#""é\"},{\ud83d\ude00""#, r#""""#, "null", ""]),
+            (
+                "ApproximateArrivalTimestamp",
+                &[&time, "1700000000", "0", "-1.5", "1e30", "null", ""],
+            ),
+            ("Future", &["", r#"{"Records":[{}]}"#]),
+        ];
+        let members = members.map(|(name, values)| (name, usually(rng, values)));
+        let present = members.iter().filter(|(_, value)| !value.is_empty());
+        let mut members: Vec<_> =
+            present.map(|(name, value)| format!("\"{name}\":{value}")).collect();
+        rng.shuffle(&mut members);
+        format!("{{{}}}", members.join(","))
+    }
+
+    fn any_reply(rng: &mut fastrand::Rng) -> Vec<u8> {
+        let decoy = format!(r#""Records":[{}]"#, any_record(rng));
+        let (nested, longer) = (format!(r#""Future":{{{decoy}}},"#), format!(r#""a\{decoy},"#));
+        let head = usually(rng, &[r#""MillisBehindLatest":5,"#, "", " ", &nested, &longer]);
+        let records: Vec<_> = (0..rng.usize(..6)).map(|_| any_record(rng)).collect();
+        let records = records.join(usually(rng, &[",", ", ", "", ",,", ",null,"]));
+        let tail = usually(rng, &[r#"],"NextShardIterator":"next"}"#, "]}", ",]}", " ]}", ""]);
+        let mut reply = format!(r#"{{{head}"Records":[{records}{tail}"#).into_bytes();
+        if rng.u8(..10) == 0 {
+            reply.truncate(rng.usize(1..reply.len()));
+        }
+        reply
+    }
+
+    /// §no-reply-alone. `SEEDS` tries more of them.
+    #[tokio::test(start_paused = true)]
+    async fn any_reply_in_any_chunks_means_what_it_means_to_the_sdk_alone() {
+        for seed in 0..std::env::var("SEEDS").map_or(300, |seeds| seeds.parse().unwrap()) {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let body = Bytes::from(any_reply(&mut rng));
+            let reply =
+                Canned { body: body.clone(), chunk: rng.usize(20..400), announced: body.len() };
+            let client = client(reply);
+            let theirs = client.get_records().shard_iterator("iterator").send().await.ok();
+            let theirs = theirs.and_then(|output| super::super::page(Vec::new(), output).ok());
+            let source = KinesisSource::new(&client);
+            let ours = source.records(&"orders".parse().unwrap(), "iterator", 9).await.ok();
+            let [ours, theirs] = [ours, theirs]
+                .map(|page| page.map(|page| (page.records, page.next, page.behind_ms)));
+            assert_eq!(ours, theirs, "seed {seed}: {body:?}");
+        }
     }
 }
