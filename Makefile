@@ -266,6 +266,7 @@ book: $(MDBOOK) ## Build the documentation as a site: out/book/index.html
 .PHONY: build
 build: cargo-lambda ## Build the function for arm64 (cargo-lambda has rustup fetch that target)
 	$(OFFLINE) sam build --template template.yaml
+	python tools/check_binary.py .aws-sam/build/Function/bootstrap
 
 .PHONY: iac
 iac: tools ## Generate the Terraform module and the CDK construct's types from template.yaml

@@ -1,0 +1,21 @@
+"""The check at the end of `make build`."""
+
+import sys
+import unittest
+
+from stack import ROOT
+
+sys.path.append(str(ROOT / "tools"))
+from check_binary import problem
+
+ARM64, X86_64 = (bytes.fromhex("7f454c46 02010100 00000000 00000000 0300" + machine) for machine in ("b700", "3e00"))
+
+
+class Binary(unittest.TestCase):
+    def test_it_must_be_for_arm64(self):
+        for binary in X86_64, b"", b"#" + ARM64[1:]:
+            self.assertIn("not an ELF file for arm64", problem(binary))
+
+    def test_it_may_have_18_mb(self):
+        self.assertIsNone(problem(ARM64.ljust(18_000_000)))
+        self.assertIn("over the budget", problem(ARM64.ljust(18_000_001)))

@@ -1,0 +1,24 @@
+"""Checks that the function which `make build` made is for arm64 and within its size budget: check_binary.py FILE"""
+
+import sys
+from pathlib import Path
+
+MAX_BYTES = 18_000_000
+ELF_64_LITTLE_ENDIAN = b"\x7fELF\x02\x01"
+EM_AARCH64 = 183
+
+
+def problem(binary):
+    """What is wrong with these bytes, or None."""
+    if not binary.startswith(ELF_64_LITTLE_ENDIAN) or int.from_bytes(binary[18:20], "little") != EM_AARCH64:
+        return "is not an ELF file for arm64: check Architectures in template.yaml"
+    if len(binary) > MAX_BYTES:
+        return f"has {len(binary):,} bytes, over the budget of {MAX_BYTES:,}: check new dependencies and the release profile"
+    return None
+
+
+if __name__ == "__main__":
+    path = Path(sys.argv[1])
+    if found := problem(path.read_bytes()):
+        sys.exit(f"{path} {found}")
+    print(f"{path}: arm64, {path.stat().st_size:,} of at most {MAX_BYTES:,} bytes")
