@@ -60,6 +60,14 @@ def consistent_read(test):
 
 
 @probe
+def consistent_scan(test):
+    for value in range(5):
+        write(test, "scan", "scanned", value)
+        rows = test.cloud.pages("dynamodb", "scan", "Items", TableName=test.outputs["LeaseTableName"], ConsistentRead=True)
+        equal([row["scanned"] for row in rows if "scanned" in row], [{"S": str(value)}])
+
+
+@probe
 def batch_read(test):
     equal(batch(test, range(100)), [])
     write(test, 50, "a", 1)
