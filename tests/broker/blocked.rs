@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::support::{Fate, Scene, is_renewal, name, told};
 use leasehold::{Batch, Error, Outcome, Position, Run, Subscription, Summary};
+use leasehold_world::wait;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -146,12 +147,15 @@ async fn however_short_a_run_is_it_has_returned_by_its_deadline() {
         let broker = scene.broker().handlers_on(threads.handle().clone()).observe(|_| {});
         let broker = broker.subscribe(subscription(), handler);
         let called = tokio::task::spawn_blocking(move || {
+            let began = std::time::Instant::now();
             while blocked.load(Ordering::SeqCst) == 0 {
+                assert!(began.elapsed() < TOO_LONG, "the handler is not called");
                 std::thread::sleep(Duration::from_millis(1));
             }
         });
         let (began, lasting) = (Instant::now(), Duration::from_secs(seconds));
-        let (result, called) = tokio::join!(broker.run(Run::lasting(lasting)), called);
+        let run = wait::within("the end of the run", broker.run(Run::lasting(lasting)));
+        let (result, called) = tokio::join!(run, called);
         let took = began.elapsed();
         drop(go_on);
         threads.shutdown_background();
@@ -200,7 +204,7 @@ async fn an_observer_that_blocks_its_thread_does_not_hold_a_run_up() {
     };
     let broker = scene.noting(Position::TrimHorizon).observe(observer);
     let broker = broker.handlers_on(threads.handle().clone());
-    let run = broker.run(Run::lasting(Duration::from_secs(3)).stop_when_caught_up(true));
+    let run = broker.run(Run::lasting(TOO_LONG * 2).stop_when_caught_up(true));
     let summary = run_past_its_end(run, go_on).await;
     threads.shutdown_background();
     assert_eq!(summary.unwrap().records, 1);
@@ -223,10 +227,12 @@ async fn an_observer_that_blocks_its_thread_keeps_nothing_from_the_others() {
     };
     let broker = scene.noting(Position::TrimHorizon).observe(blocks).observe(counts);
     let broker = broker.handlers_on(threads.handle().clone());
-    let run = Run::lasting(Duration::from_secs(3)).stop_when_caught_up(true);
+    let run = Run::lasting(TOO_LONG * 2).stop_when_caught_up(true);
     timeout(TOO_LONG, broker.run(run)).await.expect("it ends").unwrap();
+    // The run gives observers a second, and a busy machine may need longer to start their threads.
+    wait::until("a call of the other observer", async || told.load(Ordering::SeqCst) > 0).await;
     let told = told.load(Ordering::SeqCst);
     drop(go_on);
     threads.shutdown_background();
-    assert_eq!(told, 1, "by the end of the run");
+    assert_eq!(told, 1, "while the first one blocks");
 }

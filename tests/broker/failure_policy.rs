@@ -116,7 +116,7 @@ async fn die_at_once_until_given_up(
     run: impl Fn() -> Run,
     most: u32,
 ) {
-    let mut deaths = 0;
+    let (mut deaths, mut survived) = (0, 0);
     while letters.put.lock().unwrap().is_empty() {
         let dead = Arc::new(tokio::sync::Notify::new());
         let dying = dead.clone();
@@ -133,12 +133,13 @@ async fn die_at_once_until_given_up(
         };
         let broker = scene.broker().subscribe(subscription.clone(), handler);
         tokio::select! {
-            _ = broker.run(run()) => {}
+            _ = broker.run(run()) => survived += 1,
             () = dead.notified() => deaths += 1,
         }
         drop(broker);
         sleep(secs(11)).await;
         assert!(deaths < most, "{deaths} deaths of {deadly}");
+        assert!(survived < 100, "{deadly} neither kills a run nor is given up");
     }
 }
 

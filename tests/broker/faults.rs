@@ -13,6 +13,7 @@ use leasehold::lease::{Change, Edit};
 use leasehold::stream::SourceErrorKind;
 use leasehold::time::Timestamp;
 use leasehold::{Batch, Error, Outcome, Position, Record, Run, Subscription, Summary, each};
+use leasehold_world::wait::within;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -123,7 +124,7 @@ async fn meddled(scene: &Scene, meddle: Change) -> (Result<Summary, Error>, usiz
     let broker = scene.broker().subscribe(subscription, handler);
     let run = broker.run(Run::lasting(secs(60)));
     let stop = async {
-        called.notified().await;
+        within("a call of the handler", called.notified()).await;
         sleep(secs(1)).await;
         scene.table.meddle(&shard, meddle).await;
     };
@@ -176,7 +177,7 @@ async fn a_row_deleted_mid_batch_is_an_error_and_not_written_anew_in_this_run() 
     let one = std::num::NonZeroUsize::MIN;
     let run = broker.run(Run::lasting(secs(60)).max_shards(one));
     let delete = async {
-        called.notified().await;
+        within("a call of the handler", called.notified()).await;
         sleep(secs(1)).await;
         scene.table.delete(&shard);
     };
@@ -355,7 +356,7 @@ async fn a_handler_that_blocks_its_thread_does_not_starve_the_renewals() {
         let broker = scene.broker().subscribe(subscription, handler);
         broker.run(Run::lasting(secs(60)).stop_when_caught_up(true)).await
     });
-    assert_eq!(renewed.await.unwrap().unwrap().records, 1);
+    assert_eq!(within("the end of the run", renewed).await.unwrap().unwrap().records, 1);
     threads.shutdown_background();
 }
 
@@ -371,15 +372,18 @@ async fn a_handler_that_blocks_its_thread_at_the_end_keeps_its_shard_and_the_run
         let shard = scene.shard(0);
         scene.put(&shard, [0]);
         let blocked = std::sync::Mutex::new(blocked);
+        let stop = tokio_util::sync::CancellationToken::new();
+        let run = Run::until_stopped().margin(secs(2)).stopped_by(stop.clone());
         let handler = move |_: Batch| {
+            stop.cancel();
             let _ = blocked.lock().unwrap().recv();
             std::future::ready(())
         };
         let broker = scene.broker().subscribe(Subscription::new(name()).start_at(HORIZON), handler);
-        let result = broker.run(Run::lasting(secs(3))).await;
+        let result = broker.run(run).await;
         (result, scene.table.row(&shard).await)
     });
-    let (result, row) = run.await.unwrap();
+    let (result, row) = within("the end of the run", run).await.unwrap();
     let (error, summary) = failed(result);
     assert!(summary.stuck && error.contains("blocks its thread"), "{error}");
     assert!(row.owner.is_some() && row.checkpoint.is_none());

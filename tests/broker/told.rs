@@ -11,6 +11,7 @@ use crate::support::{Fate, STREAM, Scene, is_release, is_take, name, stranger};
 use leasehold::lease::{Change, Claim, Edit, LeaseKey, LeaseStore};
 use leasehold::time::{Clock, Timestamp};
 use leasehold::{Batch, Cause, Error, Outcome, Position, Reason, Run, Subscription, Summary};
+use leasehold_world::wait::within;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -33,7 +34,7 @@ async fn meddled_at_its_release(
     });
     let broker = scene.noting(Position::TrimHorizon);
     let meddling = async {
-        sent.notified().await;
+        within("a release", sent.notified()).await;
         sleep(Duration::from_millis(20)).await;
         meddle(&shard).await;
     };

@@ -29,9 +29,11 @@ class Synthesized(unittest.TestCase):
             "AWS_CONFIG_FILE": os.devnull, "AWS_SHARED_CREDENTIALS_FILE": os.devnull, "AWS_DEFAULT_REGION": "us-east-1",
             "AWS_EC2_METADATA_DISABLED": "true", "CDK_DISABLE_CLI_TELEMETRY": "true", "CDK_DISABLE_VERSION_CHECK": "true"}
         subprocess.run(["npx", "cdk", "synth", "--quiet", "--no-notices", "--no-lookups", "--no-version-reporting",
-                        "--context", f"code={code}", "--output", out], cwd=ROOT / "deploy/cdk", env=offline, check=True)
+                        "--context", f"code={code}", "--output", out], cwd=ROOT / "deploy/cdk", env=offline, check=True,
+                       timeout=900)
         paths = [out / "Orders.template.json", *out.glob("*.nested.template.json")]
-        subprocess.run(["cfn-lint", "--non-zero-exit-code", "error", "--template", *paths], env=offline, check=True)
+        subprocess.run(["cfn-lint", "--non-zero-exit-code", "error", "--template", *paths], env=offline, check=True,
+                       timeout=900)
         cls.parent, cls.nested = (json.loads(path.read_text(), object_hook=long_form) for path in paths)
 
     def test_the_nested_stack_is_the_template_with_the_code_uploaded(self):

@@ -5,11 +5,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
 use leasehold_world::client;
 use leasehold_world::moto::Moto;
 use leasehold_world::producer::Producer;
-use leasehold_world::wait::{until, within};
+use leasehold_world::wait::{beyond, until, within};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::process::Command;
@@ -17,6 +18,9 @@ use tokio::process::Command;
 use crate::real::{BINARY, STREAM, assert_unowned, world};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// What a command may take: one of them builds the AWS SDK.
+const BUILD: Duration = Duration::from_secs(3_600);
 
 const MAKE_ROLE: &str = "import boto3
 print(boto3.client('iam').create_role(RoleName='reader', AssumeRolePolicyDocument='{}')['Role']['Arn'])";
@@ -48,7 +52,8 @@ fn command(folder: &Path, line: &str) -> Command {
 }
 
 async fn run(command: &mut Command) -> String {
-    let output = command.stdout(Stdio::piped()).spawn().unwrap().wait_with_output().await.unwrap();
+    let ended = command.stdout(Stdio::piped()).spawn().unwrap().wait_with_output();
+    let output = beyond(BUILD, format!("the end of {command:?}"), ended).await.unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     println!("{text}");
     assert!(output.status.success(), "{command:?}");

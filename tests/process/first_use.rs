@@ -6,6 +6,7 @@ use leasehold_world::World;
 use leasehold_world::function::Function;
 use leasehold_world::producer::{Amount, Producer};
 use leasehold_world::runtime::Invocation;
+use leasehold_world::wait::output_blocking;
 use serde_json::{Value, json};
 
 use crate::real::{BINARY, STREAM, TABLE, secs, world};
@@ -24,7 +25,9 @@ async fn log(function: &Function, last: &str) -> Vec<Value> {
 #[test]
 fn started_by_hand_it_says_what_it_is() {
     let run = |arguments: &[&str]| {
-        let output = Command::new(BINARY).args(arguments).env_clear().output().unwrap();
+        let mut command = Command::new(BINARY);
+        command.args(arguments).env_clear();
+        let output = output_blocking(command);
         let [out, err] =
             [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
         (output.status.code(), out, err)

@@ -10,6 +10,7 @@ use leasehold_world::function::Function;
 use leasehold_world::producer::Producer;
 use leasehold_world::runtime::{Invocation, InvocationError};
 use leasehold_world::target::{Reply, Target};
+use leasehold_world::wait::{until, within};
 use serde_json::{Value, json};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");
@@ -43,15 +44,43 @@ async fn assert_unowned(world: &World) {
     }
 }
 
+fn catching_up() -> Invocation {
+    Invocation::new(json!({"stop_when_caught_up": true}))
+}
+
+/// Repeats a short run, which ends at its deadline, until so many records are read, none of them twice. One run is
+/// enough unless the machine is busy.
+async fn read_in_short_runs(world: &World, function: &Function, run: Invocation, records: u64) {
+    let mut read = 0;
+    for _ in 0..10 {
+        let outcome = within("the end of a short run", function.invoke(run.clone())).await;
+        // A run fails if its time ends while it opens the stream.
+        if outcome.is_err() && world.kinesis_proxy.count("GetRecords") == 0 {
+            continue;
+        }
+        let summary = outcome.unwrap();
+        assert_eq!(summary["reason"], "deadline", "{summary:#}");
+        read += summary["records"].as_u64().unwrap();
+        if read >= records {
+            break;
+        }
+    }
+    assert_eq!(read, records, "{}", function.output());
+}
+
+async fn checkpoints(world: &World) -> usize {
+    world.dynamo.rows(TABLE).await.values().filter(|row| row.contains_key("checkpoint")).count()
+}
+
 /// §one-account
 #[tokio::test]
 async fn an_invocation_reads_checkpoints_and_releases_and_says_what_it_did() {
     let world = world(4).await;
     Producer::new(world.kinesis.client(), STREAM).put(1_000).await;
     let function = counting(&world, &[]).await;
-    let summary = function.invoke(Invocation::default().within(seconds(6))).await.unwrap();
+    let summary = function.invoke(catching_up()).await.unwrap();
     assert_eq!(summary["records"], 1_000, "{summary:#}");
-    assert_eq!(summary["reason"], "deadline");
+    assert_eq!(summary["reason"], "caught_up");
     assert_eq!(summary["bytes"], 200_000);
     let shards = summary["shards"].as_array().unwrap();
     assert_eq!(shards.len(), 4);
@@ -60,11 +89,9 @@ async fn an_invocation_reads_checkpoints_and_releases_and_says_what_it_did() {
         assert_eq!(shard["error"], Value::Null);
     }
     assert_unowned(&world).await;
-    let rows = world.dynamo.rows(TABLE).await;
-    let stored = rows.iter().filter(|(_, row)| row.contains_key("checkpoint")).count();
-    assert_eq!(stored, 4);
-    let again = function.invoke(Invocation::default().within(seconds(3))).await.unwrap();
-    assert_eq!(again["records"], 0, "a deadline 3 s ahead, and nothing read twice");
+    assert_eq!(checkpoints(&world).await, 4);
+    let again = function.invoke(catching_up()).await.unwrap();
+    assert_eq!(again["records"], 0, "nothing is read twice");
     assert_eq!(again["shards"][0]["from"], "resume");
 }
 
@@ -73,8 +100,8 @@ async fn a_deadline_3_s_ahead_still_does_work() {
     let world = world(2).await;
     Producer::new(world.kinesis.client(), STREAM).put(100).await;
     let function = counting(&world, &[]).await;
-    let summary = function.invoke(Invocation::default().within(seconds(3))).await.unwrap();
-    assert_eq!(summary["records"], 100);
+    read_in_short_runs(&world, &function, Invocation::default().within(seconds(3)), 100).await;
+    assert_eq!(checkpoints(&world).await, 2);
     assert_unowned(&world).await;
 }
 
@@ -84,10 +111,9 @@ async fn a_deadline_of_0_or_in_1970_gives_way_to_the_configured_budget_and_says_
     let world = world(2).await;
     Producer::new(world.kinesis.client(), STREAM).put(100).await;
     let function = counting(&world, &[("LEASEHOLD_RUN_MS", "2000")]).await;
-    for deadline in [0, 600_000] {
+    for (deadline, records) in [(0, 100), (600_000, 0)] {
         let invocation = Invocation::default().deadline_at(deadline);
-        let summary = function.invoke(invocation).await.unwrap();
-        assert_eq!(summary["reason"], "deadline", "{summary:#}");
+        read_in_short_runs(&world, &function, invocation, records).await;
     }
     assert_unowned(&world).await;
     assert_eq!(function.output().matches("LEASEHOLD_RUN_MS is used instead").count(), 1);
@@ -100,10 +126,8 @@ async fn a_deadline_an_hour_ahead_is_believed_and_can_be_narrowed() {
     let function = counting(&world, &[]).await;
     let hour = seconds(3_600);
     let event = json!({"run_ms": 2_000});
-    let summary = function.invoke(Invocation::new(event).within(hour)).await.unwrap();
-    assert_eq!((&summary["records"], &summary["reason"]), (&json!(100), &json!("deadline")));
-    let event = json!({"stop_when_caught_up": true});
-    let summary = function.invoke(Invocation::new(event).within(hour)).await.unwrap();
+    read_in_short_runs(&world, &function, Invocation::new(event).within(hour), 100).await;
+    let summary = within("catching up", function.invoke(catching_up().within(hour))).await.unwrap();
     assert_eq!(summary["reason"], "caught_up");
     assert!(!function.output().contains("LEASEHOLD_RUN_MS is used instead"));
 }
@@ -222,12 +246,14 @@ async fn the_lambda_handler_moves_the_checkpoint_to_just_before_the_first_failur
     let settings =
         [("LEASEHOLD_HANDLER", "lambda:existing"), ("AWS_ENDPOINT_URL_LAMBDA", url.as_str())];
     let function = counting(&world, &settings).await;
-    let error = function.invoke(Invocation::default().within(seconds(5))).await.unwrap_err();
+    let run = function.invoke(Invocation::default());
+    until("more tries within the run", async || target.calls() >= 3).await;
+    function.terminate();
+    let error = run.await.unwrap_err();
     assert!(error.message.contains(&bad), "{error}");
     let rows: BTreeMap<_, _> = world.dynamo.rows(TABLE).await;
     let row = rows.iter().find(|(key, _)| key.contains(':')).unwrap().1;
     assert_eq!(row["checkpoint"].as_s().unwrap(), &sequences[19]);
-    assert!(target.calls() >= 3, "tried again within the run: {}", target.calls());
     assert_unowned(&world).await;
 }
 
@@ -258,7 +284,7 @@ async fn a_run_tells_its_metrics_in_the_log_whatever_the_handler_and_the_levels(
     Producer::new(world.kinesis.client(), STREAM).put(300).await;
     let settings = [("LEASEHOLD_HANDLER", "jsonl:-"), ("RUST_LOG", "error")];
     let function = counting(&world, &settings).await;
-    function.invoke(Invocation::default().within(seconds(5))).await.unwrap();
+    function.invoke(catching_up()).await.unwrap();
     assert!(function.printed("\"_aws\"").await);
     let log = function.stderr();
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

@@ -26,8 +26,8 @@ use tokio::time::sleep;
 const FROZEN: Duration = Duration::from_secs(15);
 
 /// Freezes a function in the middle of its work, for [`FROZEN`] and until another holds the shard (and
-/// has given it back, if it `goes`), and thaws it. Says when.
-async fn freeze_until_succeeded(world: &World, frozen: &Function, goes: bool) -> Instant {
+/// has given it back, if it `goes`).
+async fn freeze_until_succeeded(world: &World, frozen: &Function, goes: bool) {
     let key = format!("{STREAM}:{}", world.kinesis.shard_ids(STREAM).await[0]);
     let row = world.dynamo.row(TABLE, &key).await.unwrap();
     let before = text(&row, "lease_owner").expect("the frozen one holds it").to_owned();
@@ -42,6 +42,10 @@ async fn freeze_until_succeeded(world: &World, frozen: &Function, goes: bool) ->
     };
     until("a successor's write", succeeded).await;
     sleep(FROZEN.saturating_sub(began.elapsed())).await;
+}
+
+/// Thaws it, and says when.
+fn thaw(frozen: &Function) -> Instant {
     let thawed = Instant::now();
     frozen.thaw();
     thawed
@@ -78,21 +82,24 @@ async fn thawed_in_the_middle_of_a_call(goes: bool) {
     let gate = Gate::new();
     held_up.rule(Rule::on("Invoke").hold_reply(&gate));
     let first = invoking(&world, held_up.url()).await;
+    let second = invoking(&world, target.url()).await;
+    // Its start is not to use up the time of the first run.
+    second.cold_start().await;
     // Where the successor goes, the frozen one must not rightly take the shard again: it wakes behind
     // the time at which it was to stop.
     let lasting = if goes { secs(18) } else { secs(60) };
     let frozen = tokio::spawn(first.invoke(Invocation::default().within(lasting).request_id("a")));
     held_up.reached("Invoke", 1).await;
-    let second = invoking(&world, target.url()).await;
     let event = json!({"stop_when_caught_up": goes});
     let next = second.invoke(Invocation::new(event).within(secs(80)).request_id("b"));
     let next = tokio::spawn(next);
-    let thawed = freeze_until_succeeded(&world, &first, goes).await;
+    freeze_until_succeeded(&world, &first, goes).await;
+    let thawed = thaw(&first);
     gate.open();
     lost(&frozen.await.unwrap());
     assert_eq!(held_up.count("Invoke"), 1, "nothing was handed over after the thaw");
     assert_eq!(landed(&world, "a", thawed), [], "none of its writes landed");
-    assert!(target.calls() > 10, "the successor did all of it: {}", target.calls());
+    until("the successor does all of it", async || target.calls() > 10).await;
     if goes {
         assert_eq!(next.await.unwrap().unwrap()["records"], 1_000);
         crate::real::assert_unowned(&world).await;
@@ -134,12 +141,9 @@ async fn thawed_at_full_speed_at_most_one_call_straddles() {
     let second = start().await;
     // It stands by: the other announces to be done before its own end.
     let _next = tokio::spawn(second.invoke(Invocation::default().within(secs(80)).request_id("b")));
-    let counted = async {
-        // The count of what it wrote stands still as soon as it is stopped.
-        sleep(secs(5)).await;
-        deliveries("a")
-    };
-    let (thawed, before) = tokio::join!(freeze_until_succeeded(&world, &first, false), counted);
+    freeze_until_succeeded(&world, &first, false).await;
+    let before = deliveries("a");
+    let thawed = thaw(&first);
     put += producer.put_at_rate(500, Amount::For(secs(2))).await;
     lost(&frozen.await.unwrap());
     let after = deliveries("a") - before;

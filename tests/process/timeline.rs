@@ -8,6 +8,7 @@ use flate2::write::GzEncoder;
 use leasehold::time::Timestamp;
 use leasehold_world::producer::Producer;
 use leasehold_world::runtime::Invocation;
+use leasehold_world::wait::output_blocking;
 use serde_json::{Value, json};
 
 use crate::real::{self, STREAM, TABLE};
@@ -70,7 +71,8 @@ fn tool(log: impl AsRef<[u8]>, options: &[&str]) -> Output {
     std::fs::write(export.path().join("stream/000000"), log).unwrap();
     std::os::unix::fs::symlink(export.path(), export.path().join("circle")).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
-    command.env_clear().arg("timeline").arg(export.path()).args(options).output().unwrap()
+    command.env_clear().arg("timeline").arg(export.path()).args(options);
+    output_blocking(command)
 }
 
 #[track_caller]

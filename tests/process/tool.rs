@@ -11,7 +11,7 @@ use std::process::Command;
 use leasehold_world::World;
 use leasehold_world::producer::Producer;
 use leasehold_world::runtime::Invocation;
-use leasehold_world::wait::within;
+use leasehold_world::wait::{self, within};
 use serde_json::Value;
 
 use crate::real::{STREAM, TABLE, appending, world};
@@ -40,11 +40,7 @@ impl Tool {
 
     /// Standard output and standard error of a command that ends with this code.
     async fn run(&self, line: &str, code: i32) -> [String; 2] {
-        let mut command = self.command(line);
-        let output = within(line, tokio::task::spawn_blocking(move || command.output()))
-            .await
-            .unwrap()
-            .unwrap();
+        let output = wait::output(self.command(line)).await;
         let texts = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         assert_eq!(output.status.code(), Some(code), "{line}: {texts:#?}");
         texts

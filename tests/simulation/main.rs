@@ -20,6 +20,9 @@ use world::{Blind, Oddity, Shared, World, lock};
 /// A step of true time, in milliseconds.
 const STEP: u64 = 50;
 
+/// The time that the last, quiet run is given, in milliseconds.
+const LONGEST_RUN: u64 = 1_200_000;
+
 /// How a seed's history goes.
 struct History {
     world: Shared,
@@ -106,7 +109,7 @@ impl History {
             offset_ms: off(900),
             skew_ms: off(120_000),
             failing: if calm { 0 } else { 6 },
-            lasting_ms: if calm { 1_200_000 } else { world.rng.u64(6_000..40_000) },
+            lasting_ms: if calm { LONGEST_RUN } else { world.rng.u64(6_000..40_000) },
             caught_up: calm,
             lanes: self.lanes,
             gives_up: self.gives_up,
@@ -219,18 +222,31 @@ impl History {
             }
         }
         (self.meddles, self.edits) = (false, false);
-        while !self.nodes.is_empty() {
-            self.step();
+        if !self.all_return() {
+            return self.end();
         }
         // What was in flight lands, and the leases of the dead run out.
         let later = lock(&self.world).now + 12_000;
         lock(&self.world).advance(later);
         self.start(true);
-        while !self.nodes.is_empty() {
-            self.step();
+        if !self.all_return() {
+            return self.end();
         }
         lock(&self.world).check_end();
         self.end()
+    }
+
+    /// Steps until all runs have returned. One that is long overdue is a violation.
+    fn all_return(&mut self) -> bool {
+        for _ in 0..2 * LONGEST_RUN / STEP {
+            if self.nodes.is_empty() {
+                return true;
+            }
+            self.step();
+        }
+        let runs: Vec<_> = self.nodes.iter().map(|node| node.run).collect();
+        lock(&self.world).violations.push(format!("the runs {runs:?} do not return"));
+        false
     }
 
     fn end(self) -> (Vec<String>, Vec<String>) {

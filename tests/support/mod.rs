@@ -245,6 +245,15 @@ impl Table {
 }
 
 impl Table {
+    /// A run that takes a row over and over without waiting keeps a paused clock from reaching any deadline.
+    fn assert_no_livelock(&self, key: &LeaseKey) {
+        let (now, applied) = (Instant::now(), self.applied.lock().unwrap());
+        let recent = applied.iter().rev().take(2_000).take_while(|write| write.at == now);
+        let takes = recent.filter(|write| write.key == *key && is_take(&write.change)).count();
+        drop(applied);
+        assert!(takes < 100, "{key} was taken {takes} times while no time passed");
+    }
+
     async fn read_streams_row(
         &self,
         key: &LeaseKey,
@@ -310,6 +319,9 @@ impl LeaseStore for Table {
                 tokio::time::sleep(delay).await;
             }
             return self.store.update(key, condition, change).await;
+        }
+        if is_take(change) {
+            self.assert_no_livelock(key);
         }
         let plan = self.plan.lock().unwrap().clone();
         let fate = plan.map_or(Fate::Pass, |plan| plan(key, change));

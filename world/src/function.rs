@@ -19,6 +19,7 @@ use crate::output::Output;
 use crate::runtime::{
     Deadline, FUNCTION_NAME, Invocation, InvocationError, LambdaRuntime, Outcome,
 };
+use crate::wait::within;
 
 /// The unit of `utime` and `stime` in `/proc`: 100 a second on every Linux there is.
 const CLOCK_TICKS: u64 = 100;
@@ -182,6 +183,9 @@ impl Function {
 
     /// Queues an invocation at once; the future is of its outcome and may be awaited later. If the process
     /// ends first, the outcome is a `Runtime.ExitError`.
+    ///
+    /// # Panics
+    /// If there is no outcome three minutes after the deadline.
     pub fn invoke(
         &self,
         invocation: Invocation,
@@ -214,7 +218,8 @@ impl Function {
                 error_type: "Runtime.ExitError".to_owned(),
                 message: "the function is gone".to_owned(),
             };
-            settled.await.ok().and_then(Result::ok).unwrap_or_else(|| Err(stopped()))
+            let settled = deadline.wait_for(settled).await;
+            settled.ok().and_then(Result::ok).unwrap_or_else(|| Err(stopped()))
         }
     }
 
@@ -254,10 +259,13 @@ impl Function {
     }
 
     /// Waits until it has ended, by itself or not.
+    ///
+    /// # Panics
+    /// If it does not end within three minutes.
     pub async fn wait(&self) -> ExitStatus {
         let mut exited = self.process.exited.clone();
-        let status = exited.wait_for(Option::is_some).await.expect("its watcher outlives it");
-        status.expect("just seen")
+        let status = within("the end of the process", exited.wait_for(Option::is_some)).await;
+        status.expect("its watcher outlives it").expect("just seen")
     }
 
     /// Whether it still runs (or is frozen).

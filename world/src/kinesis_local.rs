@@ -10,18 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::process::{Child, Command};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::client;
 use crate::kinesis::Kinesis;
 use crate::output::Output;
+use crate::wait::PATIENCE;
 
 /// Names another folder with `node` and `package/main.js` in it.
 const FOLDER: &str = "KINESIS_LOCAL";
 /// A port that was free a moment ago may be taken.
 const TRIES: u32 = 3;
-/// How long it may take to start.
-const PATIENCE: Duration = Duration::from_secs(40);
 
 /// A kinesis-local of its own, empty at the start and killed when dropped.
 #[derive(Debug)]
@@ -98,7 +97,7 @@ fn spawn(folder: &Path, plain: u16, tls: u16) -> (Child, Arc<Output>) {
 async fn is_up(process: &mut Child, kinesis: &Kinesis) -> bool {
     let until = Instant::now() + PATIENCE;
     while Instant::now() < until && process.try_wait().is_ok_and(|ended| ended.is_none()) {
-        if kinesis.client().list_streams().send().await.is_ok() {
+        if let Ok(Ok(_)) = timeout_at(until, kinesis.client().list_streams().send()).await {
             return true;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -6,7 +6,9 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
+use std::sync::{OnceLock, mpsc};
+
+use crate::wait::PATIENCE;
 
 /// The account id of everything that moto makes.
 pub const ACCOUNT: &str = "123456789012";
@@ -57,14 +59,16 @@ impl Moto {
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start {}: {error}", python.display()));
         let output = process.stdout.take().expect("its output is a pipe");
-        let mut url = String::new();
-        let read = BufReader::new(output).read_line(&mut url);
-        let url = url.trim().to_owned();
+        let (sender, first_line) = mpsc::channel();
+        std::thread::spawn(move || sender.send(BufReader::new(output).lines().next()));
+        let url = first_line.recv_timeout(PATIENCE).ok().flatten().and_then(Result::ok);
+        // Before the check, so that a panic kills the process.
+        let moto = Self { url: url.unwrap_or_default(), process };
         assert!(
-            read.is_ok() && url.starts_with("http://"),
-            "moto did not start (see above): run `tools/bootstrap` to install it anew"
+            moto.url.starts_with("http://"),
+            "moto did not start within {PATIENCE:?} (see above): run `tools/bootstrap` to install it anew"
         );
-        Self { url, process }
+        moto
     }
 
     /// `http://127.0.0.1:port`.

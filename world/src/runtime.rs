@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::client;
 use crate::server::Server;
+use crate::wait::{beyond, within};
 
 /// The name of every function here.
 pub const FUNCTION_NAME: &str = "shard-processor";
@@ -38,6 +39,18 @@ pub enum Deadline {
 }
 
 impl Deadline {
+    /// Waits for the outcome of an invocation with this deadline; panics if it is long overdue.
+    pub(crate) async fn wait_for<T>(self, outcome: impl Future<Output = T>) -> T {
+        let left = match self {
+            Self::In(time) => time,
+            Self::At(at) => {
+                let now = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970");
+                Duration::from_millis(at).saturating_sub(now)
+            }
+        };
+        beyond(left, format!("the outcome of an invocation, due {self:?}"), outcome).await
+    }
+
     fn epoch_ms(self) -> u64 {
         match self {
             Self::At(at) => at,
@@ -185,8 +198,9 @@ impl LambdaRuntime {
         &self,
         invocation: Invocation,
     ) -> impl Future<Output = Outcome> + Send + 'static + use<> {
+        let deadline = invocation.deadline;
         let ticket = self.queue(invocation);
-        async move { ticket.outcome.await.unwrap_or_else(|_| Err(stopped())) }
+        async move { deadline.wait_for(ticket.outcome).await.unwrap_or_else(|_| Err(stopped())) }
     }
 
     pub(crate) fn queue(&self, invocation: Invocation) -> Ticket {
@@ -204,14 +218,15 @@ impl LambdaRuntime {
     /// Waits until the function asks for its first invocation, which ends its cold start; says when it did.
     pub async fn first_poll(&self) -> Instant {
         let mut polls = self.desk.polls.subscribe();
-        let polled = polls.wait_for(|polls| polls.first.is_some()).await;
+        let polled = within("the first poll", polls.wait_for(|polls| polls.first.is_some())).await;
         polled.expect("the sender is ours").first.expect("just seen")
     }
 
     /// Waits until the function has asked for an invocation `n` times.
     pub async fn polled(&self, n: u64) {
+        let mut polls = self.desk.polls.subscribe();
         // The sender is ours.
-        let _ = self.desk.polls.subscribe().wait_for(|polls| polls.count >= n).await;
+        let _ = within(format!("{n} polls"), polls.wait_for(|polls| polls.count >= n)).await;
     }
 
     /// What the function said when it failed to start, or why the environment is closed.

@@ -6,6 +6,7 @@ use leasehold_world::World;
 use leasehold_world::kinesis::{Kinesis, Options};
 use leasehold_world::producer::{Amount, Number, Producer};
 use leasehold_world::proxy::Rule;
+use leasehold_world::wait::until;
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -79,11 +80,12 @@ async fn iterators_expire_when_told_to() {
     let request =
         client.get_shard_iterator().stream_name("orders").shard_id("shardId-000000000000");
     let reply = request.shard_iterator_type("TRIM_HORIZON".into()).send().await.unwrap();
-    loop {
+    let is_expired = async || {
         let page =
             client.get_records().shard_iterator(reply.shard_iterator().unwrap()).send().await;
-        let Err(error) = page else { continue };
+        let Err(error) = page else { return false };
         assert!(error.into_service_error().is_expired_iterator_exception());
-        break;
-    }
+        true
+    };
+    until("an expired iterator", is_expired).await;
 }

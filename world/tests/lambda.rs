@@ -14,6 +14,7 @@ use leasehold_world::function::Function;
 use leasehold_world::proxy::{Error, FaultProxy, Rule};
 use leasehold_world::runtime::{Invocation, LambdaRuntime};
 use leasehold_world::target::{REQUEST_LIMIT, Reply, Target};
+use leasehold_world::wait::{until, within};
 use serde_json::{Value, json};
 
 struct Answer {
@@ -24,8 +25,8 @@ struct Answer {
 
 async fn call(method: &str, url: String, body: impl Into<Bytes>) -> Answer {
     let client = Client::builder(TokioExecutor::new()).build_http::<Full<Bytes>>();
-    let request = Request::builder().method(method).uri(url).body(Full::new(body.into())).unwrap();
-    let (head, body) = client.request(request).await.unwrap().into_parts();
+    let request = Request::builder().method(method).uri(&url).body(Full::new(body.into())).unwrap();
+    let (head, body) = within(url, client.request(request)).await.unwrap().into_parts();
     let body =
         serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap_or_default();
     Answer { status: head.status.as_u16(), headers: head.headers, body }
@@ -92,9 +93,7 @@ async fn a_process_is_frozen_thawed_and_killed() {
         } else {
             function.thaw()
         }
-        while stopped() != frozen {
-            tokio::task::yield_now().await;
-        }
+        until(format!("frozen: {frozen}"), async || stopped() == frozen).await;
     }
     assert!(function.peak_rss().unwrap() > 0 && function.cpu_time().is_some());
 

@@ -8,6 +8,7 @@ use aws_sdk_kinesis::types::ShardIteratorType;
 use leasehold_world::World;
 use leasehold_world::producer::Producer;
 use leasehold_world::proxy::{Error, Gate, Rule};
+use leasehold_world::wait::{until, within};
 use serde_json::json;
 
 const STREAM: &str = "orders";
@@ -34,8 +35,8 @@ async fn take(world: &World, owner: &str) -> Result<(), aws_sdk_dynamodb::Error>
     let request = request
         .update_expression("SET lease_owner = :o")
         .expression_attribute_values(":o", text(owner));
-    let taken = request.condition_expression("attribute_not_exists(lease_owner)").send().await;
-    taken.map(drop).map_err(Into::into)
+    let taken = request.condition_expression("attribute_not_exists(lease_owner)").send();
+    within("the reply to a take", taken).await.map(drop).map_err(Into::into)
 }
 
 async fn owner(world: &World) -> Option<String> {
@@ -74,9 +75,7 @@ async fn a_held_request_lands_after_its_client_has_gone() {
     }
     assert_eq!(owner(&world).await, None);
     gate.open();
-    while owner(&world).await.as_deref() != Some("late") {
-        tokio::task::yield_now().await;
-    }
+    until("the held write", async || owner(&world).await.as_deref() == Some("late")).await;
 }
 
 #[tokio::test]
@@ -161,13 +160,16 @@ async fn reads_over_the_limit_are_throttled() {
     let reply = request.shard_iterator_type(ShardIteratorType::TrimHorizon).send().await.unwrap();
     let iterator = reply.shard_iterator.unwrap();
     let mut throttled = 0;
-    while limit.hits() == 0 {
-        if let Err(error) = client.get_records().shard_iterator(&iterator).send().await {
-            let error = error.into_service_error();
-            assert!(error.is_provisioned_throughput_exceeded_exception(), "{error:?}");
-            throttled += 1;
+    let reading = async {
+        while limit.hits() == 0 {
+            if let Err(error) = client.get_records().shard_iterator(&iterator).send().await {
+                let error = error.into_service_error();
+                assert!(error.is_provisioned_throughput_exceeded_exception(), "{error:?}");
+                throttled += 1;
+            }
         }
-    }
+    };
+    within("a throttled read", reading).await;
     assert_eq!(throttled, 1);
 }
 
@@ -177,9 +179,7 @@ async fn a_delayed_reply_is_late_and_was_applied_at_once() {
     let gate = Gate::new();
     world.dynamo_proxy.rule(Rule::on("UpdateItem").once().hold_reply(&gate));
     let (taken, ()) = tokio::join!(take(&world, "a"), async {
-        while owner(&world).await.is_none() {
-            tokio::task::yield_now().await;
-        }
+        until("an owner", async || owner(&world).await.is_some()).await;
         gate.open();
     });
     assert!(taken.is_ok());

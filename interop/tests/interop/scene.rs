@@ -23,9 +23,6 @@ use tokio::task::JoinHandle;
 pub const STREAM: &str = "orders";
 pub const TABLE: &str = "leases";
 
-/// How many records a second the producer puts.
-pub const RATE: u64 = 500;
-
 /// The longest that anything is waited for. A take-over after a kill costs the lease of 10 s and, for the peer, up to
 /// its next look, which comes every 10 s.
 const PATIENCE: Duration = Duration::from_secs(45);
@@ -223,13 +220,21 @@ impl Tail {
         TakeOver { first: first.unwrap_or_default(), all: since.elapsed() }
     }
 
-    /// The shards that each side worked on in this time.
-    pub async fn shards(&mut self, time: Duration) -> BTreeMap<Side, BTreeSet<String>> {
+    /// The shards that each side worked on in this time, or in as much more as it takes to see `count` shards.
+    pub async fn shards(
+        &mut self,
+        time: Duration,
+        count: usize,
+    ) -> BTreeMap<Side, BTreeSet<String>> {
         self.next();
-        tokio::time::sleep(time).await;
-        let mut shards = BTreeMap::<_, BTreeSet<_>>::new();
-        for delivery in self.next() {
-            shards.entry(Side::of(&delivery)).or_default().insert(delivery.shard);
+        let start = Instant::now();
+        let mut shards = BTreeMap::<Side, BTreeSet<String>>::new();
+        while start.elapsed() < time || shards.values().flatten().count() < count {
+            assert!(start.elapsed() < PATIENCE, "work on {shards:?} only");
+            tokio::time::sleep(LOOK_EVERY).await;
+            for delivery in self.next() {
+                shards.entry(Side::of(&delivery)).or_default().insert(delivery.shard);
+            }
         }
         shards
     }
@@ -267,7 +272,7 @@ pub fn repeats(log: &Log) -> Vec<(String, usize, usize)> {
     instances
 }
 
-/// A producer that puts [`RATE`] records a second until it is stopped, and for a given time at least.
+/// A producer that puts records at a given rate until it is stopped, and for a given time at least.
 pub struct Load {
     stop: Arc<AtomicBool>,
     task: JoinHandle<(Put, Producer)>,

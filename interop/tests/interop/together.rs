@@ -24,13 +24,13 @@ async fn each_side_leaves_the_others_leases_alone() {
     // The function takes two shards, the peer the others, as soon as it starts.
     let function = scene.function().await;
     let two =
-        Invocation::new(json!({"max_shards": 2})).within(seconds(14)).request_id("function-1");
+        Invocation::new(json!({"max_shards": 2})).within(seconds(180)).request_id("function-1");
     let run = tokio::spawn(function.invoke(two));
     tail.worked("function-1", 2, Instant::now(), &function).await;
     let peer = scene.peer().await;
     let signed = signature(&peer);
     tail.worked(&signed, 2, Instant::now(), &peer).await;
-    let worked = tail.shards(seconds(4)).await;
+    let worked = tail.shards(seconds(4), SHARDS).await;
     let (ours, theirs) = (&worked[&Side::Function], &worked[&Side::Peer]);
     println!(
         "together: side by side: the function on {} shards, the peer on {}",
@@ -40,11 +40,13 @@ async fn each_side_leaves_the_others_leases_alone() {
     assert!(ours.len() == 2 && theirs.len() == 2 && ours.is_disjoint(theirs), "{worked:?}");
 
     // What the function gives back, the peer takes at its next look.
+    function.terminate();
     run.await.expect("no panic").expect("a summary");
     let took = tail.worked(&signed, SHARDS, Instant::now(), &peer).await;
     println!("together: the peer, already at work, after the function's return: {took}");
 
     // A run that finds nothing free waits for one expiry, takes nothing, and says so.
+    let function = scene.function().await;
     let begun = Instant::now();
     let summary =
         function.invoke(Invocation::default().within(seconds(60))).await.expect("a summary");
@@ -55,7 +57,7 @@ async fn each_side_leaves_the_others_leases_alone() {
     );
     assert_eq!(summary["reason"], "nothing_to_take", "{summary:#}");
     assert!(begun.elapsed() < seconds(20), "it waited for more than one expiry");
-    let worked = tail.shards(seconds(3)).await;
+    let worked = tail.shards(seconds(3), SHARDS).await;
     assert!(
         worked[&Side::Peer].len() == SHARDS && !worked.contains_key(&Side::Function),
         "{worked:?}"

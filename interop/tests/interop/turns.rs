@@ -5,9 +5,12 @@ use std::time::Instant;
 use leasehold_world::runtime::Invocation;
 
 use crate::rows::{Watch, untakeable};
-use crate::scene::{Load, RATE, Scene, TABLE, Tail, hand_overs, repeats, seconds, signature};
+use crate::scene::{Load, Scene, TABLE, Tail, hand_overs, repeats, seconds, signature};
 
 const SHARDS: usize = 4;
+
+/// How many records a second the producer puts.
+const RATE: u64 = 500;
 
 /// How long the load lasts at least.
 const LOAD: u64 = 60;

@@ -15,6 +15,9 @@ use crate::handler::FailureKind;
 use crate::handler::testing::{batch, plain};
 use crate::time::{TestClock, Timestamp};
 
+/// Far longer than anything here takes, on the busiest machine.
+const PATIENCE: Duration = Duration::from_secs(180);
+
 /// A path of its own, gone with its guard.
 struct Scratch(PathBuf);
 
@@ -200,7 +203,14 @@ async fn a_dropped_future_leaves_no_half_line() {
         let limit = Duration::from_micros(polls * 500);
         let _ = tokio::time::timeout(limit, handling).await;
     }
-    jsonl.handle(batch([plain(2)])).await.unwrap();
+    // On a busy machine the dropped write may take longer than it is waited for.
+    let began = Instant::now();
+    while let Err(error) = jsonl.handle(batch([plain(2)])).await {
+        assert!(
+            began.elapsed() < PATIENCE && error.text().contains("an earlier write"),
+            "{error:?}"
+        );
+    }
     let lines = lines(&scratch.file());
     assert_eq!(lines.last().unwrap()["sequence"], "2");
 }

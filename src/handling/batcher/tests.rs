@@ -150,7 +150,16 @@ async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
         let numbers: Vec<_> = marks.iter().map(|mark| mark.index.to_string()).collect();
         numbers.join(" ")
     };
-    while let Some(ready) = batcher.next().await {
+    // Counted in turns: a batcher that spins keeps the paused clock from reaching any timeout.
+    let mut overdue = std::pin::pin!(async {
+        for _ in 0..1_000 {
+            tokio::task::yield_now().await;
+        }
+    });
+    while let Some(ready) = tokio::select! {
+        ready = batcher.next() => ready,
+        () = &mut overdue => panic!("the batches do not end: {all:?}"),
+    } {
         all.push(match ready {
             Ready::Batch(Items::Good { marks, .. }) => numbers(&marks),
             Ready::Batch(Items::Broken { mark, .. }) => format!("[{}]", mark.index),
@@ -377,7 +386,7 @@ async fn a_batch_holds_the_memory_of_what_is_in_it() {
         let mut batcher = batcher(ends.remove(0), 100, 300);
         batcher.filter = filter;
         while let Some(ready) = batcher.next().now_or_never() {
-            if let Some(Ready::Batch(_)) = ready {
+            if let Ready::Batch(_) = ready.expect("the lane is open") {
                 break;
             }
         }

@@ -38,9 +38,12 @@ async fn nobody_can_take_a_released_shard_while_its_handler_works() {
         };
         let rival = async {
             sleep(secs(1)).await;
-            while site.survey().await.require_free(&[&id(0)]).is_err() {
-                sleep(Duration::from_millis(100)).await;
-            }
+            let free = async {
+                while site.survey().await.require_free(&[&id(0)]).is_err() {
+                    sleep(Duration::from_millis(100)).await;
+                }
+            };
+            tokio::time::timeout(secs(180), free).await.expect("the shard becomes free");
             assert!(at_work.try_lock().is_ok(), "the handler is still at work");
             assert_eq!(site.survey().await.editable(&id(0)).unwrap().owner.is_some(), is_killed);
         };

@@ -134,7 +134,9 @@ impl Stage {
 
     /// Waits until somebody has claimed a shard, and says which.
     pub async fn claimed(&self) -> usize {
+        let began = Instant::now();
         loop {
+            assert!(began.elapsed() < Duration::from_secs(900), "nobody claims a shard");
             let is_claim = |write: &&Applied| matches!(write.change.claim, Edit::Set(_));
             if let Some(claim) = self.applied.lock().unwrap().iter().find(is_claim) {
                 return shard_index(claim.key.as_str());

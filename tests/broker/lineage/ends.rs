@@ -1,6 +1,7 @@
 //! Shards that end while they are read, and who finds their children (§listed-when-due).
 
 use leasehold::{Outcome, Position, Run, Subscription};
+use leasehold_world::wait::until;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{millis, secs};
@@ -24,9 +25,7 @@ async fn children_of_shards_that_end_together_begin_at_once_after_one_listing() 
             }
         }
         let split = Instant::now();
-        while scene.notes.all().len() < 16 * 3 {
-            sleep(millis(10)).await;
-        }
+        until("all records", async || scene.notes.all().len() >= 16 * 3).await;
         (listings, stream.calls("list_shards"), split.elapsed())
     };
     let (summary, (before, after, took)) =
@@ -130,9 +129,7 @@ async fn children_whose_taker_has_died_are_found_by_another_run() {
         scene.put(&left, ["after"]);
         scene.put(&right, ["after"]);
         let after = || scene.notes.all().iter().filter(|text| *text == "after").count();
-        while after() < 2 {
-            sleep(millis(100)).await;
-        }
+        until("a record of each child", async || after() >= 2).await;
         let listings = survivor.listings.lock().unwrap();
         let by_look = listings[before];
         let regular = listings[before - 1] + secs(54);

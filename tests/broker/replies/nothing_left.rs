@@ -81,7 +81,8 @@ async fn a_run_that_is_to_catch_up_ends_on_a_shard_that_records_keep_coming_to()
     for (share, apart) in [(1.0, secs(1) / 200), (1.0, secs(1) / 30), (0.1, secs(1) / 2)] {
         let scene = waiting(&["0", "1", "2"]).await;
         let feed = async {
-            loop {
+            let began = Instant::now();
+            while began.elapsed() < secs(10) {
                 scene.put(&scene.shard(0), ["new"]);
                 sleep(apart).await;
             }
@@ -91,7 +92,7 @@ async fn a_run_that_is_to_catch_up_ends_on_a_shard_that_records_keep_coming_to()
         let (began, run) = (Instant::now(), Run::until_stopped().stop_when_caught_up(true));
         let summary = tokio::select! {
             summary = broker.run(run) => summary.unwrap(),
-            () = feed => unreachable!("it goes on for ever"),
+            () = feed => panic!("{apart:?}: the run does not catch up"),
         };
         assert_eq!(summary.reason, Reason::CaughtUp);
         assert_eq!(scene.notes.all()[..3], ["0", "1", "2"]);

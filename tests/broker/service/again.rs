@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold::stream::SourceErrorKind;
 use leasehold::time::Clock;
 use leasehold::{Batch, Error, Outcome, Position, Reason, Run, Summary};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::streams::{OTHER, Streams, noted, stopped};
 use super::{MINUTE, secs};
@@ -117,14 +117,16 @@ async fn a_run_whose_streams_are_all_paused_or_gone_ends() {
         sleep(secs(100)).await;
         scene.table.pause_alone(OTHER, true);
     };
-    let (result, ()) = tokio::join!(broker.run(Run::until_stopped()), operator);
+    let (result, ()) =
+        tokio::join!(timeout(60 * MINUTE, broker.run(Run::until_stopped())), operator);
+    let result = result.expect("a paused run ends");
     assert_eq!(result.unwrap().reason, Reason::Paused);
     assert!(began.elapsed() <= secs(205), "{:?}", began.elapsed());
 
     scene.table.pause_alone(OTHER, false);
     streams.is_gone(OTHER, true);
     let began = Instant::now();
-    let result = broker.run(Run::until_stopped()).await;
+    let result = timeout(MINUTE, broker.run(Run::until_stopped())).await.expect("it ends");
     assert_eq!(failures(result), ["the stream payments does not exist"]);
     assert!(began.elapsed() < secs(2), "{:?}", began.elapsed());
 }

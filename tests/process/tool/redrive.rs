@@ -269,13 +269,16 @@ async fn signalled(
     let tool =
         given_up(&world, &queue.arn, &[failed(&world, 0, &[1]), failed(&world, 0, &[2])]).await;
     let tool = tool.with("AWS_ENDPOINT_URL_LAMBDA", target.url());
-    let mut command = Command::new("env");
+    let mut command = tokio::process::Command::new("env");
     command.env_clear().envs(tool.0).args([option, env!("CARGO_BIN_EXE_leasehold")]);
-    let mut process =
-        command.args(["redrive", "--apply", "--handler=lambda:target"]).spawn().unwrap();
-    id.set(process.id()).unwrap();
-    let status = within("its end", tokio::task::spawn_blocking(move || process.wait())).await;
-    (status.unwrap().unwrap().code(), target.calls(), queue.bodies().await.len())
+    let mut process = command
+        .args(["redrive", "--apply", "--handler=lambda:target"])
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    id.set(process.id().unwrap()).unwrap();
+    let status = within("its end", process.wait()).await;
+    (status.unwrap().code(), target.calls(), queue.bodies().await.len())
 }
 
 #[tokio::test]

@@ -41,7 +41,11 @@ fn what_standard_output_did_not_take_is_not_done() {
     let (out, report) = (scratch.file(), scratch.0.join("report"));
     let mut command = test("writes_to_standard_output", &report);
     command.env("LIMIT", "16").stdout(std::fs::File::create(&out).unwrap());
-    command.status().unwrap();
+    let (mut child, began) = (Killed(command.spawn().unwrap()), Instant::now());
+    while child.0.try_wait().unwrap().is_none() {
+        assert!(began.elapsed() < PATIENCE, "the writer does not end");
+        std::thread::sleep(Duration::from_millis(10));
+    }
     let text = std::fs::read_to_string(&out).unwrap();
     // The first line follows what a test says of itself.
     let is_whole = |line: &&str| {
@@ -75,8 +79,9 @@ async fn a_writer_that_is_killed_tears_no_line_but_its_own() {
     for number in 1..=10 {
         jsonl.handle(batch([plain(number)])).await.unwrap();
         let (before, child) = (size(), test("writes_large_lines_for_ever", &path).spawn());
-        let mut child = Killed(child.unwrap());
+        let (mut child, began) = (Killed(child.unwrap()), Instant::now());
         while size() < before + number * 700_000 {
+            assert!(began.elapsed() < PATIENCE, "the file stays at {} bytes", size());
             assert!(child.0.try_wait().unwrap().is_none(), "it ended by itself");
             tokio::task::yield_now().await;
         }
