@@ -27,6 +27,8 @@ Metadata:
                      MemorySize, ReservedConcurrency]
       - Label: { default: Logs and alarms }
         Parameters: [LogLevel, LogRetention, Tracing, LagAlarm, NoRunAlarm]
+      - Label: { default: Access }
+        Parameters: [TrustedPrincipalArn]
 
 # `sam deploy --guided` asks in this order. After the first six, the defaults suit a first deployment.
 Parameters:
@@ -56,7 +58,8 @@ Parameters:
     Default: ""
     Description: >-
       The timeout of your function in milliseconds. A call is started only if this run has that much time left, since
-      your function goes on even if this one ends.
+      your function goes on even if this one ends. Keep it under half of Timeout (under 450000 by default); if it does
+      not fit into Timeout, no record is handled.
     AllowedPattern: ^$|^[1-9][0-9]{0,6}$
     ConstraintDescription: milliseconds
   StartAt:
@@ -300,6 +303,15 @@ Parameters:
       runs: 7200 suits an hourly schedule, 93600 (26 hours) a daily one.
     AllowedValues: [300, 900, 1800, 3600, 7200, 21600, 86400, 93600]
 
+  TrustedPrincipalArn:
+    Type: String
+    Default: ""
+    Description: >-
+      ARN of an IAM role or user that may assume the function's role, to run "leasehold check" with it. That principal
+      can then do all that the function can. Without one, only Lambda may assume the role.
+    AllowedPattern: ^$|^arn:aws[a-z-]*:iam::[0-9]{12}:(role|user)/[a-zA-Z0-9_+=,.@/-]+$
+    ConstraintDescription: the ARN of one IAM role or user (not of an account or a session)
+
 Rules:
   OneHandler:
     Assertions:
@@ -359,6 +371,7 @@ Conditions:
   HasReservedConcurrency: !Not [!Equals [!Ref ReservedConcurrency, 0]]
   HasTracing: !Equals [!Ref Tracing, Active]
   HasAlarmTopic: !Not [!Equals [!Ref AlarmTopicArn, ""]]
+  HasTrustedPrincipal: !Not [!Equals [!Ref TrustedPrincipalArn, ""]]
   TicksEachMinute: !Equals [!Ref Schedule, rate(1 minute)]
   # On a sparser schedule, each run takes a gauge's alarm from INSUFFICIENT_DATA to OK, which is no news.
   NotifiesGaugeRecovery: !And [!Condition HasAlarmTopic, !Condition TicksEachMinute]
@@ -469,6 +482,12 @@ Resources:
           - Effect: Allow
             Principal: { Service: lambda.amazonaws.com }
             Action: sts:AssumeRole
+          - !If
+            - HasTrustedPrincipal
+            - Effect: Allow
+              Principal: { AWS: !Ref TrustedPrincipalArn }
+              Action: sts:AssumeRole
+            - !Ref AWS::NoValue
       Policies:
         - PolicyName: run
           PolicyDocument:

@@ -98,7 +98,7 @@ counted!(stream_metrics {
     /// Shards that could be read, and that nobody has read for two minutes or more (§unread-shards). Known while the
     /// run looks at rows.
     unread_shards: Option<u64> = "UnreadShards" "Count", gauge: true;
-    /// 1 while an operator has paused the stream, and absent otherwise.
+    /// 1 if the stream was paused when the run last looked, and absent otherwise.
     paused: Option<u64> = "Paused" "Count", gauge: true;
     /// Leases held by this run now. A run of under a minute reports the most that it held at once.
     leases_held: u64 = "LeasesHeld" "Count", gauge: true;

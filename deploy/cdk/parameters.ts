@@ -17,7 +17,8 @@ export interface LeaseholdParameters {
   readonly handlerSetting?: string;
   /**
    * The timeout of your function in milliseconds. A call is started only if this run has that much time left,
-   * since your function goes on even if this one ends.
+   * since your function goes on even if this one ends. Keep it under half of timeout (under 450000 by default); if
+   * it does not fit into timeout, no record is handled.
    */
   readonly targetTimeoutMs?: string;
   /**
@@ -208,6 +209,11 @@ export interface LeaseholdParameters {
    * @default 900
    */
   readonly noRunAlarm?: 300 | 900 | 1800 | 3600 | 7200 | 21600 | 86400 | 93600;
+  /**
+   * ARN of an IAM role or user that may assume the function's role, to run "leasehold check" with it. That
+   * principal can then do all that the function can. Without one, only Lambda may assume the role.
+   */
+  readonly trustedPrincipalArn?: string;
 }
 
 export type LeaseholdOutput =

@@ -30,6 +30,7 @@ locals {
   has_reserved_concurrency = var.reserved_concurrency != 0
   has_tracing              = var.tracing == "Active"
   has_alarm_topic          = var.alarm_topic_arn != ""
+  has_trusted_principal    = var.trusted_principal_arn != ""
   ticks_each_minute        = var.schedule == "rate(1 minute)"
   notifies_gauge_recovery  = local.has_alarm_topic && local.ticks_each_minute
   graph                    = "\"region\": \"${local.region}\", \"period\": 60, \"yAxis\": { \"left\": { \"min\": 0 } }"

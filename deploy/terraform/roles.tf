@@ -5,7 +5,7 @@ resource "aws_iam_role" "function_role" {
   description = "What the function may do, and nothing else"
   assume_role_policy = jsonencode({
     Version = "2012-10-17"
-    Statement = [
+    Statement = [for item in [
       {
         Effect = "Allow"
         Principal = {
@@ -13,7 +13,14 @@ resource "aws_iam_role" "function_role" {
         }
         Action = "sts:AssumeRole"
       },
-    ]
+      local.has_trusted_principal ? {
+        Effect = "Allow"
+        Principal = {
+          AWS = var.trusted_principal_arn
+        }
+        Action = "sts:AssumeRole"
+      } : null,
+    ] : item if item != null]
   })
   tags = var.tags
 }

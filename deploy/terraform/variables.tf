@@ -36,7 +36,7 @@ variable "handler_setting" {
 }
 
 variable "target_timeout_ms" {
-  description = "The timeout of your function in milliseconds. A call is started only if this run has that much time left, since your function goes on even if this one ends."
+  description = "The timeout of your function in milliseconds. A call is started only if this run has that much time left, since your function goes on even if this one ends. Keep it under half of timeout (under 450000 by default); if it does not fit into timeout, no record is handled."
   type        = string
   nullable    = false
   default     = ""
@@ -461,5 +461,17 @@ variable "no_run_alarm" {
   validation {
     condition     = contains([300, 900, 1800, 3600, 7200, 21600, 86400, 93600], var.no_run_alarm)
     error_message = "Expected: one of 300, 900, 1800, 3600, 7200, 21600, 86400, 93600."
+  }
+}
+
+variable "trusted_principal_arn" {
+  description = "ARN of an IAM role or user that may assume the function's role, to run \"leasehold check\" with it. That principal can then do all that the function can. Without one, only Lambda may assume the role."
+  type        = string
+  nullable    = false
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(?:^$|^arn:aws[a-z-]*:iam::[0-9]{12}:(role|user)/[a-zA-Z0-9_+=,.@/-]+$)$", var.trusted_principal_arn))
+    error_message = "Expected: the ARN of one IAM role or user (not of an account or a session)."
   }
 }

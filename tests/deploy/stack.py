@@ -195,6 +195,7 @@ CHANGES = [
     {"Tracing": "Active"},
     {"LagAlarm": 90_000_000},
     {"NoRunAlarm": 93600},
+    {"TrustedPrincipalArn": arn("iam", "role/operator", region="")},
     {"HandlerSetting": "jsonl:-", "TargetFunctionName": "", "TargetTimeoutMs": ""},
     {"ExistingLeaseTable": "leases"},
     {"LogRetention": 7},

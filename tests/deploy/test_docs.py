@@ -1,6 +1,7 @@
 """The pages lead where they say, are all in the book, and name only what exists. No network, and no mdBook."""
 
 import re
+import shlex
 import sys
 import tempfile
 import unittest
@@ -74,6 +75,18 @@ class Docs(unittest.TestCase):
         for page, (name, value) in mentions(r"`([A-Z][a-z]\w+)=([^`=]+)`"):
             with self.subTest(page=page, name=name, value=value):
                 self.assertTrue(name in PARAMETERS and allows(name, value))
+                self.assertEqual(CfnParameterOverridesType().convert((f"{name}={value}",), None, None), {name: value})
+
+    def test_each_deployment_names_its_stack_and_sam_reads_its_parameters_whole(self):
+        commands = mentions(r"sam deploy ((?:\\\n|[^`\n])*--parameter-overrides(?:\\\n|[^`\n])*)")
+        self.assertTrue(commands)
+        for page, command in commands:
+            with self.subTest(page=page, command=command):
+                self.assertIn("--stack-name", command)
+                words = shlex.split(command.replace("\\\n", " ").partition("--parameter-overrides")[2])
+                given = CfnParameterOverridesType().convert(tuple(words), None, None)
+                self.assertEqual([f"{name}={value}" for name, value in given.items()], [w.removesuffix('""') for w in words])
+                Stack(**given)
 
     def test_the_template_accepts_the_parameter_files_as_sam_reads_them(self):
         for page in "deploy.md", "nightly.md":

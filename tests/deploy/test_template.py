@@ -93,6 +93,23 @@ class Rules(unittest.TestCase):
                 self.assertFalse(allows(name, plain[name] + "*"), name)
 
 
+class Trust(unittest.TestCase):
+    def principals(self, **given):
+        policy = Stack(**given).resources["FunctionRole"]["AssumeRolePolicyDocument"]
+        return [statement["Principal"] for statement in policy["Statement"]]
+
+    def test_only_lambda_and_the_named_principal_may_assume_the_role(self):
+        service = {"Service": "lambda.amazonaws.com"}
+        self.assertEqual(self.principals(), [service])
+        for name in "user/ann@example.com", "role/aws-reserved/sso.amazonaws.com/AWSReservedSSO_Admin_1":
+            named = arn("iam", name, region="")
+            self.assertEqual(self.principals(TrustedPrincipalArn=named), [service, {"AWS": named}])
+
+    def test_everyone_an_account_and_a_session_are_refused(self):
+        for value in "*", "123456789012", arn("iam", "root", region=""), arn("sts", "assumed-role/a/b", region=""):
+            self.assertFalse(allows("TrustedPrincipalArn", value), value)
+
+
 class Keys(unittest.TestCase):
     """The services call KMS for the function, so test_function.py cannot see these calls."""
 

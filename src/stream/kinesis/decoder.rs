@@ -2,6 +2,7 @@
 //!
 //! Only well-formed records at the front of the list are taken. What remains is the same reply without them, and the
 //! SDK reads that: it alone decides what the other members, an unusual record or a broken reply mean.
+//! (Of a reply with two lists, the SDK alone would drop the first.)
 
 use std::borrow::Cow;
 
