@@ -89,8 +89,9 @@ only: tools ## Some of the tests (TESTS="--test broker reshards")
 	$(TEST) $(TESTS)
 
 .PHONY: lint
-lint: built rustdoc ## Formatting, clippy and rustdoc, warnings denied
+lint: built rustdoc ## Formatting, clippy and rustdoc, warnings denied; mutants still fit the source
 	$(CARGO) fmt --all --check
+	python3 tools/mutants.py --list >/dev/null
 	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/clippy-as-rustc" nice $(CARGO) build $(EVERYTHING) --all-targets
 
 .PHONY: rustdoc

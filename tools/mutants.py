@@ -137,7 +137,7 @@ def main() -> int:
             mutant.changed(ROOT)
         except Malformed as error:
             misfits.append(str(error))
-    print("\n".join(misfits) if misfits else f"{len(mutants)} mutants fit the source", flush=True)
+    print("\n".join(misfits) if misfits else f"{len(mutants)} mutants fit the source", file=sys.stderr)
     if arguments.list:
         print("\n".join(f"{mutant}: {mutant.test}" for mutant in mutants))
     if arguments.list or misfits:
