@@ -75,7 +75,7 @@ fn first_record(list: &[u8]) -> Option<(Record, usize)> {
     if !list.starts_with(b"{") {
         return None;
     }
-    let mut values = serde_json::Deserializer::from_slice(list).into_iter::<WireRecord<'_>>();
+    let mut values = serde_json::Deserializer::from_slice(list).into_iter::<JsonRecord<'_>>();
     let wire = values.next()?.ok()?;
     let length = match list[values.byte_offset()..] {
         [b',', b'{', ..] => values.byte_offset() + 1,
@@ -88,7 +88,7 @@ fn first_record(list: &[u8]) -> Option<(Record, usize)> {
 /// <https://docs.aws.amazon.com/kinesis/latest/APIReference/API_Record.html>
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct WireRecord<'a> {
+struct JsonRecord<'a> {
     sequence_number: String,
     partition_key: Option<String>,
     #[serde(borrow)]
@@ -98,7 +98,7 @@ struct WireRecord<'a> {
     approximate_arrival_timestamp: &'a RawValue,
 }
 
-impl WireRecord<'_> {
+impl JsonRecord<'_> {
     fn decoded(self) -> Option<Record> {
         let secs = self.approximate_arrival_timestamp.get().parse().ok();
         let secs: f64 = secs.filter(|secs| (1.0..1e11).contains(secs))?;
