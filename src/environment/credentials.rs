@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use aws_config::default_provider::credentials::DefaultCredentialsChain;
+use aws_config::environment::EnvironmentVariableCredentialsProvider;
 use aws_config::imds;
 use aws_config::profile::ProfileFileCredentialsProvider;
 use aws_config::provider_config::ProviderConfig;
@@ -55,7 +56,9 @@ const SOURCES: [&str; 6] = [
 /// The SDK's configuration, checked for what no call can do without.
 pub(super) async fn config() -> Result<SdkConfig, Error> {
     let http = http_client(Arc::new(SystemClock));
-    let load = aws_config::defaults(BehaviorVersion::latest()).http_client(http.clone()).load();
+    let load = aws_config::defaults(BehaviorVersion::latest()).http_client(http.clone());
+    // Replaced below. Without any, the SDK would build its whole chain for nothing.
+    let load = load.credentials_provider(EnvironmentVariableCredentialsProvider::new()).load();
     // Only the metadata service is asked over the network.
     let aws = timeout(METADATA, load).await.map_err(|_| no_region())?;
     with_credentials(aws, http, None).await
@@ -113,6 +116,11 @@ fn chain(
         }
         let (config, region) = (config.clone(), region.clone());
         Box::pin(async move {
+            // The chain's first link, and where Lambda puts the keys. The others are a fifth of a cold start.
+            let environment = EnvironmentVariableCredentialsProvider::new();
+            if environment.provide_credentials().await.is_ok() {
+                return SharedCredentialsProvider::new(environment);
+            }
             let metadata = imds::Client::builder().configure(&config).operation_timeout(METADATA);
             let chain = DefaultCredentialsChain::builder()
                 .configure(config)
