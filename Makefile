@@ -98,11 +98,12 @@ lint: built rustdoc ## Formatting, clippy and rustdoc, warnings denied; mutants 
 rustdoc: built
 	RUSTDOC="$(CURDIR)/tools/rustdoc-as-doctest" DOCUMENT_INTO="$(TARGET)/doc" nice env $(TEST) --doc
 
-# Few features at a time: each of these must do by itself. `test-util` alone is a plain broker.
-FEATURES ?= test-util kinesis dynamodb-lease lambda sqs
+# `test-util` alone is a plain broker. `make lint` tries other single features, but with dependencies that have all of
+# theirs: to check those again takes minutes, which the weekly workflow spends.
+FEATURES ?= test-util
 
 .PHONY: features
-features: lint ## Clippy with one feature at a time (FEATURES="cli esm" for others)
+features: lint ## Clippy with one feature at a time, and its own dependencies (FEATURES="cli esm" for others)
 	for features in $(FEATURES); do \
 		nice $(CARGO) clippy --locked --package leasehold --lib --no-default-features --features $$features -- -D warnings \
 			|| exit; done

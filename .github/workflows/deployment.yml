@@ -22,6 +22,7 @@ jobs:
           - new-project
           - terraform
           - cdk
+          - -o lint features FEATURES="kinesis dynamodb-lease lambda sqs esm cli"
           - smoke-aws ENDPOINT=local YES=1
     runs-on: ubuntu-24.04
     timeout-minutes: 60
