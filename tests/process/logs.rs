@@ -6,6 +6,7 @@ use aws_sdk_kinesis::primitives::Blob;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use leasehold_world::function::Function;
+use leasehold_world::proxy::Rule;
 use leasehold_world::runtime::Invocation;
 use leasehold_world::target::{Reply, Target};
 use serde_json::{Value, json};
@@ -26,7 +27,12 @@ async fn no_level_lets_a_payload_into_the_log() {
         let client = world.kinesis.client();
         let put = client.put_record().stream_name(STREAM).partition_key("key");
         put.data(Blob::new(DATA)).send().await.expect("it is put");
-        // The first time it fails with words of its own, and then it succeeds with others.
+        // Only an unusual record is decoded by the SDK, which would log it.
+        world.kinesis_proxy.rule(Rule::on("GetRecords").change_reply(|page| {
+            if let Some(time) = page.pointer_mut("/Records/0/ApproximateArrivalTimestamp") {
+                *time = Value::Null;
+            }
+        }));
         let target = Target::start(|event: Value| {
             assert!(event.to_string().contains(&STANDARD.encode(DATA)), "it gets the record");
             Reply::ok(json!({ "batchItemFailures": [], "note": ANSWER }))
