@@ -50,12 +50,15 @@ fn catching_up() -> Invocation {
 
 /// Repeats a short run, which ends at its deadline, until so many records are read, none of them twice. One run is
 /// enough unless the machine is busy.
-async fn read_in_short_runs(world: &World, function: &Function, run: Invocation, records: u64) {
+async fn read_in_short_runs(function: &Function, run: Invocation, records: u64) {
     let mut read = 0;
     for _ in 0..10 {
         let outcome = within("the end of a short run", function.invoke(run.clone())).await;
         // A run fails if its time ends while it opens the stream.
-        if outcome.is_err() && world.kinesis_proxy.count("GetRecords") == 0 {
+        if outcome
+            .as_ref()
+            .is_err_and(|error| format!("{error:?}").contains("the run ended before"))
+        {
             continue;
         }
         let summary = outcome.unwrap();
@@ -100,7 +103,7 @@ async fn a_deadline_3_s_ahead_still_does_work() {
     let world = world(2).await;
     Producer::new(world.kinesis.client(), STREAM).put(100).await;
     let function = counting(&world, &[]).await;
-    read_in_short_runs(&world, &function, Invocation::default().within(seconds(3)), 100).await;
+    read_in_short_runs(&function, Invocation::default().within(seconds(3)), 100).await;
     assert_eq!(checkpoints(&world).await, 2);
     assert_unowned(&world).await;
 }
@@ -113,7 +116,7 @@ async fn a_deadline_of_0_or_in_1970_gives_way_to_the_configured_budget_and_says_
     let function = counting(&world, &[("LEASEHOLD_RUN_MS", "2000")]).await;
     for (deadline, records) in [(0, 100), (600_000, 0)] {
         let invocation = Invocation::default().deadline_at(deadline);
-        read_in_short_runs(&world, &function, invocation, records).await;
+        read_in_short_runs(&function, invocation, records).await;
     }
     assert_unowned(&world).await;
     assert_eq!(function.output().matches("LEASEHOLD_RUN_MS is used instead").count(), 1);
@@ -126,7 +129,7 @@ async fn a_deadline_an_hour_ahead_is_believed_and_can_be_narrowed() {
     let function = counting(&world, &[]).await;
     let hour = seconds(3_600);
     let event = json!({"run_ms": 2_000});
-    read_in_short_runs(&world, &function, Invocation::new(event).within(hour), 100).await;
+    read_in_short_runs(&function, Invocation::new(event).within(hour), 100).await;
     let summary = within("catching up", function.invoke(catching_up().within(hour))).await.unwrap();
     assert_eq!(summary["reason"], "caught_up");
     assert!(!function.output().contains("LEASEHOLD_RUN_MS is used instead"));
