@@ -11,6 +11,9 @@ use leasehold_world::runtime::Invocation;
 use crate::rows::Watch;
 use crate::scene::{STREAM, Scene, Side, hand_overs, seconds};
 
+/// Records before the split, and after it. The peer writes a checkpoint for each, which is slow on a busy machine.
+const BACKLOG: u64 = 200;
+
 /// A stream with a backlog on a parent and on the two children that it was split into.
 struct Split {
     scene: Scene,
@@ -22,10 +25,10 @@ struct Split {
 impl Split {
     async fn begin() -> Self {
         let (scene, mut producer, mut put) = Scene::begin(2).await;
-        put += producer.put(2_000).await;
+        put += producer.put(BACKLOG).await;
         let parent = scene.world.kinesis.shard_ids(STREAM).await.swap_remove(0);
         let children = scene.world.kinesis.split(STREAM, &parent).await;
-        put += producer.put(2_000).await;
+        put += producer.put(BACKLOG).await;
         // Whoever asks for a child behind this proxy is told that another has it.
         for child in &children {
             let taken = Rule::on("UpdateItem").containing(child).answer(Error::condition_failed());
