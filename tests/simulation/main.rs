@@ -228,6 +228,7 @@ impl History {
         // What was in flight lands, and the leases of the dead run out.
         let later = lock(&self.world).now + 12_000;
         lock(&self.world).advance(later);
+        lock(&self.world).wait_for_failed_shards();
         self.start(true);
         if !self.all_return() {
             return self.end();

@@ -1,8 +1,10 @@
 //! The lease table, and the invariants of what is written to it.
 
-use leasehold::lease::{Attributes, Change, Checkpoint, Condition, Edit, LeaseKey, Row, Update};
+use leasehold::lease::{
+    Attributes, Change, Checkpoint, Condition, Edit, FAILED_AGAIN, LeaseKey, Row, Update,
+};
 
-use super::{Blind, World};
+use super::{Blind, EPOCH, World};
 
 /// What a write leaves of a row.
 pub fn changed(row: &Row, change: &Change) -> Row {
@@ -23,6 +25,18 @@ impl World {
     /// Whether anybody has opened the stream.
     pub fn is_opened(&self) -> bool {
         self.stream.contains_key("opened_at")
+    }
+
+    /// No run takes a failed shard before its rest is over (§failed-shards-rest).
+    pub fn wait_for_failed_shards(&mut self) {
+        // A run's clock may be nearly a second behind.
+        let earliest = EPOCH.shifted(self.now as i64 - 1_000);
+        if let Some((key, row)) =
+            self.rows.iter().find(|(_, row)| row.rests_until(earliest).is_some())
+        {
+            self.tell(format!("{key} rests: {:?}", row.failed_with()));
+            self.advance(self.now + FAILED_AGAIN.as_millis() as u64);
+        }
     }
 
     fn holds(&self, condition: &Condition, row: Option<&Row>) -> bool {
