@@ -3,7 +3,8 @@
 //! slow and failing handlers, targets that are not there, forced releases, checkpoints moved by hand,
 //! replies of Kinesis that are thin, cut, old or out of order. Invariants are checked at every step.
 //!
-//! A failing seed replays exactly: `make simulate SEED=17`. More of them:
+//! `make simulate SEED=17` replays a seed. Repeat it if it passes: the order in which tokio wakes tasks at one
+//! instant is not seeded, so a seed may have a few histories. More seeds:
 //! `make simulate FROM=10000 SEEDS=50000`.
 
 mod node;

@@ -61,6 +61,14 @@ async fn throttled_reads_lose_nothing_and_are_counted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_run_of_3_s_on_a_new_table_does_work() {
+    let scene = Scene::new(1);
+    scene.put(&scene.shard(0), 0..100);
+    let summary = scene.noting(HORIZON).run(Run::lasting(secs(3))).await.unwrap();
+    assert_eq!((summary.records, summary.shards[0].outcome), (100, Outcome::Released));
+}
+
+#[tokio::test(start_paused = true)]
 async fn with_the_least_margin_shards_are_given_back_all_the_same() {
     let scene = Scene::new(2);
     let broker = scene.noting(HORIZON);
