@@ -7,10 +7,10 @@
 
 use std::collections::BTreeMap;
 use std::mem::replace;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -24,7 +24,15 @@ const STORED: Duration = Duration::from_secs(10);
 ///
 /// Nothing is handed from one task to another: who would get it may be unable to run, as a handler blocks its thread.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Suspects(Arc<watch::Sender<SuspectState>>);
+pub(crate) struct Suspects(Arc<SharedSuspects>);
+
+#[derive(Debug, Default)]
+struct SharedSuspects {
+    state: Mutex<SuspectState>,
+    /// A call has ended, or others may begin again. Listen before looking at the state, or that may be missed.
+    /// Not a `watch` channel: that wakes tasks in a random order, and a simulated history could not be replayed.
+    freed: Notify,
+}
 
 /// Since when each of them is so.
 type Calls = BTreeMap<u64, Instant>;
@@ -47,73 +55,77 @@ impl SuspectState {
         which(self).insert(number, Instant::now());
         number
     }
+
+    /// Lists a call as at work, if one may begin.
+    fn begin(&mut self) -> Option<u64> {
+        (!self.is_shut).then(|| self.list(|state| &mut state.at_work))
+    }
 }
 
 impl Suspects {
-    /// Does this, of which nobody has to be told.
-    fn quietly<T: Default>(&self, what: impl FnOnce(&mut SuspectState) -> T) -> T {
-        let mut done = T::default();
-        self.0.send_if_modified(|state| {
-            done = what(state);
-            false
-        });
-        done
+    fn state(&self) -> MutexGuard<'_, SuspectState> {
+        // Nothing panics while it holds the lock.
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes a change that others may be waiting for.
+    fn free(&self, change: impl FnOnce(&mut SuspectState)) {
+        change(&mut self.state());
+        self.0.freed.notify_waiters();
+    }
+
+    /// Repeats an attempt after each such change, until it succeeds.
+    async fn wait_for<T>(&self, attempt: fn(&mut SuspectState) -> Option<T>) -> T {
+        loop {
+            let freed = self.0.freed.notified();
+            if let Some(result) = attempt(&mut self.state()) {
+                return result;
+            }
+            freed.await;
+        }
     }
 
     /// A call that is to be alone comes soon, and goes before others until what is returned is dropped.
     pub(crate) fn first(&self) -> Suspect {
-        let number = self.quietly(|state| state.list(|state| &mut state.first));
+        let number = self.state().list(|state| &mut state.first);
         Suspect { suspects: self.clone(), number }
     }
 
     /// Whether somebody waits to be alone, or is.
     pub(crate) fn are_shut_out(&self) -> bool {
-        self.0.borrow().is_shut
+        self.state().is_shut
     }
 
     /// Waits until a call may begin: at once, unless one is to be alone. It has so much `patience` with those that are
     /// to come first.
     pub(crate) async fn turn(&self, patience: Duration) -> Turn {
         self.none(|state| &state.first, patience).await;
-        loop {
-            let begin = |state: &mut SuspectState| {
-                (!state.is_shut).then(|| state.list(|state| &mut state.at_work))
-            };
-            if let Some(number) = self.quietly(begin) {
-                let at_work = Suspect { suspects: self.clone(), number };
-                return Turn { is_alone: false, _at_work: at_work, _ended: None };
-            }
-            self.opened().await;
-        }
+        let number = self.wait_for(SuspectState::begin).await;
+        let at_work = Suspect { suspects: self.clone(), number };
+        Turn { is_alone: false, _at_work: at_work, _ended: None }
     }
 
     /// Waits until no call is at work; `None`: one does not end.
     pub(crate) async fn alone(&self) -> Option<Alone> {
-        while self.quietly(|state| replace(&mut state.is_shut, true)) {
-            self.opened().await;
-        }
+        self.wait_for(|state| (!replace(&mut state.is_shut, true)).then_some(())).await;
         let alone = Alone(self.clone());
         self.none(|state| &state.at_work, LONGEST).await.then_some(alone)
     }
 
-    async fn opened(&self) {
-        // Never closed: the sender is here.
-        let _ = self.0.subscribe().wait_for(|state| !state.is_shut).await;
-    }
-
     /// Waits until there are none of these, and for none for longer than that; says whether there are none.
     async fn none(&self, which: fn(&SuspectState) -> &Calls, longest: Duration) -> bool {
-        let newest = || which(&self.0.borrow()).last_key_value().map(|(_, since)| *since);
+        let newest = || which(&self.state()).last_key_value().map(|(_, since)| *since);
         let Some(at_first) = newest() else { return true };
-        let mut state = self.0.subscribe();
-        // Where the newest ends, what is left is old sooner. What comes meanwhile does not prolong the wait.
-        while let Some(until) = newest().map(|since| since.min(at_first) + longest)
-            && Instant::now() < until
-        {
-            // Never closed: the sender is here.
-            let _ = timeout_at(until, state.changed()).await;
+        loop {
+            let freed = self.0.freed.notified();
+            let Some(since) = newest() else { return true };
+            // Where the newest ends, what is left is old sooner. What comes meanwhile does not prolong the wait.
+            let until = since.min(at_first) + longest;
+            if until <= Instant::now() {
+                return false;
+            }
+            let _ = timeout_at(until, freed).await;
         }
-        which(&self.0.borrow()).is_empty()
     }
 }
 
@@ -122,7 +134,7 @@ pub(crate) struct Alone(Suspects);
 
 impl Drop for Alone {
     fn drop(&mut self) {
-        self.0.0.send_modify(|state| state.is_shut = false);
+        self.0.free(|state| state.is_shut = false);
     }
 }
 
@@ -130,7 +142,7 @@ impl Alone {
     /// The call begins. If it lasts for too long, others may begin beside it.
     pub(crate) fn turn(self) -> Turn {
         let suspects = self.0.clone();
-        let number = suspects.quietly(|state| state.list(|state| &mut state.at_work));
+        let number = suspects.state().list(|state| &mut state.at_work);
         let ended = CancellationToken::new();
         let over = ended.clone();
         // By a task, as the call may block its thread. It has begun by then: the call is counted before.
@@ -161,7 +173,7 @@ pub(crate) struct Suspect {
 
 impl Drop for Suspect {
     fn drop(&mut self) {
-        self.suspects.0.send_modify(|state| {
+        self.suspects.free(|state| {
             state.at_work.remove(&self.number);
             state.first.remove(&self.number);
         });

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -22,8 +22,8 @@ pub(crate) struct Tenure {
     state: Mutex<TenureState>,
     /// Tells the keeper that a write is asked for before the next renewal is due.
     write_now: Notify,
-    /// The newest of these asked-for writes that was applied.
-    stored: watch::Sender<u64>,
+    /// A write was applied. Not a `watch` channel: that wakes the lanes in a random order.
+    written: Notify,
 }
 
 struct TenureState {
@@ -33,8 +33,9 @@ struct TenureState {
     watermark: Watermark,
     /// What the work on the shard has failed with.
     failure: Option<ShardFailure>,
-    /// How many writes were asked for.
+    /// How many writes were asked for, and the newest of them that was applied.
     asked: u64,
+    stored: u64,
 }
 
 impl Tenure {
@@ -45,13 +46,20 @@ impl Tenure {
         cancel: &CancellationToken,
         watermark: Watermark,
     ) -> Self {
-        let state = TenureState { renewed: taken, lost: false, watermark, failure: None, asked: 0 };
+        let state = TenureState {
+            renewed: taken,
+            lost: false,
+            watermark,
+            failure: None,
+            asked: 0,
+            stored: 0,
+        };
         Self {
             clock,
             wanted: cancel.child_token(),
             state: Mutex::new(state),
             write_now: Notify::new(),
-            stored: watch::Sender::new(0),
+            written: Notify::new(),
         }
     }
 
@@ -194,8 +202,14 @@ impl Tenure {
             state.asked
         };
         self.write_now.notify_one();
-        // Never closed: the sender is here.
-        let _ = self.stored.subscribe().wait_for(|stored| *stored >= asked).await;
+        loop {
+            // First, so that a write right after the check is not missed.
+            let written = self.written.notified();
+            if self.state().stored >= asked {
+                return;
+            }
+            written.await;
+        }
     }
 
     /// Waits until a write is asked for.
@@ -205,7 +219,8 @@ impl Tenure {
 
     /// A write was applied that answers so many of those that were asked for.
     pub(crate) fn wrote(&self, asked: u64) {
-        self.stored.send_replace(asked);
+        self.state().stored = asked;
+        self.written.notify_waiters();
     }
 }
 

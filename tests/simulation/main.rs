@@ -3,9 +3,7 @@
 //! slow and failing handlers, targets that are not there, forced releases, checkpoints moved by hand,
 //! replies of Kinesis that are thin, cut, old or out of order. Invariants are checked at every step.
 //!
-//! `make simulate SEED=17` replays a seed. Repeat it if it passes: the order in which tokio wakes tasks at one
-//! instant is not seeded, so a seed may have a few histories. More seeds:
-//! `make simulate FROM=10000 SEEDS=50000`.
+//! `make simulate SEED=17` replays a seed. More seeds: `make simulate FROM=10000 SEEDS=50000`.
 
 mod node;
 mod world;
@@ -293,6 +291,17 @@ fn no_history_violates_an_invariant() {
     let (from, count) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(2_000));
     check(from, count);
     println!("{count} histories from seed {from}: no violation");
+}
+
+/// Otherwise a violation could not be replayed. Tokio's random numbers cannot be seeded: they decide a `select!` that
+/// is not `biased`, and the order in which one `watch` channel wakes several tasks.
+#[test]
+fn a_seed_has_one_history() {
+    quiet_panics();
+    let (from, count) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(200));
+    let story = |seed| History::new(seed, Blind::No).play().1;
+    let differ: Vec<_> = (from..from + count).filter(|seed| story(*seed) != story(*seed)).collect();
+    assert!(differ.is_empty(), "{} of {count} seeds have two histories: {differ:?}", differ.len());
 }
 
 /// A handler's panic is part of the game; any other is told.
