@@ -16,7 +16,7 @@ use crate::handler::FunctionName;
 use crate::lease::DynamoLeaseStore;
 use crate::operator::table::RawTable;
 use crate::operator::{Exit, Operator, ToolError};
-use crate::stream::KinesisSource;
+use crate::stream::{KinesisSource, StreamName};
 
 /// For the calls that only the tool makes, the SDK retries: so often, with so much time for each attempt.
 const ATTEMPTS: u32 = 5;
@@ -105,6 +105,10 @@ fn settings(
         value(name, option).ok_or_else(|| ToolError::new(Exit::Usage, text))
     };
     let streams = required("LEASEHOLD_STREAMS", &global.stream, "stream")?;
+    let streams = match (&global.stream, variable("LEASEHOLD_STREAMS")) {
+        (Some(chosen), Some(configured)) => as_configured(chosen, &configured),
+        _ => streams,
+    };
     let table = required("LEASEHOLD_TABLE", &global.table, "table")?;
     let handler = value("LEASEHOLD_HANDLER", handler).unwrap_or_else(|| "count".to_owned());
     let timeout =
@@ -121,6 +125,15 @@ fn settings(
     let config = FunctionConfig::from_vars(set)
         .map_err(|error| ToolError::new(Exit::Usage, error.to_string()))?;
     Ok((config, table.trim().to_owned()))
+}
+
+/// Replaces each name by the ARN that it is configured with: alone, it would mean this account's and region's stream.
+fn as_configured(chosen: &str, configured: &str) -> String {
+    let streams = chosen.split(',').map(str::trim).map(|name| {
+        let is_named = |text: &&str| StreamName::parse(text).is_ok_and(|it| it.name() == name);
+        configured.split(',').map(str::trim).find(is_named).unwrap_or(name)
+    });
+    streams.collect::<Vec<_>>().join(",")
 }
 
 async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolError> {
@@ -186,4 +199,37 @@ async fn variables_of(
         return Err(ToolError::new(Exit::Denied, text));
     }
     Ok(environment.variables.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+
+    const ORDERS: &str = "arn:aws:kinesis:eu-west-1:111111111111:stream/orders";
+
+    fn chosen(option: &str, configured: &str) -> Vec<String> {
+        let command = GlobalArguments::augment_args(Command::new("tool"));
+        let matches = command.get_matches_from(["tool", "--table", "leases", "--stream", option]);
+        let global = GlobalArguments::from_arg_matches(&matches).unwrap();
+        let variable = |name: &str| (name == "LEASEHOLD_STREAMS").then(|| configured.to_owned());
+        let subscriptions = settings(&global, &None, variable).unwrap().0.config.subscriptions;
+        let streams = subscriptions.iter().map(|subscription| &subscription.stream);
+        streams.map(|stream| stream.arn().unwrap_or(stream.name()).to_owned()).collect()
+    }
+
+    #[test]
+    fn a_name_chooses_the_configured_stream_even_in_another_account() {
+        let configured = format!("clicks, {ORDERS}");
+        assert_eq!(chosen("orders", &configured), [ORDERS]);
+        assert_eq!(chosen("clicks, orders,order", &configured), ["clicks", ORDERS, "order"]);
+    }
+
+    #[test]
+    fn an_arn_is_taken_as_given_and_a_malformed_variable_is_no_obstacle() {
+        let other = ORDERS.replace("eu-west-1", "us-east-1");
+        assert_eq!(chosen(&other, ORDERS), [other]);
+        assert_eq!(chosen("orders", "a/b,,"), ["orders"]);
+    }
 }
