@@ -66,9 +66,9 @@ fn count(what: &str, shards: usize, part: &str) -> f64 {
         .args([what, &shards.to_string(), part])
         .output()
         .expect("valgrind can be started (Debian's package valgrind)");
-    let told = String::from_utf8_lossy(&played.stderr).into_owned();
-    assert!(played.status.success(), "{told}");
-    let collected = told.lines().find_map(|line| line.split("Collected :").nth(1));
+    let stderr = String::from_utf8_lossy(&played.stderr).into_owned();
+    assert!(played.status.success(), "{stderr}");
+    let collected = stderr.lines().find_map(|line| line.split("Collected :").nth(1));
     collected.and_then(|count| count.trim().parse().ok()).expect("valgrind tells what it counted")
 }
 

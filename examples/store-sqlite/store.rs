@@ -43,11 +43,11 @@ impl SqliteLeaseStore {
     ) -> Result<T, StoreError> {
         let connection = Arc::clone(&self.connection);
         let call = move || call(&mut connection.lock().unwrap_or_else(PoisonError::into_inner));
-        let told = tokio::task::spawn_blocking(call).await;
+        let joined = tokio::task::spawn_blocking(call).await;
         let failed = |error: &dyn std::fmt::Display| {
             StoreError::new(StoreErrorKind::Unavailable, format!("the lease file: {error}"))
         };
-        told.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
+        joined.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
     }
 }
 

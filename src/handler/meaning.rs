@@ -176,7 +176,7 @@ mod tests {
 
     #[derive(Debug, thiserror::Error)]
     #[error("writing: {0}")]
-    struct Told(Box<dyn Error + Send + Sync>);
+    struct Wrapped(Box<dyn Error + Send + Sync>);
 
     /// One that shows nothing of its source at all: only who asks for that learns of it.
     #[derive(thiserror::Error)]
@@ -237,8 +237,8 @@ mod tests {
             (failed(shared), "the table cannot be written to"),
             (failed(Transparent(boxed(throttled()))), "slow down"),
             (failed(boxed(Transparent(boxed(throttled())))), "slow down"),
-            (failed(Told(boxed(throttled()))), "writing: slow down"),
-            (failed(boxed(Told(boxed(throttled())))), "writing: slow down"),
+            (failed(Wrapped(boxed(throttled()))), "writing: slow down"),
+            (failed(boxed(Wrapped(boxed(throttled())))), "writing: slow down"),
             (failed(std::io::Error::other(throttled())), "slow down"),
             (failed(boxed(std::io::Error::other(throttled()))), "slow down"),
             (failed(Report::from(throttled())), "while writing"),

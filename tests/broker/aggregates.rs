@@ -230,24 +230,24 @@ async fn a_broken_aggregate_takes_no_user_records_along_that_stand_before_it() {
             let mut texts: Vec<_> =
                 seen.lock().unwrap().iter().map(|(.., text)| text.clone()).collect();
             texts.sort();
-            let (mut expected, told) =
+            let (mut expected, case) =
                 (vec!["k0=0", "k1=1", "k2=2", "k3=3", "k4=4"], (lanes, policy));
             if policy == "none" {
-                let Err(Error::Failed { summary, .. }) = result else { panic!("{told:?}") };
-                assert_eq!(summary.given_up, 0, "{told:?}");
+                let Err(Error::Failed { summary, .. }) = result else { panic!("{case:?}") };
+                assert_eq!(summary.given_up, 0, "{case:?}");
                 assert_eq!(scene.table.checkpoint(&shard).await.as_deref(), Some("1"));
             } else {
-                assert_eq!(result.unwrap().given_up, 1, "{told:?}");
+                assert_eq!(result.unwrap().given_up, 1, "{case:?}");
                 assert_eq!(scene.table.checkpoint(&shard).await.as_deref(), Some("3"));
                 expected.push("k0=after");
                 expected.sort_unstable();
             }
-            assert_eq!(texts, expected, "{told:?}");
+            assert_eq!(texts, expected, "{case:?}");
             let put = letters.0.lock().unwrap();
             let reasons: Vec<_> =
                 put.iter().map(|batch| (batch.records.len(), batch.reason)).collect();
             let given_up = [(1, GivenUp::BrokenAggregate)];
-            assert_eq!(reasons, given_up[..usize::from(policy == "destination")], "{told:?}");
+            assert_eq!(reasons, given_up[..usize::from(policy == "destination")], "{case:?}");
         }
     }
 }
@@ -293,10 +293,10 @@ async fn user_records_that_are_done_stay_done_when_another_of_their_aggregate_is
             std::future::ready(Handled::All)
         };
         let given_up = failing_on_the_fifth(handler, bisects).await;
-        let told = (requests_of, bisects);
-        assert_eq!(given_up, [if bisects { "4" } else { "4 5 6 7 8 9" }], "{told:?}");
+        let case = (requests_of, bisects);
+        assert_eq!(given_up, [if bisects { "4" } else { "4 5 6 7 8 9" }], "{case:?}");
         let rest = (0..10).filter(|n| *n < 4 || bisects && *n > 4).map(|n: u64| n.to_string());
-        assert_eq!(*handled.lock().unwrap(), rest.collect::<Vec<_>>(), "each once, {told:?}");
+        assert_eq!(*handled.lock().unwrap(), rest.collect::<Vec<_>>(), "each once, {case:?}");
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::{Fate, Scene, is_renewal, name, told};
+use crate::support::{Fate, Scene, is_renewal, messages, name};
 use leasehold::{Batch, Error, Outcome, Position, Run, Subscription, Summary};
 use leasehold_world::wait;
 use tokio::runtime::{Builder, Runtime};
@@ -65,7 +65,7 @@ fn closed_scene(shards: usize) -> Scene {
 async fn assert_all_but_one_are_stuck(scene: &Scene, result: Result<Summary, Error>, count: usize) {
     let Err(Error::Failed { summary, failures }) = result else { panic!("{result:?}") };
     assert!(summary.stuck);
-    assert!(told(&failures).contains("blocks its thread"), "{failures:?}");
+    assert!(messages(&failures).contains("blocks its thread"), "{failures:?}");
     assert_eq!(summary.shards.len(), count);
     let mut stuck = BTreeSet::new();
     for shard in &summary.shards {
@@ -220,8 +220,8 @@ async fn an_observer_that_blocks_its_thread_keeps_nothing_from_the_others() {
     let blocks = move |_| {
         let _ = until.lock().unwrap().recv();
     };
-    let told = Arc::new(AtomicUsize::new(0));
-    let count = told.clone();
+    let observed = Arc::new(AtomicUsize::new(0));
+    let count = observed.clone();
     let counts = move |_| {
         count.fetch_add(1, Ordering::SeqCst);
     };
@@ -230,9 +230,9 @@ async fn an_observer_that_blocks_its_thread_keeps_nothing_from_the_others() {
     let run = Run::lasting(TOO_LONG * 2).stop_when_caught_up(true);
     timeout(TOO_LONG, broker.run(run)).await.expect("it ends").unwrap();
     // The run gives observers a second, and a busy machine may need longer to start their threads.
-    wait::until("a call of the other observer", async || told.load(Ordering::SeqCst) > 0).await;
-    let told = told.load(Ordering::SeqCst);
+    wait::until("a call of the other observer", async || observed.load(Ordering::SeqCst) > 0).await;
+    let observed = observed.load(Ordering::SeqCst);
     drop(go_on);
     threads.shutdown_background();
-    assert_eq!(told, 1, "while the first one blocks");
+    assert_eq!(observed, 1, "while the first one blocks");
 }

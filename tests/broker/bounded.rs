@@ -20,8 +20,8 @@ async fn failed(
     }
     let (error, calls) = (Arc::new(error), Arc::new(AtomicUsize::new(0)));
     let handler = move |batch: Batch| {
-        let told = error(calls.fetch_add(1, Ordering::SeqCst), &batch);
-        async move { Err::<(), _>(told.into()) }
+        let failure = error(calls.fetch_add(1, Ordering::SeqCst), &batch);
+        async move { Err::<(), _>(failure.into()) }
     };
     let subscription = Subscription::new(crate::support::name()).start_at(Position::TrimHorizon);
     let broker = scene.broker().subscribe(subscription, handler);
@@ -32,7 +32,7 @@ async fn failed(
     assert_eq!(summary.failed().count(), SHARDS);
     assert_eq!(failures.len(), SHARDS, "each is there to be matched");
     let errors = summary.shards.iter().flat_map(|shard| &shard.error);
-    assert!(errors.map(ToString::to_string).all(|told| told.len() < 3_000));
+    assert!(errors.map(ToString::to_string).all(|text| text.len() < 3_000));
     let causes = text.split("; ").count();
     (text, causes)
 }

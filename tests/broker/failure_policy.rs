@@ -145,6 +145,8 @@ async fn die_at_once_until_given_up(
 
 /// What was put, record by record, with the reason.
 fn letters_in_order(letters: &Letters) -> Vec<(String, GivenUp)> {
-    let told = letters.texts().into_iter();
-    told.flat_map(|(texts, _, reason)| texts.into_iter().map(move |text| (text, reason))).collect()
+    let received = letters.texts().into_iter();
+    received
+        .flat_map(|(texts, _, reason)| texts.into_iter().map(move |text| (text, reason)))
+        .collect()
 }

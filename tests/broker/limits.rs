@@ -161,14 +161,14 @@ async fn stuck_shards_of_records_of_10_mib_do_not_keep_small_records_from_being_
 /// A record may have 10 MiB, unless the stream says that it has less.
 #[tokio::test(start_paused = true)]
 async fn the_first_page_has_room_for_the_largest_record_of_its_stream() {
-    for (told, expected) in [(None, 1), (Some(MIB), 2)] {
+    for (largest, expected) in [(None, 1), (Some(MIB), 2)] {
         let scene = stream(&[(1, 10)]);
-        told.into_iter().for_each(|bytes| scene.stream.set_largest_record(bytes));
+        largest.into_iter().for_each(|bytes| scene.stream.set_largest_record(bytes));
         let source = service(&scene);
         let broker = source.broker(&scene).read_ahead(60 * MIB);
         let handler = stuck_on(&scene, &Counts::default(), 0..0, true);
         broker.subscribe(horizon(), handler).run(scene.once()).await.unwrap();
-        assert_eq!(source.reads()[0].limit, expected, "{told:?}");
+        assert_eq!(source.reads()[0].limit, expected, "{largest:?}");
     }
 }
 
@@ -184,7 +184,7 @@ async fn a_shard_that_others_leave_no_memory_for_is_told() {
         tokio::time::sleep(secs(30)).await;
         warnings.assert_none();
         tokio::time::sleep(secs(60)).await;
-        assert!(warnings.told().contains("takes all the memory"), "{}", warnings.told());
+        assert!(warnings.text().contains("takes all the memory"), "{}", warnings.text());
     };
     let (result, ()) = tokio::join!(broker.run(Run::lasting(secs(300))), look);
     let error = result.unwrap_err().to_string();

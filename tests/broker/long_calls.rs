@@ -54,6 +54,6 @@ async fn a_call_that_does_not_end_is_told_while_a_service_goes_on() {
         ended = broker.run(Run::until_stopped()) => panic!("{ended:?}"),
         () = sleep(secs(3_000)) => {}
     }
-    let told = warnings.told();
-    assert_eq!(told.matches("3 records from 1 to 3").count(), 3, "{told}");
+    let log = warnings.text();
+    assert_eq!(log.matches("3 records from 1 to 3").count(), 3, "{log}");
 }

@@ -21,8 +21,8 @@ mod replies;
 mod service;
 mod settings;
 mod sharing_rules;
+mod summaries;
 mod telling;
-mod told;
 mod unanswered;
 mod windows;
 

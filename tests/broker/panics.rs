@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::support::hooked::{Hooked, StoreCall};
 use crate::support::scripted::{Meets, Scripted};
 use crate::support::warnings::Warnings;
-use crate::support::{STREAM, Scene, is_release, is_renewal, name, told};
+use crate::support::{STREAM, Scene, is_release, is_renewal, messages, name};
 use leasehold::destination::{DestinationError, FailedBatch};
 use leasehold::time::{Clock, Timestamp};
 use leasehold::{
@@ -147,7 +147,7 @@ impl Broken {
 
 fn failed(result: Result<Summary, Error>) -> (String, Summary) {
     match result {
-        Err(Error::Failed { failures, summary }) => (told(&failures), *summary),
+        Err(Error::Failed { failures, summary }) => (messages(&failures), *summary),
         other => panic!("the run should have failed: {other:?}"),
     }
 }
@@ -293,6 +293,6 @@ async fn an_observer_that_panics_is_told_of_once_a_run() {
     let broker = scene.noting(Position::TrimHorizon).observe(|_| panic!("no metrics"));
     for run in 1..=2 {
         broker.run(Run::lasting(secs(200))).await.unwrap();
-        assert_eq!(warnings.told().matches("no metrics").count(), run, "{}", warnings.told());
+        assert_eq!(warnings.text().matches("no metrics").count(), run, "{}", warnings.text());
     }
 }

@@ -119,7 +119,7 @@ async fn a_parent_that_nobody_holds_and_that_is_no_longer_listed_is_warned_of() 
     sleep(secs(25 * 3600)).await;
     let summary = slow(&scene, scene.stream.clone()).run(Run::lasting(secs(200))).await.unwrap();
     assert_eq!(summary.gaps, 1);
-    assert!(warnings.told().contains(&root), "{}", warnings.told());
+    assert!(warnings.text().contains(&root), "{}", warnings.text());
 }
 
 /// Starts, hand-overs, take-overs of an announced release, ends.

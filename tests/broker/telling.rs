@@ -24,12 +24,12 @@ async fn what_a_handler_logs_says_which_invocation_stream_and_shard_it_is_about(
         scene.put(&scene.shard(index), ["one"]);
     }
     broker.run(scene.once().named("tuesday")).await.unwrap();
-    let told = warnings.told();
+    let log = warnings.text();
     for index in 0..2 {
         let shard = scene.shard(index);
         let spans = format!("run{{invocation=tuesday stream={STREAM}}}:shard{{shard={shard}}}: ");
         let is_there = |line: &str| line.contains(&spans) && line.ends_with("it is my turn");
-        assert_eq!(told.lines().filter(|line| is_there(line)).count(), 1, "{told}");
+        assert_eq!(log.lines().filter(|line| is_there(line)).count(), 1, "{log}");
     }
 }
 
@@ -62,16 +62,16 @@ async fn no_span_is_entered_for_each_record() {
 async fn each_observer_is_told() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..7);
-    let told = Arc::new(Mutex::new(Vec::new()));
+    let observed = Arc::new(Mutex::new(Vec::new()));
     let observe = |name: &'static str| {
-        let told = told.clone();
+        let observed = observed.clone();
         move |metrics: leasehold::StreamMetrics| {
             let records = metrics.metrics().find(|metric| metric.name == "Records");
-            told.lock().unwrap().push((name, records.map(|metric| metric.value)));
+            observed.lock().unwrap().push((name, records.map(|metric| metric.value)));
         }
     };
     let broker =
         scene.noting(Position::TrimHorizon).observe(observe("one")).observe(observe("two"));
     broker.run(scene.once()).await.unwrap();
-    assert_eq!(*told.lock().unwrap(), [("one", Some(7)), ("two", Some(7))]);
+    assert_eq!(*observed.lock().unwrap(), [("one", Some(7)), ("two", Some(7))]);
 }

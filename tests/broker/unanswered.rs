@@ -32,7 +32,7 @@ fn broker(scene: &Scene, call: &'static str, error: Option<SourceError>) -> Brok
 }
 
 /// What a run of half a minute says to that.
-async fn told(call: &'static str, error: Option<SourceError>) -> String {
+async fn error_of(call: &'static str, error: Option<SourceError>) -> String {
     let began = Instant::now();
     let broker = broker(&Scene::new(2), call, error);
     let result = broker.run(Run::lasting(Duration::from_secs(30))).await;
@@ -45,7 +45,7 @@ async fn told(call: &'static str, error: Option<SourceError>) -> String {
 #[tokio::test(start_paused = true)]
 async fn a_run_that_ends_in_its_opening_names_the_call_that_is_not_answered() {
     for call in ["DescribeStreamSummary", "ListShards", "GetItem", "UpdateItem", "BatchGetItem"] {
-        let text = told(call, None).await;
+        let text = error_of(call, None).await;
         assert!(text.contains(call) && text.contains(STREAM), "{text}");
         assert_eq!(text.lines().count(), 1, "{text}");
     }
@@ -56,7 +56,7 @@ async fn a_run_that_ends_in_its_opening_says_what_went_wrong_last() {
     for call in ["DescribeStreamSummary", "ListShards"] {
         for kind in [SourceErrorKind::Unavailable, SourceErrorKind::Throttled] {
             let error = SourceError::new(kind, format!("{call} on stream {STREAM}: no luck"));
-            assert_eq!(told(call, Some(error.clone())).await, error.to_string());
+            assert_eq!(error_of(call, Some(error.clone())).await, error.to_string());
         }
     }
 }

@@ -79,7 +79,7 @@ async fn a_batch_that_waits_longer_than_a_run_lasts_is_handled_in_each_run() {
         let broker = scene.broker().subscribe(subscription(120), target.clone());
         let (mut put, mut done) = (0, 0);
         for number in 0..6 {
-            let told = format!("run {number} of {run:?}, {takes:?} of {timeout:?}");
+            let case = format!("run {number} of {run:?}, {takes:?} of {timeout:?}");
             let feed = async {
                 for _ in 0..10 {
                     scene.put(&scene.shard(0), [put]);
@@ -88,14 +88,14 @@ async fn a_batch_that_waits_longer_than_a_run_lasts_is_handled_in_each_run() {
                 }
             };
             let (summary, ()) = tokio::join!(broker.run(Run::lasting(run)), feed);
-            summary.unwrap_or_else(|error| panic!("{told}: {error}"));
+            summary.unwrap_or_else(|error| panic!("{case}: {error}"));
             let calls = std::mem::take(&mut *target.calls.lock().unwrap());
             assert!(
                 !calls.is_empty() && calls.iter().all(|(_, ended)| *ended),
-                "{told}: {calls:?}"
+                "{case}: {calls:?}"
             );
             done += calls.iter().map(|(records, _)| records).sum::<usize>();
-            assert!(put - done < 10, "{told}: {done} of {put}");
+            assert!(put - done < 10, "{case}: {done} of {put}");
         }
     }
 }
@@ -117,8 +117,8 @@ async fn a_run_that_could_not_begin_a_batch_says_so_and_two_in_a_row_have_failed
     late();
     let summary = broker.run(Run::lasting(secs(75))).await.unwrap();
     assert_eq!(summary.shards[0].outcome, Outcome::Released);
-    let told = summary.shards[0].error.as_ref().unwrap().to_string();
-    assert!(told.contains("did not begin 10 records from 1 to 10"), "{told}");
+    let message = summary.shards[0].error.as_ref().unwrap().to_string();
+    assert!(message.contains("did not begin 10 records from 1 to 10"), "{message}");
     let row = scene.table.row(&shard).await;
     assert_eq!(row.failure, None, "the next run begins with it at once");
     let attempts = row.attempts.unwrap().value;
@@ -219,8 +219,8 @@ async fn what_a_call_has_failed_with_is_forgotten_when_a_later_one_gets_on() {
     };
     let broker = scene.broker().read_ahead(1 << 30).subscribe(subscription(0), handler);
     let summary = broker.run(Run::lasting(secs(75))).await.unwrap();
-    let told = summary.shards[0].error.as_ref().unwrap().to_string();
-    assert!(told.contains("did not finish 5 records from 6 to 10"), "{told}");
+    let message = summary.shards[0].error.as_ref().unwrap().to_string();
+    assert!(message.contains("did not finish 5 records from 6 to 10"), "{message}");
 }
 
 /// How soon a call fails says nothing of how long one takes that works.
@@ -309,11 +309,11 @@ async fn the_time_left_ends_with_a_run_that_is_told_to_stop() {
         };
         let broker = scene.broker().subscribe(subscription(0), handler);
         let stop = CancellationToken::new();
-        let told = async {
+        let stopping = async {
             sleep(secs(11)).await;
             stop.cancel();
         };
-        let (summary, ()) = tokio::join!(broker.run(run.stopped_by(stop.clone())), told);
+        let (summary, ()) = tokio::join!(broker.run(run.stopped_by(stop.clone())), stopping);
         assert_eq!(summary.unwrap().records, 1);
         let left = left.lock().unwrap().expect("it has an end now");
         assert!(left > secs(2) && left < secs(4), "{left:?}");
@@ -343,8 +343,8 @@ async fn a_lane_that_has_worked_does_not_say_that_the_run_before_had_too_little_
     assert!(left_at.is_some(), "it had no time");
     let (summary, ()) = tokio::join!(broker.run(Run::lasting(secs(75))), more(&scene, secs(30)));
     let summary = summary.unwrap();
-    let told = summary.shards[0].error.as_ref().unwrap().to_string();
-    assert!(told.contains("the next run will"), "{told}");
+    let message = summary.shards[0].error.as_ref().unwrap().to_string();
+    assert!(message.contains("the next run will"), "{message}");
 }
 
 /// §take-over-in-time: where no call has time any more, a shard is of no use to its owner.

@@ -186,10 +186,10 @@ async fn a_listing_that_cannot_be_all_is_no_answer() {
     let endless = json!({ "Shards": [listed("a", [None; 2], None)], "NextToken": "again" });
     let bodies = [json!({}), json!({ "Shards": [] }), json!({ "Shards": null }), nameless, endless];
     for body in bodies {
-        let told = body.to_string();
+        let case = body.to_string();
         let (rule, _) = listing(move |_| reply(200, &body));
         let error = source(&[rule]).list_shards(&orders()).await.unwrap_err();
-        assert_eq!(error.kind(), SourceErrorKind::Unavailable, "{told}: {error}");
+        assert_eq!(error.kind(), SourceErrorKind::Unavailable, "{case}: {error}");
         assert!(error.to_string().contains("ListShards on stream orders"), "{error}");
     }
 }
@@ -415,12 +415,12 @@ async fn a_shard_that_is_gone_spoils_only_itself() {
 #[tokio::test]
 async fn a_refused_position_is_told_from_one_past_retention() {
     // §gap-is-counted
-    for (told, kind) in [
+    for (message, kind) in [
         ("did not come from this stream", SourceErrorKind::InvalidPosition),
         ("older than the trim horizon", SourceErrorKind::Trimmed),
     ] {
         let rule = mock!(Client::get_shard_iterator)
-            .then_http_response(move || fails(400, "InvalidArgumentException", told));
+            .then_http_response(move || fails(400, "InvalidArgumentException", message));
         let start = Start::AfterSequenceNumber("12".parse().unwrap());
         let error = source(&[rule]).iterator(&orders(), "a", &start).await.unwrap_err();
         assert_eq!(error.kind(), kind, "{error}");

@@ -254,10 +254,10 @@ impl Protocol {
 
     /// Runs the crate's protocol on the replies so far.
     fn drive(&mut self, call: &Call) -> (Step, Option<Id>) {
-        let told = |reply: &Reply| (reply.applied, self.rows.get(reply.row).clone());
+        let answer = |reply: &Reply| (reply.applied, self.rows.get(reply.row).clone());
         let script = Script {
             times: call.times.clone(),
-            replies: call.replies.iter().map(told).collect(),
+            replies: call.replies.iter().map(answer).collect(),
             terse: self.terse,
             next: AtomicUsize::new(0),
             sent: Mutex::new(None),
@@ -420,7 +420,7 @@ struct Script {
 
 impl Script {
     /// The next reply; where there is none, the call is sent, and waits.
-    async fn told(&self, attempt: Attempt) -> (bool, Option<Row>) {
+    async fn answer(&self, attempt: Attempt) -> (bool, Option<Row>) {
         let at = self.next.fetch_add(1, Ordering::Relaxed);
         if let Some(reply) = self.replies.get(at) {
             return reply.clone();
@@ -443,7 +443,7 @@ impl LeaseStore for Script {
         change: &Change,
     ) -> Result<Update, StoreError> {
         let (condition, change) = (condition.clone(), Box::new(change.clone()));
-        let (applied, row) = self.told(Attempt::Write { condition, change }).await;
+        let (applied, row) = self.answer(Attempt::Write { condition, change }).await;
         let row = row.as_ref().map(Row::attributes);
         Ok(match (applied, row) {
             (true, row) => Update::Applied(row.unwrap()),
@@ -455,7 +455,7 @@ impl LeaseStore for Script {
         &self,
         _: &[LeaseKey],
     ) -> Result<Vec<Result<Option<Attributes>, StoreError>>, StoreError> {
-        let (_, row) = self.told(Attempt::Read).await;
+        let (_, row) = self.answer(Attempt::Read).await;
         Ok(vec![Ok(row.as_ref().map(Row::attributes))])
     }
 }

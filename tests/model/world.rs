@@ -92,7 +92,7 @@ struct Run {
     robbed: bool,
     /// Whether the checkpoint was moved by hand by when its newest call was answered, and by when the
     /// position that it works from was told.
-    told: bool,
+    edit_seen: bool,
     knows: bool,
 }
 
@@ -271,7 +271,7 @@ impl World {
                 let from = if self.settings.lack == Some(Lack::Reply) { seen } else { row };
                 (me.lease, me.renewed, me.sent) = (Some(lease), me.sent, 0);
                 me.position = self.protocol.seen(from).mark;
-                (me.mark, me.knows) = (0, me.told);
+                (me.mark, me.knows) = (0, me.edit_seen);
                 if me.knows {
                     self.sights.insert("a shard is read on from where a hand has put it");
                 }
@@ -285,7 +285,7 @@ impl World {
             Step::Kept { lease } => (me.lease, me.renewed, me.sent) = (Some(lease), me.sent, 0),
             Step::Lost if state.writer == run => return Err("lost-reply-is-no-lost-lease"),
             Step::Lost => {
-                let edited = me.told && self.protocol.seen(state.row).owner == Some(run);
+                let edited = me.edit_seen && self.protocol.seen(state.row).owner == Some(run);
                 self.sights.insert(match edited {
                     true => "a run is told that a hand has moved its checkpoint",
                     false => "a run is told that it lost its lease",
@@ -364,7 +364,7 @@ impl World {
         let Flying { by, attempt, awaited, knows } = state.flying.remove(at);
         let landing = self.protocol.land(attempt, state.row);
         if awaited && heard {
-            state.runs[by].told = state.edited;
+            state.runs[by].edit_seen = state.edited;
         }
         if landing.reply.applied {
             self.check(&state, by, landing)?;

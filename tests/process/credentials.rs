@@ -204,6 +204,6 @@ async fn keys_that_are_refused_to_a_release_are_named_as_what_keeps_the_lease() 
     let error = Error::new(400, "UnrecognizedClientException", "The security token is invalid");
     world.dynamo_proxy.rule(Rule::on("UpdateItem").answer(error));
     function.terminate();
-    let told = run.await.unwrap_err().message;
-    assert!(told.contains("UnrecognizedClientException"), "{told}");
+    let message = run.await.unwrap_err().message;
+    assert!(message.contains("UnrecognizedClientException"), "{message}");
 }

@@ -291,14 +291,18 @@ async fn a_run_tells_its_metrics_in_the_log_whatever_the_handler_and_the_levels(
     assert!(function.printed("\"_aws\"").await);
     let log = function.stderr();
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let mut told = lines.filter(|line| line["_aws"].is_object());
-    let told = told.next_back().expect("metrics");
+    let mut metrics = lines.filter(|line| line["_aws"].is_object());
+    let metrics = metrics.next_back().expect("metrics");
     let records = function.stdout();
     assert!(records.lines().all(|line| line.contains("partition_key")), "{records}");
-    assert_eq!((&told["Stream"], &told["Records"]), (&json!(STREAM), &json!(300)), "{told:#}");
-    assert_eq!((&told["LeasesTaken"], &told["LeasesHeld"]), (&json!(2), &json!(2)));
-    assert_eq!((&told["SuccessfulRuns"], &told["UnreadShards"]), (&json!(1), &json!(0)));
-    let lag = told["LagMilliseconds"].as_u64().expect("known");
+    assert_eq!(
+        (&metrics["Stream"], &metrics["Records"]),
+        (&json!(STREAM), &json!(300)),
+        "{metrics:#}"
+    );
+    assert_eq!((&metrics["LeasesTaken"], &metrics["LeasesHeld"]), (&json!(2), &json!(2)));
+    assert_eq!((&metrics["SuccessfulRuns"], &metrics["UnreadShards"]), (&json!(1), &json!(0)));
+    let lag = metrics["LagMilliseconds"].as_u64().expect("known");
     assert!(lag < 60_000, "{lag}");
 }
 

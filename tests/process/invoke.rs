@@ -35,9 +35,9 @@ impl Scene {
         Producer::new(world.kinesis.client(), STREAM).keys(3).put(RECORDS as u64).await;
         let answer: Arc<Answer> = Arc::new(|_| Reply::ok(json!(null)));
         let answer = Arc::new(Mutex::new(answer));
-        let told = answer.clone();
+        let current = answer.clone();
         let target = Target::start(move |event: Value| {
-            let answer = told.lock().unwrap().clone();
+            let answer = current.lock().unwrap().clone();
             answer(event["Records"].as_array().unwrap().len())
         })
         .await;
@@ -94,9 +94,9 @@ async fn a_function_that_cannot_be_invoked_loses_nothing_and_fails_the_run() {
     ] {
         scene.answer(move |_| Reply::refused(status, code, "told"));
         let error = run(&function, 2).await.unwrap_err();
-        let (told, _) = error.message.split_once('\n').unwrap();
+        let (first_line, _) = error.message.split_once('\n').unwrap();
         for part in parts.iter().chain([&code]) {
-            assert!(told.contains(part), "{code} {status}: {told}");
+            assert!(first_line.contains(part), "{code} {status}: {first_line}");
         }
         scene.assert_untouched().await;
     }

@@ -74,8 +74,9 @@ impl Scene {
 
     async fn tries(&self) -> u64 {
         let row = self.row().await;
-        let told = row.get("attempts").map(|told| told.as_m().unwrap()["tries"].as_n().unwrap());
-        told.map_or(0, |tries| tries.parse().unwrap())
+        let attempts =
+            row.get("attempts").map(|attempts| attempts.as_m().unwrap()["tries"].as_n().unwrap());
+        attempts.map_or(0, |tries| tries.parse().unwrap())
     }
 }
 

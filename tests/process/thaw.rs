@@ -247,7 +247,7 @@ async fn a_run_that_wakes_behind_its_own_end_still_ends_its_handlers() {
         tokio::time::advance(secs(6)).await;
     };
     let (result, ()) = tokio::join!(broker.run(Run::lasting(secs(4))), suspended);
-    let told = result.unwrap_err().to_string();
-    assert!(told.contains("the handler did not finish 5 records"), "{told}");
+    let message = result.unwrap_err().to_string();
+    assert!(message.contains("the handler did not finish 5 records"), "{message}");
     assert_eq!(scene.table.row(&scene.shard(0)).await.owner, None);
 }

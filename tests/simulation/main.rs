@@ -114,7 +114,7 @@ impl History {
             gives_up: self.gives_up,
             seed: self.seed.wrapping_mul(31).wrapping_add(run as u64),
         };
-        world.tell(format!("run {run} starts: {setup:?}"));
+        world.log(format!("run {run} starts: {setup:?}"));
         drop(world);
         self.nodes.push(Node::start(&self.world, run, setup));
     }
@@ -133,13 +133,13 @@ impl History {
                     let mut world = lock(world);
                     world.frozen.remove(&node.run);
                     world.thawed.insert(node.run, to);
-                    world.tell(format!("run {} thaws", node.run));
+                    world.log(format!("run {} thaws", node.run));
                 }
                 None => {}
             }
             let ended = node.step(to);
             if ended {
-                lock(world).tell(format!("run {} returns", node.run));
+                lock(world).log(format!("run {} returns", node.run));
             }
             !ended
         });
@@ -175,7 +175,7 @@ impl History {
         if self.outages && chance(&mut world, 4) {
             let for_ms = world.rng.u64(500..15_000);
             world.down_until = world.now + for_ms;
-            world.tell(format!("the target is gone for {for_ms} ms"));
+            world.log(format!("the target is gone for {for_ms} ms"));
         }
         let start = self.nodes.len() < 5 && chance(&mut world, 11);
         let twice = start && chance(&mut world, 200);
@@ -186,7 +186,7 @@ impl History {
         if let Some(victim) = victim.filter(|_| freeze && !kill) {
             let run = self.nodes[victim].run;
             if world.frozen.insert(run) {
-                world.tell(format!("run {run} freezes for {for_ms} ms"));
+                world.log(format!("run {run} freezes for {for_ms} ms"));
                 self.thaws.insert(run, now + for_ms);
             }
         }
@@ -207,7 +207,7 @@ impl History {
         let mut world = lock(&self.world);
         world.frozen.remove(&run);
         world.killed(run);
-        world.tell(format!("run {run} is killed"));
+        world.log(format!("run {run} is killed"));
     }
 
     /// Plays it to its end: a while of faults, then a last quiet run that must find everything.

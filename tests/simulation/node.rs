@@ -163,8 +163,8 @@ impl LeaseStore for Line {
 #[async_trait]
 impl KinesisApi for Line {
     async fn describe(&self, _: &StreamName) -> Result<StreamDescription, SourceError> {
-        let told = self.call(|world| world.describe()).await.map_err(source_error)?;
-        Ok(lock(&self.world).odd_description(told, self.oddity))
+        let description = self.call(|world| world.describe()).await.map_err(source_error)?;
+        Ok(lock(&self.world).odd_description(description, self.oddity))
     }
 
     async fn list_shards(&self, _: &StreamName) -> Result<Vec<Shard>, SourceError> {

@@ -16,7 +16,7 @@ use leasehold::stream::Shard;
 use leasehold::time::Timestamp;
 
 pub use replies::Oddity;
-use replies::Told;
+use replies::Seen;
 pub use work::RETRIES;
 
 /// What the table leaves out of its conditions: for histories that must go wrong.
@@ -130,7 +130,7 @@ pub struct World {
     stream: Attributes,
     shards: BTreeMap<String, ShardState>,
     next_sequence: u64,
-    told: BTreeMap<usize, Told>,
+    seen: BTreeMap<usize, Seen>,
 }
 
 /// The world, shared by all runs of a history.
@@ -159,7 +159,7 @@ impl World {
             stream: Attributes::new(),
             shards: BTreeMap::new(),
             next_sequence: 1,
-            told: BTreeMap::new(),
+            seen: BTreeMap::new(),
         };
         for _ in 0..shards {
             world.add_shard(&[]);
@@ -171,12 +171,12 @@ impl World {
         EPOCH.shifted(self.now as i64)
     }
 
-    pub fn tell(&mut self, text: String) {
+    pub fn log(&mut self, text: String) {
         self.story.push(format!("{:7.2} {text}", self.now as f64 / 1000.0));
     }
 
     fn violated(&mut self, invariant: &str, text: String) {
-        self.tell(format!("VIOLATED {invariant}: {text}"));
+        self.log(format!("VIOLATED {invariant}: {text}"));
         self.violations.push(format!("{invariant}: {text}"));
     }
 

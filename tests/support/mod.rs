@@ -21,8 +21,8 @@ use leasehold::time::{SharedClock, TestClock, Timestamp};
 use leasehold::{Batch, Broker, Failure, Position, Run, Subscription};
 use tokio::time::Instant;
 
-/// What is told of all that failed in a run.
-pub fn told(failures: &[Failure]) -> String {
+/// The messages of all that failed in a run.
+pub fn messages(failures: &[Failure]) -> String {
     failures.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 

@@ -3,7 +3,7 @@
 /// What a parameter of the template is unless somebody sets it.
 pub fn default_of(parameter: &str) -> f64 {
     let template = include_str!("../../template.yaml");
-    let (_, told) = template.split_once(&format!("\n  {parameter}:\n")).expect("a parameter");
-    let default = told.lines().find_map(|line| line.strip_prefix("    Default: "));
+    let (_, rest) = template.split_once(&format!("\n  {parameter}:\n")).expect("a parameter");
+    let default = rest.lines().find_map(|line| line.strip_prefix("    Default: "));
     default.expect("a default").trim_matches('"').parse().expect("a number")
 }

@@ -36,11 +36,11 @@ impl Warnings {
         Self { text, _guard: tracing::subscriber::set_default(subscriber) }
     }
 
-    pub fn told(&self) -> String {
+    pub fn text(&self) -> String {
         String::from_utf8(self.text.0.lock().unwrap().clone()).unwrap()
     }
 
     pub fn assert_none(&self) {
-        assert_eq!(self.told(), "");
+        assert_eq!(self.text(), "");
     }
 }

@@ -37,7 +37,7 @@ impl KinesisLocal {
     /// If it is not installed, or does not come up.
     pub async fn start() -> Self {
         let folder = folder();
-        let mut told = String::new();
+        let mut printed = String::new();
         for _ in 0..TRIES {
             let [plain, tls] = [(); 2].map(|()| free_port());
             let (mut process, output) = spawn(&folder, plain, tls);
@@ -45,9 +45,9 @@ impl KinesisLocal {
             if is_up(&mut process, &kinesis).await {
                 return Self { kinesis, _process: process };
             }
-            told = output.all();
+            printed = output.all();
         }
-        panic!("kinesis-local does not come up: {told}");
+        panic!("kinesis-local does not come up: {printed}");
     }
 }
 

@@ -13,7 +13,7 @@ use crate::record::{Aggregate, SequenceNumber};
 use crate::run::Run;
 
 /// What a reader tells, and whether there is a page to wait for behind it.
-enum Told {
+enum Input {
     Page(Records, bool),
     Coming(bool),
     NoRoom,
@@ -22,16 +22,16 @@ enum Told {
 struct Sender(Inlet);
 
 impl Sender {
-    fn send(&self, input: Told) -> Result<(), SendError<Records>> {
+    fn send(&self, input: Input) -> Result<(), SendError<Records>> {
         let Inlet { pages, ahead, .. } = &self.0;
         match input {
-            Told::Page(page, more_coming) => {
+            Input::Page(page, more_coming) => {
                 let coming = more_coming && !page.entries.is_empty();
                 pages.send(page)?;
                 ahead.send_replace(Ahead { coming, room: usize::MAX, waits: false });
             }
-            Told::Coming(coming) => ahead.send_modify(|ahead| ahead.coming = coming),
-            Told::NoRoom => {
+            Input::Coming(coming) => ahead.send_modify(|ahead| ahead.coming = coming),
+            Input::NoRoom => {
                 ahead.send_replace(Ahead { coming: false, room: 0, waits: false });
             }
         }
@@ -44,8 +44,8 @@ fn lane() -> (Sender, Lane) {
     (Sender(inlet), lane)
 }
 
-fn page(from: u64, count: u64) -> Told {
-    Told::Page(records(from, count), false)
+fn page(from: u64, count: u64) -> Input {
+    Input::Page(records(from, count), false)
 }
 
 fn records(from: u64, count: u64) -> Records {
@@ -114,7 +114,7 @@ async fn what_cannot_be_handled_is_a_batch_of_its_own() {
     if let Some(Entry::Item(item)) = page.entries.get_mut(2) {
         item.what = Disposition::Broken("it is torn".into());
     }
-    sender.send(Told::Page(page, false)).unwrap();
+    sender.send(Input::Page(page, false)).unwrap();
     let began = Instant::now();
     for (expected, broken) in [(2, false), (1, true), (2, false)] {
         let Some(Ready::Batch(items)) = batcher.next().await else { panic!() };
@@ -143,7 +143,7 @@ fn single(index: u64, key: Option<&str>, what: Disposition) -> Entry {
 async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
     let (sender, Lane { pages, ahead, .. }) = lane();
     (batcher.lane.pages, batcher.lane.ahead) = (pages, ahead);
-    sender.send(Told::Page(Records::new(entries, Some(0)), false)).unwrap();
+    sender.send(Input::Page(Records::new(entries, Some(0)), false)).unwrap();
     drop(sender);
     let mut all = Vec::new();
     let numbers = |marks: &[Mark]| {
@@ -259,23 +259,23 @@ fn at_once(batcher: &mut Batcher) -> Option<Option<usize>> {
 async fn a_batch_waits_for_the_page_that_is_being_fetched_and_no_longer() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 10, 0);
-    sender.send(Told::Page(records(0, 3), true)).unwrap();
+    sender.send(Input::Page(records(0, 3), true)).unwrap();
     assert_eq!(at_once(&mut batcher), None, "it is on its way");
-    sender.send(Told::Page(records(3, 9), true)).unwrap();
+    sender.send(Input::Page(records(3, 9), true)).unwrap();
     assert_eq!(at_once(&mut batcher), Some(Some(10)));
     assert_eq!(at_once(&mut batcher), None, "two are left");
-    sender.send(Told::Coming(false)).unwrap();
+    sender.send(Input::Coming(false)).unwrap();
     assert_eq!(at_once(&mut batcher), Some(Some(2)), "the reader waits");
 
     sender.send(page(12, 1)).unwrap();
-    sender.send(Told::Coming(true)).unwrap();
+    sender.send(Input::Coming(true)).unwrap();
     assert_eq!(at_once(&mut batcher), None);
-    sender.send(Told::Page(records(13, 0), true)).unwrap();
+    sender.send(Input::Page(records(13, 0), true)).unwrap();
     assert_eq!(at_once(&mut batcher), Some(Some(1)), "it had nothing for this lane");
 
     for (flush_at, expected) in [(400, 400), (2_000, 1_000)] {
         batcher.flush_at = Some(Instant::now() + Duration::from_millis(flush_at));
-        sender.send(Told::Page(records(14, 1), true)).unwrap();
+        sender.send(Input::Page(records(14, 1), true)).unwrap();
         let began = Instant::now();
         assert_eq!(lengths(batcher.next().await), Some(1));
         assert_eq!(began.elapsed().as_millis(), expected, "the run is about to stop, or a moment");
@@ -349,16 +349,16 @@ async fn with_a_window_a_batch_is_no_larger_than_an_event() {
     let large = |index| Record { data: vec![0; 1_000_000].into(), ..record(index) };
     let all: Vec<_> = (0..6).map(large).collect();
     let plain = Entry::Plain { index: 0, records: all.into_iter() };
-    sender.send(Told::Page(Records::new(vec![plain], Some(0)), false)).unwrap();
+    sender.send(Input::Page(Records::new(vec![plain], Some(0)), false)).unwrap();
     assert_eq!(at_once(&mut batcher), Some(Some(4)));
     assert_eq!(at_once(&mut batcher), None, "two are left");
-    sender.send(Told::NoRoom).unwrap();
+    sender.send(Input::NoRoom).unwrap();
     assert_eq!(at_once(&mut batcher), Some(Some(2)), "the reader waits for their memory");
 
     let huge = Record { data: vec![0; 9_000_000].into(), ..record(6) };
     let item =
         Item { mark: Mark { index: 6, last: true }, record: huge, what: Disposition::Handle };
-    sender.send(Told::Page(Records::new(vec![Entry::Item(item)], Some(0)), false)).unwrap();
+    sender.send(Input::Page(Records::new(vec![Entry::Item(item)], Some(0)), false)).unwrap();
     sender.send(page(7, 1)).unwrap();
     assert_eq!(at_once(&mut batcher), Some(Some(1)), "it is too large, and alone");
 }
@@ -404,7 +404,7 @@ async fn what_a_filter_keeps_of_an_aggregate_does_not_hold_the_rest() {
     let mut batcher = batcher(lane, 100, 0);
     batcher.filter = Some(Arc::new(filter.unwrap()));
     let page = Records::new(vec![aggregate(0, &["b", "a", "b"])], Some(0));
-    sender.send(Told::Page(page, false)).unwrap();
+    sender.send(Input::Page(page, false)).unwrap();
     assert!(matches!(batcher.next().await, Some(Ready::Passed(items)) if items.len() == 2));
     let Some(Ready::Batch(Items::Good { mut records, .. })) = batcher.next().await else {
         panic!()
@@ -419,10 +419,10 @@ async fn a_batch_that_is_due_does_not_wait_for_the_end_of_what_is_there() {
     for window in [0, 5] {
         let (sender, lane) = lane();
         let mut batcher = batcher(lane, 10, window);
-        sender.send(Told::Page(records(0, 1), true)).unwrap();
+        sender.send(Input::Page(records(0, 1), true)).unwrap();
         assert_eq!(at_once(&mut batcher), None, "more is coming");
         tokio::time::advance(Duration::from_secs(window.max(1))).await;
-        (1..4).for_each(|n| sender.send(Told::Page(records(n, 1), true)).unwrap());
+        (1..4).for_each(|n| sender.send(Input::Page(records(n, 1), true)).unwrap());
         assert_eq!(at_once(&mut batcher), Some(Some(1)), "{window}");
         drop(sender);
         assert_eq!(at_once(&mut batcher), Some(Some(3)), "what was read is taken in: {window}");
@@ -441,7 +441,7 @@ async fn others_have_the_thread_while_a_lane_looks_through_what_is_not_its_own()
     let (sender, Lane { pages, ahead, .. }) = lane();
     let mut batcher = batcher(Lane { pages, ahead, ..others_lane }, 100, 0);
     let page = Records::new(vec![Entry::Aggregate { index: 0, users }], Some(0));
-    sender.send(Told::Page(page, false)).unwrap();
+    sender.send(Input::Page(page, false)).unwrap();
     drop(sender);
     assert_eq!(at_once(&mut batcher), None, "it is not through");
     assert_eq!(lengths(batcher.next().await), None);

@@ -10,9 +10,9 @@ use crate::stream::{MemoryStream, PageSettings, Source, Start};
 use crate::time::{Clock, TestClock};
 
 /// What a stream by this clock is known by.
-struct Told(Arc<TestClock>);
+struct Facts(Arc<TestClock>);
 
-impl StreamFacts for Told {
+impl StreamFacts for Facts {
     fn now(&self, server_time: Option<Timestamp>) -> Timestamp {
         server_time.unwrap_or_else(|| self.0.wall())
     }
@@ -46,7 +46,7 @@ fn open(
         after: None,
         past_retention: None,
         is_closed: false,
-        known: Arc::new(Told(clock.clone())),
+        known: Arc::new(Facts(clock.clone())),
     };
     let shard = stream.shards()[0].as_str().into();
     source.consumer(&"orders".parse().unwrap(), &pages, None, false).open(&shard, from)

@@ -309,14 +309,14 @@ fn judge(
         // What comes behind a record of its key that was given up waits with it.
         let reason = if parked.contains(key) { Some("KeyParked") } else { own };
         let due: BTreeSet<&str> = reason.into_iter().collect();
-        let mut told = reasons.clone();
+        let mut reported = reasons.clone();
         if again && settings.lanes > 1 && settings.parks {
             // A key is stored as parked while another lane is still behind: whoever begins there next finds
             // all of its records again, and parks them too. They have been handled or given up before.
-            told.remove("KeyParked");
-            told.extend(due.iter().filter(|due| reasons.contains(*due)));
+            reported.remove("KeyParked");
+            reported.extend(due.iter().filter(|due| reasons.contains(*due)));
         }
-        prop_assert_eq!(told, due, "{:?}: {:?}", place, reasons);
+        prop_assert_eq!(reported, due, "{:?}: {:?}", place, reasons);
         match reason {
             Some(_) => {
                 prop_assert_eq!(handled, 0, "{:?}", place);

@@ -15,7 +15,7 @@ use super::End::{
 use super::STREAMS;
 use crate::support::hooked::{Hooked, StoreCall};
 use crate::support::scripted::{Meets, Scripted};
-use crate::support::{Notes, Scene, Table, told};
+use crate::support::{Notes, Scene, Table, messages};
 
 /// A call, and the error that it is to meet.
 #[derive(Clone)]
@@ -123,7 +123,7 @@ pub async fn check(fault: Fault, what: &str) {
 
     let (error, summary) = match result {
         Ok(summary) => (None, summary),
-        Err(Error::Failed { failures, summary }) => (Some(told(&failures)), *summary),
+        Err(Error::Failed { failures, summary }) => (Some(messages(&failures)), *summary),
         Err(error) => panic!("{what}: {error}"),
     };
     let handled = |stream: &str, index: usize| {

@@ -90,11 +90,11 @@ async fn what_was_not_begun_is_not_given_up_for_what_failed() {
             // One that hangs has tried when the first run has ended.
             let _ = broker.run(Run::lasting(secs(30)).stop_when_caught_up(true)).await;
             let _ = broker.run(Run::lasting(secs(30)).stop_when_caught_up(true)).await;
-            let told = format!("{way:?}, in requests: {in_requests}");
+            let case = format!("{way:?}, in requests: {in_requests}");
             let exhausted = (numbers(given_up.clone()), 1, GivenUp::RetryAttemptsExhausted);
-            assert_eq!(letters.texts(), [exhausted], "{told}");
+            assert_eq!(letters.texts(), [exhausted], "{case}");
             let rest = numbers((1..=9).filter(|n| !given_up.contains(n)));
-            assert_eq!(scene.notes.all(), rest, "each once, {told}");
+            assert_eq!(scene.notes.all(), rest, "each once, {case}");
         }
     }
 }

@@ -131,7 +131,7 @@ async fn a_take_of_an_expired_lease_whose_reply_is_lost_counts_the_try_all_the_s
     killed_after(broker, secs(5)).await;
     let attempts = scene.table.row(&shard).await.progress().attempts;
     assert_eq!(
-        attempts.map(|told| told.unended),
+        attempts.map(|attempts| attempts.unended),
         Some(1),
         "the call that kills is stored before it"
     );

@@ -159,7 +159,7 @@ struct Pieces {
     /// How many it takes each time; those that come first have theirs by themselves.
     room: Arc<Mutex<Vec<usize>>>,
     /// Whether it says how many it has taken.
-    tells: bool,
+    reports_progress: bool,
 }
 
 impl Destination for Pieces {
@@ -172,19 +172,21 @@ impl Destination for Pieces {
             return Ok(());
         }
         let error = DestinationError::new(DestinationErrorKind::Throttled, "slow down");
-        Err(if self.tells { error.done_to(room) } else { error })
+        Err(if self.reports_progress { error.done_to(room) } else { error })
     }
 }
 
 /// §done-stays-done: of several messages the later ones may be refused.
 #[tokio::test(start_paused = true)]
 async fn what_the_destination_has_taken_is_not_put_again() {
-    for (tells, expected) in [(true, vec![1, 2, 3, 4, 5]), (false, vec![1, 2, 1, 1, 2, 3, 4, 5])] {
+    for (reports_progress, expected) in
+        [(true, vec![1, 2, 3, 4, 5]), (false, vec![1, 2, 1, 1, 2, 3, 4, 5])]
+    {
         for parks in [false, true] {
             let scene = Scene::new(1);
             let shard = scene.shard(0);
             scene.put(&shard, 1..=7);
-            let pieces = Pieces { tells, ..Pieces::default() };
+            let pieces = Pieces { reports_progress, ..Pieces::default() };
             *pieces.room.lock().unwrap() = vec![5, 1, 2];
             let subscription = Subscription::new(name()).start_at(HORIZON).batch_size(5);
             let subscription = subscription.maximum_retry_attempts(1).park_failing_keys(parks);
@@ -195,7 +197,7 @@ async fn what_the_destination_has_taken_is_not_put_again() {
             let summary = broker.run(scene.once()).await.unwrap();
             let exhausted = |n: &i32| (n.to_string(), 2, GivenUp::RetryAttemptsExhausted);
             let expected: Vec<_> = expected.iter().map(exhausted).collect();
-            assert_eq!(*pieces.taken.lock().unwrap(), expected, "{tells} {parks}");
+            assert_eq!(*pieces.taken.lock().unwrap(), expected, "{reports_progress} {parks}");
             assert_eq!((summary.given_up, summary.records), (5, 2));
             assert_eq!(scene.notes.of(&shard), ["6", "7"]);
             assert_eq!(scene.table.checkpoint(&shard).await.as_deref(), Some("7"));
@@ -210,7 +212,7 @@ async fn what_the_destination_has_taken_is_passed_and_the_next_run_puts_the_rest
         let scene = Scene::new(1);
         let shard = scene.shard(0);
         scene.put(&shard, 1..=7);
-        let pieces = Pieces { tells: true, ..Pieces::default() };
+        let pieces = Pieces { reports_progress: true, ..Pieces::default() };
         let broker = || {
             let subscription = Subscription::new(name()).start_at(HORIZON).batch_size(5);
             let subscription = subscription.maximum_retry_attempts(1).park_failing_keys(parks);
@@ -261,7 +263,7 @@ async fn the_log_names_the_records_that_are_given_up() {
     let subscription = subscription.maximum_record_age(secs(60));
     let broker = scene.broker().subscribe(subscription, scene.notes.handler());
     broker.run(scene.once()).await.unwrap();
-    assert!(warnings.told().contains("5 records from 1 to 5"), "{}", warnings.told());
+    assert!(warnings.text().contains("5 records from 1 to 5"), "{}", warnings.text());
 }
 
 /// §fenced-before-taken: whoever was frozen may have a successor at work when it wakes.

@@ -156,10 +156,10 @@ async fn what_could_not_be_written_at_first_is_given_up_for_its_own_reason_by_th
             assert_eq!(scene.table.row(&shard).await.parked, None, "nothing waits for it there");
             letters.fail(None);
             broker().run(scene.once()).await.unwrap();
-            let mut told = letters_in_order(&letters);
-            told.dedup();
+            let mut received = letters_in_order(&letters);
+            received.dedup();
             let expected = [("bad".to_owned(), reason), ("later".to_owned(), GivenUp::KeyParked)];
-            assert_eq!(told, expected, "{lanes} lanes");
+            assert_eq!(received, expected, "{lanes} lanes");
             assert!(letters.texts()[0].1 > 0, "it was tried");
             let mut good = scene.notes.sorted();
             good.dedup();

@@ -179,18 +179,18 @@ async fn a_call_that_a_service_was_stopped_in_is_no_try() {
 /// What a run has failed with counts until it is mended, whatever comes between.
 #[tokio::test(start_paused = true)]
 async fn a_run_that_is_cut_short_while_it_tries_again_has_failed() {
-    for told in [HandlerError::new("poison"), HandlerError::unavailable("poison")] {
+    for failure in [HandlerError::new("poison"), HandlerError::unavailable("poison")] {
         let scene = Scene::new(1);
         scene.put(&scene.shard(0), 1..=3);
         let handler = move |batch: Batch| {
             // The last call has less than half of the run, which says nothing by itself.
             let is_late = batch.time_left().is_some_and(|left| left < secs(25));
-            let told = told.clone();
+            let failure = failure.clone();
             async move {
                 if is_late {
                     std::future::pending::<()>().await;
                 }
-                Err::<(), _>(told)
+                Err::<(), _>(failure)
             }
         };
         let subscription = Subscription::new(name()).start_at(HORIZON);

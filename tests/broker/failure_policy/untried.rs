@@ -63,10 +63,10 @@ async fn a_refusal_waits_for_seconds_and_a_failure_for_less() {
         scene.put(&scene.shard(0), [1]);
         let calls: Arc<Mutex<Vec<tokio::time::Instant>>> = Arc::default();
         let noted = calls.clone();
-        let told = error.clone();
+        let failure = error.clone();
         let handler = move |_: Batch| {
             noted.lock().unwrap().push(tokio::time::Instant::now());
-            std::future::ready(Err::<(), _>(told.clone()))
+            std::future::ready(Err::<(), _>(failure.clone()))
         };
         let subscription = Subscription::new(name()).start_at(HORIZON);
         let broker = scene.broker().subscribe(subscription, handler);

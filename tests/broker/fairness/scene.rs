@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::service::Service;
 use super::stream::{Broken, Endless, Read, Reads, shard_id, shard_index};
-use crate::support::{Applied, Table, name, told};
+use crate::support::{Applied, Table, messages, name};
 
 /// When the curtain rises.
 const EPOCH: Timestamp = Timestamp::from_secs(1_800_000_000);
@@ -253,7 +253,9 @@ impl Case {
             let run = relay.into_iter().fold(run, Run::relay);
             match broker.run(run).await {
                 Ok(summary) => (summary.reason, None),
-                Err(Error::Failed { failures, summary }) => (summary.reason, Some(told(&failures))),
+                Err(Error::Failed { failures, summary }) => {
+                    (summary.reason, Some(messages(&failures)))
+                }
                 Err(error) => panic!("a broker that reads nothing: {error}"),
             }
         }

@@ -29,7 +29,7 @@ async fn a_run_in_which_nothing_could_be_read_is_no_success_and_returns_in_time(
         ("hang", "the run ended before DescribeStreamSummary on stream orders was answered"),
         ("panic", "panicked"),
     ];
-    for (how, told) in cases {
+    for (how, expected) in cases {
         let scene = Scene::new(1);
         let broker = broken(&scene, how)
             .broker(&scene)
@@ -37,7 +37,7 @@ async fn a_run_in_which_nothing_could_be_read_is_no_success_and_returns_in_time(
         let began = Instant::now();
         let (error, _) = failed(broker.run(Run::lasting(secs(30))).await);
         assert!(began.elapsed() <= secs(30), "{how}");
-        assert!(error.contains(told), "{how}: {error}");
+        assert!(error.contains(expected), "{how}: {error}");
     }
 }
 

@@ -105,7 +105,7 @@ struct Liar {
 
 impl Liar {
     /// What is told instead of the `n`-th listing, which was asked for at this time.
-    fn tell(&mut self, n: usize, asked: Instant, mut shards: Vec<Shard>) -> Vec<Shard> {
+    fn list(&mut self, n: usize, asked: Instant, mut shards: Vec<Shard>) -> Vec<Shard> {
         let lie = self.lies[n % self.lies.len()].clone();
         let named = |nth: &usize| shards[nth % shards.len()].clone();
         let lacking: Vec<_> = lie.lacks.iter().map(named).map(|shard| shard.id).collect();
@@ -156,7 +156,7 @@ async fn run(scene: &Scene, plan: &Plan) {
     let asked = stream.listings.clone();
     let stream = stream.listing(move |n, shards| {
         let asked = asked.lock().unwrap()[n];
-        Ok(liar.tell(n, asked, shards))
+        Ok(liar.list(n, asked, shards))
     });
     let run = Run::lasting(lasting).stop_when_caught_up(plan.catches_up);
     let broker = stream.noting_from(scene, Position::TrimHorizon);

@@ -30,12 +30,12 @@ async fn another_arn_under_the_same_name_is_refused_with_a_hint_at_the_namespace
     let before =
         (other.table.row(&other.shard(0)).await, other.table.applied.lock().unwrap().len());
     let stream = Scripted::new(&other)
-        .describing(|told| StreamDescription { arn: OTHER.to_owned(), ..told });
+        .describing(|description| StreamDescription { arn: OTHER.to_owned(), ..description });
     let result = stream.noting_from(&other, Position::TrimHorizon).run(other.once()).await;
     let Err(Error::Failed { failures, summary }) = result else { panic!("{result:?}") };
     assert!(failures[0].to_string().contains("LEASEHOLD_NAMESPACE"), "{failures:?}");
-    let told = failures[0].to_string();
-    assert!(told.contains(OTHER) && told.contains("us-east-1"), "{told}");
+    let message = failures[0].to_string();
+    assert!(message.contains(OTHER) && message.contains("us-east-1"), "{message}");
     assert_eq!(failures[0].problem.cause(), &Cause::OtherStream);
     assert_eq!((summary.records, other.notes.take().len()), (0, 0));
     assert_eq!(other.stream.calls().into_keys().collect::<Vec<_>>(), ["describe"]);
@@ -71,8 +71,8 @@ async fn a_stream_that_was_deleted_and_created_anew_is_refused_until_its_rows_ar
 #[tokio::test(start_paused = true)]
 async fn a_time_of_creation_that_was_not_stored_at_first_is_filled_in() {
     let scene = Scene::new(1);
-    let stream =
-        Scripted::new(&scene).describing(|told| StreamDescription { created_at: None, ..told });
+    let stream = Scripted::new(&scene)
+        .describing(|description| StreamDescription { created_at: None, ..description });
     stream.noting_from(&scene, Position::Latest).run(scene.once()).await.unwrap();
     scene.noting(Position::Latest).run(scene.once()).await.unwrap();
     tokio::time::advance(secs(60)).await;
@@ -91,9 +91,9 @@ async fn stored(scene: &Scene) -> StreamRow {
 async fn a_thin_description_is_not_stored_and_makes_no_other_stream_of_this_one() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), ["first"]);
-    let thin = Scripted::new(&scene).describing(|told| {
+    let thin = Scripted::new(&scene).describing(|description| {
         let created_at = Some(Timestamp::default());
-        StreamDescription { arn: String::new(), created_at, ..told }
+        StreamDescription { arn: String::new(), created_at, ..description }
     });
     thin.noting_from(&scene, Position::TrimHorizon).run(scene.once()).await.unwrap();
     let row = stored(&scene).await;
@@ -132,7 +132,7 @@ async fn a_thin_description_of_a_stream_given_by_its_arn_is_held_against_the_row
     let scene = read_once().await;
     let subscription = Subscription::new(OTHER);
     let broker = Scripted::new(&scene)
-        .describing(|told| StreamDescription { arn: String::new(), ..told })
+        .describing(|description| StreamDescription { arn: String::new(), ..description })
         .broker(&scene)
         .subscribe(subscription, scene.notes.handler());
     let error = broker.run(scene.once()).await.unwrap_err().to_string();
@@ -145,9 +145,9 @@ async fn a_retention_of_nothing_is_unknown_and_no_record_is_past_it() {
     let scene = read_once().await;
     tokio::time::advance(secs(3_600)).await;
     scene.put(&scene.shard(0), ["second"]);
-    let stream = Scripted::new(&scene).describing(|told| StreamDescription {
+    let stream = Scripted::new(&scene).describing(|description| StreamDescription {
         retention: Some(std::time::Duration::ZERO),
-        ..told
+        ..description
     });
     let summary =
         stream.noting_from(&scene, Position::TrimHorizon).run(scene.once()).await.unwrap();

@@ -94,8 +94,10 @@ async fn a_longer_retention_does_not_let_children_wait_for_a_parent_that_is_gone
         for child in &children {
             scene.put(child, [child]);
         }
-        let stream = Scripted::new(&scene)
-            .describing(|told| StreamDescription { retention: Some(secs(7 * 24 * 3600)), ..told });
+        let stream = Scripted::new(&scene).describing(|description| StreamDescription {
+            retention: Some(secs(7 * 24 * 3600)),
+            ..description
+        });
         let broker = stream.noting_from(&scene, Position::Latest);
         gaps += broker.run(scene.once()).await.unwrap().gaps;
         assert_eq!((scene.notes.sorted(), gaps), (children.to_vec(), 1), "begun: {is_begun}");

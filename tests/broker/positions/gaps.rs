@@ -8,7 +8,7 @@ use leasehold::{Batch, Error, OnGap, Outcome, Position, Run, Subscription, Summa
 use tokio::time::sleep;
 
 use super::{HOUR, MINUTE, calls, pass, read_all};
-use crate::support::{STREAM, Scene, name, told};
+use crate::support::{STREAM, Scene, messages, name};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -32,7 +32,7 @@ async fn failing(scene: &Scene) -> (String, Summary) {
         Subscription::new(name()).start_at(Position::TrimHorizon).on_gap(OnGap::Fail);
     let broker = scene.broker().subscribe(subscription, scene.notes.handler());
     match broker.run(scene.once()).await {
-        Err(Error::Failed { failures, summary }) => (told(&failures), *summary),
+        Err(Error::Failed { failures, summary }) => (messages(&failures), *summary),
         other => panic!("the run should have failed: {other:?}"),
     }
 }

@@ -239,8 +239,10 @@ async fn times_are_those_of_kinesis_however_wrong_the_hosts_clock_is() {
     let row = table.row(&shard).await;
     let near = |time: Timestamp| scene.clock.wall().since(time) < MINUTE;
     assert!(row.since.is_some_and(near), "opened by Kinesis's clock");
-    let told = row.resume.unwrap().value;
-    assert!(told.iterator.is_some_and(|issued| near(issued.at)) && told.empty_at.is_some_and(near));
+    let resume = row.resume.unwrap().value;
+    assert!(
+        resume.iterator.is_some_and(|issued| near(issued.at)) && resume.empty_at.is_some_and(near)
+    );
     scene.put(&shard, ["new"]);
     pass(3 * MINUTE).await;
     broker.run(scene.once()).await.unwrap();

@@ -220,7 +220,7 @@ async fn a_window_is_not_finished_while_a_record_of_it_is_not_done() {
     broken.run(Run::lasting(MINUTE)).await.unwrap_err();
     let row = scene.table.row_in("replay", &shard).await;
     assert_eq!(row.checkpoint.as_ref().unwrap().as_str(), "1");
-    assert_eq!(row.resume.and_then(|told| told.value.read_until), None);
+    assert_eq!(row.resume.and_then(|resume| resume.value.read_until), None);
     let mended = run(&replay(&scene, start, start + 2 * HOUR)).await;
     assert_eq!((mended.reason, mended.records), (Reason::Finished, 1));
     assert_eq!(scene.notes.all(), ["bad"]);
@@ -316,7 +316,7 @@ async fn a_run_that_stops_behind_a_record_that_was_left_out_loses_nothing() {
     assert_eq!(scene.notes.take(), ["first", "good"]);
     let row = scene.table.row_in("replay", &shard).await;
     assert_eq!(row.checkpoint.as_ref().unwrap().as_str(), "1");
-    assert_eq!(row.resume.and_then(|told| told.value.read_until), None);
+    assert_eq!(row.resume.and_then(|resume| resume.value.read_until), None);
     assert_eq!(row.attempts, None, "it was not tried");
     run(&replay(&scene, start, start + HOUR)).await;
     assert_eq!(scene.notes.take(), ["good", "bad", "last"]);

@@ -6,7 +6,7 @@ use leasehold::lease::{Change, Edit};
 use leasehold::{Batch, Error, OnGap, Position, Subscription, Summary};
 
 use super::{HOUR, pass};
-use crate::support::{Scene, name, told};
+use crate::support::{Scene, messages, name};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -23,7 +23,7 @@ async fn read(scene: &Scene, start_at: Position, on_gap: OnGap) -> (Summary, Opt
     let subscription = Subscription::new(name()).start_at(start_at).on_gap(on_gap);
     match scene.broker().subscribe(subscription, handler).run(scene.once()).await {
         Ok(summary) => (summary, None),
-        Err(Error::Failed { summary, failures }) => (*summary, Some(told(&failures))),
+        Err(Error::Failed { summary, failures }) => (*summary, Some(messages(&failures))),
         Err(other) => panic!("{other}"),
     }
 }

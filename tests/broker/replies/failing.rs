@@ -26,18 +26,18 @@ async fn failing(kind: SourceErrorKind, from: u64, to: u64) -> (Result<Summary, 
         }
     });
     let result = service.noting(&scene).run(Run::lasting(secs(900))).await;
-    (result, warnings.told())
+    (result, warnings.text())
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_run_that_could_not_read_on_from_the_second_page_has_failed() {
     for kind in KINDS {
-        let (result, told) = failing(kind, 3, 900).await;
+        let (result, log) = failing(kind, 3, 900).await;
         let Err(Error::Failed { failures, summary }) = result else { panic!("{result:?}") };
         assert!(failures[0].to_string().contains("in vain for the last 89"), "{failures:?}");
         assert!(failures[0].to_string().contains("no luck"), "{failures:?}");
         assert_eq!((summary.records, summary.shards[0].behind_ms), (1, None), "{kind:?}");
-        let lines = told.lines().filter(|line| line.contains("trying again")).count();
+        let lines = log.lines().filter(|line| line.contains("trying again")).count();
         assert!((13..=16).contains(&lines), "{kind:?}: once a minute: {lines} lines");
     }
 }
@@ -55,9 +55,9 @@ async fn reads_that_succeed_again_or_fail_for_a_moment_at_the_end_are_no_error()
 /// Other consumers read the shard too.
 #[tokio::test(start_paused = true)]
 async fn a_throttle_of_some_seconds_is_neither_warned_of_nor_an_error() {
-    let (result, told) = failing(SourceErrorKind::Throttled, 860, 900).await;
+    let (result, log) = failing(SourceErrorKind::Throttled, 860, 900).await;
     assert!(result.unwrap().throttled > 5);
-    assert_eq!(told, "");
+    assert_eq!(log, "");
 }
 
 #[tokio::test(start_paused = true)]
@@ -147,7 +147,7 @@ async fn a_read_that_has_failed_for_good_is_told_at_once_whatever_its_handler_do
     let broker = service.broker(&scene).subscribe(subscription, hangs);
     let look = async {
         sleep(secs(10)).await;
-        assert!(warnings.told().contains("no such shard"), "{}", warnings.told());
+        assert!(warnings.text().contains("no such shard"), "{}", warnings.text());
     };
     let (result, ()) = tokio::join!(broker.run(Run::lasting(secs(60))), look);
     result.unwrap_err();

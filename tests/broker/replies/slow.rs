@@ -50,12 +50,12 @@ async fn pages_that_do_not_come_in_time_are_asked_for_in_halves() {
 async fn a_run_that_read_nothing_since_no_page_came_in_time_fails() {
     let scene = waiting(10);
     // Longer than the run, and so short that the time-outs are seen.
-    for (takes, told) in [(60, "had no answer for"), (7, "cut off")] {
+    for (takes, expected) in [(60, "had no answer for"), (7, "cut off")] {
         let service = Scripted::new(&scene).taking(move |_, _| secs(takes));
         let service = service.replying(|_, _| Err(cut_off()));
         let result = service.noting(&scene).run(Run::lasting(secs(30))).await;
         let Err(Error::Failed { failures, .. }) = result else { panic!("{result:?}") };
-        assert!(failures[0].to_string().contains(told), "{failures:?}");
+        assert!(failures[0].to_string().contains(expected), "{failures:?}");
     }
 }
 

@@ -77,8 +77,8 @@ async fn a_stream_that_is_gone_for_a_while_is_tried_once_a_minute_and_is_no_erro
     let summary = result.unwrap();
     assert_eq!((summary.reason, summary.records), (Reason::Stopped, 2));
     assert_eq!(streams.described(OTHER, began), [0, 60, 120, 180, 240, 300, 361]);
-    let told = warnings.told().lines().filter(|line| line.contains("cannot be read")).count();
-    assert_eq!(told, 6, "{}", warnings.told());
+    let logged = warnings.text().lines().filter(|line| line.contains("cannot be read")).count();
+    assert_eq!(logged, 6, "{}", warnings.text());
 }
 
 fn failures(result: Result<Summary, Error>) -> Vec<String> {

@@ -90,12 +90,12 @@ impl Service {
             return;
         }
         let (stop, owner) = (CancellationToken::new(), Arc::new(Mutex::new("nobody".into())));
-        let (service, told, stopped) = (self.clone(), owner.clone(), stop.clone());
+        let (service, current_owner, stopped) = (self.clone(), owner.clone(), stop.clone());
         let task = tokio::spawn(async move {
             loop {
                 let number = service.started.fetch_add(1, Ordering::SeqCst);
                 let owner = OwnerId::from(format!("instance-{index}-{number}").as_str());
-                *told.lock().unwrap() = owner.clone();
+                *current_owner.lock().unwrap() = owner.clone();
                 let run = Run::until_stopped().owner(owner).seed(number);
                 let result = service.broker().run(run.stopped_by(stopped.clone())).await;
                 if stopped.is_cancelled() {

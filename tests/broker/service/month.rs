@@ -192,11 +192,11 @@ async fn a_service_gets_over_whatever_happens_to_it_for_a_month() {
             applied.lock().unwrap().clear();
         }
     });
-    let mut told = 0.0;
+    let mut next_report = 0.0;
     while month.day() < days {
         month.quiet().await;
         month.trouble().await;
-        if month.day() >= told {
+        if month.day() >= next_report {
             println!(
                 "day {:4.1}: {:?} at most; {} MiB; {:.0} s",
                 month.day(),
@@ -204,7 +204,7 @@ async fn a_service_gets_over_whatever_happens_to_it_for_a_month() {
                 resident() / 1024,
                 started.elapsed().as_secs_f64()
             );
-            told += days / 10.0;
+            next_report += days / 10.0;
         }
     }
     sleep(20 * MINUTE).await;

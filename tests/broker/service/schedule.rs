@@ -19,7 +19,7 @@ use super::instances::Service;
 use super::streams::OTHER;
 use super::troubles::{Producer, RETENTION, Trouble};
 use super::{number, secs};
-use crate::support::{Fate, STREAM, is_take, stranger, told};
+use crate::support::{Fate, STREAM, is_take, messages, stranger};
 
 /// How runs are set up, and what they do.
 #[derive(Clone, Copy, Debug)]
@@ -175,7 +175,7 @@ impl Schedule {
         let task = tokio::spawn(async move {
             let (error, summary) = match broker.run(run).await {
                 Ok(summary) => (None, summary),
-                Err(Error::Failed { failures, summary }) => (Some(told(&failures)), *summary),
+                Err(Error::Failed { failures, summary }) => (Some(messages(&failures)), *summary),
                 Err(error) => panic!("{error}"),
             };
             schedule.warm.lock().unwrap().push(broker);

@@ -106,10 +106,11 @@ impl Streams {
             }
         });
         let created_at = self.created_at.clone();
-        source.describing(move |told| {
+        source.describing(move |description| {
             let set = *created_at.lock().unwrap();
-            let created_at = set.filter(|_| told.arn.ends_with(OTHER)).or(told.created_at);
-            StreamDescription { created_at, ..told }
+            let created_at =
+                set.filter(|_| description.arn.ends_with(OTHER)).or(description.created_at);
+            StreamDescription { created_at, ..description }
         })
     }
 }

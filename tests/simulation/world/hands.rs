@@ -39,9 +39,9 @@ impl World {
         state.left += 1;
         (state.edited, state.meddled_at) = (true, Some(now));
         state.checkpoint = Some(checkpoint.clone());
-        let told = format!("the checkpoint of {shard} is moved by hand to {checkpoint}");
+        let event = format!("the checkpoint of {shard} is moved by hand to {checkpoint}");
         self.rows.entry(key).or_default().checkpoint = Some(checkpoint);
-        self.tell(told);
+        self.log(event);
     }
 
     /// An operator's forced release, which leaves the counter alone.
@@ -59,7 +59,7 @@ impl World {
         let row = self.rows.get_mut(&key).unwrap();
         (row.owner, row.expiry) = (None, None);
         let shard = key.as_str().rsplit(':').next().unwrap_or_default().to_owned();
-        self.tell(format!("{shard} is released by force"));
+        self.log(format!("{shard} is released by force"));
         let now = self.now;
         if let Some(state) = self.shards.get_mut(&shard) {
             state.meddled_at = Some(now);

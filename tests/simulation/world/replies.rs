@@ -34,8 +34,8 @@ pub struct Oddity {
 
 /// What a run was told, as far as it bears on what may come next.
 #[derive(Default)]
-pub(super) struct Told {
-    pages: BTreeMap<String, ToldOf>,
+pub(super) struct Seen {
+    pages: BTreeMap<String, SeenOfShard>,
     /// Shards that a listing has shown, and those that one has lacked.
     listed: BTreeSet<String>,
     lacked: BTreeSet<String>,
@@ -43,7 +43,7 @@ pub(super) struct Told {
 
 /// What a run was told of a shard.
 #[derive(Clone, Copy, Default)]
-struct ToldOf {
+struct SeenOfShard {
     /// How many of its first records lie before the run's position, or were told.
     known: usize,
     /// How many replies in a row have had nothing new and no iterator, since it was closed.
@@ -65,15 +65,15 @@ impl World {
     /// What a run gets instead of the page that it has asked for with this iterator.
     pub fn odd_page(&mut self, run: usize, iterator: &str, page: Page, oddity: Oddity) -> Page {
         let (shard, index) = iterator.split_once('/').unwrap();
-        let mut told = page.clone();
+        let mut reply = page.clone();
         if self.is_odd(oddity) {
-            told = self.odd_reply(iterator, page.clone());
-            let before = self.told(run).pages.get(shard).copied().unwrap_or_default();
-            if oddity.believes && before.is_empty && is_empty(&told) && !is_empty(&page) {
-                told = page.clone();
+            reply = self.odd_reply(iterator, page.clone());
+            let before = self.seen(run).pages.get(shard).copied().unwrap_or_default();
+            if oddity.believes && before.is_empty && is_empty(&reply) && !is_empty(&page) {
+                reply = page.clone();
             }
         }
-        told.has_children &= !oddity.childless;
+        reply.has_children &= !oddity.childless;
         let state = &self.shards[shard];
         let is_closed = state.shard.closed;
         // An iterator that an earlier run has left may lie before the checkpoint.
@@ -85,23 +85,23 @@ impl World {
             let newest = page.records.iter().map(|record| &record.sequence).max();
             newest.map_or(0, |newest| state.records.partition_point(|r| r.sequence <= *newest))
         };
-        let (counted, truly_counted) = (count(&told), count(&page));
-        let is_lie = told.next.is_none() && (page.next.is_some() || counted < truly_counted);
-        let before = self.told(run).pages.get(shard).copied().unwrap_or_default();
+        let (counted, truly_counted) = (count(&reply), count(&page));
+        let is_lie = reply.next.is_none() && (page.next.is_some() || counted < truly_counted);
+        let before = self.seen(run).pages.get(shard).copied().unwrap_or_default();
         let known = before.known.max(stored).max(index.parse().unwrap());
-        let before = ToldOf { known, ..before };
-        let mut after = before.told(&told, counted, is_closed);
+        let before = SeenOfShard { known, ..before };
+        let mut after = before.after(&reply, counted, is_closed);
         if is_closed && is_lie && after.ends >= AN_END {
-            told = page;
-            told.has_children &= !oddity.childless;
-            after = before.told(&told, truly_counted, is_closed);
+            reply = page;
+            reply.has_children &= !oddity.childless;
+            after = before.after(&reply, truly_counted, is_closed);
         }
-        self.told(run).pages.insert(shard.to_owned(), after);
-        told
+        self.seen(run).pages.insert(shard.to_owned(), after);
+        reply
     }
 
-    fn told(&mut self, run: usize) -> &mut Told {
-        self.told.entry(run).or_default()
+    fn seen(&mut self, run: usize) -> &mut Seen {
+        self.seen.entry(run).or_default()
     }
 
     fn odd_reply(&mut self, iterator: &str, mut page: Page) -> Page {
@@ -146,17 +146,17 @@ impl World {
 
     /// What a run gets instead of these shards.
     pub fn odd_list(&mut self, run: usize, shards: Vec<Shard>, oddity: Oddity) -> Vec<Shard> {
-        let mut told = shards;
+        let mut reply = shards;
         if self.is_odd(oddity) {
             match self.rng.u32(0..3) {
-                0 => self.lack(run, &mut told, usize::MAX, oddity.believes),
-                1 => self.lack(run, &mut told, 1, oddity.believes),
-                _ => self.come_late(run, &mut told),
+                0 => self.lack(run, &mut reply, usize::MAX, oddity.believes),
+                1 => self.lack(run, &mut reply, 1, oddity.believes),
+                _ => self.come_late(run, &mut reply),
             }
         }
-        let ids = told.iter().map(|shard| shard.id.clone());
-        self.told(run).listed.extend(ids);
-        told
+        let ids = reply.iter().map(|shard| shard.id.clone());
+        self.seen(run).listed.extend(ids);
+        reply
     }
 
     /// Leaves shards out that no listing of the run has lacked so far. One that has no children, or whose
@@ -165,7 +165,7 @@ impl World {
     fn lack(&mut self, run: usize, shards: &mut Vec<Shard>, most: usize, believes: bool) {
         let parents: BTreeSet<_> =
             shards.iter().flat_map(Shard::parents).map(str::to_owned).collect();
-        let (lacked, states) = (&self.told.entry(run).or_default().lacked, &self.shards);
+        let (lacked, states) = (&self.seen.entry(run).or_default().lacked, &self.shards);
         let is_missed = |shard: &Shard| parents.contains(&shard.id) && !states[&shard.id].reopened;
         let may_lack =
             |shard: &&Shard| !lacked.contains(&shard.id) && (!believes || is_missed(shard));
@@ -174,14 +174,14 @@ impl World {
         self.rng.shuffle(&mut lacking);
         lacking.truncate(most);
         shards.retain(|shard| !lacking.contains(&shard.id));
-        self.told(run).lacked.extend(lacking);
+        self.seen(run).lacked.extend(lacking);
     }
 
     /// Shows the shards as they were before the last reshards. What a run has seen does not go away.
     fn come_late(&mut self, run: usize, shards: &mut Vec<Shard>) {
         let now = self.now;
         let is_news = |at: u64| at > 0 && now < at + LATE_MS;
-        let listed = &self.told.entry(run).or_default().listed;
+        let listed = &self.seen.entry(run).or_default().listed;
         let states = &self.shards;
         shards.retain(|shard| listed.contains(&shard.id) || !is_news(states[&shard.id].made_at));
         for shard in shards {
@@ -192,26 +192,26 @@ impl World {
     /// What a run gets instead of this description.
     pub fn odd_description(
         &mut self,
-        told: StreamDescription,
+        reply: StreamDescription,
         oddity: Oddity,
     ) -> StreamDescription {
         if !self.is_odd(oddity) {
-            return told;
+            return reply;
         }
         let mut knows = || self.rng.bool();
         StreamDescription {
-            arn: if knows() { told.arn } else { String::new() },
-            created_at: told.created_at.filter(|_| knows()),
-            server_time: told.server_time.filter(|_| knows()),
+            arn: if knows() { reply.arn } else { String::new() },
+            created_at: reply.created_at.filter(|_| knows()),
+            server_time: reply.server_time.filter(|_| knows()),
             retention: None,
             largest_record: None,
         }
     }
 }
 
-impl ToldOf {
+impl SeenOfShard {
     /// Behind this page, which ends with the shard's `count`th record.
-    fn told(self, page: &Page, count: usize, is_closed: bool) -> Self {
+    fn after(self, page: &Page, count: usize, is_closed: bool) -> Self {
         let is_word = is_closed && page.next.is_none() && count <= self.known;
         Self {
             known: self.known.max(count),

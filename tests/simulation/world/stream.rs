@@ -86,7 +86,7 @@ impl World {
     pub fn split(&mut self, shard: &str) {
         self.close(shard);
         let children = [self.add_shard(&[shard]), self.add_shard(&[shard])];
-        self.tell(format!("{shard} splits into {children:?}"));
+        self.log(format!("{shard} splits into {children:?}"));
     }
 
     pub fn merge(&mut self, one: &str, other: &str) {
@@ -94,7 +94,7 @@ impl World {
             self.close(shard);
         }
         let child = self.add_shard(&[one, other]);
-        self.tell(format!("{one} and {other} merge into {child}"));
+        self.log(format!("{one} and {other} merge into {child}"));
     }
 
     pub fn describe(&self) -> StreamDescription {

@@ -34,7 +34,7 @@ impl World {
         if let Some((key, row)) =
             self.rows.iter().find(|(_, row)| row.rests_until(earliest).is_some())
         {
-            self.tell(format!("{key} rests: {:?}", row.failed_with()));
+            self.log(format!("{key} rests: {:?}", row.failed_with()));
             self.advance(self.now + FAILED_AGAIN.as_millis() as u64);
         }
     }
@@ -84,7 +84,7 @@ impl World {
         self.rows.insert(key.clone(), row.clone());
         let shard = key.as_str().rsplit(':').next().unwrap_or_default().to_owned();
         if before.owner != row.owner || before.checkpoint != row.checkpoint {
-            self.tell(format!(
+            self.log(format!(
                 "run {run}: {shard} owner {:?}, checkpoint {:?}, counter {:?}",
                 row.owner, row.checkpoint, row.counter
             ));

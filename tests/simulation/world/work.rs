@@ -124,12 +124,12 @@ impl World {
             .map(|record| state.tries.get(&index(&record.sequence)).copied().unwrap_or_default())
             .min()
             .unwrap_or_default();
-        let told = (batch.reason, batch.attempts);
+        let reported = (batch.reason, batch.attempts);
         let is_allowed = batch.reason == GivenUp::RetryAttemptsExhausted
             && batch.attempts > RETRIES
             && least + state.left > RETRIES;
         if !is_allowed {
-            let text = format!("{}: {told:?}, a record was tried {least} times", batch.shard);
+            let text = format!("{}: {reported:?}, a record was tried {least} times", batch.shard);
             self.violated("given-up-by-the-policy", text);
         }
     }

@@ -24,12 +24,12 @@ async fn meddled_at_its_release(
     let shard = scene.shard(0);
     scene.put(&shard, 0..3);
     let sent = Arc::new(Notify::new());
-    let (told, is_first) = (sent.clone(), AtomicBool::new(true));
+    let (notify, is_first) = (sent.clone(), AtomicBool::new(true));
     scene.table.fail(move |_, change| {
         if !is_release(change) || !is_first.swap(false, Ordering::SeqCst) {
             return Fate::Pass;
         }
-        told.notify_one();
+        notify.notify_one();
         fate
     });
     let broker = scene.noting(Position::TrimHorizon);
@@ -59,9 +59,9 @@ async fn a_lease_that_is_stolen_right_before_its_release_is_told_as_lost() {
     })
     .await;
     assert_eq!((summary.shards[0].outcome, summary.lost), (Outcome::Lost, 1), "{summary:?}");
-    let told = summary.shards[0].error.as_ref().unwrap();
-    assert!(told.to_string().contains("stranger holds it now"), "{told}");
-    assert_eq!(told.cause(), &Cause::LeaseLost(None));
+    let problem = summary.shards[0].error.as_ref().unwrap();
+    assert!(problem.to_string().contains("stranger holds it now"), "{problem}");
+    assert_eq!(problem.cause(), &Cause::LeaseLost(None));
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,8 +85,8 @@ async fn children_that_wait_for_their_parent_are_nobodys_and_not_left_to_others(
     let subscription = Subscription::new(name()).start_at(Position::TrimHorizon).batch_size(1);
     let broker = scene.broker().subscribe(subscription, handler);
     let summary = broker.run(Run::lasting(Duration::from_secs(50))).await.unwrap();
-    let told: Vec<_> = summary.shards.iter().map(|shard| &shard.shard).collect();
-    assert_eq!((told, summary.left), (vec![&parent], 0), "{summary:?}");
+    let reported: Vec<_> = summary.shards.iter().map(|shard| &shard.shard).collect();
+    assert_eq!((reported, summary.left), (vec![&parent], 0), "{summary:?}");
 }
 
 fn secs(secs: u64) -> Duration {
@@ -103,7 +103,7 @@ async fn a_stream_that_is_not_there_is_told_at_once_while_the_other_goes_on() {
     let broker = scene.noting(Position::TrimHorizon).subscribe(missing, scene.notes.handler());
     let look = async {
         sleep(secs(5)).await;
-        assert!(warnings.told().contains("missing"), "{}", warnings.told());
+        assert!(warnings.text().contains("missing"), "{}", warnings.text());
         scene.put(&scene.shard(0), 0..3);
     };
     let (result, ()) = tokio::join!(broker.run(Run::lasting(secs(900))), look);
@@ -124,23 +124,23 @@ async fn with_a_table_that_is_down(from: u64, to: u64) -> (Result<Summary, Error
         scene.table.is_down(false);
     };
     let (result, ()) = tokio::join!(broker.run(Run::lasting(secs(900))), outage);
-    (result, warnings.told())
+    (result, warnings.text())
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_table_that_is_down_for_most_of_a_run_and_at_its_end_is_the_runs_error() {
-    let (result, told) = with_a_table_that_is_down(5, 900).await;
+    let (result, log) = with_a_table_that_is_down(5, 900).await;
     let Err(Error::Failed { failures, .. }) = result else { panic!("{result:?}") };
     assert!(failures[0].to_string().contains("the table is down"), "{failures:?}");
-    let lines = told.lines().filter(|line| line.contains("trying again")).count();
+    let lines = log.lines().filter(|line| line.contains("trying again")).count();
     assert!((2..=40).contains(&lines), "told at once, and once a minute: {lines} lines");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_table_that_is_there_again_at_the_end_is_no_error() {
-    let (result, told) = with_a_table_that_is_down(5, 800).await;
+    let (result, log) = with_a_table_that_is_down(5, 800).await;
     assert_eq!(result.unwrap().records, 3);
-    assert!(told.contains("the table is down"), "{told}");
+    assert!(log.contains("the table is down"), "{log}");
     let (result, _) = with_a_table_that_is_down(893, 894).await;
     result.unwrap();
 }
