@@ -32,7 +32,7 @@ async fn failed(
     assert_eq!(summary.failed().count(), SHARDS);
     assert_eq!(failures.len(), SHARDS, "each is there to be matched");
     let errors = summary.shards.iter().flat_map(|shard| &shard.error);
-    assert!(errors.map(ToString::to_string).all(|text| text.len() < 3_000));
+    assert!(errors.map(ToString::to_string).all(|of_shard| of_shard.len() < 3_000));
     let causes = text.split("; ").count();
     (text, causes)
 }

@@ -74,9 +74,9 @@ impl Scene {
 
     async fn tries(&self) -> u64 {
         let row = self.row().await;
-        let attempts =
+        let tries =
             row.get("attempts").map(|attempts| attempts.as_m().unwrap()["tries"].as_n().unwrap());
-        attempts.map_or(0, |tries| tries.parse().unwrap())
+        tries.map_or(0, |tries| tries.parse().unwrap())
     }
 }
 

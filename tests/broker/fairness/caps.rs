@@ -44,13 +44,13 @@ fn runs_with_unequal_caps_come_to_their_shares_and_stay_still() {
         let case = Case { runs, horizon: 200.0, ..case(shards, &[], seed) };
         let (shares, claims) = held(&case);
         let caps: Vec<usize> = case.runs.iter().filter_map(|run| run.most).collect();
-        let case = format!("seed {seed}: {shards} shards, {caps:?}: {shares:?}");
-        assert_eq!(shares.iter().sum::<usize>(), shards.min(caps.iter().sum()), "{case}");
+        let label = format!("seed {seed}: {shards} shards, {caps:?}: {shares:?}");
+        assert_eq!(shares.iter().sum::<usize>(), shards.min(caps.iter().sum()), "{label}");
         for (share, cap) in shares.iter().zip(&caps) {
-            assert!(*share >= (*cap).min(shards / count), "{case}");
+            assert!(*share >= (*cap).min(shards / count), "{label}");
         }
         let late = claims.iter().filter(|at| **at > 100.0).count();
-        assert!(late <= 4 * count, "{case}; {late} claims in 100 s");
+        assert!(late <= 4 * count, "{label}; {late} claims in 100 s");
     }
 }
 
