@@ -9,6 +9,7 @@ use aws_smithy_types::retry::RetryConfig;
 use aws_smithy_types::timeout::TimeoutConfig;
 
 use super::args::GlobalArguments;
+use super::text::progress;
 use crate::config::{FunctionConfig, HandlerSetting};
 use crate::destination::{DestinationArn, OnFailure};
 use crate::environment::credentials::with_credentials;
@@ -131,7 +132,11 @@ fn settings(
 fn as_configured(chosen: &str, configured: &str) -> String {
     let streams = chosen.split(',').map(str::trim).map(|name| {
         let is_named = |text: &&str| StreamName::parse(text).is_ok_and(|it| it.name() == name);
-        configured.split(',').map(str::trim).find(is_named).unwrap_or(name)
+        let stream = configured.split(',').map(str::trim).find(is_named).unwrap_or(name);
+        if stream != name {
+            progress(format!("note: by LEASEHOLD_STREAMS, {name} is {stream}"));
+        }
+        stream
     });
     streams.collect::<Vec<_>>().join(",")
 }
@@ -178,17 +183,30 @@ fn without_credentials(error: String, profile: Option<&str>) -> ToolError {
     ToolError::new(Exit::Denied, text)
 }
 
+/// The function is looked up in the caller's account only: the names in another account's variables would be taken
+/// for the caller's streams and tables.
 async fn variables_of(
     aws: &SdkConfig,
     function: &str,
 ) -> Result<HashMap<String, String>, ToolError> {
+    const ADVICE: &str =
+        "--function needs the --profile and --region of the function's own account";
+    let wanted = FunctionName::parse(function);
+    let local = wanted.map_or_else(|| function.to_owned(), |wanted| wanted.local());
     let request =
-        aws_sdk_lambda::Client::new(aws).get_function_configuration().function_name(function);
+        aws_sdk_lambda::Client::new(aws).get_function_configuration().function_name(&local);
     let name = format!("function {function}");
-    let answer = request
-        .send()
-        .await
-        .map_err(|error| ToolError::of_call("lambda:GetFunctionConfiguration", &name, &error))?;
+    let answer = request.send().await.map_err(|error| {
+        let error = ToolError::of_call("lambda:GetFunctionConfiguration", &name, &error);
+        let may_be_elsewhere =
+            local != function && matches!(error.exit, Exit::NotFound | Exit::Denied);
+        if may_be_elsewhere { error.and(ADVICE) } else { error }
+    })?;
+    let found = answer.function_arn().unwrap_or("a function without an ARN");
+    if wanted.is_some_and(|wanted| !wanted.is_located_as(found)) {
+        let text = format!("these credentials lead to {found}, not to {function}: {ADVICE}");
+        return Err(ToolError::new(Exit::Usage, text));
+    }
     let Some(environment) = answer.environment else { return Ok(HashMap::new()) };
     // Without them a namespace would go unnoticed, and the command would work on other rows.
     if let Some(error) = environment.error {

@@ -42,6 +42,21 @@ impl<'a> FunctionName<'a> {
         self.region
     }
 
+    /// Its name and qualifier alone, which Lambda looks up in the caller's account and region.
+    #[cfg(feature = "cli")]
+    pub(crate) fn local(&self) -> String {
+        let name = self.name;
+        self.qualifier.map_or_else(|| name.to_owned(), |qualifier| format!("{name}:{qualifier}"))
+    }
+
+    /// Whether the function of this ARN is in the account and region that it names, as far as it names any.
+    #[cfg(feature = "cli")]
+    pub(crate) fn is_located_as(&self, arn: &str) -> bool {
+        let found = FunctionName::parse(arn);
+        let (account, region) = found.map_or((None, None), |found| (found.account, found.region));
+        self.account.or(account) == account && self.region.or(region) == region
+    }
+
     /// The whole ARN. What the name leaves out is the region of the calls, and the account and
     /// partition of the stream: a stream that is given by its name is in the account of the calls.
     pub(super) fn arn(&self, region: Option<&str>, stream_arn: &str) -> Option<String> {

@@ -1,6 +1,7 @@
 //! Bad input, missing permissions, and where the settings come from.
 
 use aws_sdk_dynamodb::types::AttributeValue;
+use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::routing::{get, post};
 use leasehold_world::moto::Moto;
@@ -93,6 +94,32 @@ async fn options_win_over_the_environment() {
     let elsewhere = World::start().await;
     let line = format!("status --region eu-north-1 --endpoint-url {}", elsewhere.kinesis.url());
     tool.fails(&line, 3, "does not exist in eu-north-1").await;
+}
+
+/// Its variables name a stream and a table in its own account, and the caller's may have namesakes of all three.
+#[tokio::test]
+async fn a_function_of_another_account_is_refused() {
+    const OWN: &str = "arn:aws:lambda:us-east-1:123456789012:function:reader";
+    let world = world(1).await;
+    let configuration = async |Path(name): Path<String>| {
+        let arn = name.strip_prefix("reader").map_or(name.clone(), |alias| format!("{OWN}{alias}"));
+        let namespace = if arn.ends_with(":live") { "live" } else { "latest" };
+        let variables = json!({"LEASEHOLD_STREAMS": STREAM, "LEASEHOLD_TABLE": TABLE, "LEASEHOLD_NAMESPACE": namespace});
+        json!({"FunctionArn": arn, "Environment": {"Variables": variables}}).to_string()
+    };
+    let routes =
+        axum::Router::new().route("/2015-03-31/functions/{name}/configuration", get(configuration));
+    let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_LAMBDA", serve(routes).await);
+    for other in [
+        "arn:aws:lambda:us-east-1:210987654321:function:reader",
+        "210987654321:function:reader",
+        "arn:aws:lambda:eu-west-1:123456789012:function:reader --region us-east-1",
+    ] {
+        tool.fails(&format!("pause --function {other}"), 2, "--profile").await;
+    }
+    assert!(world.dynamo.rows(TABLE).await.is_empty());
+    assert!(tool.ok(&format!("status --function {OWN}:live")).await.starts_with("live/orders"));
+    tool.ok("status --function 123456789012:function:reader").await;
 }
 
 #[tokio::test]
