@@ -187,6 +187,8 @@ mod tests {
         let log = Log::default();
         let writer = log.clone();
         let subscriber = subscriber(Some(levels), move || writer.clone());
+        // With one subscriber only, a test on another thread that reaches a span first would switch it off for all.
+        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
         tracing::subscriber::with_default(subscriber, events);
         let text = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
         text.lines().map(str::to_owned).collect()

@@ -7,11 +7,20 @@ use leasehold::{Batch, Position, Subscription};
 use tracing::span::Id;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-use crate::support::warnings::Warnings;
+use crate::support::warnings::{Warnings, on_this_thread};
 use crate::support::{STREAM, Scene, name};
 
 fn subscription() -> Subscription {
     Subscription::new(name()).start_at(Position::TrimHorizon)
+}
+
+/// Otherwise a test of the log would depend on the tests that run beside it.
+#[test]
+fn a_warning_is_captured_though_another_thread_has_logged_it_first() {
+    let (warnings, warn) = (Warnings::listen(), || tracing::warn!("from both"));
+    std::thread::spawn(warn).join().unwrap();
+    warn();
+    assert_eq!(warnings.text().matches("from both").count(), 1);
 }
 
 /// §lines-say-where: a handler has nothing to do for it.
@@ -50,7 +59,7 @@ async fn no_span_is_entered_for_each_record() {
     let (scene, entered) = (Scene::new(1), Entered::default());
     scene.put(&scene.shard(0), 0..RECORDS);
     let subscriber = tracing_subscriber::registry().with(entered.clone());
-    let _guard = tracing::subscriber::set_default(subscriber);
+    let _guard = on_this_thread(subscriber);
     let broker = scene.noting(Position::TrimHorizon);
     let summary = broker.run(scene.once()).await.unwrap();
     assert_eq!(summary.records, RECORDS as u64);

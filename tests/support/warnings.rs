@@ -1,9 +1,22 @@
 //! What a run warns of.
 
 use std::io::Write;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use tracing::subscriber::DefaultGuard;
+use tracing::{Dispatch, Subscriber};
+use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::layer::SubscriberExt;
+
+/// Sends what this thread logs to `subscriber`.
+///
+/// While a process has one subscriber, `tracing` asks only the thread that first reaches a line whether it is wanted,
+/// and keeps the answer for all: another test could switch it off. So there is always a second, idle one.
+pub fn on_this_thread(subscriber: impl Subscriber + Send + Sync) -> DefaultGuard {
+    static IDLE: OnceLock<Dispatch> = OnceLock::new();
+    IDLE.get_or_init(|| tracing_subscriber::registry().with(LevelFilter::OFF).into());
+    tracing::subscriber::set_default(subscriber)
+}
 
 /// What is logged on this thread at the level of warnings and above, as long as it is there.
 pub struct Warnings {
@@ -33,7 +46,7 @@ impl Warnings {
             .with_ansi(false)
             .with_writer(move || writer.clone())
             .finish();
-        Self { text, _guard: tracing::subscriber::set_default(subscriber) }
+        Self { text, _guard: on_this_thread(subscriber) }
     }
 
     pub fn text(&self) -> String {

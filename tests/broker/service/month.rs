@@ -179,7 +179,7 @@ impl Month {
 async fn a_service_gets_over_whatever_happens_to_it_for_a_month() {
     let sizes = Sizes::default();
     let subscriber = tracing_subscriber::registry().with(sizes.clone());
-    let _guard = tracing::subscriber::set_default(subscriber);
+    let _guard = crate::support::warnings::on_this_thread(subscriber);
     let (days, seed) = (number("DAYS", 1) as f64, number("SEED", 1));
     let started = std::time::Instant::now();
     let mut month = Month::new(seed);
