@@ -188,7 +188,8 @@ mod tests {
         let writer = log.clone();
         let subscriber = subscriber(Some(levels), move || writer.clone());
         // With one subscriber only, a test on another thread that reaches a span first would switch it off for all.
-        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+        static IDLE: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+        IDLE.get_or_init(|| tracing_subscriber::registry().with(LevelFilter::OFF).into());
         tracing::subscriber::with_default(subscriber, events);
         let text = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
         text.lines().map(str::to_owned).collect()

@@ -43,7 +43,6 @@ impl<'a> FunctionName<'a> {
     }
 
     /// Its name and qualifier alone, which Lambda looks up in the caller's account and region.
-    #[cfg(feature = "cli")]
     pub(crate) fn local(&self) -> String {
         let name = self.name;
         self.qualifier.map_or_else(|| name.to_owned(), |qualifier| format!("{name}:{qualifier}"))
@@ -64,11 +63,7 @@ impl<'a> FunctionName<'a> {
         let partition = self.partition.or_else(|| of_stream(1))?;
         let region = self.region.or(region).or_else(|| of_stream(3))?;
         let account = self.account.or_else(|| of_stream(4))?;
-        let arn = format!("arn:{partition}:lambda:{region}:{account}:function:{}", self.name);
-        Some(match self.qualifier {
-            Some(qualifier) => format!("{arn}:{qualifier}"),
-            None => arn,
-        })
+        Some(format!("arn:{partition}:lambda:{region}:{account}:function:{}", self.local()))
     }
 }
 
