@@ -1,8 +1,8 @@
-//! The AWS SDK, as far as it stands in what this crate takes and gives, and connections for it that survive a
-//! freeze.
+//! The AWS SDK crates that appear in this crate's API, and an HTTP client for them.
 //!
-//! Lambda freezes a process between invocations, and a laptop sleeps. What wakes has connections that are open for
-//! all that it knows, and that the other end has forgotten long ago. [`http_client`] leaves such a pool as a whole:
+//! Lambda freezes a process between invocations, and a laptop sleeps. Afterwards the process still has
+//! connections that the other end dropped long ago. [`http_client`] avoids those, and handles the limits of
+//! AWS's HTTP/2 endpoints:
 //!
 //! ```no_run
 //! use leasehold::sdk;
@@ -13,7 +13,7 @@
 //! # }
 //! ```
 //!
-//! An [`Environment`](crate::Environment) has them already.
+//! An [`Environment`](crate::Environment) uses this client already.
 
 use std::sync::Arc;
 
@@ -34,14 +34,23 @@ use aws_smithy_runtime_api::client::http::SharedHttpClient;
 
 use crate::time::SystemClock;
 
-/// The SDK's own HTTP client, but that a pool of connections which was answered nothing for 20 s, or on which a
-/// call waited in vain, is not used again.
+/// An HTTP client for the SDK with its own connection pool. Unlike the SDK's default client, it
+///
+/// - stops using a connection that has answered nothing for 20 s, even if the process was frozen meanwhile, or
+///   on which a call timed out while no other was answered;
+/// - resends a request that the server provably did not process (HTTP/2 `GOAWAY` or `REFUSED_STREAM`), and no
+///   other;
+/// - opens another connection when those it has are at the server's stream limit;
+/// - makes at most four handshakes with a host at a time, and buffers at most 128 KiB of an HTTP/2 response;
+/// - never shares a connection between tokio runtimes, so a blocked runtime delays only its own calls.
+///
+/// It trusts the system's root certificates, and follows `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 pub fn http_client() -> SharedHttpClient {
     crate::aws::http_client(Arc::new(SystemClock))
 }
 
-/// The same for calls that may be answered after many minutes, as those to a Lambda function: what lies between
-/// (a NAT gateway, a VPC endpoint) forgets a connection that is silent for so long, unless it is kept alive.
+/// [`http_client`] with TCP keep-alive, for calls that may be answered after many minutes, such as Lambda
+/// invocations. NAT gateways and VPC endpoints drop a connection that is silent for that long.
 pub fn http_client_for_long_calls() -> SharedHttpClient {
     crate::aws::http_client_for_long_calls(Arc::new(SystemClock))
 }

@@ -76,6 +76,7 @@ impl SdkFailure {
             _ if known => Meaning::Unavailable,
             Some(CredentialsError::ProviderTimedOut(_)) => Meaning::Unavailable,
             Some(_) => Meaning::Credentials,
+            None if is_protocol_error(error) => Meaning::Unavailable,
             None => Meaning::Setup,
         };
         Self::silent(meaning, error)
@@ -86,12 +87,18 @@ impl SdkFailure {
     }
 }
 
+/// Whether the HTTP exchange itself failed. The SDK's default client leaves some of these errors unclassified,
+/// such as a reset HTTP/2 stream or a malformed HTTP/1.1 response.
+fn is_protocol_error(error: &(dyn Error + 'static)) -> bool {
+    chain(error).any(|cause| cause.is::<h2::Error>() || cause.is::<hyper::Error>())
+}
+
 /// An error and what it came from.
 fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |&error| error.source())
 }
 
-fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+pub(super) fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
     chain(error).find_map(|cause| cause.downcast_ref())
 }
 

@@ -12,11 +12,13 @@ use std::time::Duration;
 use aws_smithy_types::retry::RetryConfig;
 use aws_smithy_types::timeout::TimeoutConfig;
 
+#[cfg(feature = "lambda-target")]
+pub(crate) use self::http::{SendTime, was_refused};
+pub(crate) use self::http::{http_client, http_client_for_long_calls};
 pub(crate) use date::{DateSeen, DateWatch};
 pub(crate) use errors::{CallKind, Meaning, Reaction};
 pub(crate) use failure::SdkFailure;
 pub(crate) use failure::{causes, without_tokens};
-pub(crate) use http::{http_client, http_client_for_long_calls};
 pub(crate) use keys::Keys;
 
 /// How long a connection may take: two tries of TCP's first packet, the second one a second later.
@@ -30,7 +32,7 @@ pub(crate) fn no_retries() -> RetryConfig {
 
 /// The time that one call may take in all, from loading credentials to the end of its reply.
 ///
-/// The connect timeout is the same for all: the SDK keeps a pool of connections for each value.
+/// The connect timeout is the same for all: the SDK's default HTTP client keeps a pool for each value.
 pub(crate) fn timeouts(call: Duration) -> TimeoutConfig {
     TimeoutConfig::builder()
         .connect_timeout(CONNECT_TIMEOUT)

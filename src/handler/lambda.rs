@@ -221,6 +221,11 @@ impl LambdaTarget {
                 let status = answer.raw().status().as_u16();
                 failure::refused(function, Refusal::of(&failure, status), &failure)
             }
+            // The headers show a refusal, even though the body was lost.
+            SdkError::ResponseError(answer) if is_refusal(answer.raw()) => {
+                let status = answer.raw().status().as_u16();
+                failure::refused(function, Refusal::of(&failure, status), &failure)
+            }
             _ if was_sent => failure::unanswered(function, self.options.timeout, &failure),
             _ => failure::unsent(function, &failure),
         }
@@ -230,6 +235,11 @@ impl LambdaTarget {
 /// The word for a function that failed, in a reply with a status of any kind.
 fn of_function(reply: &HttpResponse) -> Option<&str> {
     reply.headers().get(FUNCTION_ERROR)
+}
+
+/// Whether a reply's headers show that the function was not started.
+fn is_refusal(reply: &HttpResponse) -> bool {
+    !reply.status().is_success() && of_function(reply).is_none()
 }
 
 impl Handler for LambdaTarget {

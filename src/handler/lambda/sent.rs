@@ -4,12 +4,15 @@
 //! another question. A body is asked for when there is a connection to write it to, and not before: no
 //! name that does not resolve, no refused connection, no failed handshake and no missing credentials
 //! come so far.
+//!
+//! A request that an HTTP/2 server refused was sent but never ran, so it counts as not sent.
 
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use aws_sdk_lambda::config::interceptors::BeforeTransmitInterceptorContextMut;
+use aws_sdk_lambda::config::interceptors::{
+    BeforeTransmitInterceptorContextMut, FinalizerInterceptorContextRef,
+};
 use aws_sdk_lambda::config::{ConfigBag, Intercept, RuntimeComponents};
 use aws_smithy_runtime_api::box_error::BoxError;
 use aws_smithy_types::body::SdkBody;
@@ -17,14 +20,16 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 
+use crate::aws::{SendTime, was_refused};
+
 /// Sees a call's body leave.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SendWatch(Arc<OnceLock<Instant>>);
+pub(super) struct SendWatch(SendTime);
 
 impl SendWatch {
     /// When the first of the body may have left this process, if any has.
     pub(super) fn at(&self) -> Option<Instant> {
-        self.0.get().copied()
+        self.0.get()
     }
 }
 
@@ -40,8 +45,26 @@ impl Intercept for SendWatch {
         _: &mut ConfigBag,
     ) -> Result<(), BoxError> {
         let request = context.request_mut();
-        let body = std::mem::replace(request.body_mut(), SdkBody::taken());
-        *request.body_mut() = SdkBody::from_body_1_x(WatchedBody { body, sent: self.0.clone() });
+        request.add_extension(self.0.clone());
+        let sent = self.0.clone();
+        let watch = move |body| SdkBody::from_body_1_x(WatchedBody { body, sent: sent.clone() });
+        // `map` keeps the body cloneable, which resending a refused request needs.
+        *request.body_mut() = request.take_body().map(watch);
+        Ok(())
+    }
+
+    /// Covers clients other than this crate's, which know nothing of the extension.
+    fn read_after_attempt(
+        &self,
+        context: &FinalizerInterceptorContextRef<'_>,
+        _: &RuntimeComponents,
+        _: &mut ConfigBag,
+    ) -> Result<(), BoxError> {
+        if let Some(Err(error)) = context.output_or_error()
+            && error.as_connector_error().is_some_and(was_refused)
+        {
+            self.0.clear();
+        }
         Ok(())
     }
 }
@@ -49,7 +72,7 @@ impl Intercept for SendWatch {
 /// A body that tells when it is asked for.
 struct WatchedBody {
     body: SdkBody,
-    sent: Arc<OnceLock<Instant>>,
+    sent: SendTime,
 }
 
 impl Body for WatchedBody {
@@ -60,7 +83,7 @@ impl Body for WatchedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        self.sent.get_or_init(Instant::now);
+        self.sent.record();
         Pin::new(&mut self.body).poll_frame(context)
     }
 
@@ -75,6 +98,7 @@ impl Body for WatchedBody {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
     use aws_credential_types::provider::{self, ProvideCredentials};

@@ -1,0 +1,132 @@
+//! The client against real servers on loopback.
+
+mod pooling;
+mod resending;
+mod server;
+#[cfg(feature = "cli")]
+mod services;
+
+use std::future::poll_fn;
+use std::pin::Pin;
+
+use aws_smithy_runtime_api::box_error::BoxError;
+use aws_smithy_runtime_api::client::runtime_components::RuntimeComponentsBuilder;
+use http_body::Body;
+use hyper_util::client::proxy::matcher::Matcher;
+use tokio::task::JoinHandle;
+
+use self::server::{Action, PATIENCE, Protocol, Server};
+use super::*;
+use crate::time::{TestClock, Timestamp};
+
+const HTTP2: Protocol = Protocol::Http2 { streams: 5 };
+const BOTH: [Protocol; 2] = [Protocol::Http1, HTTP2];
+const REFUSALS: [Action; 2] = [Action::GoAwayBefore, Action::Reset(h2::Reason::REFUSED_STREAM)];
+
+/// A server, and a client that trusts it.
+struct Scene {
+    server: Server,
+    clock: Arc<TestClock>,
+    client: SharedHttpClient,
+    connect_timeout: Duration,
+}
+
+impl Scene {
+    async fn new(protocol: Protocol) -> Self {
+        let server = Server::start(protocol).await;
+        let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
+        let tls = connect::tls_config(server.roots());
+        let client =
+            client(clock.clone(), Dialer::new(None, Matcher::builder().build(), Some(tls)));
+        Self { server, clock, client, connect_timeout: PATIENCE }
+    }
+
+    /// Sends a request, and returns when the response headers have arrived.
+    fn send_to(&self, url: &str, body: SdkBody) -> HttpConnectorFuture {
+        let settings = HttpConnectorSettings::builder().connect_timeout(self.connect_timeout);
+        let components = RuntimeComponentsBuilder::for_tests().build().unwrap();
+        let request = Request::post(url).body(body).unwrap().try_into().unwrap();
+        self.client.http_connector(&settings.build(), &components).call(request)
+    }
+
+    fn send(&self, body: SdkBody) -> HttpConnectorFuture {
+        self.send_to(&self.server.url(), body)
+    }
+
+    /// A whole call, which returns the size of the response.
+    fn call(&self) -> impl Future<Output = Result<usize, BoxError>> + use<> {
+        let response = self.send("request".into());
+        async { timeout(PATIENCE, async { read(response.await?).await }).await? }
+    }
+
+    /// Starts calls that the server holds, and waits until it has them all.
+    async fn hold(&self, count: usize) -> Vec<JoinHandle<Result<usize, BoxError>>> {
+        let before = self.server.seen().requests.len();
+        self.server.script(vec![Action::Hold; count]);
+        let calls = (0..count).map(|_| tokio::spawn(self.call())).collect();
+        self.server.until(|seen| seen.requests.len() == before + count).await;
+        calls
+    }
+
+    /// The connection on which the latest request arrived.
+    fn last_connection(&self) -> usize {
+        *self.server.seen().requests.last().unwrap()
+    }
+}
+
+async fn read(mut response: HttpResponse) -> Result<usize, BoxError> {
+    let mut size = 0;
+    while let Some(frame) = poll_fn(|cx| Pin::new(response.body_mut()).poll_frame(cx)).await {
+        size += frame?.data_ref().map_or(0, |chunk| chunk.len());
+    }
+    Ok(size)
+}
+
+async fn all_succeed(calls: impl IntoIterator<Item = JoinHandle<Result<usize, BoxError>>>) {
+    for call in calls {
+        call.await.unwrap().unwrap();
+    }
+}
+
+/// The kernel's view of the connection from `local`: which of its timers runs, and for how many
+/// hundredths of a second yet (`tr` and `tm->when` of `/proc/net/tcp`).
+#[cfg(target_os = "linux")]
+fn timer(local: std::net::SocketAddr) -> (u8, u64) {
+    let port = format!(":{:04X}", local.port());
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let rows = table.lines().skip(1).map(|row| row.split_whitespace().collect::<Vec<_>>());
+    let is_it = |row: &Vec<&str>| row[1].ends_with(&port) && row[3] == "01";
+    let row = rows.into_iter().find(is_it).expect("the connection is open");
+    let (timer, when) = row[5].split_once(':').unwrap();
+    (timer.parse().unwrap(), u64::from_str_radix(when, 16).unwrap())
+}
+
+/// A NAT gateway forgets what is silent for 350 s: the socket itself must say something by then.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_connection_that_waits_for_a_late_answer_is_kept_alive_by_the_kernel() {
+    /// "another timer": of those, only the keep-alive runs on a quiet connection.
+    const ANOTHER: u8 = 2;
+    let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
+    let client = client(clock, Dialer::new(Some(KEEP_ALIVE), Matcher::builder().build(), None));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut request = HttpRequest::empty();
+    request.set_uri(format!("http://{}/", listener.local_addr().unwrap())).unwrap();
+    let settings = HttpConnectorSettings::builder().build();
+    let components = RuntimeComponentsBuilder::for_tests().build().unwrap();
+    let mut call = client.http_connector(&settings, &components).call(request);
+    let (served, from) = tokio::select! {
+        accepted = listener.accept() => accepted.unwrap(),
+        failed = &mut call => panic!("nobody has answered: {failed:?}"),
+    };
+    // While the request is not acknowledged, that timer runs instead.
+    let mut seen = timer(from);
+    while seen.0 != ANOTHER {
+        let _ = futures_util::poll!(&mut call);
+        tokio::task::yield_now().await;
+        seen = timer(from);
+        assert_ne!(seen.0, 0, "no timer: nothing will ever be said on this connection");
+    }
+    assert!(seen.1 <= 6_000, "within a minute: {seen:?}");
+    drop(served);
+}
