@@ -10,7 +10,7 @@ import sys
 import traceback
 from pathlib import Path
 
-from . import bill, report, stack
+from . import bill, protocols, report, stack
 from .cloud import FAILURES, Cloud, expect, say
 from .probes import PROBES
 from .scenario import Scenario
@@ -71,6 +71,7 @@ def smoke(cloud, name, binary):
         try:
             scenario.play(binary)
             held = report.check(report.assumptions(), PROBES, scenario)
+            say("\n" + "\n".join(protocols.describe(scenario.log())))
             bill.show(scenario)
             code = 0 if held else 1
         finally:
