@@ -1,6 +1,7 @@
 //! What stands at the edges: stores, Kinesis, and destinations, each by itself.
 
 mod destinations;
+mod http2;
 mod kinesis_listing;
 mod kinesis_source;
 mod lease_faults;
