@@ -159,16 +159,16 @@ async fn send(
     connect_timeout: Duration,
 ) -> Result<Response<SdkBody>, ConnectorError> {
     let extensions = std::mem::take(request.extensions_mut());
-    let (mut unsent, mut priority, mut resends) = (Some(request), Priority::New, 0);
+    let (mut priority, mut resends) = (Priority::New, 0);
     loop {
         let mut slot = host.acquire(connect_timeout, priority).await?;
-        let error = match attempt(&mut slot, &mut unsent).await {
+        let (error, copy) = match attempt(&mut slot, request).await {
             Ok(response) => {
                 slot.answered();
                 expose_connection(&extensions, &slot);
                 return Ok(response.map(|body| SdkBody::from_body_1_x(PooledBody::new(body, slot))));
             }
-            Err(error) => error,
+            Err(failure) => failure,
         };
         slot.failed();
         if !error.is_unprocessed() {
@@ -181,24 +181,26 @@ async fn send(
         // Finding a pooled connection closed is free: each one is found only once.
         let is_free = matches!(error, SendError::Closed(_)) && slot.is_reused();
         resends += u32::from(!is_free);
-        if unsent.is_none() || resends > MAX_RESENDS {
-            return Err(error.into());
-        }
+        let Some(copy) = copy.filter(|_| resends <= MAX_RESENDS) else { return Err(error.into()) };
         tracing::debug!(host = host.name(), ?error, "resending an unprocessed request");
-        priority = Priority::Resend;
+        (request, priority) = (copy, Priority::Resend);
     }
 }
 
-/// Sends the request in `unsent`, and leaves a copy there unless its body can be read only once.
+/// Sends the request once. A failure comes with the request, unless its body could be read only once.
 async fn attempt(
     slot: &mut Slot,
-    unsent: &mut Option<Request<SdkBody>>,
-) -> Result<Response<ResponseBody>, SendError> {
-    let sender = slot.begin();
-    sender.ready().await?;
-    let request = unsent.take().expect("the caller stops when no request is left");
-    *unsent = try_clone(&request);
-    sender.send(request).await
+    request: Request<SdkBody>,
+) -> Result<Response<ResponseBody>, (SendError, Option<Request<SdkBody>>)> {
+    let sender = match slot.begin().await {
+        Ok(sender) => sender,
+        Err(error) => return Err((error, Some(request))),
+    };
+    let copy = try_clone(&request);
+    match sender.send(request).await {
+        Ok(response) => Ok(response),
+        Err(error) => Err((error, copy)),
+    }
 }
 
 fn try_clone(request: &Request<SdkBody>) -> Option<Request<SdkBody>> {

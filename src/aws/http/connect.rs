@@ -22,8 +22,10 @@ use super::http1::{self, Http1Driver, Http1Sender, RequestTarget};
 use super::http2::{self, Http2Driver, Http2Sender};
 use super::lock;
 
+type TlsConfig = Result<Arc<ClientConfig>, rustls::Error>;
+
 /// Shared by all clients, so that root certificates are loaded once and TLS sessions are resumed across pools.
-static SYSTEM_TLS: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
+static SYSTEM_TLS: LazyLock<TlsConfig> = LazyLock::new(|| {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
@@ -39,15 +41,14 @@ static SYSTEM_TLS: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
 });
 
 /// Trusts `roots` and offers both HTTP versions. rustls resumes sessions by default.
-pub(super) fn tls_config(roots: RootCertStore) -> Arc<ClientConfig> {
+pub(super) fn tls_config(roots: RootCertStore) -> TlsConfig {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("the default provider supports the default TLS versions")
+        .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Arc::new(config)
+    Ok(Arc::new(config))
 }
 
 /// A byte stream to a server or a proxy.
@@ -98,7 +99,7 @@ impl Dialer {
         let tls = (origin.scheme() != Some(&Scheme::HTTP)).then(|| self.tls());
         let is_secure = tls.is_some();
         let connecting = async {
-            let (transport, target) = self.open(origin, tls).await?;
+            let (transport, target) = self.open(origin, tls.transpose()?).await?;
             Ok::<_, BoxError>(if transport.connected().is_negotiated_h2() {
                 let (sender, driver) = http2::handshake(transport).await?;
                 (Sender::Http2(sender), Driver::Http2(Box::new(driver)))
@@ -126,14 +127,14 @@ impl Dialer {
             (None, None) => Box::new(tcp.oneshot(origin).await?),
             (None, Some(tls)) => Box::new(HttpsConnector::from((tcp, tls)).oneshot(origin).await?),
             (Some(proxy), Some(tls)) => {
-                let mut tunnel = Tunnel::new(proxy.uri().clone(), self.proxy_connector());
+                let mut tunnel = Tunnel::new(proxy.uri().clone(), self.proxy_connector()?);
                 if let Some(credentials) = proxy.basic_auth() {
                     tunnel = tunnel.with_auth(credentials.clone());
                 }
                 Box::new(HttpsConnector::from((tunnel, tls)).oneshot(origin).await?)
             }
             (Some(proxy), None) => {
-                let transport = self.proxy_connector().oneshot(proxy.uri().clone()).await?;
+                let transport = self.proxy_connector()?.oneshot(proxy.uri().clone()).await?;
                 let credentials = proxy.basic_auth().cloned();
                 return Ok((Box::new(transport), RequestTarget::Proxy { credentials }));
             }
@@ -141,15 +142,15 @@ impl Dialer {
         Ok((transport, RequestTarget::Origin))
     }
 
-    fn tls(&self) -> Arc<ClientConfig> {
-        self.tls.as_ref().unwrap_or_else(|| &SYSTEM_TLS).clone()
+    fn tls(&self) -> TlsConfig {
+        self.tls.clone().map_or_else(|| SYSTEM_TLS.clone(), Ok)
     }
 
     /// Connects to an `http` or `https` proxy, which is always spoken to in HTTP/1.1.
-    fn proxy_connector(&self) -> HttpsConnector<HttpConnector> {
-        let mut tls = ClientConfig::clone(&self.tls());
+    fn proxy_connector(&self) -> Result<HttpsConnector<HttpConnector>, rustls::Error> {
+        let mut tls = Arc::unwrap_or_clone(self.tls()?);
         tls.alpn_protocols.clear();
-        HttpsConnector::from((self.tcp.clone(), tls))
+        Ok(HttpsConnector::from((self.tcp.clone(), tls)))
     }
 }
 

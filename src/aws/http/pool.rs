@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
 use super::connect::{Dialer, Sender};
-use super::error::ConnectError;
+use super::error::{ConnectError, SendError};
 use super::lock;
 use super::policy::{AbandonedCall, Distrust, MAX_IDLE, PoolDemand, STALL, fails_waiter};
 use crate::time::{Moment, SharedClock};
@@ -347,10 +347,13 @@ enum SlotUsage {
 }
 
 impl Slot {
-    /// Starts the request.
-    pub(super) fn begin(&mut self) -> &mut Sender {
+    /// Starts the call. Fails if the connection takes no more requests.
+    pub(super) async fn begin(&mut self) -> Result<&mut Sender, SendError> {
         self.usage = SlotUsage::Waiting(self.host.now());
-        self.sender.as_mut().expect("a slot has its sender until it is dropped")
+        let released = || SendError::Closed("the slot was released".into());
+        let sender = self.sender.as_mut().ok_or_else(released)?;
+        sender.ready().await?;
+        Ok(sender)
     }
 
     /// Records that the response headers have arrived.

@@ -35,7 +35,7 @@ impl Scene {
     async fn new(protocol: Protocol) -> Self {
         let server = Server::start(protocol).await;
         let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
-        let tls = connect::tls_config(server.roots());
+        let tls = connect::tls_config(server.roots()).unwrap();
         let client =
             client(clock.clone(), Dialer::new(None, Matcher::builder().build(), Some(tls)));
         Self { server, clock, client, connect_timeout: PATIENCE }
