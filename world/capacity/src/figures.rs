@@ -1,0 +1,152 @@
+//! The results of one trial.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::function::cpu_quota;
+use crate::function::logs::{Log, Warning};
+use crate::function::process::{End, Usage};
+use crate::function::runtime_api::Outcome;
+use crate::scene::{Handler, Scene};
+use crate::services::server::Load;
+use crate::stand_ins::{PerService, StandIns};
+use crate::timeline::Timeline;
+
+/// What a trial observed of the function's process.
+pub struct Observation {
+    pub usage: Usage,
+    pub steady_cpu: Duration,
+    pub timer_delay: Duration,
+}
+
+/// Rates and ages cover the steady state; counts cover the whole invocation. `None` means unknown.
+#[derive(Debug, Default, Serialize)]
+pub struct Figures {
+    /// `ok`, or how the invocation went wrong.
+    pub outcome: String,
+    pub killed: bool,
+    pub overran_deadline: bool,
+    pub offered_per_second: f64,
+    pub records_per_second: f64,
+    pub megabytes_per_second: f64,
+    pub records: u64,
+    pub age_p50_ms: Option<u64>,
+    pub age_p99_ms: Option<u64>,
+    pub lost_leases: Option<u64>,
+    pub repeats: Option<u64>,
+    /// Records that were skipped, reordered or altered.
+    pub violations: u64,
+    pub throttles: u64,
+    pub get_records_calls: u64,
+    /// Records in all pages, including those that were read again or never handled.
+    pub records_served: u64,
+    pub unread_shards: usize,
+    pub load: PerService<Load>,
+    pub peak_mib: f64,
+    pub cpu_seconds: f64,
+    pub cpu_percent_of_quota: f64,
+    pub cpu_seconds_per_million_records: Option<f64>,
+    pub cpu_ms_per_shard_second: f64,
+    /// The mean lateness of the stand-ins' timers: about 1 ms on an idle machine.
+    pub stand_in_delay_ms: f64,
+    pub warnings: Vec<Warning>,
+    /// The function's own summary, without its list of shards.
+    pub summary: Option<Value>,
+}
+
+impl Figures {
+    pub fn collect(
+        scene: &Scene,
+        timeline: &Timeline,
+        stand_ins: &StandIns,
+        observed: &Observation,
+        log: Log,
+    ) -> Self {
+        let Log { mut summary, warnings } = log;
+        let outcome = stand_ins.runtime.outcome.get();
+        if let Some(outcome) = outcome.filter(|outcome| !outcome.is_error) {
+            summary = Some(outcome.body.clone());
+        }
+        if let Some(Value::Object(fields)) = &mut summary {
+            fields.remove("shards");
+        }
+        let cores = observed.steady_cpu.as_secs_f64() / timeline.window_seconds();
+        let end = observed.usage.end.as_ref();
+        let kinesis = stand_ins.kinesis.state();
+        let mut figures = Self {
+            outcome: describe(end, outcome, timeline.deadline),
+            killed: matches!(end, Some(End::OutOfMemory)),
+            overran_deadline: outcome
+                .map_or(end.is_none(), |outcome| outcome.at > timeline.deadline),
+            offered_per_second: scene.traffic.offered(),
+            age_p50_ms: kinesis.ages.percentile(50),
+            age_p99_ms: kinesis.ages.percentile(99),
+            lost_leases: summary.as_ref().and_then(|summary| summary["lost"].as_u64()),
+            throttles: kinesis.throttles,
+            get_records_calls: kinesis.reads,
+            records_served: kinesis.served,
+            unread_shards: kinesis.unread_shards(),
+            load: stand_ins.load(),
+            peak_mib: observed.usage.peak_bytes as f64 / f64::from(1 << 20),
+            cpu_seconds: observed.usage.cpu.as_secs_f64(),
+            cpu_percent_of_quota: 100.0 * cores / cpu_quota::cores(scene.memory_mb),
+            cpu_ms_per_shard_second: 1000.0 * cores / scene.traffic.shards as f64,
+            stand_in_delay_ms: observed.timer_delay.as_secs_f64() * 1000.0,
+            warnings,
+            summary,
+            ..Self::default()
+        };
+        match scene.handler {
+            Handler::Lambda => figures.add_deliveries(timeline, stand_ins),
+            Handler::Count => figures.add_checkpoints(scene, timeline, stand_ins),
+        }
+        let rate = figures.records_per_second;
+        figures.cpu_seconds_per_million_records = (rate > 0.0).then(|| 1e6 * cores / rate);
+        figures
+    }
+
+    fn add_deliveries(&mut self, timeline: &Timeline, stand_ins: &StandIns) {
+        let deliveries = stand_ins.target.deliveries();
+        self.records = deliveries.records;
+        self.records_per_second = deliveries.steady_records as f64 / timeline.window_seconds();
+        self.megabytes_per_second =
+            deliveries.steady_bytes as f64 / 1e6 / timeline.window_seconds();
+        self.age_p50_ms = deliveries.ages.percentile(50);
+        self.age_p99_ms = deliveries.ages.percentile(99);
+        self.repeats = Some(deliveries.repeats);
+        self.violations = deliveries.violations;
+    }
+
+    /// `count` delivers nowhere, so its checkpoints are compared with the number of records in its summary.
+    fn add_checkpoints(&mut self, scene: &Scene, timeline: &Timeline, stand_ins: &StandIns) {
+        let checkpoints = stand_ins.dynamo.checkpoints();
+        let steady = checkpoints.at(timeline.window.end) - checkpoints.at(timeline.window.start);
+        self.records = checkpoints.total();
+        self.records_per_second = steady / timeline.window_seconds();
+        self.megabytes_per_second = self.records_per_second * scene.traffic.mean_size() / 1e6;
+        let handled = self.summary.as_ref().and_then(|summary| summary["records"].as_u64());
+        self.repeats = handled.map(|handled| handled.saturating_sub(self.records));
+        self.violations = handled.map_or(0, |handled| self.records.saturating_sub(handled));
+    }
+
+    pub fn connections(&self) -> u64 {
+        self.load.kinesis.connections
+            + self.load.dynamodb.connections
+            + self.load.lambda.connections
+    }
+}
+
+fn describe(end: Option<&End>, outcome: Option<&Outcome>, deadline: Duration) -> String {
+    match (end, outcome) {
+        (Some(End::OutOfMemory), _) => "killed: memory".to_owned(),
+        (_, Some(outcome)) if outcome.at > deadline => {
+            format!("overran by {:.1} s", (outcome.at - deadline).as_secs_f64())
+        }
+        (_, Some(outcome)) if outcome.is_error => "error".to_owned(),
+        (_, Some(_)) => "ok".to_owned(),
+        (Some(End::Exited(status)), None) => status.clone(),
+        (None, None) => "overran, no reply".to_owned(),
+    }
+}

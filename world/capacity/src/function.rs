@@ -1,0 +1,7 @@
+//! The function's side of a trial: its process, limits, environment and log.
+
+pub mod cpu_quota;
+pub mod environment;
+pub mod logs;
+pub mod process;
+pub mod runtime_api;

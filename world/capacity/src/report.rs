@@ -1,0 +1,112 @@
+//! Compares the builds in one scene, as a text table and as JSON.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::figures::Figures;
+use crate::scene::Scene;
+
+/// A row of the table: its label, its number of decimals, and its value.
+type Row = (&'static str, usize, fn(&Figures) -> Option<f64>);
+
+const ROWS: &[Row] = &[
+    ("offered records/s", 0, |f| Some(f.offered_per_second)),
+    ("records/s", 0, |f| Some(f.records_per_second)),
+    ("MB/s", 2, |f| Some(f.megabytes_per_second)),
+    ("records", 0, |f| Some(f.records as f64)),
+    ("age p50 (ms)", 0, |f| Some(f.age_p50_ms? as f64)),
+    ("age p99 (ms)", 0, |f| Some(f.age_p99_ms? as f64)),
+    ("lost leases", 0, |f| Some(f.lost_leases? as f64)),
+    ("repeats", 0, |f| Some(f.repeats? as f64)),
+    ("skipped, reordered or altered", 0, |f| Some(f.violations as f64)),
+    ("shards never read", 0, |f| Some(f.unread_shards as f64)),
+    ("throttles", 0, |f| Some(f.throttles as f64)),
+    ("GetRecords calls", 0, |f| Some(f.get_records_calls as f64)),
+    ("records served by Kinesis", 0, |f| Some(f.records_served as f64)),
+    ("DynamoDB calls", 0, |f| Some(f.load.dynamodb.calls as f64)),
+    ("target calls", 0, |f| Some(f.load.lambda.calls as f64)),
+    ("connections opened", 0, |f| Some(f.connections() as f64)),
+    ("peak memory (MiB)", 1, |f| Some(f.peak_mib)),
+    ("CPU (s)", 2, |f| Some(f.cpu_seconds)),
+    ("CPU (% of quota)", 1, |f| Some(f.cpu_percent_of_quota)),
+    ("CPU (s per million records)", 2, |f| f.cpu_seconds_per_million_records),
+    ("CPU (ms/s per shard)", 3, |f| Some(f.cpu_ms_per_shard_second)),
+    ("stand-in delay (ms)", 1, |f| Some(f.stand_in_delay_ms)),
+];
+
+#[derive(Debug, Serialize)]
+pub struct Comparison {
+    pub scene: Scene,
+    pub baseline: Option<Figures>,
+    pub current: Option<Figures>,
+    /// The current build's figures divided by the baseline's, by the label of their row.
+    ratios: BTreeMap<&'static str, f64>,
+}
+
+impl Comparison {
+    pub fn new(scene: Scene, baseline: Option<Figures>, current: Option<Figures>) -> Self {
+        let ratio = |&(label, _, value): &Row| {
+            let ratio = value(current.as_ref()?)? / value(baseline.as_ref()?)?;
+            ratio.is_finite().then_some((label, ratio))
+        };
+        let ratios = ROWS.iter().filter_map(ratio).collect();
+        Self { scene, baseline, current, ratios }
+    }
+
+    pub fn builds(&self) -> impl Iterator<Item = (&'static str, &Figures)> {
+        let builds = [("baseline", &self.baseline), ("current", &self.current)];
+        builds.into_iter().filter_map(|(name, figures)| Some((name, figures.as_ref()?)))
+    }
+
+    fn line(&self, label: &str, cell: impl Fn(&str, &Figures) -> String, ratio: &str) -> String {
+        let cells = self.builds().map(|(name, figures)| format!("{:>19}", cell(name, figures)));
+        format!("  {label:<30}{}{ratio:>9}", cells.collect::<String>()).trim_end().to_owned()
+    }
+}
+
+impl fmt::Display for Comparison {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}: {}", self.scene.name, describe(&self.scene))?;
+        let heading = if self.ratios.is_empty() { "" } else { "ratio" };
+        writeln!(f, "{}", self.line("", |name, _| name.to_owned(), heading))?;
+        writeln!(f, "{}", self.line("outcome", |_, figures| figures.outcome.clone(), ""))?;
+        for &(label, decimals, value) in ROWS {
+            let cell = |_: &str, figures: &Figures| {
+                value(figures).map_or("-".to_owned(), |value| format!("{value:.decimals$}"))
+            };
+            let ratio = self.ratios.get(label).map(|ratio| format!("{ratio:.2}"));
+            writeln!(f, "{}", self.line(label, cell, &ratio.unwrap_or_default()))?;
+        }
+        for (name, figures) in self.builds() {
+            for warning in &figures.warnings {
+                let (count, level) = (warning.count, &warning.level);
+                writeln!(f, "  {name}: {count} x {level} {} {}", warning.message, warning.example)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A scene in one line.
+pub fn describe(scene: &Scene) -> String {
+    let traffic = &scene.traffic;
+    let sizes = match (traffic.sizes.iter().min(), traffic.sizes.iter().max()) {
+        (Some(smallest), Some(largest)) if smallest < largest => format!("{smallest} to {largest}"),
+        _ => traffic.mean_size().to_string(),
+    };
+    let backlog = if traffic.backlog > 0 {
+        format!(" after a backlog of {}", traffic.backlog)
+    } else {
+        String::new()
+    };
+    format!(
+        "{}, {} shards at {} records/s{backlog}, {sizes} B, {} MB, {} s",
+        scene.handler.setting(),
+        traffic.shards,
+        traffic.rate,
+        scene.memory_mb,
+        scene.seconds
+    )
+}

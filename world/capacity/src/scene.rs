@@ -1,0 +1,136 @@
+//! The named workloads.
+
+use clap::ValueEnum;
+use serde::Serialize;
+
+use crate::stream::LARGEST_RECORD;
+
+/// Records per second of a shard that is written at its quota.
+const FULL: f64 = 1000.0;
+
+/// The name of the sweep over offered load.
+pub const OVERLOAD: &str = "overload";
+
+/// What a stream holds and receives. Rate and backlog are per shard.
+#[derive(Clone, Debug, Serialize)]
+pub struct Traffic {
+    pub shards: usize,
+    /// Records per second.
+    pub rate: f64,
+    /// Records that exist at the start.
+    pub backlog: u64,
+    /// Payload sizes in bytes, which each shard repeats.
+    pub sizes: Vec<usize>,
+}
+
+impl Traffic {
+    pub fn offered(&self) -> f64 {
+        self.shards as f64 * self.rate
+    }
+
+    pub fn mean_size(&self) -> f64 {
+        self.sizes.iter().sum::<usize>() as f64 / self.sizes.len() as f64
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Handler {
+    Lambda,
+    Count,
+}
+
+impl Handler {
+    /// The value of `LEASEHOLD_HANDLER`.
+    pub fn setting(self) -> &'static str {
+        match self {
+            Self::Lambda => "lambda:target",
+            Self::Count => "count",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Scene {
+    /// `name`, or `sweep/step` for a step of a sweep.
+    pub name: String,
+    pub handler: Handler,
+    #[serde(flatten)]
+    pub traffic: Traffic,
+    pub memory_mb: u32,
+    pub seconds: u64,
+    /// Additional variables for both builds.
+    pub variables: Vec<(&'static str, &'static str)>,
+}
+
+impl Scene {
+    /// Live traffic of 1 KB records for `lambda:`, at 128 MB.
+    pub fn new(name: impl Into<String>, shards: usize, rate: f64) -> Self {
+        let traffic = Traffic { shards, rate, backlog: 0, sizes: vec![1000] };
+        let (name, handler) = (name.into(), Handler::Lambda);
+        Self { name, handler, traffic, memory_mb: 128, seconds: 45, variables: Vec::new() }
+    }
+
+    /// Whether `name` is that of this scene or of its sweep.
+    pub fn matches(&self, name: &str) -> bool {
+        self.name == name || self.name.split_once('/').is_some_and(|(sweep, _)| sweep == name)
+    }
+
+    fn counting(self) -> Self {
+        Self { handler: Handler::Count, ..self }
+    }
+
+    fn long(self) -> Self {
+        Self { seconds: 70, ..self }
+    }
+
+    fn backlog(mut self, records: u64) -> Self {
+        self.traffic.backlog = records;
+        self
+    }
+
+    /// Sets the pattern of sizes from runs of `(bytes, records)`.
+    fn sizes(mut self, runs: &[(usize, usize)]) -> Self {
+        self.traffic.sizes = runs.iter().flat_map(|&(size, count)| vec![size; count]).collect();
+        self
+    }
+}
+
+pub fn all() -> Vec<Scene> {
+    let quiet =
+        |shards| Scene::new(format!("quiet/{shards}"), shards, 2.0).sizes(&[(200, 1)]).long();
+    let backlog =
+        |shards| Scene::new(format!("backlog/{shards}"), shards, 10.0).backlog(100_000).long();
+    let spike = |name| Scene::new(name, 16, 0.0).backlog(17).sizes(&[(200, 1), (480_000, 16)]);
+    let mixed = |name, largest| {
+        let sizes = [(200, 3), (largest, 2), (1000, 40), (480_000, 4), (10, 100), (2 << 20, 1)];
+        Scene::new(name, 64, 0.0).backlog(1500).sizes(&sizes).long()
+    };
+    let variables =
+        vec![("MALLOC_MMAP_THRESHOLD_", "33554432"), ("MALLOC_TRIM_THRESHOLD_", "33554432")];
+    let mut scenes = vec![
+        Scene::new("lambda-6", 6, FULL),
+        Scene::new("lambda-10", 10, FULL),
+        Scene { variables, ..Scene::new("lambda-10-malloc", 10, FULL) },
+        Scene::new("lambda-16", 16, FULL),
+        Scene::new("count-40", 40, FULL).counting(),
+        Scene::new("lambda-300", 300, 10.0).long(),
+        Scene::new("idle-60", 60, 0.0),
+        spike("spike/lambda"),
+        spike("spike/count").counting(),
+        // An invocation's payload cannot hold a record of more than about 4.4 MB.
+        mixed("mixed/lambda", 4_000_000),
+        mixed("mixed/count", LARGEST_RECORD).counting(),
+    ];
+    scenes.extend([20, 100, 300, 1000].map(quiet));
+    scenes.extend([100, 300, 1000].map(backlog));
+    scenes.extend([2, 4, 8, 16, 32, 64, 128].map(|thousands| {
+        Scene::new(format!("{OVERLOAD}/{thousands}k"), 128, f64::from(thousands) * FULL / 128.0)
+            .long()
+    }));
+    scenes.extend([128, 256, 512, 1024, 1769].map(|memory_mb| Scene {
+        memory_mb,
+        ..Scene::new(format!("sizing/{memory_mb}"), memory_mb as usize / 8, FULL)
+    }));
+    scenes
+}

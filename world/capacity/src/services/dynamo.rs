@@ -1,0 +1,137 @@
+//! DynamoDB: a proxy that adds latency in front of dynoxide, whose router is private.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::{Request, Response, StatusCode, Version};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::latency::Latency;
+use super::server::{Reply, Service, operation, reply};
+use crate::Result;
+use crate::checkpoints::Checkpoints;
+use crate::stream::Position;
+use crate::timeline::Timeline;
+
+pub const TABLE: &str = "leases";
+const JSON: &str = "application/x-amz-json-1.0";
+
+/// dynoxide requires this header but does not verify it.
+const AUTHORIZATION: &str = "AWS4-HMAC-SHA256 Credential=capacity/20260101/us-east-1/dynamodb/aws4_request, \
+                             SignedHeaders=host, Signature=0";
+
+/// dynoxide serves one call at a time, so more connections to it would only use up file descriptors.
+const CONNECTIONS: usize = 8;
+
+pub struct Dynamo {
+    backend: Arc<Backend>,
+    latency: Latency,
+    _shutdown: oneshot::Sender<()>,
+}
+
+struct Backend {
+    address: SocketAddr,
+    client: Client<HttpConnector, Full<Bytes>>,
+    connections: Semaphore,
+    timeline: Timeline,
+    checkpoints: Mutex<Checkpoints>,
+}
+
+impl Dynamo {
+    /// Starts a database with an empty lease table.
+    pub async fn start(timeline: Timeline, seed: u64) -> Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let address = listener.local_addr()?;
+        let (_shutdown, dropped) = oneshot::channel();
+        let dropped = async { dropped.await.unwrap_or(()) };
+        tokio::spawn(dynoxide::server::serve_with_shutdown(
+            listener,
+            dynoxide::Database::memory()?,
+            dropped,
+        ));
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        let client = Client::builder(TokioExecutor::new()).build(connector);
+        let connections = Semaphore::new(CONNECTIONS);
+        let backend =
+            Backend { address, client, connections, timeline, checkpoints: Mutex::default() };
+        let table = json!({
+            "TableName": TABLE,
+            "BillingMode": "PAY_PER_REQUEST",
+            "AttributeDefinitions": [{ "AttributeName": "lease_key", "AttributeType": "S" }],
+            "KeySchema": [{ "AttributeName": "lease_key", "KeyType": "HASH" }],
+        });
+        backend.query("CreateTable", &table).await?;
+        Ok(Self { backend: Arc::new(backend), latency: Latency::new(2..=6, seed), _shutdown })
+    }
+
+    pub fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
+        self.backend.checkpoints.lock().expect("not poisoned")
+    }
+}
+
+impl Backend {
+    async fn forward(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>> {
+        *request.uri_mut() = format!("http://{}/", self.address).parse()?;
+        *request.version_mut() = Version::HTTP_11;
+        let _permit = self.connections.acquire().await?;
+        let (head, body) = self.client.request(request.map(Full::new)).await?.into_parts();
+        Ok(Response::from_parts(head, body.collect().await?.to_bytes()))
+    }
+
+    /// Makes a call of the benchmark's own.
+    async fn query(&self, operation: &str, input: &Value) -> Result<Value> {
+        let request = Request::post("/")
+            .header("content-type", JSON)
+            .header("authorization", AUTHORIZATION)
+            .header("x-amz-date", "20260101T000000Z")
+            .header("x-amz-target", format!("DynamoDB_20120810.{operation}"));
+        let response = self.forward(request.body(input.to_string().into())?).await?;
+        let output: Value = serde_json::from_slice(response.body())?;
+        if !response.status().is_success() {
+            return Err(format!("{operation} failed in dynoxide: {output}").into());
+        }
+        Ok(output)
+    }
+
+    /// Serves a call of the function's, and notes the checkpoint of a row that it updates.
+    async fn serve(self: Arc<Self>, request: Request<Bytes>) -> Result<Reply> {
+        let update = (operation(&request) == "UpdateItem").then(|| request.body().clone());
+        let response = self.forward(request).await?;
+        if let Some(update) = update.filter(|_| response.status().is_success()) {
+            self.note_checkpoint(&serde_json::from_slice::<Value>(&update)?["Key"]).await?;
+        }
+        Ok(response.map(Full::new))
+    }
+
+    async fn note_checkpoint(&self, key: &Value) -> Result<()> {
+        let shard = key["lease_key"]["S"]
+            .as_str()
+            .and_then(|key| key.split_once(":shardId-")?.1.parse().ok());
+        let Some(shard) = shard else { return Ok(()) };
+        let row = self.query("GetItem", &json!({ "TableName": TABLE, "Key": key })).await?;
+        let checkpoint = row["Item"]["checkpoint"]["S"].as_str().and_then(Position::parse);
+        let records = checkpoint.map_or(0, |at| at.index + 1);
+        self.checkpoints.lock().expect("not poisoned").add(shard, self.timeline.now(), records);
+        Ok(())
+    }
+}
+
+impl Service for Dynamo {
+    async fn call(&self, request: Request<Bytes>) -> Reply {
+        // In a task of its own, a write completes even if the function abandons the call.
+        let served =
+            self.latency.delay(tokio::spawn(Arc::clone(&self.backend).serve(request))).await;
+        served.unwrap_or_else(|error| Err(error.into())).unwrap_or_else(|error| {
+            eprintln!("the DynamoDB stand-in failed: {error}");
+            reply(StatusCode::INTERNAL_SERVER_ERROR, JSON, r#"{"__type":"InternalServerError"}"#)
+        })
+    }
+}

@@ -1,0 +1,277 @@
+//! The read side of the Kinesis API, over a synthetic stream.
+
+use std::fmt::Write;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::{Request, StatusCode};
+use serde_json::{Value, json};
+
+use super::latency::Latency;
+use super::read_quota::{CallQuota, ReadQuota};
+use super::server::{Reply, Service, operation, reply};
+use crate::ages::Ages;
+use crate::scene::Traffic;
+use crate::stream::{self, PARTITION_KEY_BYTES, Position};
+use crate::timeline::Timeline;
+
+const PAGE_BYTES: usize = 10 << 20;
+const PAGE_RECORDS: u64 = 10_000;
+const LISTING_PAGE: usize = 1000;
+const ACCOUNT: &str = "123456789012";
+
+/// Pads an iterator to about the length of AWS's.
+const ITERATOR_PADDING: usize = 200;
+
+/// An error's type and message.
+type Refusal = (&'static str, String);
+
+pub struct Kinesis {
+    traffic: Arc<Traffic>,
+    timeline: Timeline,
+    latency: Latency,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub struct State {
+    shards: Vec<Shard>,
+    /// Calls of `GetRecords`, including throttled ones.
+    pub reads: u64,
+    pub throttles: u64,
+    /// Records in all pages, including those that were served before.
+    pub served: u64,
+    /// The ages of records when they were first served, in the steady state.
+    pub ages: Ages,
+}
+
+#[derive(Clone, Default)]
+struct Shard {
+    reads: ReadQuota,
+    opens: CallQuota,
+    /// The index after the highest one served; `None` before the first successful read.
+    served_to: Option<u64>,
+}
+
+impl State {
+    pub fn unread_shards(&self) -> usize {
+        self.shards.iter().filter(|shard| shard.served_to.is_none()).count()
+    }
+
+    fn throttle(&mut self, shard: usize) -> Refusal {
+        self.throttles += 1;
+        let (id, name) = (stream::shard_id(shard), stream::NAME);
+        let message =
+            format!("Rate exceeded for shard {id} in stream {name} under account {ACCOUNT}.");
+        ("ProvisionedThroughputExceededException", message)
+    }
+}
+
+impl Kinesis {
+    pub fn new(traffic: Arc<Traffic>, timeline: Timeline, seed: u64) -> Self {
+        let state = State { shards: vec![Shard::default(); traffic.shards], ..State::default() };
+        Self { traffic, timeline, latency: Latency::new(10..=30, seed), state: Mutex::new(state) }
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("not poisoned")
+    }
+
+    fn answer(&self, operation: &str, input: &Value, now: Duration) -> Result<String, Refusal> {
+        match operation {
+            "DescribeStreamSummary" => Ok(self.describe().to_string()),
+            "ListShards" => self.list_shards(input).map(|output| output.to_string()),
+            "GetShardIterator" => self.open(input, now).map(|output| output.to_string()),
+            "GetRecords" => self.read(input, now),
+            _ => Err(("UnknownOperationException", format!("{operation} has no stand-in"))),
+        }
+    }
+
+    fn describe(&self) -> Value {
+        let largest = self.traffic.sizes.iter().max().map_or(0, |size| size.div_ceil(1024));
+        json!({ "StreamDescriptionSummary": {
+            "ConsumerCount": 0,
+            "EncryptionType": "NONE",
+            "EnhancedMonitoring": [{ "ShardLevelMetrics": [] }],
+            "MaxRecordSizeInKiB": largest.max(1024),
+            "OpenShardCount": self.traffic.shards,
+            "RetentionPeriodHours": 24,
+            "StreamARN": format!("arn:aws:kinesis:us-east-1:{ACCOUNT}:stream/{}", stream::NAME),
+            "StreamCreationTimestamp": self.timeline.epoch_ms / 1000 - 3600,
+            "StreamModeDetails": { "StreamMode": "PROVISIONED" },
+            "StreamName": stream::NAME,
+            "StreamStatus": "ACTIVE",
+        }})
+    }
+
+    fn list_shards(&self, input: &Value) -> Result<Value, Refusal> {
+        let count = self.traffic.shards;
+        let first = match input["NextToken"].as_str() {
+            Some(token) => {
+                token.parse().ok().filter(|&n| n < count).ok_or_else(|| invalid("NextToken"))?
+            }
+            None => 0,
+        };
+        let page = input["MaxResults"].as_u64().map_or(LISTING_PAGE, |most| most as usize);
+        let end = count.min(first + page.clamp(1, LISTING_PAGE));
+        let width = u128::MAX / count as u128;
+        let describe = |shard: usize| {
+            let start = width * shard as u128;
+            let last = if shard + 1 == count { u128::MAX } else { start + width - 1 };
+            json!({
+                "HashKeyRange": { "EndingHashKey": last.to_string(), "StartingHashKey": start.to_string() },
+                "SequenceNumberRange": { "StartingSequenceNumber": stream::starting_sequence(shard) },
+                "ShardId": stream::shard_id(shard),
+            })
+        };
+        let mut output = json!({ "Shards": (first..end).map(describe).collect::<Value>() });
+        if end < count {
+            output["NextToken"] = end.to_string().into();
+        }
+        Ok(output)
+    }
+
+    fn open(&self, input: &Value, now: Duration) -> Result<Value, Refusal> {
+        let shard =
+            input["ShardId"].as_str().and_then(|id| id.strip_prefix("shardId-")?.parse().ok());
+        let shard = shard.filter(|&shard| shard < self.traffic.shards);
+        let shard =
+            shard.ok_or_else(|| ("ResourceNotFoundException", "no such shard".to_owned()))?;
+        let tip = self.traffic.available(shard, now);
+        let index = match input["ShardIteratorType"].as_str().unwrap_or_default() {
+            "TRIM_HORIZON" => 0,
+            "LATEST" => tip,
+            "AT_TIMESTAMP" => {
+                let seconds = input["Timestamp"].as_f64().ok_or_else(|| invalid("Timestamp"))?;
+                let ms = (seconds * 1000.0).round() as i64 - self.timeline.epoch_ms;
+                self.traffic.first_since(shard, ms, now)
+            }
+            _ if input["StartingSequenceNumber"] == stream::starting_sequence(shard) => 0,
+            kind @ ("AT_SEQUENCE_NUMBER" | "AFTER_SEQUENCE_NUMBER") => {
+                let at = input["StartingSequenceNumber"].as_str().and_then(Position::parse);
+                let at = at.filter(|at| at.shard == shard && at.index < tip);
+                let at = at.ok_or_else(|| invalid("StartingSequenceNumber"))?;
+                at.index + u64::from(kind == "AFTER_SEQUENCE_NUMBER")
+            }
+            _ => return Err(invalid("ShardIteratorType")),
+        };
+        let mut state = self.state();
+        if !state.shards[shard].opens.admit(now) {
+            return Err(state.throttle(shard));
+        }
+        Ok(json!({ "ShardIterator": iterator(Position { shard, index }, now) }))
+    }
+
+    fn read(&self, input: &Value, now: Duration) -> Result<String, Refusal> {
+        let from =
+            input["ShardIterator"].as_str().and_then(|text| Position::parse(text.get(..56)?));
+        let from = from.filter(|from| from.shard < self.traffic.shards);
+        let from = from.ok_or_else(|| invalid("ShardIterator"))?;
+        let limit = input["Limit"].as_u64().unwrap_or(PAGE_RECORDS);
+        if !(1..=PAGE_RECORDS).contains(&limit) {
+            return Err(invalid("Limit"));
+        }
+        let (page, bytes) = self.admit_page(from, limit, now)?;
+        Ok(self.write_page(from.shard, page, bytes, now))
+    }
+
+    /// Chooses the records of a page and charges the shard's quota. Returns their indices and total size.
+    fn admit_page(
+        &self,
+        from: Position,
+        limit: u64,
+        now: Duration,
+    ) -> Result<(Range<u64>, usize), Refusal> {
+        let Position { shard, index: first } = from;
+        let mut state = self.state();
+        state.reads += 1;
+        if !state.shards[shard].reads.admit(now) {
+            return Err(state.throttle(shard));
+        }
+        let (mut end, mut bytes) = (first, 0);
+        for index in first..self.traffic.available(shard, now).min(first + limit) {
+            let size = self.traffic.size(index) + PARTITION_KEY_BYTES;
+            if index > first && bytes + size > PAGE_BYTES {
+                break;
+            }
+            (end, bytes) = (index + 1, bytes + size);
+        }
+        state.shards[shard].reads.charge(now, bytes);
+        let served_to = state.shards[shard].served_to.unwrap_or(0);
+        state.shards[shard].served_to = Some(served_to.max(end));
+        state.served += end - first;
+        if self.timeline.window.contains(&now) {
+            for index in served_to.max(first)..end {
+                state.ages.add(now, self.traffic.arrival_ms(Position { shard, index }));
+            }
+        }
+        Ok((first..end, bytes))
+    }
+
+    /// Writes the reply with its fields in alphabetical order, as AWS does.
+    fn write_page(&self, shard: usize, page: Range<u64>, bytes: usize, now: Duration) -> String {
+        let next = Position { shard, index: page.end };
+        let is_behind = page.end < self.traffic.available(shard, now);
+        let behind = if is_behind {
+            (now.as_millis() as i64 - self.traffic.arrival_ms(next)).max(1)
+        } else {
+            0
+        };
+        let mut json = String::with_capacity(bytes / 3 * 4 + page.clone().count() * 180 + 400);
+        let next = iterator(next, now);
+        // Writing to a `String` cannot fail.
+        let _ = write!(
+            json,
+            r#"{{"MillisBehindLatest":{behind},"NextShardIterator":"{next}","Records":["#
+        );
+        for index in page.clone() {
+            let at = Position { shard, index };
+            let comma = if index == page.start { "" } else { "," };
+            let arrival = self.timeline.epoch_ms + self.traffic.arrival_ms(at);
+            // AWS writes seconds in Java's scientific notation, such as 1.798229653123E9.
+            let (unit, fraction) = (arrival / 10_i64.pow(12), arrival % 10_i64.pow(12));
+            let ([data, padding], key) = (self.traffic.payload(at), at.hash());
+            let _ = write!(
+                json,
+                r#"{comma}{{"ApproximateArrivalTimestamp":{unit}.{fraction:012}E9,"Data":"{data}{padding}","#
+            );
+            let _ = write!(
+                json,
+                r#""PartitionKey":"{key:016x}{:016x}","SequenceNumber":"{at}"}}"#,
+                !key
+            );
+        }
+        json + "]}"
+    }
+}
+
+impl Service for Kinesis {
+    async fn call(&self, request: Request<Bytes>) -> Reply {
+        const JSON: &str = "application/x-amz-json-1.1";
+        let answer = async {
+            let input = serde_json::from_slice(request.body()).unwrap_or_default();
+            self.answer(operation(&request), &input, self.timeline.now())
+        };
+        match self.latency.delay(answer).await {
+            Ok(output) => reply(StatusCode::OK, JSON, output),
+            Err((kind, message)) => {
+                let error = json!({ "__type": kind, "message": message });
+                reply(StatusCode::BAD_REQUEST, JSON, error.to_string())
+            }
+        }
+    }
+}
+
+/// An iterator for the record `next`. Like AWS's, it differs from one call to the next.
+fn iterator(next: Position, now: Duration) -> String {
+    format!("{next}{:A>ITERATOR_PADDING$}", now.as_micros())
+}
+
+fn invalid(field: &str) -> Refusal {
+    ("InvalidArgumentException", format!("invalid {field}"))
+}
+
+#[cfg(test)]
+mod tests;

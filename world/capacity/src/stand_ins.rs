@@ -1,0 +1,77 @@
+//! Starts the servers of one trial.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use crate::Result;
+use crate::args::Args;
+use crate::function::runtime_api::RuntimeApi;
+use crate::scene::Scene;
+use crate::services::dynamo::Dynamo;
+use crate::services::kinesis::Kinesis;
+use crate::services::server::{Load, Server};
+use crate::services::target::Target;
+use crate::services::tls::Certificates;
+use crate::timeline::Timeline;
+
+/// Concurrent streams on one HTTP/2 connection to Lambda.
+const LAMBDA_STREAMS: u32 = 128;
+
+/// One value for each AWS service.
+#[derive(Debug, Default, Serialize)]
+pub struct PerService<T> {
+    pub kinesis: T,
+    pub dynamodb: T,
+    pub lambda: T,
+}
+
+pub struct StandIns {
+    pub kinesis: Arc<Kinesis>,
+    pub dynamo: Arc<Dynamo>,
+    pub target: Arc<Target>,
+    pub runtime: Arc<RuntimeApi>,
+    servers: PerService<Server>,
+    runtime_server: Server,
+}
+
+impl StandIns {
+    pub async fn start(
+        scene: &Scene,
+        timeline: &Timeline,
+        args: &Args,
+        certificates: &Certificates,
+    ) -> Result<Self> {
+        let traffic = Arc::new(scene.traffic.clone());
+        let kinesis = Arc::new(Kinesis::new(Arc::clone(&traffic), timeline.clone(), args.seed));
+        let dynamo = Arc::new(Dynamo::start(timeline.clone(), args.seed).await?);
+        let target = Arc::new(Target::new(traffic, timeline.clone(), args.target_ms, args.seed));
+        let runtime = Arc::new(RuntimeApi::new(timeline.clone()));
+        let http2 = |streams| (args.http == 2).then_some(streams);
+        let servers = PerService {
+            kinesis: Server::tls(Arc::clone(&kinesis), certificates, http2(args.kinesis_streams))?,
+            dynamodb: Server::tls(Arc::clone(&dynamo), certificates, None)?,
+            lambda: Server::tls(Arc::clone(&target), certificates, http2(LAMBDA_STREAMS))?,
+        };
+        let runtime_server = Server::plain(Arc::clone(&runtime))?;
+        Ok(Self { kinesis, dynamo, target, runtime, servers, runtime_server })
+    }
+
+    /// The variables that direct the function to the stand-ins.
+    pub fn endpoints(&self) -> [(&'static str, String); 5] {
+        let url = |server: &Server| format!("https://{}", server.address);
+        [
+            ("AWS_LAMBDA_RUNTIME_API", self.runtime_server.address.to_string()),
+            ("AWS_ENDPOINT_URL_KINESIS", url(&self.servers.kinesis)),
+            ("AWS_ENDPOINT_URL_DYNAMODB", url(&self.servers.dynamodb)),
+            ("AWS_ENDPOINT_URL_LAMBDA", url(&self.servers.lambda)),
+            // Calls to any other service stay on loopback too, and get a 404.
+            ("AWS_ENDPOINT_URL", url(&self.servers.lambda)),
+        ]
+    }
+
+    pub fn load(&self) -> PerService<Load> {
+        let PerService { kinesis, dynamodb, lambda } = &self.servers;
+        PerService { kinesis: kinesis.load(), dynamodb: dynamodb.load(), lambda: lambda.load() }
+    }
+}
