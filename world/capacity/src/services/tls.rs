@@ -1,10 +1,10 @@
 //! A throwaway certificate authority and a server certificate for 127.0.0.1.
+//!
+//! The keys are ECDSA: with RSA, signing for a burst of handshakes would delay the stand-ins' other replies.
 
 use std::sync::Arc;
 
-use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PKCS_RSA_SHA256,
-};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::aws_lc_rs;
@@ -24,9 +24,8 @@ impl Certificates {
         let mut authority = CertificateParams::default();
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         authority.distinguished_name.push(DnType::CommonName, "leasehold capacity benchmark");
-        let authority =
-            CertifiedIssuer::self_signed(authority, KeyPair::generate_for(&PKCS_RSA_SHA256)?)?;
-        let key = KeyPair::generate_for(&PKCS_RSA_SHA256)?;
+        let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+        let key = KeyPair::generate()?;
         let certificate =
             CertificateParams::new(["127.0.0.1".to_owned()])?.signed_by(&key, &authority)?;
         Ok(Self {
