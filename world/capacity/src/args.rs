@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Parser, value_parser};
+use serde::Serialize;
 
 use crate::Result;
 use crate::scene::{self, Handler, Scene};
@@ -60,25 +61,6 @@ pub struct Args {
     #[arg(long, help_heading = "Scene")]
     handler: Option<Handler>,
 
-    /// Do not limit the CPU.
-    #[arg(long, help_heading = "Platform")]
-    pub unthrottled: bool,
-    /// Do not kill a function that exceeds its memory size, to see its peak.
-    #[arg(long, help_heading = "Platform")]
-    pub no_kill: bool,
-    /// The highest HTTP version that Kinesis and Lambda offer. DynamoDB always uses HTTP/1.1.
-    #[arg(long, help_heading = "Platform", default_value_t = 2, value_parser = value_parser!(u8).range(1..=2))]
-    pub http: u8,
-    /// Concurrent streams on one HTTP/2 connection to Kinesis.
-    #[arg(long, help_heading = "Platform", default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
-    pub kinesis_streams: u32,
-    /// The duration of the target function, in addition to 2 to 6 ms of latency.
-    #[arg(long, help_heading = "Platform", default_value_t = 0, value_parser = value_parser!(u64).range(..=900_000))]
-    pub target_ms: u64,
-    /// The seed of the latencies.
-    #[arg(long, help_heading = "Platform", default_value_t = 1)]
-    pub seed: u64,
-
     /// Write all figures as JSON.
     #[arg(long, help_heading = "Output", value_name = "FILE")]
     pub json: Option<PathBuf>,
@@ -88,6 +70,32 @@ pub struct Args {
     /// Keep the functions' logs in this directory.
     #[arg(long, help_heading = "Output", value_name = "DIR")]
     pub log: Option<PathBuf>,
+
+    #[command(flatten, next_help_heading = "Platform")]
+    pub platform: Platform,
+}
+
+/// How Lambda and the services behave.
+#[derive(Debug, clap::Args, Serialize)]
+pub struct Platform {
+    /// Do not limit the CPU.
+    #[arg(long)]
+    pub unthrottled: bool,
+    /// Do not kill a function that exceeds its memory size, to see its peak.
+    #[arg(long)]
+    pub no_kill: bool,
+    /// The highest HTTP version that Kinesis and Lambda offer. DynamoDB always uses HTTP/1.1.
+    #[arg(long, default_value_t = 2, value_parser = value_parser!(u8).range(1..=2))]
+    pub http: u8,
+    /// Concurrent streams on one HTTP/2 connection to Kinesis.
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
+    pub kinesis_streams: u32,
+    /// The duration of the target function, in addition to 2 to 6 ms of latency.
+    #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(..=900_000))]
+    pub target_ms: u64,
+    /// The seed of the latencies.
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
 }
 
 impl Args {

@@ -6,9 +6,12 @@
 
 mod ages;
 mod args;
+mod benchmark;
+mod chart;
 mod checkpoints;
 mod figures;
 mod function;
+mod overload;
 mod report;
 mod scene;
 mod services;
@@ -23,15 +26,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
+use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::JoinSet;
 
 use crate::args::Args;
-use crate::function::environment;
+use crate::benchmark::Benchmark;
+use crate::chart::Chart;
 use crate::report::Comparison;
-use crate::scene::Scene;
-use crate::services::tls::Certificates;
-use crate::trial::Build;
+use crate::scene::{OVERLOAD, Scene};
 
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
@@ -73,9 +75,7 @@ async fn run(args: Args) -> Result<ExitCode> {
     let scenes = args.selected_scenes()?;
     let benchmark = Arc::new(Benchmark::new(args)?);
     let comparisons = benchmark.compare_all(scenes).await?;
-    if let Some(path) = &benchmark.args.json {
-        write(path, &serde_json::to_string_pretty(&comparisons)?)?;
-    }
+    publish(&comparisons, &benchmark.args)?;
     let mut code = ExitCode::SUCCESS;
     for Comparison { scene, current, .. } in &comparisons {
         if current.as_ref().is_some_and(|figures| figures.violations > 0) {
@@ -89,73 +89,38 @@ async fn run(args: Args) -> Result<ExitCode> {
     Ok(code)
 }
 
+/// Prints the results that span scenes, and writes the requested files.
+fn publish(comparisons: &[Comparison], args: &Args) -> Result<()> {
+    if comparisons.len() > 1 {
+        print!("{}", report::overview(comparisons));
+    }
+    let curves = overload::curves(comparisons);
+    for curve in &curves {
+        println!("{OVERLOAD}: {curve}");
+    }
+    if let Some(path) = &args.json {
+        let json = json!({ "platform": args.platform, "scenes": comparisons, "overload": curves });
+        write(path, &format!("{json:#}\n"))?;
+    }
+    if let Some(path) = &args.chart {
+        let step = comparisons
+            .iter()
+            .map(|comparison| &comparison.scene)
+            .find(|scene| scene.matches(OVERLOAD));
+        let title = |scene: &Scene| {
+            let (shards, size) = (scene.traffic.shards, scene.traffic.mean_size());
+            format!("Throughput at {} MB: {shards} shards, records of {size:.0} B", scene.memory_mb)
+        };
+        let chart = step.and_then(|scene| Chart::new(title(scene), &curves));
+        write(
+            path,
+            &chart.ok_or("the chart needs deliveries at two or more offered rates")?.to_string(),
+        )?;
+    }
+    Ok(())
+}
+
 fn write(path: &Path, text: &str) -> Result<()> {
     Ok(fs::write(path, text)
         .map_err(|error| format!("cannot write {}: {error}", path.display()))?)
-}
-
-/// What all scenes share.
-struct Benchmark {
-    args: Args,
-    certificates: Certificates,
-    baseline: Option<Build>,
-    current: Option<Build>,
-}
-
-impl Benchmark {
-    fn new(args: Args) -> Result<Self> {
-        let baseline = args.baseline.clone().map(|binary| {
-            let (defaults, overrides) = (environment::baseline(), args.baseline_env.clone());
-            Build { name: "baseline", binary, defaults, overrides }
-        });
-        let current = args.current.clone().map(|binary| -> Result<Build> {
-            let template = fs::read_to_string(&args.template).map_err(|error| {
-                format!("cannot read {}: {error}; set --template", args.template.display())
-            })?;
-            let defaults = environment::from_template(&template)?;
-            Ok(Build { name: "current", binary, defaults, overrides: args.env.clone() })
-        });
-        let current = current.transpose()?;
-        if let Some(directory) = &args.log {
-            fs::create_dir_all(directory)?;
-        }
-        stream::prepare_payloads();
-        Ok(Self { args, certificates: Certificates::generate()?, baseline, current })
-    }
-
-    /// Runs `--jobs` scenes at a time and prints each table when its scene ends.
-    async fn compare_all(self: &Arc<Self>, scenes: Vec<Scene>) -> Result<Vec<Comparison>> {
-        let mut waiting = scenes.into_iter().enumerate();
-        let (mut running, mut done) = (JoinSet::new(), Vec::new());
-        loop {
-            for (order, scene) in waiting.by_ref().take(self.args.jobs as usize - running.len()) {
-                let benchmark = Arc::clone(self);
-                running.spawn(async move { (order, benchmark.compare(scene).await) });
-            }
-            let Some(finished) = running.join_next().await else { break };
-            let (order, comparison) = finished?;
-            let comparison = comparison?;
-            println!("{comparison}");
-            done.push((order, comparison));
-        }
-        done.sort_by_key(|&(order, _)| order);
-        Ok(done.into_iter().map(|(_, comparison)| comparison).collect())
-    }
-
-    async fn compare(&self, scene: Scene) -> Result<Comparison> {
-        let (baseline, current) = tokio::try_join!(
-            self.measure(self.baseline.as_ref(), &scene),
-            self.measure(self.current.as_ref(), &scene)
-        )?;
-        Ok(Comparison::new(scene, baseline, current))
-    }
-
-    async fn measure(
-        &self,
-        build: Option<&Build>,
-        scene: &Scene,
-    ) -> Result<Option<figures::Figures>> {
-        let Some(build) = build else { return Ok(None) };
-        trial::run(build, scene, &self.args, &self.certificates).await.map(Some)
-    }
 }

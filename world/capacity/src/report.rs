@@ -110,3 +110,43 @@ pub fn describe(scene: &Scene) -> String {
         scene.seconds
     )
 }
+
+/// The main figures of several scenes, with one line per scene and build.
+pub fn overview(comparisons: &[Comparison]) -> String {
+    let line = |scene: &str, build: &str, cells: [String; 9], outcome: &str| {
+        format!(
+            "{scene:<18}{build:<9}{}  {outcome}\n",
+            cells.map(|cell| format!("{cell:>10}")).concat()
+        )
+    };
+    let headings = [
+        "offered/s",
+        "records/s",
+        "MB/s",
+        "p99 ms",
+        "lost",
+        "repeats",
+        "unread",
+        "peak MiB",
+        "CPU %",
+    ];
+    let mut text = line("scene", "build", headings.map(str::to_owned), "outcome");
+    let count = |count: Option<u64>| count.map_or("-".to_owned(), |count| count.to_string());
+    for comparison in comparisons {
+        for (build, figures) in comparison.builds() {
+            let cells = [
+                format!("{:.0}", figures.offered_per_second),
+                format!("{:.0}", figures.records_per_second),
+                format!("{:.2}", figures.megabytes_per_second),
+                count(figures.age_p99_ms),
+                count(figures.lost_leases),
+                count(figures.repeats),
+                figures.unread_shards.to_string(),
+                format!("{:.1}", figures.peak_mib),
+                format!("{:.0}", figures.cpu_percent_of_quota),
+            ];
+            text += &line(&comparison.scene.name, build, cells, &figures.outcome);
+        }
+    }
+    text
+}

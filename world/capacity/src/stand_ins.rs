@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use crate::Result;
-use crate::args::Args;
+use crate::args::Platform;
 use crate::function::runtime_api::RuntimeApi;
 use crate::scene::Scene;
 use crate::services::dynamo::Dynamo;
@@ -39,17 +39,22 @@ impl StandIns {
     pub async fn start(
         scene: &Scene,
         timeline: &Timeline,
-        args: &Args,
+        platform: &Platform,
         certificates: &Certificates,
     ) -> Result<Self> {
         let traffic = Arc::new(scene.traffic.clone());
-        let kinesis = Arc::new(Kinesis::new(Arc::clone(&traffic), timeline.clone(), args.seed));
-        let dynamo = Arc::new(Dynamo::start(timeline.clone(), args.seed).await?);
-        let target = Arc::new(Target::new(traffic, timeline.clone(), args.target_ms, args.seed));
+        let kinesis = Arc::new(Kinesis::new(Arc::clone(&traffic), timeline.clone(), platform.seed));
+        let dynamo = Arc::new(Dynamo::start(timeline.clone(), platform.seed).await?);
+        let target =
+            Arc::new(Target::new(traffic, timeline.clone(), platform.target_ms, platform.seed));
         let runtime = Arc::new(RuntimeApi::new(timeline.clone()));
-        let http2 = |streams| (args.http == 2).then_some(streams);
+        let http2 = |streams| (platform.http == 2).then_some(streams);
         let servers = PerService {
-            kinesis: Server::tls(Arc::clone(&kinesis), certificates, http2(args.kinesis_streams))?,
+            kinesis: Server::tls(
+                Arc::clone(&kinesis),
+                certificates,
+                http2(platform.kinesis_streams),
+            )?,
             dynamodb: Server::tls(Arc::clone(&dynamo), certificates, None)?,
             lambda: Server::tls(Arc::clone(&target), certificates, http2(LAMBDA_STREAMS))?,
         };

@@ -52,13 +52,13 @@ pub async fn run(
     let margin = variables.get("LEASEHOLD_MARGIN_MS").and_then(|ms| ms.parse().ok());
     let margin = margin.map_or(Duration::MAX, Duration::from_millis);
     let timeline = Timeline::start(Duration::from_secs(scene.seconds), margin);
-    let stand_ins = StandIns::start(scene, &timeline, args, certificates).await?;
+    let stand_ins = StandIns::start(scene, &timeline, &args.platform, certificates).await?;
 
     let mut command = command(&build.binary, &log)?;
     command.envs(variables).envs(stand_ins.endpoints()).env("SSL_CERT_FILE", &authority);
     let limits = Limits {
-        cores: (!args.unthrottled).then(|| cpu_quota::cores(scene.memory_mb)),
-        memory_bytes: (!args.no_kill).then_some(u64::from(scene.memory_mb) << 20),
+        cores: (!args.platform.unthrottled).then(|| cpu_quota::cores(scene.memory_mb)),
+        memory_bytes: (!args.platform.no_kill).then_some(u64::from(scene.memory_mb) << 20),
     };
     let process = Process::spawn(command, limits, Arc::clone(&stand_ins.runtime.invoked))
         .map_err(|error| format!("cannot run {}: {error}", build.binary.display()))?;
