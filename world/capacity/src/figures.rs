@@ -14,6 +14,9 @@ use crate::services::server::Load;
 use crate::stand_ins::{PerService, StandIns};
 use crate::timeline::Timeline;
 
+/// Stand-ins that are later than this add noticeably to the latency of their calls.
+const TOLERABLE_DELAY_MS: f64 = 10.0;
+
 /// What a trial observed of the function's process.
 pub struct Observation {
     pub usage: Usage,
@@ -129,6 +132,11 @@ impl Figures {
         let handled = self.summary.as_ref().and_then(|summary| summary["records"].as_u64());
         self.repeats = handled.map(|handled| handled.saturating_sub(self.records));
         self.violations = handled.map_or(0, |handled| self.records.saturating_sub(handled));
+    }
+
+    /// Whether the machine was too busy for the figures to be trusted.
+    pub fn is_disturbed(&self) -> bool {
+        self.stand_in_delay_ms > TOLERABLE_DELAY_MS
     }
 
     pub fn connections(&self) -> u64 {

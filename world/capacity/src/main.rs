@@ -2,7 +2,8 @@
 //! read quota.
 //!
 //! A [`scene`] describes a workload. A [`trial`] runs one build in it, as a [`function`] that calls stand-in
-//! [`services`], and yields [`figures`]. The trials of both builds run at the same time, and a [`report`] compares them.
+//! [`services`], and yields [`figures`]. The trials of both builds run at the same time, and a [`report`] compares
+//! them.
 
 mod ages;
 mod args;
@@ -93,6 +94,14 @@ async fn run(args: Args) -> Result<ExitCode> {
 fn publish(comparisons: &[Comparison], args: &Args) -> Result<()> {
     if comparisons.len() > 1 {
         print!("{}", report::overview(comparisons));
+    }
+    for comparison in comparisons {
+        if comparison.builds().any(|(_, figures)| figures.is_disturbed()) {
+            let name = &comparison.scene.name;
+            println!(
+                "warning: the machine was too busy for reliable figures in {name}; lower --jobs"
+            );
+        }
     }
     let curves = overload::curves(comparisons);
     for curve in &curves {

@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::Result;
 use crate::args::Platform;
 use crate::function::runtime_api::RuntimeApi;
-use crate::scene::Scene;
+use crate::scene::{Handler, Scene};
 use crate::services::dynamo::Dynamo;
 use crate::services::kinesis::Kinesis;
 use crate::services::server::{Load, Server};
@@ -44,7 +44,9 @@ impl StandIns {
     ) -> Result<Self> {
         let traffic = Arc::new(scene.traffic.clone());
         let kinesis = Arc::new(Kinesis::new(Arc::clone(&traffic), timeline.clone(), platform.seed));
-        let dynamo = Arc::new(Dynamo::start(timeline.clone(), platform.seed).await?);
+        let tracks_checkpoints = scene.handler == Handler::Count;
+        let dynamo =
+            Arc::new(Dynamo::start(timeline.clone(), tracks_checkpoints, platform.seed).await?);
         let target =
             Arc::new(Target::new(traffic, timeline.clone(), platform.target_ms, platform.seed));
         let runtime = Arc::new(RuntimeApi::new(timeline.clone()));

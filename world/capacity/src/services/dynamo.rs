@@ -41,12 +41,13 @@ struct Backend {
     client: Client<HttpConnector, Full<Bytes>>,
     connections: Semaphore,
     timeline: Timeline,
+    tracks_checkpoints: bool,
     checkpoints: Mutex<Checkpoints>,
 }
 
 impl Dynamo {
-    /// Starts a database with an empty lease table.
-    pub async fn start(timeline: Timeline, seed: u64) -> Result<Self> {
+    /// Starts a database with an empty lease table. Tracking checkpoints costs it a read after each write.
+    pub async fn start(timeline: Timeline, tracks_checkpoints: bool, seed: u64) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let (_shutdown, dropped) = oneshot::channel();
@@ -60,8 +61,14 @@ impl Dynamo {
         connector.set_nodelay(true);
         let client = Client::builder(TokioExecutor::new()).build(connector);
         let connections = Semaphore::new(CONNECTIONS);
-        let backend =
-            Backend { address, client, connections, timeline, checkpoints: Mutex::default() };
+        let backend = Backend {
+            address,
+            client,
+            connections,
+            timeline,
+            tracks_checkpoints,
+            checkpoints: Mutex::default(),
+        };
         let table = json!({
             "TableName": TABLE,
             "BillingMode": "PAY_PER_REQUEST",
@@ -103,7 +110,8 @@ impl Backend {
 
     /// Serves a call of the function's, and notes the checkpoint of a row that it updates.
     async fn serve(self: Arc<Self>, request: Request<Bytes>) -> Result<Reply> {
-        let update = (operation(&request) == "UpdateItem").then(|| request.body().clone());
+        let update = (self.tracks_checkpoints && operation(&request) == "UpdateItem")
+            .then(|| request.body().clone());
         let response = self.forward(request).await?;
         if let Some(update) = update.filter(|_| response.status().is_success()) {
             self.note_checkpoint(&serde_json::from_slice::<Value>(&update)?["Key"]).await?;
