@@ -34,6 +34,7 @@ const ROWS: &[Row] = &[
     ("CPU (s per million records)", 2, |f| f.cpu_seconds_per_million_records),
     ("CPU (ms/s per shard)", 3, |f| Some(f.cpu_ms_per_shard_second)),
     ("stand-in delay (ms)", 1, |f| Some(f.stand_in_delay_ms)),
+    ("slowest DynamoDB call (ms)", 0, |f| Some(f.load.dynamodb.slowest_call_ms as f64)),
 ];
 
 #[derive(Debug, Serialize)]

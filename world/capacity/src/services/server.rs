@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -54,6 +54,8 @@ pub struct Load {
     pub connections: u64,
     pub http2_connections: u64,
     pub calls: u64,
+    /// The longest time from a complete request to its reply, including the simulated latency.
+    pub slowest_call_ms: u64,
 }
 
 /// A listening server. Dropping it closes its connections.
@@ -68,6 +70,7 @@ struct Counters {
     connections: AtomicU64,
     http2_connections: AtomicU64,
     calls: AtomicU64,
+    slowest_call_ms: AtomicU64,
 }
 
 struct Endpoint<S> {
@@ -106,6 +109,7 @@ impl Server {
             connections: self.counters.connections.load(Relaxed),
             http2_connections: self.counters.http2_connections.load(Relaxed),
             calls: self.counters.calls.load(Relaxed),
+            slowest_call_ms: self.counters.slowest_call_ms.load(Relaxed),
         }
     }
 }
@@ -158,6 +162,9 @@ impl<S: Service> Endpoint<S> {
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         self.counters.calls.fetch_add(1, Relaxed);
-        Ok(self.service.call(Request::from_parts(head, body)).await)
+        let received = Instant::now();
+        let reply = self.service.call(Request::from_parts(head, body)).await;
+        self.counters.slowest_call_ms.fetch_max(received.elapsed().as_millis() as u64, Relaxed);
+        Ok(reply)
     }
 }
