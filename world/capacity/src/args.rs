@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn flags_modify_every_step_of_a_sweep() {
         let scenes = scenes("spike --size 1,2x3").unwrap();
-        assert_eq!(scenes.len(), 2);
+        assert_eq!(scenes.len(), 3);
         assert!(scenes.iter().all(|scene| scene.traffic.sizes == [1, 2, 2, 2]));
     }
 

@@ -118,6 +118,8 @@ pub fn all() -> Vec<Scene> {
         Scene::new("idle-60", 60, 0.0),
         spike("spike/lambda"),
         spike("spike/count").counting(),
+        // Enough small records for the reader to raise its `Limit`, and then a whole page of large ones.
+        spike("spike/ramp").backlog(321).sizes(&[(200, 300), (480_000, 21)]),
         // An invocation's payload cannot hold a record of more than about 4.4 MB.
         mixed("mixed/lambda", 4_000_000),
         mixed("mixed/count", LARGEST_RECORD).counting(),
