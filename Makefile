@@ -89,10 +89,16 @@ only: tools ## Some of the tests (TESTS="--test broker reshards")
 	$(TEST) $(TESTS)
 
 .PHONY: lint
-lint: built rustdoc ## Formatting, clippy and rustdoc, warnings denied; mutants still fit the source
+lint: built rustdoc foreign-urls ## Formatting, clippy and rustdoc, warnings denied; mutants still fit the source
 	$(CARGO) fmt --all --check
 	python3 tools/mutants.py --list >/dev/null
 	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/clippy-as-rustc" nice $(CARGO) build $(EVERYTHING) --all-targets
+
+# git grep exits with 1 if nothing matches.
+.PHONY: foreign-urls
+foreign-urls: ## Check that nothing links to the GitHub or registry name `leasehold`, which this project does not own
+	@git grep --untracked -nIiE '(github(usercontent)?\.com[/:]|docs\.rs/(crate/)?|crates\.io/crates/)leasehold([^a-z0-9_-]|$$)'; \
+		test $$? -eq 1 || { echo "This project owns no public URL: use a relative link, or a path in the checkout."; exit 1; }
 
 .PHONY: rustdoc
 rustdoc: built

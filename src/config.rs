@@ -54,7 +54,7 @@ const FUNCTION_MEMORY: &str = "AWS_LAMBDA_FUNCTION_MEMORY_SIZE";
 /// The settings of a program that has a handler of its own.
 ///
 /// The environment is written straight into what a [`Broker`](crate::Broker) takes; each variable is listed in
-/// [docs/settings.md](https://github.com/leasehold/leasehold/blob/main/docs/settings.md), and means what the method
+/// `docs/settings.md` in the source tree, and means what the method
 /// of its name does. The ready-made function, which takes its handler from the environment too, has a [`FunctionConfig`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 const VERSION: &str = concat!("shard-processor ", env!("CARGO_PKG_VERSION"));
 
-const HELP: &str = concat!(
+const HELP: &str =
     "An AWS Lambda function that reads Kinesis shards through leases in a DynamoDB table.
 
 Usage: shard-processor [-h | --help] [-V | --version]
@@ -18,10 +18,7 @@ Its settings are environment variables, for example:
   LEASEHOLD_TABLE=leases
   LEASEHOLD_HANDLER=lambda:my-function
 
-All settings: ",
-    env!("CARGO_PKG_REPOSITORY"),
-    "/blob/main/docs/settings.md"
-);
+All settings: docs/settings.md in leasehold's source tree";
 
 fn main() -> ExitCode {
     // Other arguments are ignored: a container image passes its handler's name.

@@ -1,6 +1,6 @@
 //! The operator's tool `leasehold` (feature `cli`): its arguments and its output.
 //!
-//! [docs/tool.md](https://github.com/leasehold/leasehold/blob/main/docs/tool.md) describes the commands.
+//! `docs/tool.md` in the source tree describes the commands.
 
 mod args;
 mod check;
