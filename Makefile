@@ -231,8 +231,25 @@ fuzz: $(CARGO_FUZZ) ## Feed the parser of KPL aggregates with FUZZ_RUNS (10 mill
 		-runs=$${FUZZ_RUNS:-10000000} -print_final_stats=1
 
 .PHONY: mutants
-mutants: tools ## Break one rule at a time on purpose, and see that its test fails (about an hour; MUTANTS="durable-latest kpl" for some of them)
-	python tools/mutants.py $(MUTANTS)
+mutants: tools ## Break the lease protocol in the ways listed in tests/mutants, and expect a test to fail (MUTANTS=model for some)
+	$(TESTED) python tools/mutants.py $(MUTANTS)
+
+CARGO_MUTANTS_VERSION := 27.1.0
+CARGO_MUTANTS_ROOT := $(TARGET)/tools/cargo-mutants-$(CARGO_MUTANTS_VERSION)
+CARGO_MUTANTS := $(CARGO_MUTANTS_ROOT)/bin/cargo-mutants
+
+$(CARGO_MUTANTS):
+	$(CARGO) install cargo-mutants --version $(CARGO_MUTANTS_VERSION) --locked --root $(CARGO_MUTANTS_ROOT)
+
+# In place, because a copy would build the AWS SDK again: do not edit the source while this runs. By default it skips
+# the suites that wait for real leases; TESTS="--test process" selects others.
+.PHONY: cargo-mutants
+cargo-mutants: tools $(CARGO_MUTANTS) ## Mutation-test some files (FILES=src/budget.rs), or the changes since a commit (SINCE=main)
+	$(if $(FILES)$(SINCE),,$(error give FILES=src/budget.rs or SINCE=main: the whole crate would take days))
+	mkdir -p out
+	$(if $(SINCE),git diff --merge-base $(SINCE) -- src >out/mutants.diff)
+	$(TESTED) $(CARGO_MUTANTS) mutants --in-place $(FILES:%=--file '%') $(if $(SINCE),--in-diff out/mutants.diff) \
+		$(addprefix --cargo-arg=,$(or $(TESTS),--lib --test=broker --test=model --test=simulation))
 
 .PHONY: clocks
 clocks: ## Run the binary on hosts whose clocks are off (some 4 min; LIBFAKETIME=.../libfaketime.so.1, of Debian's package)

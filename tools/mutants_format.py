@@ -46,8 +46,6 @@ class Mutant:
     test: str = ""
     variables: dict[str, str] = field(default_factory=dict)
     changes: list[Change] = field(default_factory=list)
-    # Counted from 1, as 0 is no mutant.
-    number: int = 0
 
     def __str__(self) -> str:
         return f"{self.clause} ({self.where})"
@@ -77,10 +75,7 @@ class Mutant:
 
 
 def read_all(folder: Path) -> list[Mutant]:
-    mutants = [mutant for path in sorted(folder.glob("*.txt")) for mutant in read(path)]
-    for number, mutant in enumerate(mutants, 1):
-        mutant.number = number
-    return mutants
+    return [mutant for path in sorted(folder.glob("*.txt")) for mutant in read(path)]
 
 
 def read(path: Path) -> list[Mutant]:

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mutants_format import Mutant
-from mutants_switch import VARIABLE
 
 # A broken rule may well make a run endless: that, too, is found. A test has this, and many times what it takes
 # without a mutant.
@@ -107,11 +106,11 @@ class Result:
         return sum(line.startswith("test ") and line.endswith("... ok") for line in self.output.splitlines())
 
 
-def run(mutant: Mutant, built: Built, root: Path, number: int, limit: float | None) -> Result:
-    """Runs a mutant's test with the mutant of this number, or with none (0)."""
+def run(mutant: Mutant, built: Built, root: Path, limit: float | None) -> Result:
+    """Runs a mutant's test in this build."""
     words = mutant.test.removeprefix(target(mutant)).split()
     arguments = [word for word in words if word != "--"]
-    environment = {**os.environ, **QUIET, **mutant.variables, "CARGO_MANIFEST_DIR": str(root), VARIABLE: str(number)}
+    environment = {**os.environ, **QUIET, **mutant.variables, "CARGO_MANIFEST_DIR": str(root)}
     begun = time.monotonic()
     process = subprocess.Popen(
         [built.executables[target(mutant)], *arguments], cwd=root, env=environment, text=True, errors="replace",
