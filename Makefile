@@ -195,16 +195,26 @@ chaos: released ## Kill, freeze and cut off the release binary for CHAOS_SECONDS
 	SHARD_PROCESSOR=$(RELEASED) CHAOS_SECONDS=$${CHAOS_SECONDS:-300} \
 		$(TEST) --test chaos -- --nocapture
 
-# An earlier release, by its commit or tag: for now, the state before the code was put into rooms.
-OLD ?= ed339504
+# An earlier release, by its commit or tag.
+OLD ?= d731349
 OLD_RELEASED := $(TARGET)/old/shard-processor-$(OLD)
 
-# Its dependencies are mostly the same, and are built once.
+# The old release shares the compiled dependencies (the build directory) and nothing else. Cargo identifies a workspace's
+# crates by relative path and judges them by modification time, so it would mistake one source tree for the other:
+#  - a workspace wrapper, here the no-op `env`, is part of the hash, so the old crates get their own fingerprints;
+#  - its own target directory keeps the old binary away from $(RELEASED);
+#  - `tar -m` dates the files now, so that one old release is not mistaken for another.
 $(OLD_RELEASED):
-	rm -rf $(TARGET)/old/source && mkdir -p $(TARGET)/old/source
-	git archive $(OLD) | tar -x -C $(TARGET)/old/source
-	$(CARGO) build --locked --release --bin shard-processor --manifest-path $(TARGET)/old/source/Cargo.toml --target-dir $(TARGET)
-	cp $(RELEASED) $@
+	rm -rf $(@D)/source && mkdir -p $(@D)/source
+	git archive $(OLD) | tar -x -m -C $(@D)/source
+	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) build --locked --release \
+		--bin shard-processor --manifest-path $(@D)/source/Cargo.toml --target-dir $(@D)
+	cp $(@D)/release/shard-processor $@
+
+.PHONY: capacity
+capacity: $(OLD_RELEASED) released ## Measure this build and the last release under Lambda's CPU and memory limits (CAPACITY=--help)
+	$(CARGO) run --locked --profile capacity --package leasehold-capacity -- \
+		--baseline $(OLD_RELEASED) --current $(RELEASED) $(CAPACITY)
 
 .PHONY: upgrade
 upgrade: tools $(OLD_RELEASED) released ## Let the function of an earlier release (OLD=its tag) and this one share a table, with kills and a reshard
