@@ -1,5 +1,5 @@
-# What one does with this checkout. `make help` lists it. Rust and Python 3.10 or newer are all that is needed: the
-# AWS SAM command line, cargo-lambda, moto, and Node with kinesis-local are put into .venv when a target asks for them.
+# `make help` lists the main targets. Rust and Python 3.10 or newer are all that is needed: the AWS SAM command line,
+# cargo-lambda, moto, Node with kinesis-local, and the linters are installed in the checkout when a target needs them.
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -22,9 +22,15 @@ WATCH_PORT ?= 9000
 WATCH_RUNS ?= 3
 EVENT ?= events/tick.json
 
-.PHONY: help
-help: ## Show this list
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  make %-14s %s\n", $$1, $$2 }'
+MAIN_TARGETS := demo local watch invoke test only lint bench capacity build
+DESCRIBE := awk -F ':.*\#\# ' '{ printf "  make %-18s %s\n", $$1, $$2 }'
+
+.PHONY: help help-all
+help:
+	@for target in $(MAIN_TARGETS) help-all; do grep -hE "^$$target:.*## " $(MAKEFILE_LIST); done | $(DESCRIBE)
+
+help-all: ## List all targets
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | $(DESCRIBE)
 
 ##### See it work
 
