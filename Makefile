@@ -95,10 +95,21 @@ only: tools ## Some of the tests (TESTS="--test broker reshards")
 	$(TEST) $(TESTS)
 
 .PHONY: lint
-lint: built rustdoc foreign-urls ## Formatting, clippy and rustdoc, warnings denied; mutants still fit the source
+lint: built rustdoc lint-scripts foreign-urls ## Formatting, clippy, rustdoc and the Python and TypeScript linters, warnings denied
 	$(CARGO) fmt --all --check
 	python3 tools/mutants.py --list >/dev/null
 	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/clippy-as-rustc" nice $(CARGO) build $(EVERYTHING) --all-targets
+
+LINTERS := $(TARGET)/tools/linters
+
+$(LINTERS)/installed: tools/requirements-lint.txt | tools
+	.venv/bin/python -m venv --clear $(@D)
+	$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --requirement $<
+	touch $@
+
+.PHONY: lint-scripts
+lint-scripts: tools $(LINTERS)/installed ## ruff and mypy on Python, ESLint and tsc on TypeScript (except tools/lint-exempt.txt)
+	$(LINTERS)/bin/python tools/lint.py
 
 # git grep exits with 1 if nothing matches.
 .PHONY: foreign-urls
@@ -218,7 +229,7 @@ $(OLD_RELEASED):
 	cp $(@D)/release/shard-processor $@
 
 .PHONY: capacity
-capacity: $(OLD_RELEASED) released ## Measure this build and the last release under Lambda's CPU and memory limits (CAPACITY=--help)
+capacity: $(OLD_RELEASED) released ## Measure this build and the last release under Lambda's CPU and memory limits (arguments in CAPACITY)
 	$(CARGO) run --locked --profile capacity --package leasehold-capacity -- \
 		--baseline $(OLD_RELEASED) --current $(RELEASED) $(CAPACITY)
 

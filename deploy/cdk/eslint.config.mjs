@@ -1,0 +1,5 @@
+// For all TypeScript in the repository. tools/lint.py selects the files.
+import js from "@eslint/js";
+import typescript from "typescript-eslint";
+
+export default [js.configs.recommended, ...typescript.configs.strict];
