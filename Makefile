@@ -67,7 +67,7 @@ TESTED := RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/rustc-for-tests"
 TEST := $(TESTED) $(CARGO) test $(EVERYTHING)
 
 .PHONY: test
-test: tools unit lint api-check template dependencies features ## All that CI runs; the first build takes some minutes
+test: tools unit lint api-check compatibility template dependencies features ## All that CI runs; the first build takes some minutes
 
 .PHONY: built
 built:
@@ -138,6 +138,22 @@ api: rustdoc ## List the public API in docs/api.txt
 .PHONY: api-check
 api-check: rustdoc ## Check that docs/api.txt lists the public API as it is
 	python3 tools/api.py "$(TARGET)/doc" --check
+
+COMPATIBILITY := $(OFFLINE) SHARD_PROCESSOR=$(TARGET)/debug/shard-processor PYTHONPATH=tests/deploy:tools python
+API_COMPATIBILITY := python3 tools/api_compatibility.py "$(TARGET)/doc/leasehold.json"
+
+# Settings and lease rows are checked by tests/edges/compatibility.rs, which `unit` runs.
+.PHONY: compatibility
+compatibility: tools built rustdoc ## Check that nothing released was removed or changed (see tests/compatibility/README.md)
+	$(API_COMPATIBILITY) tests/compatibility/*/api.txt
+	$(COMPATIBILITY) -m unittest discover -s tests/compatibility
+
+.PHONY: freeze
+freeze: tools built rustdoc ## Record this build's API and interface as those of a release (RELEASE=v0.2.0)
+	$(if $(RELEASE),,$(error give the release's name: RELEASE=v0.2.0))
+	mkdir tests/compatibility/$(RELEASE)
+	$(API_COMPATIBILITY) >tests/compatibility/$(RELEASE)/api.txt
+	$(COMPATIBILITY) tests/compatibility/interface.py >tests/compatibility/$(RELEASE)/interface.txt
 
 .PHONY: reference
 reference: ## Generate the tables in docs/settings.md and docs/metrics.md from the code

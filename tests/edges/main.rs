@@ -1,5 +1,6 @@
 //! What stands at the edges: stores, Kinesis, and destinations, each by itself.
 
+mod compatibility;
 mod destinations;
 mod http2;
 mod kinesis_listing;

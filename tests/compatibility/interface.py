@@ -1,0 +1,171 @@
+"""Lists the current cargo features, deployment parameters, metrics and JSON fields, one fact per line.
+
+Run as a script, it prints the listing to freeze for a release.
+"""
+
+import json
+import re
+import subprocess
+import time
+import unittest
+from collections.abc import Iterator
+from typing import Any
+
+from account import Account, aggregate, json_lines
+from local_aws import POISON, Run
+from stack import CHANGES, PARAMETERS, ROOT, TEMPLATE, allows, arn
+
+JSON_TYPES = {str: "string", bool: "boolean", int: "number", float: "number", list: "array", dict: "object"}
+
+
+def cargo_features() -> Iterator[str]:
+    command = ["cargo", "metadata", "--no-deps", "--offline", "--format-version=1"]
+    packages = json.loads(subprocess.check_output(command, cwd=ROOT))["packages"]
+    [features] = [package["features"] for package in packages if package["name"] == "leasehold"]
+
+    def enabled_by(name: str) -> set[str]:
+        direct = {other for other in features[name] if other in features}
+        return direct.union(*map(enabled_by, direct))
+
+    for name in features:
+        yield f"feature {name}"
+        yield from (f"feature {name} enables {other}" for other in enabled_by(name))
+
+
+def template() -> Iterator[str]:
+    for name, parameter in PARAMETERS.items():
+        values = [parameter[key] for key in ("Default", "MinValue", "MaxValue") if key in parameter]
+        values += parameter.get("AllowedValues", []) + [change[name] for change in CHANGES if name in change]
+        yield from (f"template parameter {name} accepts {json.dumps(str(value))}" for value in values)
+        if "Default" not in parameter:
+            yield f"required template parameter {name}"
+    yield from (f"template output {name}" for name in TEMPLATE["Outputs"])
+
+
+def terraform() -> Iterator[str]:
+    module = "".join(path.read_text() for path in ROOT.glob("deploy/terraform/*.tf"))
+    for name, body in re.findall(r'^variable "(\w+)" \{\n(.*?)^\}', module, re.M | re.S):
+        attributes = dict(re.findall(r"^  (\w+) *= (.*)", body, re.M))
+        yield f"terraform variable {name}: {attributes['type']}"
+        if "default" not in attributes:
+            yield f"required terraform variable {name}"
+    yield from (f"terraform output {name}" for name in re.findall(r'^output "(\w+)"', module, re.M))
+
+
+def cdk() -> Iterator[str]:
+    source = "".join((ROOT / "deploy/cdk" / name).read_text() for name in ("leasehold.ts", "parameters.ts"))
+    yield from (f"cdk export {name}" for name in re.findall(r"^export \w+ (\w+)", source, re.M))
+    interfaces = "".join(re.findall(r"^export interface .*?^\}", source, re.M | re.S))
+    for name, optional, types in re.findall(r"^  readonly (\w+)(\??): (.+);", interfaces, re.M):
+        yield from (f"cdk prop {name}: {alternative}" for alternative in types.split(" | "))
+        if not optional:
+            yield f"required cdk prop {name}"
+    yield from (f"cdk output {name}" for name in re.findall(r'^  \| "(\w+)"', source, re.M))
+
+
+def fields(path: str, value: Any) -> Iterator[str]:
+    yield path if value is None else f"{path}: {JSON_TYPES[type(value)]}"
+    if isinstance(value, dict):
+        for name, member in value.items():
+            yield from fields(f"{path}.{name}", member)
+    elif isinstance(value, list):
+        for element in value:
+            yield from fields(f"{path}[]", element)
+
+
+def metrics(run: Run) -> Iterator[str]:
+    for line in run.log:
+        for group in line.get("_aws", {}).get("CloudWatchMetrics", []):
+            for dimensions in group["Dimensions"]:
+                for metric in group["Metrics"]:
+                    name = f"{group['Namespace']}/{metric['Name']}"
+                    yield f"metric {name} by {', '.join(sorted(dimensions))}: {metric['Unit']}"
+
+
+def function(test: unittest.TestCase) -> Iterator[str]:
+    account = Account(test)
+    queue = account.client("sqs").create_queue(QueueName="failed")["QueueUrl"]
+    account.put_record("key", aggregate("key", "one", POISON))
+
+    giving_up = {"ON_FAILURE": arn("sqs", "failed"), "MAXIMUM_RETRY_ATTEMPTS": "0"}
+    run = account.run_function(HANDLER="lambda:handle", DEAGGREGATE="true", NAMESPACE="app", **giving_up)
+    yield from fields("json summary", run.result)
+    yield from metrics(run)
+    for event in account.target_events:
+        yield from fields("json lambda-event", event)
+    for message in account.client("sqs").receive_message(QueueUrl=queue).get("Messages", []):
+        document = json.loads(message["Body"])
+        yield from fields("json failure-document", document)
+        yield from fields("json failure-payload", json.loads(document["payload"]))
+
+    output = account.folder / "records"
+    account.run_function(HANDLER=f"jsonl:{output}")
+    for line in json_lines(output.read_text()):
+        yield from fields("json jsonl", line)
+
+    account.put_row("orders", paused={"S": "paused"})
+    yield from metrics(account.run_function())
+
+    yield f"error type for an invalid setting: {account.run_function(BATCH_SIZE='x').result.get('errorType')}"
+    yield f"error type for a missing stream: {account.run_function(STREAMS='missing').result.get('errorType')}"
+    # The function ignores keys that it does not know, so an error shows that it reads this one.
+    for key in "run_ms", "stop_when_caught_up", "max_shards", "streams":
+        account.invocation_event = {key: "invalid"}
+        yield f"error type for an invalid {key} in the event: {account.run_function().result.get('errorType')}"
+
+
+def status(test: unittest.TestCase) -> Iterator[str]:
+    """`leasehold status --json` with a shard in each state."""
+    account = Account(test, shards=6)
+    account.client("kinesis").split_shard(
+        StreamName="orders", ShardToSplit="shardId-000000000000", NewStartingHashKey="1000"
+    )
+    past, future = {"N": "1700000000000"}, {"N": str(int(time.time() + 3600) * 1000)}
+    owner = {"S": "run/1"}
+    held = {
+        "lease_owner": owner,
+        "lease_expiry": future,
+        "checkpoint": {"S": "1"},
+        "checkpoint_at": past,
+        "releases_at": {"M": {"owner": owner, "at": future}},
+        "parked": {"SS": ["key"]},
+    }
+    rows = [
+        held,
+        {"start_at": past},
+        {"lease_owner": owner, "lease_expiry": past},
+        {"failure": {"M": {"why": {"S": "the handler failed"}, "again_at": future}}},
+        {"lease_counter": {"S": "invalid"}},
+        {"checkpoint": {"S": "SHARD_END"}},
+    ]
+    account.put_row("app/orders", opened_at=past)
+    for number, row in enumerate(rows):
+        account.put_row(f"app/orders:shardId-{number:012}", **row)
+    for line in json_lines(account.run_tool("status", "--json", "--namespace=app").stdout):
+        yield from fields("json status", line)
+        yield from (f"json status.shards[].state = {shard['state']}" for shard in line["shards"])
+
+
+def current(test: unittest.TestCase) -> set[str]:
+    return {*cargo_features(), *template(), *terraform(), *cdk(), *function(test), *status(test)}
+
+
+def breaking_changes(released: set[str], now: set[str]) -> list[str]:
+    """Released facts that no longer hold, and inputs that were not required before."""
+    # A field that was null in the release has no type in its listing.
+    present = now | {fact.partition(": ")[0] for fact in now}
+
+    def holds(fact: str) -> bool:
+        if accepts := re.fullmatch(r"template parameter (\w+) accepts (.+)", fact):
+            return accepts[1] in PARAMETERS and allows(accepts[1], json.loads(accepts[2]))
+        return fact in present or fact.startswith("required ")
+
+    lost = [f"lost: {fact}" for fact in released if not holds(fact)]
+    return sorted(lost + [f"new: {fact}" for fact in now - released if fact.startswith("required ")])
+
+
+if __name__ == "__main__":
+    case = unittest.TestCase()
+    facts = current(case)
+    case.doCleanups()
+    print(*sorted(facts - {fact.partition(": ")[0] for fact in facts if ": " in fact}), sep="\n")
