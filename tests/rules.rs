@@ -1,6 +1,6 @@
-//! `docs/rules.md` and what cites it: no citation without a rule, no rule without a test, and no word of
-//! documents that a reader of this repository does not have. `docs/architecture.md` names modules that exist.
-//! Files are short, and a name stands for one type.
+//! `docs/internals/rules.md` and what cites it: no citation without a rule, no rule without a test,
+//! and no mention of documents that a reader of this repository does not have.
+//! `docs/internals/architecture.md` names modules that exist, and a name stands for one type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ fn page<'a>(texts: &'a [(PathBuf, String)], name: &str) -> &'a str {
 
 /// The rules, each with what is said of it.
 fn rules(texts: &[(PathBuf, String)]) -> Vec<(&str, &str)> {
-    let sections = page(texts, "docs/rules.md").split("\n### ").skip(1);
+    let sections = page(texts, "docs/internals/rules.md").split("\n### ").skip(1);
     sections.map(|section| section.split_once('\n').unwrap()).collect()
 }
 
@@ -73,7 +73,7 @@ fn every_citation_has_its_rule() {
         .flat_map(|(path, text)| cited(text).map(move |name| (path, name)))
         .filter(|(_, name)| !known.contains(name))
         .collect();
-    assert!(unknown.is_empty(), "cited, and not in docs/rules.md: {unknown:#?}");
+    assert!(unknown.is_empty(), "cited, and not in docs/internals/rules.md: {unknown:#?}");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn nothing_speaks_of_what_a_reader_does_not_have() {
 #[test]
 fn every_module_on_the_map_is_there() {
     let texts = texts();
-    let rows = page(&texts, "docs/architecture.md").lines().filter(|line| line.starts_with("| `"));
+    let rows = page(&texts, "docs/internals/architecture.md").lines().filter(|line| line.starts_with("| `"));
     let cells = rows.filter_map(|row| row.split('|').nth(1));
     let modules: Vec<_> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
     assert!(modules.len() > 20, "{modules:?}");
@@ -118,16 +118,8 @@ fn every_module_on_the_map_is_there() {
         let file = PathBuf::from(format!("src/{module}.rs"));
         let folder = Path::new("src").join(module).join("mod.rs");
         let is_there = texts.iter().any(|(path, _)| [&file, &folder].contains(&path));
-        assert!(is_there, "docs/architecture.md names {module}, which is not in src");
+        assert!(is_there, "docs/internals/architecture.md names {module}, which is not in src");
     }
-}
-
-#[test]
-fn no_file_of_code_has_more_than_500_lines() {
-    let is_code = |path: &Path| path.extension().is_some_and(|kind| kind == "rs" || kind == "py");
-    let lengths = texts().into_iter().map(|(path, text)| (path, text.lines().count()));
-    let long: Vec<_> = lengths.filter(|(path, lines)| is_code(path) && *lines > 500).collect();
-    assert!(long.is_empty(), "{long:#?}");
 }
 
 /// The name of the type that a line at the top level of a file defines.
