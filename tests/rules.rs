@@ -110,7 +110,8 @@ fn nothing_speaks_of_what_a_reader_does_not_have() {
 #[test]
 fn every_module_on_the_map_is_there() {
     let texts = texts();
-    let rows = page(&texts, "docs/internals/architecture.md").lines().filter(|line| line.starts_with("| `"));
+    let map = page(&texts, "docs/internals/architecture.md");
+    let rows = map.lines().filter(|line| line.starts_with("| `"));
     let cells = rows.filter_map(|row| row.split('|').nth(1));
     let modules: Vec<_> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
     assert!(modules.len() > 20, "{modules:?}");
