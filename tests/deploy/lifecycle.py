@@ -1,6 +1,6 @@
 """The transformed template on moto's CloudFormation: `make template-lifecycle`.
 
-What moto cannot do is listed in docs/deploy.md, under "What is tested".
+What moto cannot do is listed in docs/internals/testing.md, under "The template".
 """
 
 import copy
