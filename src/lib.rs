@@ -1,10 +1,10 @@
 //! leasehold: read Kinesis shards without a fleet.
 //!
-//! A schedule starts an invocation. It takes the shard leases that nobody owns or whose owner has
-//! died, reads and handles records until near its timeout while it renews every 3 s, writes
-//! checkpoints, and gives its leases back before it returns. Invocations that follow or overlap each
-//! other share a stream as the instances of one service would. The leases live in a DynamoDB table,
-//! one row per shard, every write conditional; delivery is at-least-once.
+//! A schedule starts a Lambda invocation. It acquires the shard leases that are free or expired, reads and
+//! handles records until shortly before its timeout, and releases the leases before it returns. It renews each
+//! lease every 3 s and stores the checkpoint in the same write. Successive and overlapping invocations share a
+//! stream like the instances of one service. Leases live in a DynamoDB table, one row per shard, and change
+//! only by conditional writes. Delivery is at-least-once and in order per shard.
 //!
 //! # Your own function
 //!
@@ -21,102 +21,67 @@
 //! }
 //! ```
 //!
-//! The settings come from the environment: see [`config::Config`]. [`lambda::serve`] takes a broker that you have
-//! put together, [`Environment`] makes one outside Lambda, and [`Broker`] does without any environment.
+//! Settings come from environment variables: see [`config::Config`]. [`lambda::serve`] runs a broker that you
+//! build yourself, [`Environment`] builds one outside Lambda, and [`Broker`] needs no environment at all.
 //!
-//! # The data's way
+//! # How records flow
 //!
 //! ```text
 //!                    ┌───────────────── one run of a Broker ──────────────────┐
-//!                    │  Coordinator (one per stream)                          │
-//!                    │    looks at rows, plans, takes leases                  │
-//!                    │       │ starts, for each shard it takes                │
+//!                    │  coordinator (one per stream)                          │
+//!                    │    reads the lease rows, plans, acquires leases        │
+//!                    │       │ starts, for each shard that it acquires        │
 //!                    │       ▼                                                │
-//!   Kinesis ─pages──▶│  Reader ─▶ Batcher ─▶ your Handler ─▶ Watermark        │
+//!   Kinesis ─pages──▶│  reader ─▶ batches ─▶ your Handler ─▶ watermark        │
 //!                    │                                          │             │
-//!   lease table ◀────│────────── renew + checkpoint, 3 s ── Keeper            │
+//!   lease table ◀────│────────── renew + checkpoint, 3 s ── renewal task      │
 //!                    └────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! [docs/architecture.md](https://github.com/leasehold/leasehold/blob/main/docs/architecture.md) draws
-//! more of it: the ways of a page, of a checkpoint, of a deadline and of a setting.
+//! The repository's `docs/internals/architecture.md` describes these parts and the private modules. A name
+//! such as §durable-latest refers to a requirement in `docs/internals/rules.md`.
 //!
-//! # The rules
+//! # Where to look
 //!
-//! What must hold has a name, a reason and a source in
-//! [docs/rules.md](https://github.com/leasehold/leasehold/blob/main/docs/rules.md). Where a comment, a test
-//! or a page says §durable-latest, it speaks of the rule of that name there.
-//!
-//! # The map
-//!
-//! Each module uses only those that stand below it.
-//!
-//! | module | what it is there for |
+//! | Item | Purpose |
 //! |---|---|
-//! | `cli` | the operator's tool: its arguments and its output |
-//! | `operator` | what an operator does to table and stream: reset, release, import, clean, redrive, check |
-//! | [`lambda`] | the Lambda shell: a broker once, a run per invocation |
-//! | [`Environment`] | what a program's environment makes: clients, a broker, a run |
-//! | [`config`] | settings, read from the environment once and checked together |
-//! | [`sdk`] | the AWS SDK, and connections for it that survive a freeze |
-//! | [`Broker`] | which streams are read, through which store |
-//! | [`Error`] | what a run failed on |
-//! | `sharing` | who reads what: rows are looked at, shards are taken, claimed and given |
-//! | `worker` | one shard from its take to its release, by the three below |
-//! | `reading` | its records, from pages to the lanes: where reading begins, what is wanted, the end |
-//! | `handling` | its records, from the lanes to the word that they are done, or to where they are given up |
-//! | `keeping` | its lease while it is held: up to where all is done, renewals, the fence, the release |
-//! | `context` | what all that works on one stream in one run has in common |
-//! | [`Subscription`], [`Run`] | how a stream is read, how long a run lasts, and how it ends |
-//! | `budget` | the memory for pages, shared by all shards of the process |
-//! | `suspects` | the calls that the process may die of, of which one is not given up for the others |
-//! | [`Filter`] | which records a handler gets |
-//! | [`Summary`] | what a run did |
-//! | [`Cause`] | what a stream or a shard failed on: to be matched, and told |
-//! | [`handler`] | batches, what a handler may answer, and the built-in ones |
-//! | [`destination`] | what batches that are given up are written to: SQS, SNS, S3 or one of yours |
-//! | `json` | JSON that others have written, looked at for a few of its fields |
-//! | [`StreamMetrics`] | what a run tells while it goes on |
-//! | `counters` | the table of all that is counted, for this and the summary |
-//! | [`lease`] | rows, conditional writes and the protocol over them; stores in memory and in DynamoDB |
-//! | `spans` | which invocation, stream and shard a line of the log is about |
-//! | [`stream`] | what a stream tells of itself, and the pages of its shards: Kinesis, polled |
-//! | `esm` | the event of AWS's own event source mapping, which handlers and destinations write |
-//! | [`Record`] | records and sequence numbers |
-//! | [`Position`] | where reading begins |
-//! | `aws` | what calls through the SDK have in common: signatures, failures, retries, timeouts |
-//! | `backoff` | waits between tries |
-//! | `signals` | SIGTERM and SIGINT, for the function and the tool |
-//! | `panics` | what comes of a panic, in code of others or this crate's own |
-//! | `limit` | what a setting may be, for builders and environment |
-//! | `visits` | a count of steps, by which tests find work that grows faster than the stream |
-//! | `words` | texts of a bounded length |
-//! | [`time`] | timestamps and the injected clock |
+//! | [`lambda`] | The Lambda entry points: one broker per process, one run per invocation. |
+//! | [`Environment`], [`config`] | Clients, a broker and a run, built from environment variables. |
+//! | [`Broker`] | The streams to read, their handlers and the lease store. |
+//! | [`Subscription`], [`Position`], [`Filter`] | How a stream is read, from where, and which records. |
+//! | [`Run`] | How long a broker works, and how it ends. |
+//! | [`handler`], [`Record`] | Batches, handler results and the built-in handlers. |
+//! | [`destination`] | Where failed batches go: SQS, SNS, S3 or your own destination. |
+//! | [`Summary`], [`StreamMetrics`] | What a run did, at its end and while it runs. |
+//! | [`Error`], [`Cause`] | Why a run, a stream or a shard failed. |
+//! | [`lease`] | The lease protocol, and its stores in memory and in DynamoDB. |
+//! | [`stream`] | The Kinesis calls, which you can implement for a source of your own. |
+//! | [`sdk`] | The AWS SDK, and HTTP clients that survive a Lambda freeze. |
+//! | [`time`] | Timestamps and the injectable clock. |
 //!
 //! # Features
 //!
-//! | feature | default | |
+//! | Feature | Default | Provides |
 //! |---|---|---|
-//! | `lambda` | yes | [`lambda`], the function around a broker; brings `environment` |
-//! | `lambda-target` | yes | [`handler::LambdaTarget`], which invokes a function of yours |
-//! | `esm` | no | [`esm()`], for a Rust handler that was written for an event source mapping; brings `lambda` |
-//! | `environment` | yes | [`Environment`] and [`config`]; brings `kinesis` and `dynamodb-lease` |
-//! | `kinesis` | yes | [`stream::KinesisSource`]: a broker that reads from Kinesis |
+//! | `lambda` | yes | [`lambda`]; enables `environment` |
+//! | `lambda-target` | yes | [`handler::LambdaTarget`], which invokes your function |
+//! | `esm` | no | [`esm()`], for a Rust handler written for an event source mapping; enables `lambda` |
+//! | `environment` | yes | [`Environment`] and [`config`]; enables `kinesis` and `dynamodb-lease` |
+//! | `kinesis` | yes | [`stream::KinesisSource`] |
 //! | `dynamodb-lease` | yes | [`DynamoLeaseStore`] |
 //! | `sqs` | yes | [`destination::SqsDestination`] |
 //! | `sns` | yes | [`destination::SnsDestination`] |
 //! | `s3` | yes | [`destination::S3Destination`] |
-//! | `json` | yes | [`Filter`], [`handler::Jsonl`], metrics for CloudWatch, documents of what is given up |
-//! | `aws` | yes | what all that talks to AWS has in common: the others bring it |
+//! | `json` | yes | [`Filter`], [`handler::Jsonl`], CloudWatch metrics and failure documents |
+//! | `aws` | yes | code that all AWS clients share; their features enable it |
 //! | `cli` | no | the operator's tool `leasehold`, which is not part of the function |
-//! | `test-util` | no | [`lease::conformance`], a stream in memory and a clock for tests |
+//! | `test-util` | no | [`lease::conformance`], an in-memory stream and a test clock |
 //!
-//! Without any of them (`default-features = false`) a [`Broker`] with a store and a source of your own has no
-//! AWS SDK, no Lambda runtime and no `serde_json` among its dependencies. What it has: `tokio`, `tokio-util`,
-//! `futures-util` and `async-trait` to run on; `tracing` for logs; `thiserror`; `serde` for rows and summaries;
-//! `bytes` for payloads; `prost` and `md-5`, as producers pack records into aggregates; `uuid` and `fastrand`, as
-//! no two runs may have one owner id, or try shards in the same order.
-// What some features leave unused, or point to in vain, others have a use for: with all of them nothing is.
+//! With `default-features = false`, a [`Broker`] with your own store and source depends on neither the AWS SDK,
+//! the Lambda runtime nor `serde_json`. It still needs `tokio`, `tokio-util`, `futures-util`, `async-trait`,
+//! `tracing`, `thiserror`, `serde` and `bytes`; `prost` and `md-5` for KPL aggregates; and `uuid` and `fastrand`
+//! for owner ids and the order in which shards are acquired.
+// A partial feature set leaves some code unused and some doc links unresolved. The full set must not.
 #![cfg_attr(
     not(all(feature = "lambda", feature = "lambda-target", feature = "sqs")),
     allow(dead_code, unused_imports)
