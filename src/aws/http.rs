@@ -16,7 +16,9 @@
 //! HTTP/2 response may buffer 2 MiB.
 
 mod body;
+mod buffered;
 mod connect;
+mod cork;
 mod error;
 mod http1;
 mod http2;

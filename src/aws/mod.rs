@@ -38,7 +38,8 @@ pub(crate) fn timeouts(call: Duration) -> TimeoutConfig {
         .connect_timeout(CONNECT_TIMEOUT)
         // The SDK may come to have one by default: a function that is invoked is silent for minutes.
         .disable_read_timeout()
-        .operation_attempt_timeout(call)
+        // There is one attempt, and each timer costs CPU.
+        .disable_operation_attempt_timeout()
         .operation_timeout(call)
         .build()
 }

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use tower::ServiceExt;
 
 use super::body::ResponseBody;
+use super::buffered::buffered;
 use super::error::{ConnectError, SendError};
 use super::http1::{self, Http1Driver, Http1Sender, RequestTarget};
 use super::http2::{self, Http2Driver, Http2Sender};
@@ -125,7 +126,9 @@ impl Dialer {
         let (tcp, origin) = (self.tcp.clone(), origin.clone());
         let transport: Box<dyn Transport> = match (self.proxies.intercept(&origin), tls) {
             (None, None) => Box::new(tcp.oneshot(origin).await?),
-            (None, Some(tls)) => Box::new(HttpsConnector::from((tcp, tls)).oneshot(origin).await?),
+            (None, Some(tls)) => Box::new(
+                HttpsConnector::from((tcp.map_response(buffered), tls)).oneshot(origin).await?,
+            ),
             (Some(proxy), Some(tls)) => {
                 let mut tunnel = Tunnel::new(proxy.uri().clone(), self.proxy_connector()?);
                 if let Some(credentials) = proxy.basic_auth() {
@@ -214,7 +217,7 @@ impl Driver {
     pub(super) fn stream_limit(&self) -> usize {
         match self {
             Self::Http1(_) => 1,
-            Self::Http2(driver) => driver.max_concurrent_send_streams(),
+            Self::Http2(driver) => driver.stream_limit(),
         }
     }
 

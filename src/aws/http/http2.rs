@@ -15,24 +15,41 @@ use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::{Method, Request, Response};
 use http_body::Body;
-use hyper_util::rt::TokioIo;
 
 use super::connect::Transport;
+use super::cork::Corked;
 use super::error::SendError;
 
 /// The most that one response buffers. The window is reopened when half of it has been read, so at a round
-/// trip of 20 ms a stream carries at least 3.2 MB/s. A shard's 2 MiB/s are 2.8 MB/s in base64.
-pub(super) const STREAM_WINDOW: u32 = 128 * 1024;
+/// trip of 20 ms a stream carries at least 6.5 MB/s. A shard's 2 MiB/s are 2.8 MB/s in base64.
+pub(super) const STREAM_WINDOW: u32 = 256 * 1024;
 
 /// The most that all responses on one connection buffer.
-const CONNECTION_WINDOW: u32 = 32 * STREAM_WINDOW;
+const CONNECTION_WINDOW: u32 = 16 * STREAM_WINDOW;
 
 /// Four times the default: each frame costs a lock and a wake-up.
 const MAX_FRAME: u32 = 64 * 1024;
 
 const MAX_HEADER_LIST: u32 = 64 * 1024;
 
-pub(super) type Http2Driver = Connection<TokioIo<Box<dyn Transport>>, Bytes>;
+/// The half of a connection that does its I/O.
+pub(super) struct Http2Driver {
+    connection: Connection<Corked, Bytes>,
+    transport: Corked,
+}
+
+impl Http2Driver {
+    pub(super) fn stream_limit(&self) -> usize {
+        self.connection.max_concurrent_send_streams()
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+        let closed = Pin::new(&mut self.connection).poll(context);
+        // A broken connection fails the next read, after any GOAWAY that says which requests ran.
+        let _ = self.transport.poll_uncork(context);
+        closed
+    }
+}
 
 #[derive(Clone)]
 pub(super) struct Http2Sender(SendRequest<Bytes>);
@@ -41,19 +58,21 @@ pub(super) struct Http2Sender(SendRequest<Bytes>);
 pub(super) async fn handshake(
     transport: Box<dyn Transport>,
 ) -> Result<(Http2Sender, Http2Driver), BoxError> {
-    let (sender, mut driver) = Builder::new()
+    let transport = Corked::new(transport);
+    let (sender, connection) = Builder::new()
         .initial_max_send_streams(0)
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_frame_size(MAX_FRAME)
         .max_header_list_size(MAX_HEADER_LIST)
         .enable_push(false)
-        .handshake(TokioIo::new(transport))
+        .handshake(transport.clone())
         .await?;
-    poll_fn(|context| match Pin::new(&mut driver).poll(context) {
+    let mut driver = Http2Driver { connection, transport };
+    poll_fn(|context| match driver.poll(context) {
         Poll::Ready(Err(error)) => Poll::Ready(Err(BoxError::from(error))),
         Poll::Ready(Ok(())) => Poll::Ready(Err("the server closed the new connection".into())),
-        Poll::Pending if driver.max_concurrent_send_streams() > 0 => Poll::Ready(Ok(())),
+        Poll::Pending if driver.stream_limit() > 0 => Poll::Ready(Ok(())),
         Poll::Pending => Poll::Pending,
     })
     .await?;
@@ -65,10 +84,10 @@ pub(super) async fn drive(
     driver: &mut Http2Driver,
     on_limit: impl Fn(usize),
 ) -> Result<(), h2::Error> {
-    let mut known = driver.max_concurrent_send_streams();
+    let mut known = driver.stream_limit();
     poll_fn(move |context| {
-        let closed = Pin::new(&mut *driver).poll(context);
-        let limit = driver.max_concurrent_send_streams();
+        let closed = driver.poll(context);
+        let limit = driver.stream_limit();
         if std::mem::replace(&mut known, limit) != limit {
             on_limit(limit);
         }
