@@ -1,7 +1,7 @@
 //! The broker: a lease store, the streams that are read through it, and runs.
 
 pub(crate) mod awake;
-mod handlers;
+pub(crate) mod handlers;
 mod observers;
 mod report;
 
@@ -17,6 +17,7 @@ use self::awake::Awake;
 use self::observers::{Observer, Observers};
 use self::report::{finish, summarise};
 use crate::budget::Budget;
+use crate::capacity::{Capacity, CpuSpan};
 use crate::context::{Context, Phases, RunSettings};
 use crate::counters::Counters;
 use crate::counters::Metered;
@@ -69,6 +70,7 @@ pub struct Broker {
     store: Arc<dyn LeaseStore>,
     clock: SharedClock,
     budget: Arc<Budget>,
+    capacity: Capacity,
     suspects: Suspects,
     subscriptions: Vec<(Subscription, Arc<dyn ErasedHandler>)>,
     observers: Vec<Observer>,
@@ -84,6 +86,7 @@ impl Broker {
             store: Arc::new(store),
             clock: Arc::new(SystemClock),
             budget: Budget::new(DEFAULT_BUDGET),
+            capacity: Capacity::default(),
             suspects: Suspects::default(),
             subscriptions: Vec::new(),
             observers: Vec::new(),
@@ -125,7 +128,7 @@ impl Broker {
     }
 
     /// Bounds the bytes that are read ahead, over all shards and all runs of this broker; 200 MiB by
-    /// default. A single page may exceed it.
+    /// default. Only a single record that is larger than that exceeds it.
     pub fn read_ahead(self, bytes: usize) -> Self {
         self.within(Budget::new(bytes))
     }
@@ -133,6 +136,12 @@ impl Broker {
     /// Shares this memory with whoever else has it.
     pub(crate) fn within(mut self, budget: Arc<Budget>) -> Self {
         self.budget = budget;
+        self
+    }
+
+    /// Keeps to this CPU quota, together with whatever else shares it.
+    pub(crate) fn with_capacity(mut self, capacity: Capacity) -> Self {
+        self.capacity = capacity;
         self
     }
 
@@ -195,7 +204,7 @@ impl Broker {
     pub async fn run(&self, run: Run) -> Result<Summary, Error> {
         self.check(&run)?;
         let began = (Instant::now(), self.moment());
-        let ends = run.ends();
+        let (ends, mut cpu) = (run.ends(), self.capacity.measure_cpu());
         let owner = run.owner.clone().unwrap_or_else(|| OwnerId::unique(&run.name));
         let (phases, over) = (Phases::default(), CancellationToken::new());
         let contexts = self.contexts(&run, &ends, &owner, &phases)?;
@@ -205,6 +214,7 @@ impl Broker {
         let meters = contexts.iter().map(|context| {
             let namespace = context.read.namespace.as_deref();
             Meter::new(context.stream.name(), namespace, context.counters.clone())
+                .with_cpu(cpu.clone())
         });
         let (meters, span) = (meters.collect::<Vec<_>>(), spans::run(&run.name, None));
         let handlers = handlers::runtime(self.handlers.as_ref());
@@ -215,7 +225,13 @@ impl Broker {
         let company = SiblingStreams::default();
         let streams_read = contexts.into_iter().map(|context| read(context, company.membership()));
         let reading = async {
-            let reports = futures_util::future::join_all(streams_read).await;
+            let monitor =
+                self.capacity.monitor(|| self.budget.shortfall()).instrument(span.clone());
+            let reports = tokio::select! {
+                biased;
+                reports = futures_util::future::join_all(streams_read) => reports,
+                never = monitor => match never {},
+            };
             over.cancel();
             reports
         };
@@ -224,7 +240,8 @@ impl Broker {
         let duration = self.elapsed(began);
         let summary = summarise(&run, &owner, &counters, duration, &reports);
         let started_at = began.1.map(|moment| moment.wall());
-        finish(Summary { started_at, ..summary }, &streams, &reports)
+        let cpu_percent = cpu.as_mut().and_then(CpuSpan::lap);
+        finish(Summary { started_at, cpu_percent, ..summary }, &streams, &reports)
     }
 
     /// Now, as the broker's clock tells it, if it does.
@@ -270,6 +287,7 @@ impl Broker {
                     clock: self.clock.clone(),
                     counters,
                     budget: self.budget.clone(),
+                    capacity: self.capacity.clone(),
                     suspects: self.suspects.clone(),
                     stream: subscription.stream.clone(),
                     invocation: run.name.as_str().into(),

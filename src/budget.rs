@@ -1,55 +1,48 @@
-//! The bound on the bytes that are held by pages, over all shards and all runs of the process
-//! (§read-ahead-in-bounds).
+//! The bound on the bytes that pages hold, over all shards and runs of the process (§read-ahead-in-bounds).
 //!
-//! A page's size is known only when it is there. So a reader reserves what it expects from the records
-//! it has seen, asks for no more records (`Limit`) than it has room for, and settles for what came. A
-//! page that was larger overdraws: the next ones wait until that is paid back.
+//! A reader reserves what it expects and sets the call's `Limit` to match. The reservation grows while the reply
+//! arrives; records that it cannot grow for are discarded and read again. So the bound holds whatever the estimate was.
 //!
-//! No shard may take what the others need. A page of a shard whose handler is stuck stays where it is,
-//! for minutes, so a shard may hold only a part of what is *free*: the more is held the less each may
-//! have, and some is always left for who holds nothing. (This is the "dynamic threshold" that switches
-//! share their buffers by: A. K. Choudhury, E. L. Hahne, "Dynamic Queue Length Thresholds for
-//! Shared-Memory Packet Switches", 1998.) And a quarter of the budget on top of it is divided among all
-//! shards: small pages are read even where large ones came that nobody had expected. Only a record that
-//! is larger than that and than all that is free waits; while it does, nobody else reads ahead. Others may
-//! pass it with empty hands, but not for ever: by turns it is passed, and is not, for longer each time. So what
-//! the others hold adds up, and a shard that is stuck, and gives nothing back, stops nobody for good.
+//! A page of a shard whose handler is stuck stays in memory for minutes. Three rules keep the other shards going:
+//!
+//! - A shard may hold only a part of what is *free*, so each stuck shard takes less than the one before. This is the
+//!   dynamic threshold of A. K. Choudhury and E. L. Hahne, "Dynamic Queue Length Thresholds for Shared-Memory Packet
+//!   Switches", 1998.
+//! - A shard that holds nothing may take all that is free for a single record.
+//! - A reserve is divided among the shards that hold nothing, so small records can always be read.
+//!
+//! A shard whose next record is larger than all that waits in a queue. While one waits, no shard reads ahead. The
+//! oldest waiter has priority in alternate turns: memory then adds up for it, and if stuck shards hold what it needs,
+//! the others still get every second turn.
 
 mod estimate;
 pub(crate) mod memory;
-mod queue;
+mod page;
+mod reservation;
 mod share;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-pub(crate) use self::estimate::PageSize;
-use self::estimate::{Expected, InTime, PageGrant};
-use self::queue::{Queue, Waiter};
-pub(crate) use self::share::{Reservation, Share};
+use self::estimate::StreamEstimate;
+pub(crate) use self::estimate::{PageCost, PageSize};
+pub(crate) use self::page::PageAllowance;
+pub(crate) use self::reservation::Reservation;
+pub(crate) use self::share::Share;
 use crate::visits::visit;
 
-/// The part of what is free that one shard may hold: so much is left that 16 stuck shards leave a sixth
-/// of it all to the next one.
+/// A shard may hold one in this many of the free bytes: 16 stuck shards leave a seventh to the next one.
 const PART: usize = 8;
 
-/// The part while a shard that holds nothing waits for room for one record: what is free then adds up.
-const PART_IN_NEED: usize = 32;
+/// One in this many bytes of the budget is the reserve for shards that hold nothing.
+const RESERVE: usize = 8;
 
-/// A shard that holds nothing always gets its part of one in this many of the budget.
-const OWN: usize = 4;
+/// The reserve is divided among at least this many shards, so that the first ones do not use it up.
+const FEWEST_SHARES: usize = 16;
 
-/// A page that may be fetched.
-#[derive(Debug)]
-pub(crate) struct Granted {
-    /// The most records that it may have.
-    pub(crate) limit: u32,
-    pub(crate) reservation: Reservation,
-}
-
-/// The bytes that may be held by pages.
+/// The bytes that may be held by pages. Only a single record that is larger than the budget exceeds it.
 #[derive(Debug)]
 pub(crate) struct Budget {
     total: usize,
@@ -59,26 +52,49 @@ pub(crate) struct Budget {
 #[derive(Debug, Default)]
 struct BudgetState {
     used: usize,
-    /// How many shares there are.
     shares: usize,
-    /// What each share holds.
-    in_use: HashMap<u64, usize>,
-    queue: Queue,
-    /// Who lets nobody pass, while it is the one in need.
-    insists: Option<u64>,
-    /// The number of the last share.
-    last: u64,
-    /// The size of a record, by stream, as it was seen last: shards that are new begin with it.
-    sizes: HashMap<Arc<str>, usize>,
-    /// How many records of a page come in time, by stream, as it was seen last.
-    in_time: HashMap<Arc<str>, InTime>,
+    /// Shards that hold nothing and have no room for one record, by order of arrival.
+    waiters: BTreeMap<u64, Waiter>,
+    /// The same by the bytes that they need.
+    needs: BTreeSet<(usize, u64)>,
+    last_ticket: u64,
+    /// What each stream's pages were like most recently. A shard that is newly opened starts with it.
+    streams: HashMap<Arc<str>, StreamEstimate>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    need: usize,
+    has_priority: bool,
+    /// Empty until it is granted.
+    reservation: Reservation,
+    grant: oneshot::Sender<Reservation>,
 }
 
 impl BudgetState {
-    /// The share that lets nobody pass, if one does.
-    fn let_nobody_pass(&self) -> Option<u64> {
-        self.insists.filter(|insists| self.queue.in_need() == Some(*insists))
+    fn enqueue(&mut self, waiter: Waiter) -> u64 {
+        self.last_ticket += 1;
+        self.needs.insert((waiter.need, self.last_ticket));
+        self.waiters.insert(self.last_ticket, waiter);
+        self.last_ticket
     }
+
+    fn dequeue(&mut self, ticket: u64) -> Option<Waiter> {
+        let waiter = self.waiters.remove(&ticket)?;
+        self.needs.remove(&(waiter.need, ticket));
+        Some(waiter)
+    }
+}
+
+/// A page that needs room.
+#[derive(Clone, Copy, Debug)]
+struct RoomRequest {
+    /// What is reserved for the page so far.
+    reserved: usize,
+    /// What its shard holds apart from that.
+    held: usize,
+    /// Whether the room is for one record only.
+    is_single: bool,
 }
 
 impl Budget {
@@ -87,14 +103,17 @@ impl Budget {
         Arc::new(Self { total: bytes.max(1), state: Mutex::default() })
     }
 
-    /// The share of a shard of this stream, which takes records of up to so many bytes, if it tells.
-    pub(crate) fn share(self: &Arc<Self>, stream: &str, largest: Option<usize>) -> Share {
-        let mut state = self.state();
-        state.last += 1;
-        state.shares += 1;
-        let number = state.last;
-        let in_time = state.in_time.get(stream).copied().unwrap_or_default();
-        Share::new(self.clone(), number, stream.into(), Expected::first(largest), in_time)
+    /// The share of one shard of this stream.
+    pub(crate) fn share(self: &Arc<Self>, stream: &str) -> Share {
+        self.state().shares += 1;
+        Share::new(self, stream.into())
+    }
+
+    /// By what factor the budget would have to grow to serve every waiter now; `None` if nobody waits.
+    pub(crate) fn shortfall(&self) -> Option<f64> {
+        let state = self.state();
+        let needed: usize = state.needs.iter().map(|(need, _)| need).sum();
+        (needed > 0).then(|| (state.used + needed) as f64 / self.pool() as f64)
     }
 
     fn state(&self) -> MutexGuard<'_, BudgetState> {
@@ -102,152 +121,68 @@ impl Budget {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Decides who of those that wait can go on. Dropping what is returned gives it back, so that must
-    /// not happen under the lock.
-    fn serve(
-        self: &Arc<Self>,
-        state: &mut BudgetState,
-    ) -> Vec<(oneshot::Sender<Granted>, Granted)> {
-        let mut served = Vec::new();
-        for holds in [false, true] {
-            let mut from = 0;
-            while let Some((place, next)) =
-                state.queue.next(holds, from, self.within_reach(state, holds, from))
-            {
-                let (share, expected) = (next.share, next.expected);
-                from = place + 1;
-                if let Some(room) = self.room(state, share, expected)
-                    && let Some(Waiter { wake, .. }) = state.queue.leave(share)
-                {
-                    served.push((wake, self.grant(state, share, room)));
-                }
-            }
-        }
-        served
+    /// The budget without its reserve.
+    fn pool(&self) -> usize {
+        self.total - self.total / RESERVE
     }
 
-    /// The most that there may be room for in a share from this place on, which holds something already or
-    /// does not.
-    fn within_reach(&self, state: &BudgetState, holds: bool, from: usize) -> usize {
-        let free = self.total.saturating_sub(state.used);
-        match holds {
-            true if state.queue.in_need().is_some() => 0,
-            true => free,
-            false if from > 0 && state.let_nobody_pass().is_some() => self.own(state),
-            false if state.used == 0 => usize::MAX,
-            false => free.max(self.own(state)),
+    /// The most bytes that a page may take now.
+    fn room(&self, state: &BudgetState, page: RoomRequest) -> usize {
+        let oldest = state.waiters.first_key_value().map(|(_, waiter)| waiter);
+        match oldest {
+            Some(_) if page.held > 0 => 0,
+            Some(waiter) if waiter.has_priority => self.reserve(state, page),
+            _ => self.room_without_waiters(state, page),
         }
     }
 
-    /// What a share that holds nothing gets in any case.
-    fn own(&self, state: &BudgetState) -> usize {
-        self.total / OWN / state.shares.max(1)
-    }
-
-    /// The room for a page of a share, if there is any.
-    fn room(&self, state: &BudgetState, share: u64, expected: Expected) -> Option<PageGrant> {
+    fn room_without_waiters(&self, state: &BudgetState, page: RoomRequest) -> usize {
         visit();
-        let free = self.total.saturating_sub(state.used);
-        let in_use = state.in_use.get(&share).copied().unwrap_or(0);
-        let in_need = state.queue.in_need().is_some_and(|needy| needy != share);
-        if in_need && in_use > 0 {
-            return None;
-        }
-        let part = if in_need { PART_IN_NEED } else { PART };
-        let fair = (free / part).saturating_sub(in_use);
-        // With empty hands one record is always fair; and where nothing is held at all, any is.
-        let alone = if state.used == 0 { usize::MAX } else { free };
-        let one = || Some(expected.single()).filter(|one| in_use == 0 && one.cost <= alone);
-        let own = || expected.within(self.own(state)).filter(|_| in_use == 0);
-        if state.let_nobody_pass().is_some_and(|needy| needy != share) {
-            return own();
-        }
-        expected.within(fair).or_else(one).or_else(own)
-    }
-
-    fn grant(self: &Arc<Self>, state: &mut BudgetState, share: u64, room: PageGrant) -> Granted {
-        state.used += room.cost;
-        *state.in_use.entry(share).or_default() += room.cost;
-        Granted {
-            limit: room.limit,
-            reservation: Reservation { budget: self.clone(), share, bytes: room.cost },
+        let others = state.used - page.reserved;
+        let free = self.pool().saturating_sub(others);
+        match page {
+            RoomRequest { held: 1.., .. } => (free / PART).saturating_sub(page.held),
+            // No record is too large for ever: it gets through when only small pages are held.
+            RoomRequest { is_single: true, .. } if others <= self.total / RESERVE => usize::MAX,
+            RoomRequest { is_single: true, .. } => free.max(self.reserve(state, page)),
+            RoomRequest { .. } => (free / PART).max(self.reserve(state, page)),
         }
     }
 
-    /// A stream has records that are expected to be like this: who waits for room for a first page
-    /// waited for a larger one.
-    fn learn(self: &Arc<Self>, stream: &Arc<str>, expected: Expected) {
-        let mut state = self.state();
-        let first = state.sizes.insert(stream.clone(), expected.record()).is_none();
-        if !first {
-            return;
+    /// One shard's part of the reserve.
+    fn reserve(&self, state: &BudgetState, page: RoomRequest) -> usize {
+        let part = self.total / RESERVE / state.shares.max(FEWEST_SHARES);
+        part.min(self.total.saturating_sub(state.used - page.reserved))
+    }
+
+    /// The waiter that can be served now: the oldest, or else the one that needs least.
+    fn next_waiter(&self, state: &BudgetState) -> Option<u64> {
+        let record = RoomRequest { reserved: 0, held: 0, is_single: true };
+        let (ticket, oldest) = state.waiters.first_key_value()?;
+        if oldest.need <= self.room_without_waiters(state, record) {
+            return Some(*ticket);
         }
-        state.queue.learn(stream, expected.record());
-        self.serve_all(state);
+        let (least, ticket) = state.needs.first()?;
+        (*least <= self.room(state, record)).then_some(*ticket)
     }
 
-    /// So many records of a page of the stream come in time: shards that are new begin with it.
-    fn comes_in_time(&self, stream: &Arc<str>, in_time: InTime) {
-        self.state().in_time.insert(stream.clone(), in_time);
-    }
-
-    /// A shard is done with its share: the others have more of their own.
-    fn end(self: &Arc<Self>) {
-        let mut state = self.state();
-        state.shares -= 1;
-        self.serve_all(state);
-    }
-
-    /// A share lets nobody pass that needs more than its own part, or does again. It counts while nobody has been
-    /// in need for longer.
-    fn insist(self: &Arc<Self>, share: u64, insists: bool) {
-        let mut state = self.state();
-        if insists && state.queue.in_need() == Some(share) {
-            state.insists = Some(share);
-        } else if state.insists == Some(share) {
-            state.insists = None;
-            self.serve_all(state);
+    /// Serves the waiters that there is room for, and releases the lock.
+    fn serve(&self, mut state: MutexGuard<'_, BudgetState>) {
+        let mut served = Vec::new();
+        while let Some(ticket) = self.next_waiter(&state)
+            && let Some(mut waiter) = state.dequeue(ticket)
+        {
+            waiter.reservation.resize(&mut state, waiter.need);
+            served.push(waiter);
         }
-    }
-
-    /// Someone does not wait any more.
-    fn leave(self: &Arc<Self>, share: u64) {
-        let mut state = self.state();
-        state.insists.take_if(|insists| *insists == share);
-        // It may have been the one in need, for whom others had to wait.
-        if state.queue.leave(share).is_some() {
-            self.serve_all(state);
-        }
-    }
-
-    /// A reservation of a share is `now` bytes, and was `before`. How many more the share may have.
-    fn change(self: &Arc<Self>, share: u64, before: usize, now: usize) -> usize {
-        let mut state = self.state();
-        state.used = state.used - before + now;
-        let in_use = state.in_use.entry(share).or_default();
-        *in_use = *in_use - before + now;
-        let in_use = *in_use;
-        if in_use == 0 {
-            state.in_use.remove(&share);
-        }
-        state.queue.holds(share, in_use);
-        let left = (self.total.saturating_sub(state.used) / PART).saturating_sub(in_use);
-        if now < before {
-            self.serve_all(state);
-        }
-        left
-    }
-
-    fn serve_all(self: &Arc<Self>, mut state: MutexGuard<'_, BudgetState>) {
-        let served = self.serve(&mut state);
+        // A grant that nobody waits for any more is dropped, which takes the lock.
         drop(state);
-        for (wake, granted) in served {
-            // Who does not wait any more gives it back as this is dropped.
-            let _ = wake.send(granted);
+        for Waiter { reservation, grant, .. } in served {
+            let _ = grant.send(reservation);
         }
     }
 
-    /// Bytes that are held, and reserved.
+    /// Bytes that are held or reserved.
     #[cfg(test)]
     pub(crate) fn used(&self) -> usize {
         self.state().used

@@ -76,6 +76,8 @@ pub struct Config {
     /// `LEASEHOLD_MEMORY_MB`: the memory to plan reads with, in MiB; by default the function's
     /// (`AWS_LAMBDA_FUNCTION_MEMORY_SIZE`), elsewhere 512.
     pub memory_mb: u32,
+    /// The memory of the Lambda function, which decides its CPU quota; `None` outside Lambda.
+    pub(crate) function_mb: Option<u32>,
 }
 
 /// The settings of the ready-made function.
@@ -135,7 +137,8 @@ impl Config {
         let mut run_time = Duration::from_secs(60);
         vars.read_into(&mut run_time, RUN.name, |text| RUN.time(text));
         let memory = vars.other(FUNCTION_MEMORY).and_then(|text| text.parse().ok());
-        let mut memory_mb = memory.unwrap_or(ASSUMED_MEMORY_MB).max(LEAST_MEMORY_MB);
+        let function_mb = memory.map(|memory: u32| memory.max(LEAST_MEMORY_MB));
+        let mut memory_mb = function_mb.unwrap_or(ASSUMED_MEMORY_MB);
         vars.read_into(&mut memory_mb, MEMORY.name, |text| MEMORY.number(text));
 
         let own = [RUN.check_time(run_time), MEMORY.check(memory_mb)];
@@ -147,7 +150,7 @@ impl Config {
         let subscriptions =
             streams?.into_iter().map(|stream| Subscription { stream, read: read.clone() });
         let subscriptions = subscriptions.collect();
-        Some(Self { subscriptions, run, table, on_failure, run_time, memory_mb })
+        Some(Self { subscriptions, run, table, on_failure, run_time, memory_mb, function_mb })
     }
 }
 
@@ -176,6 +179,7 @@ fn read_settings(vars: &mut EnvReader) -> ReadSettings {
     vars.read_into(&mut read.deaggregate, "DEAGGREGATE", |text| boolean(text).map(Some));
     vars.read_into(&mut read.pages.poll, POLL.name, |text| POLL.time(text));
     vars.read_into(&mut read.pages.share, "READ_SHARE", read_share);
+    vars.read_into(&mut read.pages.is_paced, "PACE_READS", boolean);
     read
 }
 

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::budget::Budget;
+use crate::capacity::Capacity;
 use crate::counters::Counters;
 use crate::handler::ErasedHandler;
 use crate::lease::{LeaseKey, LeaseStore, OwnerId};
@@ -131,6 +132,7 @@ pub(crate) struct Context {
     pub(crate) clock: SharedClock,
     pub(crate) counters: Arc<Counters>,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) capacity: Capacity,
     /// The calls that the process may die of.
     pub(crate) suspects: Suspects,
     pub(crate) stream: StreamName,

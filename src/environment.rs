@@ -9,6 +9,7 @@ use aws_config::identity::IdentityCache;
 
 use crate::broker::Broker;
 use crate::budget::Budget;
+use crate::capacity::Capacity;
 use crate::config::Config;
 use crate::destination;
 use crate::error::Error;
@@ -70,6 +71,7 @@ pub struct Environment {
     aws_for_handlers: SdkConfig,
     /// One for all brokers: they are in one process.
     memory: Arc<Budget>,
+    capacity: Capacity,
 }
 
 impl Environment {
@@ -98,7 +100,8 @@ impl Environment {
         let aws_for_handlers = aws.clone().into_builder().identity_cache(keys).build();
         let memory = f64::from(config.memory_mb) * 1024.0 * 1024.0;
         let memory = Budget::new((memory * READ_AHEAD) as usize);
-        Self { config, aws, aws_for_handlers, memory }
+        let capacity = config.function_mb.map(Capacity::of_function).unwrap_or_default();
+        Self { config, aws, aws_for_handlers, memory, capacity }
     }
 
     /// The settings.
@@ -128,7 +131,8 @@ impl Environment {
     /// A broker that keeps its leases in `store`, and reads nothing yet: see [`Broker::subscribe`]. The brokers of
     /// one environment share the memory that pages may take, unless [`Broker::read_ahead`] gives one its own.
     pub fn broker_on(&self, store: impl LeaseStore) -> Broker {
-        Broker::new(aws_sdk_kinesis::Client::new(&self.aws), store).within(self.memory.clone())
+        let broker = Broker::new(aws_sdk_kinesis::Client::new(&self.aws), store);
+        broker.within(self.memory.clone()).with_capacity(self.capacity.clone())
     }
 
     /// The lease store of the settings: the table, or the memory of this process.
@@ -140,7 +144,8 @@ impl Environment {
             );
             return Box::new(MemoryLeaseStore::new());
         };
-        Box::new(DynamoLeaseStore::new(aws_sdk_dynamodb::Client::new(&self.aws), table))
+        let store = DynamoLeaseStore::new(aws_sdk_dynamodb::Client::new(&self.aws), table);
+        Box::new(store.reporting(self.capacity.clone()))
     }
 
     /// The streams of the settings, and how each is read; what is given up goes where they say.

@@ -5,6 +5,8 @@
 
 #[cfg(feature = "json")]
 mod event;
+#[cfg(feature = "lambda-target")]
+mod writer;
 
 #[cfg(feature = "json")]
 pub(crate) use event::{Base64, EventSource};

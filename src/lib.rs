@@ -108,6 +108,7 @@ mod aws;
 mod backoff;
 mod broker;
 mod budget;
+mod capacity;
 #[cfg(feature = "cli")]
 pub mod cli;
 #[cfg(feature = "environment")]

@@ -4,6 +4,10 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+/// Lambda gives a function one vCPU for this much memory, and at most so many.
+const MB_PER_VCPU: usize = 1_769;
+const MOST_VCPUS: usize = 6;
+
 const VERSION: &str = concat!("shard-processor ", env!("CARGO_PKG_VERSION"));
 
 const HELP: &str =
@@ -35,8 +39,14 @@ fn main() -> ExitCode {
 }
 
 fn serve() -> Result<(), Box<dyn std::error::Error>> {
-    // Of several threads: handlers, which may block theirs, are called on others then.
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    // A multi-threaded runtime, so that handlers get threads of their own.
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let memory_mb = std::env::var("AWS_LAMBDA_FUNCTION_MEMORY_SIZE").ok();
+    if let Some(memory_mb) = memory_mb.and_then(|text| text.parse::<usize>().ok()) {
+        // Lambda shows two cores even to a function that has a fraction of one.
+        runtime.worker_threads(memory_mb.div_ceil(MB_PER_VCPU).clamp(1, MOST_VCPUS));
+    }
+    let runtime = runtime.enable_all().build()?;
     let served = runtime.block_on(leasehold::lambda::run_configured());
     // What still blocks a thread does not keep a process that was told to end.
     runtime.shutdown_background();

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 #[cfg(feature = "json")]
 use serde_json::json;
 
+use crate::capacity::CpuSpan;
 use crate::counters::{Counters, counted};
 #[cfg(feature = "json")]
 use crate::time::Timestamp;
@@ -24,7 +25,7 @@ pub(crate) const NO_VALUE: &str = "-";
 pub struct Metric {
     /// Its name.
     pub name: &'static str,
-    /// Its unit, as CloudWatch calls it: `Count`, `Bytes` or `Milliseconds`.
+    /// Its unit, as CloudWatch calls it: `Count`, `Bytes`, `Milliseconds` or `Percent`.
     pub unit: &'static str,
     /// How much it is.
     pub value: u64,
@@ -105,6 +106,9 @@ counted!(stream_metrics {
     /// The lag of the shard that is furthest behind, in milliseconds, whoever holds it, if anybody. It is the age of
     /// what was done last or, where nothing is left, of the last read. Known once a row shows it.
     lag_ms: Option<u64> = "LagMilliseconds" "Milliseconds", gauge: true;
+    /// The CPU time of the whole process since the last report, as a share of the function's quota. Near 100, more
+    /// memory is needed. Known in Lambda, for a run that has acquired a lease.
+    cpu_percent: Option<u64> = "CpuUtilization" "Percent", gauge: true;
 });
 
 impl StreamMetrics {
@@ -150,23 +154,32 @@ pub(crate) struct Meter {
     counters: Arc<Counters>,
     reported: StreamMetrics,
     is_first: bool,
+    cpu: Option<CpuSpan>,
 }
 
 impl Meter {
     pub(crate) fn new(stream: &str, namespace: Option<&str>, counters: Arc<Counters>) -> Self {
         let (stream, namespace) = (stream.to_owned(), namespace.map(str::to_owned));
         let reported = StreamMetrics { stream, namespace, ..Default::default() };
-        Self { counters, reported, is_first: true }
+        Self { counters, reported, is_first: true, cpu: None }
+    }
+
+    /// Reports CPU use too, if it is measured.
+    pub(crate) fn with_cpu(self, cpu: Option<CpuSpan>) -> Self {
+        Self { cpu, ..self }
     }
 
     /// What is new since the last time.
     pub(crate) fn report(&mut self) -> StreamMetrics {
         self.is_first = false;
+        // A run that only starts and leaves is busy all the time, which says nothing about the stream.
+        let has_worked = self.counters.taken.get() > 0;
         StreamMetrics {
             unread_shards: self.counters.unread.count(),
             paused: self.counters.is_paused.load(Ordering::Relaxed).then_some(1),
             leases_held: self.counters.held(),
             lag_ms: self.counters.lags.most(),
+            cpu_percent: self.cpu.as_mut().and_then(CpuSpan::lap).filter(|_| has_worked),
             ..self.reported.renewed(&self.counters)
         }
     }

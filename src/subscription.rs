@@ -93,7 +93,7 @@ impl Default for ReadSettings {
             batch_size: 100,
             batching_window: Duration::ZERO,
             filter: None,
-            pages: PageSettings { poll: Duration::from_secs(1), share: 1.0 },
+            pages: PageSettings { poll: Duration::from_secs(1), share: 1.0, is_paced: true },
             deaggregate: None,
             lanes: NonZeroUsize::MIN,
             failure: FailurePolicy::default(),
@@ -307,11 +307,18 @@ impl Subscription {
     }
 
     /// The part of what a shard serves that this reader may use: 0.01 to 1, the
-    /// default. A shard serves 5 reads and 2 MiB a second to all of its consumers together; with less
-    /// than 1 every read keeps to that part, with 1 reads are as fast as they can until the service
-    /// refuses one.
+    /// default. A shard serves 5 reads and 2 MiB a second to all of its consumers together.
     pub fn read_share(mut self, share: f64) -> Self {
         self.read.pages.share = share;
+        self
+    }
+
+    /// Whether reads keep to a shard's quota from the first call; `true` by default.
+    ///
+    /// Turn it off for a stand-in or a benchmark without quotas: a backlog is then read at full speed until a call is
+    /// throttled. A [`read_share`](Self::read_share) below 1 applies in any case.
+    pub fn pace_reads(mut self, pace: bool) -> Self {
+        self.read.pages.is_paced = pace;
         self
     }
 }

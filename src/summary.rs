@@ -110,6 +110,9 @@ macro_rules! summary {
             pub started_at: Option<Timestamp>,
             /// How long it took, in milliseconds.
             pub duration_ms: u64,
+            /// The CPU time of the process during the run, in percent of the function's quota. `None` outside
+            /// Lambda, or from an earlier release.
+            pub cpu_percent: Option<u64>,
             // A function of an earlier release has counted less.
             $($(#[$about])* $(#[$json])? #[serde(default)] pub $name: u64,)*
             /// Shards left to others.
@@ -139,6 +142,7 @@ macro_rules! summary {
                     reason,
                     started_at: None,
                     duration_ms: 0,
+                    cpu_percent: None,
                     $($name: counters.iter().map(|counters| counters.$name.get()).sum(),)*
                     left: 0,
                     stuck: false,

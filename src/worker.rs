@@ -136,6 +136,7 @@ impl Worker {
             keep: self.control.keep.clone(),
             claims: self.claims.clone(),
             counters: self.context.counters.clone(),
+            capacity: self.context.capacity.clone(),
             claim: None,
         };
         // A run that is dropped takes all of its tasks with it: nothing goes on without its keeper.

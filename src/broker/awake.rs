@@ -9,7 +9,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::runtime::Handle;
 
 /// How often a sleeping thread is woken.
 const EVERY: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ pub(crate) struct Awake {
 impl Awake {
     /// Begins. A runtime with one thread has nobody to wake.
     pub(crate) fn keep(runtime: Handle) -> Self {
-        if runtime.runtime_flavor() != RuntimeFlavor::MultiThread {
+        if runtime.metrics().num_workers() == 1 {
             return Self { _until_dropped: None };
         }
         let (sender, dropped) = channel::<()>();

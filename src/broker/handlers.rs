@@ -21,14 +21,27 @@ pub(super) fn runtime(given: Option<&Handle>) -> Handle {
     match given {
         Some(given) => given.clone(),
         None if current.runtime_flavor() != RuntimeFlavor::MultiThread => current,
-        None => OWN.get_or_init(build).as_ref().map_or(current, |own| own.handle().clone()),
+        None => {
+            own(|| std::thread::available_parallelism().map_or(1, usize::from).max(FEWEST_THREADS))
+        }
     }
 }
 
-fn build() -> Option<Runtime> {
-    let cores = std::thread::available_parallelism().map_or(1, Into::into);
+/// The same for handlers that never block their thread, in a process with less than one vCPU: a second thread would
+/// only add wake-ups.
+pub(crate) fn runtime_with_one_thread() -> Handle {
+    own(|| 1)
+}
+
+/// The runtime of this process. The first caller decides how many threads it has.
+fn own(threads: impl FnOnce() -> usize) -> Handle {
+    let own = OWN.get_or_init(|| build(threads()));
+    own.as_ref().map_or_else(Handle::current, |own| own.handle().clone())
+}
+
+fn build(threads: usize) -> Option<Runtime> {
     let built = Builder::new_multi_thread()
-        .worker_threads(cores.max(FEWEST_THREADS))
+        .worker_threads(threads)
         .thread_name("leasehold-handler")
         .enable_all()
         .build();

@@ -1,23 +1,51 @@
-//! What a page is expected to take, and how many records fit. Pure.
+//! What a page is expected to take, and how many records to request. Pure.
+//!
+//! A wrong estimate breaks no bound. It costs a call, and the quota for the records that were discarded.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::handler::ErasedHandler;
+use crate::stream::bound::PageBytes;
 
 /// The most records that Kinesis puts on one page.
-pub(crate) const MOST_RECORDS: u32 = 10_000;
+pub(super) const MOST_RECORDS: u32 = 10_000;
 
-/// The most bytes of payload that Kinesis puts on one page, and so that one record may have.
-const LARGEST_PAGE: usize = 10 * 1024 * 1024;
+/// The most bytes of payload that Kinesis puts on one page.
+const LARGEST_PAGE: usize = 10 << 20;
 
-/// The least that is expected of a shard that has nothing new: something may just have come in.
-const LITTLE: usize = 32 * 1024;
+/// A shard serves this much in a second. A larger page adds no throughput, and blocks other consumers for longer.
+const LARGE_PAGE: usize = 2 << 20;
 
-/// What is expected at the tip of a shard whose records nobody has seen: few are larger, whatever the stream takes.
-const ASSUMED: usize = 1024 * 1024;
+/// From this size on the call itself is a small part of a page's cost.
+const SMALL_PAGE: usize = 512 << 10;
 
-/// How many times as many records as the last page had the next one may have where memory is short: what
-/// is known of a few records says little of ten thousand.
-const GROWTH: u32 = 16;
+/// The size that is assumed for the records of a stream until one was read.
+const ASSUMED_RECORD: usize = 2 << 10;
 
-/// Base64 takes this many thousandths of what it stands for.
-const BASE64: usize = 1_334;
+/// What records take in memory while they are handled.
+#[derive(Clone)]
+pub(crate) struct PageCost {
+    pub(crate) handler: Arc<dyn ErasedHandler>,
+    /// How many batches of the page are handled at once.
+    pub(crate) lanes: usize,
+    pub(crate) batch_size: usize,
+}
+
+impl PageCost {
+    /// The records, and what the handler needs for one batch in each lane.
+    pub(crate) fn of(&self, page: PageBytes) -> usize {
+        let batch =
+            page.total.div_ceil(self.lanes).min(page.largest.saturating_mul(self.batch_size));
+        page.total.saturating_add(self.handler.memory(batch).saturating_mul(self.lanes))
+    }
+}
+
+impl fmt::Debug for PageCost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PageCost").field("lanes", &self.lanes).finish_non_exhaustive()
+    }
+}
 
 /// What a page was like.
 #[derive(Clone, Copy, Debug)]
@@ -25,88 +53,109 @@ pub(crate) struct PageSize {
     pub(crate) records: usize,
     /// What its records take in memory.
     pub(crate) bytes: usize,
-    /// How many it could have had.
+    /// The size of the first record that was discarded, if any was.
+    pub(crate) overflow: Option<usize>,
+    /// How many records it could have had.
     pub(crate) limit: u32,
     pub(crate) behind_ms: Option<u64>,
 }
 
-/// What the next page of a shard is expected to be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Expected {
-    /// Bytes of a record.
-    record: usize,
-    /// Whether this shard's own records were seen.
-    seen: bool,
-    /// Bytes of all that the shard has, if that is known to be little.
-    all: Option<usize>,
-    /// The most records to ask for, unless there is room for whatever comes.
-    most: u32,
+impl PageSize {
+    /// The size to expect of the next record, if the page says anything about it.
+    pub(super) fn record(self) -> Option<usize> {
+        self.bytes.checked_div(self.records).max(self.overflow).map(|size| size.max(1))
+    }
 }
 
-/// A page that there is room for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct PageGrant {
-    /// The most records that it may have.
-    pub(super) limit: u32,
-    /// What it is expected to take until it is decoded.
-    pub(super) cost: usize,
+/// What the shards of a stream have learned that is likely to hold for the others.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct StreamEstimate {
+    record: Option<usize>,
+    in_time: InTime,
+}
+
+impl StreamEstimate {
+    /// Includes what a shard has just learned. Large records are forgotten slowly, as every shard that expects too
+    /// little wastes a page.
+    pub(super) fn update(&mut self, shard: Expected) {
+        self.record = shard.seen.max(self.record.map(|record| record - record / 8));
+        self.in_time = shard.in_time;
+    }
+}
+
+/// What the next page of a shard is expected to be.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Expected {
+    /// The record size of the shard's last page that had any.
+    seen: Option<usize>,
+    /// The record size that decides the `Limit`. It falls gradually after large records.
+    record: Option<usize>,
+    /// The size of the last page, if it reached the tip: the next one is expected to be like it.
+    at_tip: Option<usize>,
+    in_time: InTime,
 }
 
 impl Expected {
-    /// Of a shard of which nothing has been read, in a stream that takes records of so many bytes, if it tells.
-    pub(super) fn first(largest: Option<usize>) -> Self {
-        let record = largest.unwrap_or(LARGEST_PAGE).clamp(1, LARGEST_PAGE);
-        Self { record, seen: false, all: None, most: GROWTH }
+    /// Of a shard that has not been read yet.
+    pub(super) fn first(stream: StreamEstimate) -> Self {
+        Self { seen: None, record: None, at_tip: None, in_time: stream.in_time }
     }
 
-    /// Where none of the shard's own records were seen, they are as large as its stream's others.
-    pub(super) fn like(self, others: usize) -> Self {
-        if self.seen { self } else { Self { record: others, ..self } }
+    /// Uses the stream's record size if the shard has had no record yet.
+    pub(super) fn or_like(self, stream: impl FnOnce() -> StreamEstimate) -> Self {
+        Self { record: self.record.or_else(|| stream().record), ..self }
     }
 
-    /// After a page like this.
-    pub(super) fn after(self, page: PageSize) -> Self {
-        let at_tip = page.behind_ms == Some(0) && page.records < page.limit as usize;
-        let records = u32::try_from(page.records).unwrap_or(MOST_RECORDS).clamp(1, MOST_RECORDS);
-        let most = (GROWTH * records).min(MOST_RECORDS);
-        // Sizes vary: a page of small records does not at once make one forget the large ones.
-        let before = if self.seen { self.record / 4 * 3 } else { 0 };
-        let (record, seen) = match page.bytes.checked_div(page.records) {
-            Some(mean) => (mean.max(before).clamp(1, LARGEST_PAGE), true),
-            None => (self.record, self.seen),
-        };
-        let one = if seen { record } else { record.min(ASSUMED) };
-        let all = at_tip.then(|| (2 * page.bytes).max(one).max(LITTLE));
-        Self { record, seen, all, most }
-    }
-
-    /// Bytes of a record.
-    pub(super) fn record(self) -> usize {
-        self.record
-    }
-
-    /// As much as may be taken for `bytes`; `None` if that is not even one record.
-    pub(super) fn within(self, bytes: usize) -> Option<PageGrant> {
-        let whole = self.page(MOST_RECORDS);
-        if decoding(LARGEST_PAGE, self.record) <= bytes {
-            return Some(whole);
+    /// The estimate after this page.
+    pub(super) fn after(mut self, page: PageSize) -> Self {
+        let is_at_tip = page.behind_ms == Some(0) && page.records < page.limit as usize;
+        self.at_tip = is_at_tip.then_some(page.bytes);
+        if let Some(size) = page.record() {
+            self.seen = Some(size);
+            self.record = Some(size.max(self.record.unwrap_or(0) / 2));
         }
-        let by_body = bytes / thousandths(self.record, 2 * BASE64).max(1);
-        let by_record = bytes.saturating_sub(thousandths(self.record, BASE64))
-            / thousandths(self.record, 1_000 + BASE64).max(1);
-        let limit = u32::try_from(by_body.min(by_record)).unwrap_or(MOST_RECORDS).min(self.most);
-        (limit > 0).then(|| self.page(limit))
+        self.in_time.came(page);
+        self
     }
 
-    /// A page of one record.
-    pub(super) fn single(self) -> PageGrant {
-        self.page(1)
+    /// A page of at most `limit` records did not arrive in time.
+    pub(super) fn cut_short(&mut self, limit: u32) {
+        self.in_time.cut_short(limit);
     }
 
-    fn page(self, limit: u32) -> PageGrant {
-        let payload = self.record.saturating_mul(limit as usize).min(LARGEST_PAGE);
-        let payload = self.all.map_or(payload, |all| all.min(payload));
-        PageGrant { limit, cost: decoding(payload, self.record.min(payload)).max(1) }
+    /// The room without which no call is made: for one more record like the last, if the shard is known to have one.
+    pub(super) fn need(self, cost: &PageCost) -> usize {
+        let record = self.seen.filter(|_| self.at_tip.is_none());
+        record.map_or(1, |record| self.reservation(record, cost))
+    }
+
+    /// The `Limit` of a page that may take `room` bytes, and how many bytes to reserve for it. With many shards, each
+    /// with an `even_share` of the budget, pages are smaller so that every shard has its turn sooner.
+    pub(super) fn page(self, room: usize, even_share: usize, cost: &PageCost) -> (u32, usize) {
+        let bytes = |records: usize| records.saturating_mul(self.record()).min(LARGEST_PAGE);
+        let full = (even_share.clamp(SMALL_PAGE, LARGE_PAGE) / self.record()).max(cost.batch_size);
+        // The largest number that fits, by bisection: a handler's memory need not grow in proportion.
+        let (mut limit, mut too_many) = (1, full.min(MOST_RECORDS as usize) + 1);
+        while too_many - limit > 1 {
+            let middle = usize::midpoint(limit, too_many);
+            match self.reservation(bytes(middle), cost) <= room {
+                true => limit = middle,
+                false => too_many = middle,
+            }
+        }
+        let limit = self.in_time.limit(limit as u32);
+        let expected = bytes(limit as usize).min(self.at_tip.unwrap_or(usize::MAX));
+        (limit, self.reservation(expected, cost))
+    }
+
+    fn record(self) -> usize {
+        self.record.unwrap_or(ASSUMED_RECORD)
+    }
+
+    /// What to reserve for records of `bytes` in all: a third more, since a record arrives as base64 and sizes vary.
+    fn reservation(self, bytes: usize, cost: &PageCost) -> usize {
+        let padded = |bytes: usize| bytes.div_ceil(3).saturating_mul(4);
+        cost.of(PageBytes { total: padded(bytes), largest: padded(self.record().min(bytes)) })
     }
 }
 
@@ -120,38 +169,24 @@ pub(super) struct InTime(Option<u32>);
 
 impl InTime {
     /// How many records to ask for, where there is room for so many.
-    pub(super) fn limit(self, room: u32) -> u32 {
+    fn limit(self, room: u32) -> u32 {
         self.0.map_or(room, |most| most.min(room))
     }
 
     /// A page of at most so many records did not come in time.
-    pub(super) fn cut_short(&mut self, limit: u32) {
+    fn cut_short(&mut self, limit: u32) {
         self.0 = Some((limit / 2).max(1));
     }
 
-    /// A page came; says whether more may come in time than before.
-    pub(super) fn came(&mut self, page: PageSize) -> bool {
-        let Some(most) = self.0 else { return false };
+    /// A page arrived in time.
+    fn came(&mut self, page: PageSize) {
+        let Some(most) = self.0 else { return };
         if page.limit < most || page.records < most as usize {
-            return false;
+            return;
         }
         let more = most + (most / 8).max(1);
         self.0 = Some(more).filter(|more| *more < MOST_RECORDS);
-        true
     }
-}
-
-/// What a page takes while it is decoded. Its body comes in pieces, which are then put together: it is
-/// there twice. Then each record is taken out, decoded, and stays: there are the body, what is decoded,
-/// and the base64 of one record.
-fn decoding(payload: usize, record: usize) -> usize {
-    let coming = thousandths(payload, 2 * BASE64);
-    let decoded = thousandths(payload, 1_000 + BASE64) + thousandths(record, BASE64);
-    coming.max(decoded)
-}
-
-fn thousandths(bytes: usize, factor: usize) -> usize {
-    bytes.saturating_mul(factor) / 1_000
 }
 
 #[cfg(test)]
@@ -174,19 +209,22 @@ mod tests {
         let page = |records: u32, limit| PageSize {
             records: records as usize,
             bytes: 1,
+            overflow: None,
             limit,
             behind_ms: Some(9),
         };
-        assert!(!in_time.came(page(0, 1)), "a page that is not full says nothing");
+        in_time.came(page(0, 1));
+        assert_eq!(in_time.limit(MOST_RECORDS), 1, "a page that is not full says nothing");
         let mut pages = 0;
         while in_time != InTime::default() {
             let limit = in_time.limit(MOST_RECORDS);
-            assert!(in_time.came(page(limit, limit)));
+            in_time.came(page(limit, limit));
             let grown = in_time.limit(MOST_RECORDS);
             assert!(grown > limit && grown <= limit + (limit / 8).max(1), "{limit} {grown}");
             pages += 1;
         }
         assert!((50..100).contains(&pages), "{pages}");
-        assert!(!in_time.came(page(9, 9)));
+        in_time.came(page(9, 9));
+        assert_eq!(in_time, InTime::default());
     }
 }

@@ -1,183 +1,162 @@
-//! What one shard has of the budget.
+//! One shard's access to the budget.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::sync::oneshot::Receiver;
-use tokio::sync::oneshot::error::RecvError;
 use tokio::time::timeout;
 
-use super::estimate::{Expected, InTime, PageSize};
-use super::queue::Waiter;
-use super::{Budget, Granted};
+use super::estimate::{Expected, PageCost, PageSize};
+use super::reservation::Holder;
+use super::{Budget, PageAllowance, Reservation, RoomRequest, Waiter};
 
-/// How long who waits lets others pass, and then does not: at first, and at most.
-const TURNS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(80));
+/// How long a waiter has priority, and then does not: at first, and at most.
+const TURNS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(80));
+
+/// How often a shard that waits to read ahead checks whether other shards have released memory.
+const RECHECK: Duration = Duration::from_secs(1);
 
 /// The share of one shard.
 #[derive(Debug)]
 pub(crate) struct Share {
-    budget: Arc<Budget>,
-    number: u64,
+    holder: Arc<Holder>,
     stream: Arc<str>,
     expected: Expected,
-    /// What comes in time.
-    in_time: InTime,
 }
 
 impl Share {
-    pub(super) fn new(
-        budget: Arc<Budget>,
-        number: u64,
-        stream: Arc<str>,
-        expected: Expected,
-        in_time: InTime,
-    ) -> Self {
-        Self { budget, number, stream, expected, in_time }
+    pub(super) fn new(budget: &Arc<Budget>, stream: Arc<str>) -> Self {
+        let of_stream = budget.state().streams.get(&stream).copied().unwrap_or_default();
+        Self { holder: Holder::new(budget), stream, expected: Expected::first(of_stream) }
     }
 
     /// Whether nothing of the shard is in memory.
     pub(crate) fn holds_nothing(&self) -> bool {
-        !self.budget.state().in_use.contains_key(&self.number)
+        self.holder.held() == 0
     }
 
-    /// Room for nothing yet.
+    /// A reservation of no bytes.
     pub(crate) fn nothing(&self) -> Reservation {
-        Reservation { budget: self.budget.clone(), share: self.number, bytes: 0 }
+        self.holder.reservation()
     }
 
-    /// Waits for room for the next page, and says so before if it has to. May be dropped at any await.
-    pub(crate) async fn room(&self, waits: impl Fn()) -> Granted {
+    /// Waits for room for the next record, and calls `waits` first if it has to. May be dropped at any await.
+    pub(crate) async fn room(&self, cost: &PageCost, waits: impl Fn()) -> Reservation {
+        let mut reservation = self.nothing();
         loop {
-            let (place, granted) = match self.try_room() {
-                Ok(granted) => return self.in_time(granted),
-                Err(waiting) => waiting,
-            };
+            let released = self.holder.released.notified();
+            let (need, held) = (self.expected.need(cost), self.holder.held());
+            // Reading ahead in ever smaller pages would waste calls.
+            let worthwhile = need.max(held / 2);
+            if self.available(true) >= worthwhile && reservation.try_grow(need, need, true) >= need
+            {
+                return reservation;
+            }
             waits();
-            let granted = self.served(granted).await;
-            drop(place);
-            // The budget outlives its shares, and forgets nobody: there is always an answer.
-            if let Ok(granted) = granted {
-                return self.in_time(granted);
+            if held > 0 {
+                let _ = timeout(RECHECK, released).await;
+            } else if let Some(granted) = self.wait_in_queue(need).await {
+                return granted;
             }
         }
     }
 
-    /// Waits to be served. Who is passed all the time lets nobody pass every other time.
-    async fn served(&self, mut granted: Receiver<Granted>) -> Result<Granted, RecvError> {
-        let (mut turn, mut insists) = (TURNS.0, false);
+    fn available(&self, is_single: bool) -> usize {
+        let budget = &self.holder.budget;
+        let state = budget.state();
+        budget.room(&state, RoomRequest { reserved: 0, held: self.holder.held(), is_single })
+    }
+
+    async fn wait_in_queue(&self, need: usize) -> Option<Reservation> {
+        let budget = &*self.holder.budget;
+        let (grant, mut granted) = oneshot::channel();
+        let waiter = Waiter { need, has_priority: true, reservation: self.nothing(), grant };
+        let ticket = Ticket { budget, number: budget.state().enqueue(waiter) };
+        let (mut turn, mut has_priority) = (TURNS.0, true);
         loop {
+            ticket.set_priority(has_priority);
             if let Ok(granted) = timeout(turn, &mut granted).await {
-                return granted;
+                return granted.ok();
             }
-            insists = !insists;
-            self.budget.insist(self.number, insists);
-            if !insists {
+            has_priority = !has_priority;
+            if has_priority {
                 turn = (2 * turn).min(TURNS.1);
             }
         }
     }
 
-    fn in_time(&self, granted: Granted) -> Granted {
-        Granted { limit: self.in_time.limit(granted.limit), ..granted }
+    /// Grows the room for one record to a whole page, as far as is fair. Returns the page's `Limit`, too.
+    pub(crate) fn page(
+        &self,
+        mut reservation: Reservation,
+        cost: &PageCost,
+    ) -> (u32, PageAllowance) {
+        let room = reservation.try_grow(0, 0, false);
+        let budget = &self.holder.budget;
+        let even_share = budget.total / budget.state().shares;
+        let (limit, bytes) = self.expected().page(room, even_share, cost);
+        reservation.try_grow(0, bytes, false);
+        (limit, PageAllowance::new(reservation, cost.clone()))
     }
 
-    /// A page of at most so many records did not come in time.
+    /// What is expected of this shard; until it has had records, they are assumed to be like the stream's.
+    fn expected(&self) -> Expected {
+        let budget = &self.holder.budget;
+        self.expected
+            .or_like(|| budget.state().streams.get(&self.stream).copied().unwrap_or_default())
+    }
+
+    /// A page of at most `limit` records did not arrive in time.
     pub(crate) fn cut_short(&mut self, limit: u32) {
-        self.in_time.cut_short(limit);
-        self.budget.comes_in_time(&self.stream, self.in_time);
-    }
-
-    /// Takes room, or a place among those who wait.
-    fn try_room(&self) -> Result<Granted, (Ticket<'_>, oneshot::Receiver<Granted>)> {
-        let mut state = self.budget.state();
-        let others = state.sizes.get(&self.stream).copied();
-        let expected = others.map_or(self.expected, |others| self.expected.like(others));
-        if let Some(room) = self.budget.room(&state, self.number, expected) {
-            return Ok(self.budget.grant(&mut state, self.number, room));
-        }
-        let (wake, granted) = oneshot::channel();
-        let (share, stream) = (self.number, self.stream.clone());
-        let in_use = state.in_use.get(&share).copied().unwrap_or_default();
-        state.queue.join(Waiter { share, stream, expected, in_use, wake });
-        Err((Ticket { budget: &self.budget, share }, granted))
+        self.expected.cut_short(limit);
+        self.publish();
     }
 
     /// The shard had a page like this.
     pub(crate) fn saw(&mut self, page: PageSize) {
-        self.expected = self.expected.after(page);
-        if page.records > 0 {
-            self.budget.learn(&self.stream, self.expected);
+        if page.record().is_none() {
+            self.expected = self.expected.after(page);
+        } else {
+            self.expected = self.expected().after(page);
+            self.publish();
         }
-        if self.in_time.came(page) {
-            self.budget.comes_in_time(&self.stream, self.in_time);
-        }
+    }
+
+    fn publish(&self) {
+        let mut state = self.holder.budget.state();
+        state.streams.entry(self.stream.clone()).or_default().update(self.expected);
     }
 }
 
 impl Drop for Share {
+    /// The other shards' parts of the reserve grow.
     fn drop(&mut self) {
-        self.budget.end();
+        let mut state = self.holder.budget.state();
+        state.shares -= 1;
+        self.holder.budget.serve(state);
     }
 }
 
-/// A place among those who wait, given up when dropped.
+/// A place in the queue, which is given up when this is dropped.
 struct Ticket<'a> {
-    budget: &'a Arc<Budget>,
-    share: u64,
+    budget: &'a Budget,
+    number: u64,
+}
+
+impl Ticket<'_> {
+    fn set_priority(&self, has_priority: bool) {
+        let mut state = self.budget.state();
+        if let Some(waiter) = state.waiters.get_mut(&self.number) {
+            waiter.has_priority = has_priority;
+        }
+        self.budget.serve(state);
+    }
 }
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        self.budget.leave(self.share);
-    }
-}
-
-/// Bytes reserved; given back when dropped.
-#[derive(Debug)]
-pub(crate) struct Reservation {
-    pub(super) budget: Arc<Budget>,
-    pub(super) share: u64,
-    pub(super) bytes: usize,
-}
-
-impl Reservation {
-    /// The page is here, decoded, and holds `bytes`. How many more there is room for in this shard.
-    pub(crate) fn settle(&mut self, bytes: usize) -> usize {
-        let before = std::mem::replace(&mut self.bytes, bytes);
-        self.budget.change(self.share, before, bytes)
-    }
-
-    /// Parts with so many bytes of it, for who holds as much of the page.
-    pub(crate) fn split(&mut self, bytes: usize) -> Self {
-        let mut part = self.empty();
-        part.bytes = bytes.min(self.bytes);
-        self.bytes -= part.bytes;
-        part
-    }
-
-    /// Another one of the same shard, of nothing yet.
-    pub(crate) fn empty(&self) -> Self {
-        Self { budget: self.budget.clone(), share: self.share, bytes: 0 }
-    }
-
-    /// One of no budget that matters.
-    #[cfg(test)]
-    pub(crate) fn nothing() -> Self {
-        Self { budget: Budget::new(1), share: 0, bytes: 0 }
-    }
-
-    /// How many bytes it is.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        if self.bytes > 0 {
-            self.budget.change(self.share, self.bytes, 0);
-        }
+        let mut state = self.budget.state();
+        state.dequeue(self.number);
+        self.budget.serve(state);
     }
 }

@@ -1,4 +1,4 @@
-//! The budget by itself; `tests/memory.rs` has whole runs.
+//! The budget by itself. `tests/broker/limits.rs` has whole runs.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -9,37 +9,69 @@ use tokio::time::{sleep, timeout};
 
 use super::estimate::MOST_RECORDS;
 use super::*;
+use crate::handler::Count;
+use crate::stream::bound::{PageBytes, PageMemory};
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// A share of a stream whose records were this large so far: the last page was full.
+fn cost() -> PageCost {
+    PageCost { handler: Arc::new(Count), lanes: 1, batch_size: 100 }
+}
+
+/// The share of a shard with a backlog of records of this size.
 fn share(budget: &Arc<Budget>, record: usize) -> Share {
-    let mut share = budget.share("orders", None);
+    let mut share = budget.share(&format!("a stream of {record} bytes"));
     share.saw(full(record));
     share
 }
 
 fn full(record: usize) -> PageSize {
-    PageSize { records: 1_000, bytes: 1_000 * record, limit: 1_000, behind_ms: Some(9) }
+    PageSize { records: 9, bytes: 9 * record, overflow: None, limit: 9, behind_ms: Some(9) }
 }
 
-/// Room at once, settled for as many records of this size as it is for.
-fn page(share: &Share, record: usize) -> Option<(u32, Reservation)> {
-    let Granted { limit, mut reservation } = share.room(|| {}).now_or_never()?;
-    reservation.settle((limit as usize * record).min(10 * MIB));
-    Some((limit, reservation))
+const EMPTY: PageSize =
+    PageSize { records: 0, bytes: 0, overflow: None, limit: 100, behind_ms: Some(0) };
+
+async fn room(share: &Share) -> Reservation {
+    share.room(&cost(), || {}).await
+}
+
+fn limit(share: &Share) -> u32 {
+    share.page(room(share).now_or_never().unwrap(), &cost()).0
+}
+
+/// Fetches as many of the `backlog`'s records as a reply has and as fit.
+fn fetch(share: &Share, room: Reservation, backlog: &[usize]) -> (PageSize, Reservation) {
+    let (limit, allowance) = share.page(room, &cost());
+    let (mut size, mut records, mut overflow) = (PageBytes::default(), 0, None);
+    for record in backlog.iter().take(limit as usize) {
+        if records > 0 && size.total + record > 10 * MIB {
+            break;
+        }
+        if !allowance.try_fit(size.with(*record)) {
+            overflow = Some(*record);
+            break;
+        }
+        (size, records) = (size.with(*record), records + 1);
+    }
+    let mut reservation = allowance.take().unwrap();
+    reservation.settle(size.total);
+    let behind_ms = overflow.is_none().then_some(u64::from(records < backlog.len()));
+    (PageSize { records, bytes: size.total, overflow, limit, behind_ms }, reservation)
+}
+
+/// A page of records of this size, if there is room at once; and how many it has.
+fn page(share: &Share, record: usize) -> Option<(usize, Reservation)> {
+    let (page, reservation) = fetch(share, room(share).now_or_never()?, &[record; 10_000]);
+    Some((page.records, reservation))
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_there_is_plenty_pages_are_full() {
+async fn with_plenty_of_memory_a_page_has_a_second_of_the_quota_or_a_batch() {
     let budget = Budget::new(300 * MIB);
-    let mut share = budget.share("orders", None);
-    let first = share.room(|| {}).now_or_never().unwrap();
-    assert_eq!(first.limit, MOST_RECORDS, "even the first, of which nothing is known");
-    drop(first);
-    share.saw(full(KIB));
-    assert_eq!(page(&share, KIB).unwrap().0, MOST_RECORDS);
+    let limits = [100, KIB, MIB].map(|record| limit(&share(&budget, record)));
+    assert_eq!(limits, [MOST_RECORDS, 2_048, 100]);
     assert_eq!(budget.used(), 0);
 }
 
@@ -48,21 +80,30 @@ async fn where_there_is_plenty_pages_are_full() {
 async fn a_page_has_no_more_records_than_there_is_room_for() {
     let budget = Budget::new(64 * MIB);
     let share = share(&budget, MIB);
-    let (limit, in_use) = page(&share, MIB).unwrap();
-    assert_eq!(limit, 2, "an eighth of it all holds two while they are decoded");
-    assert_eq!(budget.used(), 2 * MIB);
-    let ahead: Vec<_> = std::iter::from_fn(|| page(&share, MIB)).collect();
-    assert_eq!(
-        ahead.iter().map(|(limit, _)| *limit).collect::<Vec<_>>(),
-        [1, 1],
-        "that is its part"
-    );
-    drop((in_use, ahead));
+    let (records, held) = page(&share, MIB).unwrap();
+    assert_eq!((records, budget.used()), (5, 5 * MIB), "7 MiB hold five as base64");
+    assert!(page(&share, MIB).is_none(), "that is its part");
+    let mut ahead = Box::pin(room(&share));
+    assert!((&mut ahead).now_or_never().is_none());
+    drop(held);
+    drop(ahead.now_or_never().expect("its own page was released"));
     assert_eq!(budget.used(), 0);
 }
 
-/// §read-ahead-in-bounds: 16 shards with 10 MiB pages run in 128 MB, though none of them ever gives back
-/// a page.
+/// §read-ahead-in-bounds: one record of 200 B, and then records of 480 kB.
+#[tokio::test(start_paused = true)]
+async fn a_page_that_is_larger_than_expected_is_truncated() {
+    let budget = Budget::new(16 * MIB);
+    let mut share = share(&budget, 200);
+    let (first, held) = fetch(&share, room(&share).await, &[480_000; 16]);
+    assert_eq!((first.records, first.overflow), (3, Some(480_000)));
+    share.saw(first);
+    drop(held);
+    let (second, _held) = fetch(&share, room(&share).await, &[480_000; 13]);
+    assert_eq!((second.records, second.overflow), (2, None), "the estimate has caught up");
+}
+
+/// §read-ahead-in-bounds: 16 shards with 10 MiB pages run in 128 MB, though none of them ever releases a page.
 #[tokio::test(start_paused = true)]
 async fn sixteen_stuck_shards_leave_room_for_one_more() {
     let budget = Budget::new(64 * MIB);
@@ -76,7 +117,7 @@ async fn sixteen_stuck_shards_leave_room_for_one_more() {
     assert!(budget.used() < 64 * MIB);
     let share = share(&budget, MIB);
     for _ in 0..100 {
-        assert!(page(&share, MIB).is_some(), "and goes on, page by page");
+        assert!(page(&share, MIB).is_some_and(|(records, _)| records > 0));
     }
 }
 
@@ -85,168 +126,104 @@ async fn sixteen_stuck_shards_leave_room_for_one_more() {
 async fn a_record_that_is_larger_than_the_budget_gets_its_turn_alone() {
     let budget = Budget::new(MIB);
     let (one, other) = (share(&budget, 10 * MIB), share(&budget, 10 * MIB));
-    let (limit, in_use) = page(&one, 10 * MIB).unwrap();
-    assert_eq!((limit, budget.used()), (1, 10 * MIB));
-    let mut waiting = Box::pin(other.room(|| {}));
+    let (records, held) = page(&one, 10 * MIB).unwrap();
+    assert_eq!((records, budget.used()), (1, 10 * MIB));
+    let mut waiting = Box::pin(room(&other));
     assert!((&mut waiting).now_or_never().is_none());
-    drop(in_use);
-    assert_eq!(waiting.now_or_never().expect("its turn").limit, 1);
+    assert!(budget.shortfall() > Some(20.0));
+    drop(held);
+    assert!(waiting.now_or_never().expect("its turn").bytes() > 10 * MIB);
+    assert_eq!(budget.shortfall(), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_holds_nothing_goes_before_who_reads_ahead() {
+async fn a_shard_that_holds_nothing_goes_before_one_that_reads_ahead() {
     let budget = Budget::new(64 * MIB);
     let (large, small) = (share(&budget, 10 * MIB), share(&budget, KIB));
-    let filler = share(&budget, 10 * MIB);
-    let filled: Vec<_> = std::iter::once(page(&filler, 10 * MIB).unwrap()).collect();
-    let (_, mine) = page(&small, KIB).unwrap();
-    let others: Vec<_> =
-        (0..2).map(|_| page(&share(&budget, 10 * MIB), 10 * MIB).unwrap()).collect();
-    let mut needy = Box::pin(large.room(|| {}));
+    let mut filled: Vec<_> =
+        (0..5).map(|_| page(&share(&budget, 10 * MIB), 10 * MIB).unwrap()).collect();
+    let (_, mine) = fetch(&small, room(&small).await, &[KIB]);
+    let mut needy = Box::pin(room(&large));
     assert!((&mut needy).now_or_never().is_none(), "less is free than its record takes");
     assert!(page(&small, KIB).is_none(), "no reading ahead meanwhile");
-    assert!(page(&share(&budget, KIB), KIB).is_some(), "a shard with empty hands goes on");
-    drop(filled);
-    assert_eq!(needy.now_or_never().expect("it adds up").limit, 1);
+    assert!(page(&share(&budget, KIB), KIB).is_some(), "small records are still read");
+    filled.pop();
+    assert!(needy.now_or_never().is_some());
     assert!(page(&small, KIB).is_some());
-    drop((mine, others));
+    drop(mine);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_leaves_while_waiting_holds_up_nobody() {
+async fn a_waiter_that_leaves_holds_up_nobody() {
     let budget = Budget::new(MIB);
     let (one, other, small) =
         (share(&budget, 10 * MIB), share(&budget, 10 * MIB), share(&budget, 100 * KIB));
-    let (_, in_use) = page(&one, 10 * MIB).unwrap();
-    let mut leaving = Box::pin(other.room(|| {}));
-    let mut staying = Box::pin(small.room(|| {}));
+    let (_, held) = page(&one, 10 * MIB).unwrap();
+    let (mut leaving, mut staying) = (Box::pin(room(&other)), Box::pin(room(&small)));
     assert!((&mut leaving).now_or_never().is_none() && (&mut staying).now_or_never().is_none());
     drop(leaving);
-    drop(in_use);
+    drop(held);
     drop(staying.now_or_never().expect("there is room again"));
     assert_eq!(budget.used(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn room_that_was_granted_to_who_left_is_given_back() {
+async fn room_that_was_granted_to_a_waiter_that_left_is_released() {
     let budget = Budget::new(MIB);
     let (one, other) = (share(&budget, 10 * MIB), share(&budget, 10 * MIB));
-    let (_, in_use) = page(&one, 10 * MIB).unwrap();
-    let mut waiting = Box::pin(other.room(|| {}));
+    let (_, held) = page(&one, 10 * MIB).unwrap();
+    let mut waiting = Box::pin(room(&other));
     assert!((&mut waiting).now_or_never().is_none());
-    drop(in_use);
-    assert!(budget.used() > 0, "it was served, and has not looked");
+    drop(held);
+    assert!(budget.used() > 0, "it was served, and has not been polled");
     drop(waiting);
     assert_eq!(budget.used(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_one_shard_learns_of_the_records_all_know() {
+async fn shards_without_records_use_the_estimate_of_their_stream() {
     let budget = Budget::new(64 * MIB);
-    let (mut one, other, third) =
-        (budget.share("orders", None), budget.share("orders", None), budget.share("orders", None));
-    let first = one.room(|| {}).now_or_never().unwrap();
-    assert_eq!(first.limit, 1, "a record may be of 10 MiB");
-    let mut waiting = Box::pin(other.room(|| {}));
-    let mut another = Box::pin(third.room(|| {}));
-    assert!((&mut waiting).now_or_never().is_none(), "one of them is all that fits");
-    assert!((&mut another).now_or_never().is_none());
-    one.saw(full(KIB));
-    let second = waiting.now_or_never().expect("no need to wait any more");
-    let third = another.now_or_never().expect("no need to wait any more");
-    assert!(second.limit > 10 && third.limit > 10, "{second:?} {third:?}");
-    drop((first, second, third));
-    assert!(
-        budget.share("orders", None).room(|| {}).now_or_never().unwrap().limit > 10,
-        "later ones too"
-    );
-    assert_eq!(budget.share("others", None).room(|| {}).now_or_never().unwrap().limit, 1);
-}
-
-/// Four shards of another stream are stuck, in a function of 128 MB.
-#[tokio::test(start_paused = true)]
-async fn a_stream_that_was_never_read_needs_room_for_a_record_as_it_may_have() {
-    let budget = Budget::new(60 * MIB);
-    let stuck = [7, 6, 6, 5].map(|mib| {
-        let mut in_use = share(&budget, KIB).room(|| {}).now_or_never().unwrap().reservation;
-        in_use.settle(mib * MIB);
-        in_use
-    });
-    let share = |largest| budget.share("clicks", largest);
-    let fallback = share(None);
-    assert!(fallback.room(|| {}).now_or_never().is_none(), "it may have 10 MiB");
-    let quiet: Vec<_> = (0..9).map(|_| share(Some(MIB))).collect();
-    let first: Vec<_> = quiet.iter().map(|share| share.room(|| {}).now_or_never()).collect();
-    assert!(first.iter().all(Option::is_some), "several at once");
-    assert!(fallback.holds_nothing() && !quiet[0].holds_nothing());
-    drop(stuck);
+    let (mut one, mut quiet) = (budget.share("orders"), budget.share("orders"));
+    quiet.saw(EMPTY);
+    assert_eq!(limit(&quiet), 1_024);
+    one.saw(full(MIB));
+    assert_eq!([limit(&quiet), limit(&budget.share("orders"))], [5, 5]);
+    assert_eq!(limit(&budget.share("others")), 1_024);
+    quiet.saw(full(KIB));
+    assert_eq!(limit(&quiet), 10, "one page of small records does not erase the large ones");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_others_learn_of_the_records_holds_for_who_has_seen_none_too() {
-    let budget = Budget::new(64 * MIB);
-    let (mut other, mut quiet) = (budget.share("orders", None), budget.share("orders", None));
-    quiet.saw(PageSize { records: 0, bytes: 0, limit: 1, behind_ms: Some(9) });
-    assert_eq!(quiet.room(|| {}).now_or_never().unwrap().limit, 1);
-    other.saw(full(KIB));
-    assert_eq!(quiet.room(|| {}).now_or_never().unwrap().limit, 16);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_page_that_was_larger_than_expected_is_paid_back_by_the_next() {
-    let budget = Budget::new(MIB);
-    let (one, other) = (share(&budget, 100 * KIB), share(&budget, 100 * KIB));
-    let mut overdrawn = one.room(|| {}).now_or_never().unwrap().reservation;
-    overdrawn.settle(10 * MIB);
-    assert!(page(&other, 100 * KIB).is_none());
-    assert!(page(&share(&budget, KIB), KIB).is_some(), "small pages are read all the same");
-    drop(overdrawn);
-    assert_eq!(budget.used(), 0);
-    assert!(page(&other, 100 * KIB).is_some());
-}
-
-#[tokio::test(start_paused = true)]
-async fn who_waits_goes_on_when_others_have_ended_and_its_own_part_is_larger() {
-    let budget = Budget::new(MIB);
-    let (stuck, waits) = (share(&budget, 100 * KIB), share(&budget, 10 * KIB));
-    let others: Vec<_> = (0..98).map(|_| budget.share("orders", None)).collect();
-    let mut overdrawn = stuck.room(|| {}).now_or_never().unwrap().reservation;
-    overdrawn.settle(10 * MIB);
-    let mut waiting = Box::pin(waits.room(|| {}));
-    assert!((&mut waiting).now_or_never().is_none(), "a hundredth of a quarter is too little");
+async fn a_waiter_goes_on_when_others_have_ended_and_its_part_of_the_reserve_is_larger() {
+    let budget = Budget::new(8 * MIB);
+    let (stuck, waits) = (share(&budget, KIB), share(&budget, 20 * KIB));
+    let others: Vec<_> = (0..98).map(|_| budget.share("orders")).collect();
+    let mut held = stuck.nothing();
+    held.settle(7 * MIB);
+    let mut waiting = Box::pin(room(&waits));
+    assert!((&mut waiting).now_or_never().is_none(), "a hundredth of the reserve is too little");
     drop(others);
     assert!(waiting.now_or_never().is_some());
 }
 
+/// §within-the-limits: a burst after silence takes one call.
 #[tokio::test(start_paused = true)]
-async fn a_shard_at_its_tip_reserves_little() {
-    let budget = Budget::new(64 * MIB);
+async fn a_shard_at_its_tip_reserves_little_and_keeps_its_limit() {
+    let budget = Budget::new(57 * MIB);
     let mut share = share(&budget, KIB);
-    share.saw(PageSize { records: 0, bytes: 0, limit: 100, behind_ms: Some(0) });
-    let granted = share.room(|| {}).now_or_never().unwrap();
-    assert!(budget.used() < 100 * KIB, "{}", budget.used());
-    assert_eq!(granted.limit, 16);
+    share.saw(EMPTY);
+    let quiet = share.page(room(&share).await, &cost());
+    assert!(budget.used() < KIB, "{}", budget.used());
+    drop(quiet);
+    let (burst, _held) = fetch(&share, room(&share).await, &[KIB; 500]);
+    assert_eq!((burst.records, burst.behind_ms), (500, Some(0)));
 }
 
-#[tokio::test(start_paused = true)]
-async fn where_memory_is_short_pages_grow_step_by_step() {
-    let budget = Budget::new(64 * MIB);
-    let mut share = budget.share("orders", None);
-    let mut limits = Vec::new();
-    for _ in 0..5 {
-        let limit = share.room(|| {}).now_or_never().unwrap().limit;
-        let records = limit as usize;
-        share.saw(PageSize { records, bytes: records * 200, limit, behind_ms: Some(9) });
-        limits.push(limit);
-    }
-    assert_eq!(limits, [1, 16, 256, 4_096, MOST_RECORDS]);
-}
-
-/// Twenty others with a backlog, each call of which takes a second: they hold what one record needs.
+/// Twenty others with a backlog, whose calls take a second each, hold what one large record needs.
 #[tokio::test(start_paused = true)]
 async fn a_large_record_is_not_passed_for_ever() {
     for is_stuck in [false, true] {
-        let budget = Budget::new(40 * MIB);
+        let budget = Budget::new(24 * MIB);
         let stuck = is_stuck.then(|| page(&share(&budget, 10 * MIB), 10 * MIB).unwrap());
         let pages = Arc::new(AtomicUsize::new(0));
         let mut others = JoinSet::new();
@@ -255,8 +232,7 @@ async fn a_large_record_is_not_passed_for_ever() {
             others.spawn(async move {
                 sleep(Duration::from_millis(50 * number)).await;
                 loop {
-                    let mut granted = share.room(|| {}).await;
-                    granted.reservation.settle(2 * MIB);
+                    let _held = fetch(&share, room(&share).await, &[MIB; 9]);
                     sleep(Duration::from_secs(1)).await;
                     pages.fetch_add(1, Ordering::SeqCst);
                 }
@@ -264,12 +240,47 @@ async fn a_large_record_is_not_passed_for_ever() {
         }
         sleep(Duration::from_secs(5)).await;
         let large = share(&budget, 10 * MIB);
-        let served = timeout(Duration::from_secs(60), large.room(|| {})).await;
+        let served = timeout(Duration::from_secs(60), room(&large)).await;
         assert_eq!(served.is_ok(), !is_stuck);
         drop(served);
         let before = pages.load(Ordering::SeqCst);
-        let _ = timeout(Duration::from_secs(600), large.room(|| {})).await;
+        let _ = timeout(Duration::from_secs(600), room(&large)).await;
+        sleep(Duration::from_secs(10)).await;
         assert!(pages.load(Ordering::SeqCst) > before + 50, "the others go on");
         drop(stuck);
+    }
+}
+
+/// §read-ahead-in-bounds: the budget of a 128 MB function.
+#[tokio::test(start_paused = true)]
+async fn any_mix_of_sizes_on_any_shards_is_read_within_the_budget() {
+    for seed in 0..40 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let budget = Budget::new(57 * MIB);
+        let mut shards = JoinSet::new();
+        for _ in 0..rng.usize(1..=64) {
+            let (budget, mut rng) = (budget.clone(), rng.fork());
+            shards.spawn(async move {
+                let mut backlog = Vec::new();
+                for _ in 0..rng.usize(1..6) {
+                    let most = rng.choice([200, 5 * KIB, 500 * KIB, 10 * MIB]).unwrap();
+                    backlog.extend((0..rng.usize(1..20)).map(|_| rng.usize(most / 2..=most)));
+                }
+                let (mut share, mut handling) = (budget.share("orders"), JoinSet::new());
+                while !backlog.is_empty() {
+                    let room = room(&share).await;
+                    sleep(Duration::from_millis(rng.u64(..30))).await;
+                    let (page, held) = fetch(&share, room, &backlog);
+                    assert!(budget.used() <= 57 * MIB, "seed {seed}: {}", budget.used());
+                    share.saw(page);
+                    backlog.drain(..page.records);
+                    let call = sleep(Duration::from_millis(rng.u64(..3_000)));
+                    handling.spawn(call.map(|()| drop(held)));
+                }
+                handling.join_all().await;
+            });
+        }
+        timeout(Duration::from_secs(3_600), shards.join_all()).await.expect("every record is read");
+        assert_eq!(budget.used(), 0, "seed {seed}");
     }
 }

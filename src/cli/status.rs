@@ -21,6 +21,9 @@ const LAG_YELLOW: i64 = 60_000;
 const LAG_RED: i64 = 900_000;
 const LAG_FULL: f64 = 86_400_000.0;
 
+/// From this share of its CPU quota on, in percent, a run is shown in red.
+const CPU_RED: u64 = 85;
+
 /// With less than this left of a lease, in milliseconds, a renewal is overdue.
 const RENEWAL_OVERDUE: i64 = 5_000;
 
@@ -72,9 +75,14 @@ fn heading(stream: &StreamStatus) -> Vec<String> {
     let lag = lag
         .map(|lag| format!("  max lag {}", lag_style(lag).apply_to(span(lag))))
         .unwrap_or_default();
+    let cpu = stream.shards.iter().filter_map(|shard| shard.owner_cpu_percent).max();
+    let cpu = cpu.map(|percent| {
+        let colour = if percent < CPU_RED { Style::new().green() } else { Style::new().red() };
+        format!("  max CPU {}", colour.apply_to(format!("{percent}%")))
+    });
     let at = Timestamp::from_secs(stream.at.as_millis() / 1_000);
     let mut lines = vec![
-        format!("{}{lag}  {}", style(name).bold(), style(at).dim()),
+        format!("{}{lag}{}  {}", style(name).bold(), cpu.unwrap_or_default(), style(at).dim()),
         format!(
             "{}: {}",
             count(stream.shards.len(), "shard"),
@@ -191,6 +199,7 @@ mod tests {
             state: ShardState::Held,
             closed: false,
             owner: Some("8f14e45f-ceea-467f-a0e6-1c2b3d4e5f60/0123".to_owned()),
+            owner_cpu_percent: Some(42),
             expires_in_ms: Some(8_200),
             releases_at: None,
             claimed_by: None,
@@ -229,7 +238,7 @@ mod tests {
         };
         let drawn = |lines| render(&stream, Screen { columns: 80, lines, all: false }).join("\n");
         let expected = "\
-orders  max lag 2h00m  1970-01-02T00:00:00Z
+orders  max lag 2h00m  max CPU 42%  1970-01-02T00:00:00Z
 1000 shards: 1 failed, 999 held by 1 run
 
 SHARD  STATE   OWNER     LEASE      CHECKPOINT  AGE    LAG          NOTE

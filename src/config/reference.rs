@@ -146,8 +146,7 @@ const SETTINGS: &[SettingDoc] = &[
         "`true`, `false`",
         Is("false"),
         "Once a record is given up, later records of its partition key go to the same destination, in \
-         order and unhandled, until the key is removed from the attribute `parked` of the shard's row. \
-         Other keys go on.",
+         order and unhandled, until `leasehold unpark` releases the key. Other keys go on.",
     ),
     text(
         "ON_FAILURE",
@@ -163,6 +162,13 @@ const SETTINGS: &[SettingDoc] = &[
         Is("1"),
         "The part of a shard's 5 reads and 2 MiB a second that may be used. Less than 1 leaves the rest \
          to other consumers.",
+    ),
+    text(
+        "PACE_READS",
+        "`true`, `false`",
+        Is("true"),
+        "Keep to a shard's read quota from the first call. Turn it off only for stand-ins and benchmarks: a \
+         backlog is then read at full speed until a call is throttled.",
     ),
     number(
         &MARGIN,

@@ -57,7 +57,8 @@ fn millis_of(duration: Duration) -> u128 {
 fn what_is_left_out_has_its_default() {
     let FunctionConfig { config, handler, target_timeout } = read(&[]).unwrap();
     assert_eq!((handler, target_timeout), (HandlerSetting::Count, None));
-    let Config { subscriptions, run, table, on_failure, run_time, memory_mb } = config;
+    let Config { subscriptions, run, table, on_failure, run_time, memory_mb, function_mb } = config;
+    assert_eq!(function_mb, None);
     assert_eq!(subscriptions.len(), 1);
     let orders = Subscription::new(StreamName::parse("orders").unwrap());
     assert_eq!(format!("{:?}", subscriptions[0]), format!("{orders:?}"));

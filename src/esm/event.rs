@@ -4,7 +4,10 @@ use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Serialize, Serializer};
 
+#[cfg(feature = "lambda-target")]
+use super::writer::EntryWriter;
 use crate::record::{Record, SequenceNumber};
+use crate::time::Timestamp;
 
 /// Bytes that are written as base64, piece by piece: no second copy of the payload is made.
 #[derive(Clone, Copy)]
@@ -35,7 +38,14 @@ impl<'a> EventSource<'a> {
         Event { records: Entries { place: self, records } }
     }
 
+    /// Writes entries without serde.
+    #[cfg(feature = "lambda-target")]
+    pub(crate) fn writer(&self) -> Result<EntryWriter, serde_json::Error> {
+        EntryWriter::new(self.shard, self.identity_arn, self.region, self.stream_arn)
+    }
+
     /// A record's entry in an event.
+    #[cfg(test)]
     pub(crate) fn entry(&self, record: &'a Record) -> impl Serialize + use<'a> {
         self.entry_with(record, &record.data)
     }
@@ -53,7 +63,7 @@ impl<'a> EventSource<'a> {
                 sequence_number: &record.sequence,
                 sub_sequence: record.sub_sequence,
                 data: Base64(data),
-                arrived_at: record.arrived_at.map(|at| at.as_millis() as f64 / 1000.0),
+                arrived_at: record.arrived_at.map(epoch_seconds),
             },
             event_source: "aws:kinesis",
             event_version: "1.0",
@@ -64,6 +74,10 @@ impl<'a> EventSource<'a> {
             event_source_arn: self.stream_arn,
         }
     }
+}
+
+pub(super) fn epoch_seconds(time: Timestamp) -> f64 {
+    time.as_millis() as f64 / 1000.0
 }
 
 /// A whole event.

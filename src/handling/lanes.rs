@@ -14,7 +14,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::item::{Disposition, Item};
 use crate::budget::Reservation;
 use crate::budget::memory::PartMemory;
-use crate::handler::ErasedHandler;
 use crate::keeping::watermark::Mark;
 use crate::record::Record;
 use crate::record::kpl::Users;
@@ -209,7 +208,8 @@ impl Lanes {
         if all_are_used { u32::MAX } else { self.most.load(Ordering::Relaxed) }
     }
 
-    fn used(&self) -> usize {
+    /// How many lanes the next page is divided among.
+    pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 
@@ -220,12 +220,6 @@ impl Lanes {
         self.lanes[0].emptied.notified().await;
         self.lanes[0].ahead.send_replace(NOTHING);
         self.used.store(self.lanes.len(), Ordering::Relaxed);
-    }
-
-    /// How many bytes of records take while they are handled: each lane's part of them at the same time.
-    pub(crate) fn memory(&self, bytes: usize, handler: &dyn ErasedHandler) -> usize {
-        let lanes = self.used();
-        bytes + lanes * handler.memory(bytes.div_ceil(lanes))
     }
 
     /// Waits until some lane has taken in all that it was sent. So one page is read ahead, and a lane that

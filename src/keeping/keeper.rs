@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::tenure::Tenure;
 use crate::backoff::Backoff;
+use crate::capacity::{Capacity, Permit};
 use crate::counters::Counters;
 use crate::lease::{CLAIM_DURATION, Checkpoint, Claim, Edit, Standing};
 use crate::lease::{FENCE_AFTER, Hold, Lease, LeaseStore, RENEWAL_INTERVAL};
@@ -30,6 +31,9 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_m
 
 /// How often the fence is looked at between renewals.
 const FENCE_LOOK: Duration = Duration::from_millis(500);
+
+/// Renewals start together at multiples of this, which divides their interval. Only a lease's first one is early.
+const RENEWAL_TICK: Duration = Duration::from_secs(1);
 
 /// A claim that ends sooner than this is not worth an answer.
 const ABOUT_TO_END: Duration = Duration::from_millis(200);
@@ -97,6 +101,7 @@ pub(crate) struct Keeper {
     /// Who decides about claims.
     pub(crate) claims: mpsc::UnboundedSender<ClaimSeen>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) capacity: Capacity,
     /// The claim that the last renewal showed.
     pub(crate) claim: Option<Claim>,
 }
@@ -125,8 +130,9 @@ impl Keeper {
         let _and_no_longer = WorkEnds(self.tenure.clone());
         let order = loop {
             // A suspended machine may have stopped the clock of the timers: the fence is looked at often.
-            let due = self.tenure.renewed_at() + RENEWAL_INTERVAL;
-            let look = Instant::now() + FENCE_LOOK;
+            let ticks = self.capacity.ticks();
+            let due = ticks.before(self.tenure.renewed_at() + RENEWAL_INTERVAL, RENEWAL_TICK);
+            let look = ticks.before(Instant::now() + FENCE_LOOK, FENCE_LOOK);
             tokio::select! {
                 biased;
                 order = &mut orders => break order.unwrap_or(Order::Abandon),
@@ -168,6 +174,11 @@ impl Keeper {
     async fn renew(&mut self, orders: &mut oneshot::Receiver<Order>) -> Renewal {
         let mut backoff = Backoff::new(RETRY.0, RETRY.1);
         let mut last_error = None;
+        let _permit = tokio::select! {
+            biased;
+            permit = self.admitted() => permit,
+            order = &mut *orders => return Renewal::Ordered(order.unwrap_or(Order::Abandon)),
+        };
         // A try whose reply is lost may have been applied: each one writes the same, and the lease
         // counts from the first.
         let sent = Moment::now(&*self.clock);
@@ -222,6 +233,11 @@ impl Keeper {
         }
     }
 
+    /// Waits for this write's turn, but not beyond the fence. Its timeout starts afterwards.
+    async fn admitted(&self) -> Option<Permit> {
+        timeout(self.tenure.until_fence(), self.capacity.admit_lease_write()).await.ok().flatten()
+    }
+
     /// A claim is shown to an owner by the reply to its renewal.
     fn look_for_a_claim(&mut self, row: &Row) {
         let soon = self.store.now() + ABOUT_TO_END;
@@ -249,6 +265,7 @@ impl Keeper {
         let mut backoff = Backoff::new(RETRY.0, RETRY.1);
         let (mut last_error, mut is_unanswered) = (None, false);
         let end = self.end.clone();
+        let _permit = end.run_until_cancelled(self.admitted()).await;
         let (standing, _) = self.tenure.standing();
         loop {
             let left = self.tenure.until_fence();
@@ -392,8 +409,10 @@ impl Keeper {
     fn fence(&self, last_error: Option<StoreError>) -> LeaseEnd {
         self.tenure.lose();
         let reason = last_error.as_ref().map(ToString::to_string);
+        let hint =
+            self.capacity.overload_hint().map(|hint| format!("; {hint}")).unwrap_or_default();
         let text = format!(
-            "the lease {} was given up: no renewal was applied for {} ms ({})",
+            "the lease {} was given up: no renewal was applied for {} ms ({}){hint}",
             self.lease.key(),
             FENCE_AFTER.as_millis(),
             reason.as_deref().unwrap_or("the process was not running")

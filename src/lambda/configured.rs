@@ -3,6 +3,8 @@
 use std::future::ready;
 
 use super::{Function, serve_function};
+use crate::broker::handlers::runtime_with_one_thread;
+use crate::capacity::MB_PER_VCPU;
 use crate::config::FunctionConfig;
 use crate::environment::Environment;
 use crate::error::Error;
@@ -15,9 +17,12 @@ use crate::error::Error;
 pub async fn run_configured() -> Result<(), Error> {
     serve_function(FunctionConfig::from_env().map(|function| {
         let FunctionConfig { config, handler, target_timeout } = function;
-        let handler =
-            move |env: &Environment| handler.build(target_timeout, env.aws_for_handlers());
-        Function::new(config, move |env| ready(env.broker(handler(&env))))
+        let is_small = config.function_mb.is_some_and(|memory_mb| memory_mb <= MB_PER_VCPU);
+        let broker = move |env: &Environment| {
+            let broker = env.broker(handler.build(target_timeout, env.aws_for_handlers()))?;
+            Ok(if is_small { broker.handlers_on(runtime_with_one_thread()) } else { broker })
+        };
+        Function::new(config, move |env| ready(broker(&env)))
     }))
     .await
 }

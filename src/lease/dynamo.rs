@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use aws_sdk_dynamodb::Client;
-use aws_sdk_dynamodb::config::{Builder, Config, Region};
+use aws_sdk_dynamodb::config::{Region, StalledStreamProtectionConfig};
 use aws_sdk_dynamodb::operation::batch_get_item::BatchGetItemOutput;
 use aws_sdk_dynamodb::operation::update_item::UpdateItemError;
 use aws_sdk_dynamodb::operation::update_item::builders::UpdateItemFluentBuilder;
@@ -29,8 +29,10 @@ use self::codec::{DynamoItem, KEY};
 use self::expression::Expression;
 use self::fault::TableCall;
 use self::offset::ServerOffset;
+use super::load::load_edit;
 use super::{Attributes, Change, Condition, LeaseKey, LeaseStore, Row, StoreError, Update};
 use crate::aws::{DateSeen, DateWatch, Keys, SdkFailure, no_retries, region_text, timeouts};
+use crate::capacity::Capacity;
 use crate::time::{Moment, SharedClock, SystemClock, Timestamp};
 
 /// The time that a call may take. One attempt each: whoever holds a lease tries again by itself.
@@ -71,11 +73,12 @@ const READ_BACKOFF: Duration = Duration::from_millis(50);
 pub struct DynamoLeaseStore {
     table: String,
     given: Client,
-    client: Client,
+    clients: TableClients,
     keys: Keys,
     clock: SharedClock,
     corrected: bool,
     offset: Arc<Mutex<ServerOffset>>,
+    capacity: Capacity,
 }
 
 impl DynamoLeaseStore {
@@ -86,20 +89,26 @@ impl DynamoLeaseStore {
         let keys = Keys::kept_in(client.config().identity_cache());
         Self {
             table: table.into(),
-            client: watched(&client, &keys, &clock, &offset),
+            clients: watched(&client, &keys, &clock, &offset),
             keys,
             given: client,
             clock,
             corrected: true,
             offset,
+            capacity: Capacity::default(),
         }
+    }
+
+    /// Reports the use of this CPU quota in the rows whose leases it writes.
+    pub(crate) fn reporting(self, capacity: Capacity) -> Self {
+        Self { capacity, ..self }
     }
 
     /// Takes the time from `clock` instead of the system's.
     #[must_use]
     pub fn clock(mut self, clock: SharedClock) -> Self {
         self.offset = Arc::default();
-        self.client = watched(&self.given, &self.keys, &clock, &self.offset);
+        self.clients = watched(&self.given, &self.keys, &clock, &self.offset);
         self.clock = clock;
         self
     }
@@ -113,16 +122,13 @@ impl DynamoLeaseStore {
     }
 
     fn call<'a>(&'a self, action: &'static str, key: Option<&'a LeaseKey>) -> TableCall<'a> {
-        let region = region_text(self.client.config().region().map(Region::as_ref));
+        let region = region_text(self.given.config().region().map(Region::as_ref));
         TableCall { action, table: &self.table, key: key.map(LeaseKey::as_str), region }
     }
 
-    /// What a call has in its own way.
-    fn patience(&self) -> Builder {
-        match lock(&self.offset).is_known() {
-            true => Config::builder(),
-            false => Config::builder().timeout_config(timeouts(FIRST_CALL_TIMEOUT)),
-        }
+    /// The client for the next call. Overriding the timeout in each call would rebuild its configuration each time.
+    fn client(&self) -> &Client {
+        if lock(&self.offset).is_known() { &self.clients.usual } else { &self.clients.first }
     }
 
     /// Reads up to [`KEYS_PER_CALL`] rows. Keys that the service leaves unread are asked for again for a
@@ -154,8 +160,8 @@ impl DynamoLeaseStore {
         let wanted =
             KeysAndAttributes::builder().consistent_read(true).set_keys(Some(wanted.collect()));
         let wanted = wanted.build().map_err(|error| call.unbuilt(&error))?;
-        let request = self.client.batch_get_item().request_items(&self.table, wanted);
-        let send = || request.clone().customize().config_override(self.patience()).send();
+        let send =
+            || self.client().batch_get_item().request_items(&self.table, wanted.clone()).send();
         self.keys.signed(send).await.map_err(|error| call.failed(&SdkFailure::of(&error)))
     }
 
@@ -174,13 +180,10 @@ impl DynamoLeaseStore {
     /// Reads a stream's own row, which every run does every few seconds: by a call of its own, so that no other
     /// row is in its way.
     async fn read_one(&self, key: &LeaseKey) -> Result<Option<Attributes>, StoreError> {
-        let request = self
-            .client
-            .get_item()
-            .table_name(&self.table)
-            .key(KEY, codec::string(key.as_str()))
-            .consistent_read(true);
-        let send = || request.clone().customize().config_override(self.patience()).send();
+        let send = || {
+            let request = self.client().get_item().table_name(&self.table);
+            request.key(KEY, codec::string(key.as_str())).consistent_read(true).send()
+        };
         let sent = self.keys.signed(send).await;
         let call = self.call("GetItem", Some(key));
         let answer = sent.map_err(|error| call.failed(&SdkFailure::of(&error)))?;
@@ -206,26 +209,37 @@ impl DynamoLeaseStore {
         Err(self.call("UpdateItem", Some(key)).untimely(wrong_by))
     }
 
-    fn update_item(&self, key: &LeaseKey, expression: &Expression) -> UpdateItemFluentBuilder {
-        self.client
+    fn update_item(&self, key: &LeaseKey, expression: Expression) -> UpdateItemFluentBuilder {
+        let (condition, update) = (expression.condition(), expression.update());
+        let (names, values) = expression.into_placeholders();
+        self.client()
             .update_item()
             .table_name(&self.table)
             .key(KEY, codec::string(key.as_str()))
-            .set_expression_attribute_names(expression.names())
-            .set_expression_attribute_values(expression.values())
-            .set_condition_expression(expression.condition())
-            .set_update_expression(expression.update())
+            .set_expression_attribute_names(names)
+            .set_expression_attribute_values(values)
+            .set_condition_expression(condition)
+            .set_update_expression(update)
             .return_values(ReturnValue::AllNew)
+            .return_values_on_condition_check_failure(ReturnValuesOnConditionCheckFailure::AllOld)
     }
 }
 
-/// A client of our own ways that tells `offset` what each reply says of the service's clock.
+/// Clients that differ only in their timeout.
+#[derive(Debug)]
+struct TableClients {
+    /// Used until the service has answered once.
+    first: Client,
+    usual: Client,
+}
+
+/// Clients like the `given` one that report the service's clock to `offset` with each reply.
 fn watched(
     given: &Client,
     keys: &Keys,
     clock: &SharedClock,
     offset: &Arc<Mutex<ServerOffset>>,
-) -> Client {
+) -> TableClients {
     let learned = Arc::clone(offset);
     let learn = move |seen: DateSeen| lock(&learned).learn(seen);
     let config = given
@@ -233,9 +247,12 @@ fn watched(
         .to_builder()
         .identity_cache(keys.clone())
         .retry_config(no_retries())
-        .timeout_config(timeouts(CALL_TIMEOUT))
+        // The timeouts are shorter than its grace period.
+        .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
         .interceptor(DateWatch::new(Arc::clone(clock), learn));
-    Client::from_conf(config.build())
+    let with =
+        |timeout| Client::from_conf(config.clone().timeout_config(timeouts(timeout)).build());
+    TableClients { first: with(FIRST_CALL_TIMEOUT), usual: with(CALL_TIMEOUT) }
 }
 
 fn lock(offset: &Mutex<ServerOffset>) -> MutexGuard<'_, ServerOffset> {
@@ -295,10 +312,13 @@ impl LeaseStore for DynamoLeaseStore {
         change: &Change,
     ) -> Result<Update, StoreError> {
         self.check_clock(key).await?;
-        let request = self
-            .update_item(key, &Expression::write(condition, change))
-            .return_values_on_condition_check_failure(ReturnValuesOnConditionCheckFailure::AllOld);
-        let send = || request.clone().customize().config_override(self.patience()).send();
+        let send = || {
+            let mut expression = Expression::write(condition, change);
+            if let Some((name, edit)) = load_edit(change, || self.capacity.cpu_percent()) {
+                expression.edit(name, &edit);
+            }
+            self.update_item(key, expression).send()
+        };
         let sent = self.keys.signed_within(SIGNING_A_WRITE, send).await;
         let error = match sent {
             Ok(answer) => {

@@ -17,11 +17,13 @@ mod edit;
 mod error;
 mod guarded;
 mod ids;
+#[cfg(feature = "dynamodb-lease")]
+pub(crate) mod load;
 mod memory;
 mod progress;
 pub mod protocol;
 mod row;
-mod rows;
+pub(crate) mod rows;
 mod stream;
 mod value;
 

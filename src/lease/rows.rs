@@ -75,7 +75,8 @@ pub(super) async fn open_stream<S: LeaseStore + ?Sized>(
     StreamRow::read(found.as_ref()).map_err(|odd| odd_row(store, key, &odd))
 }
 
-fn row<S: LeaseStore + ?Sized>(
+/// Decodes the row at `key`.
+pub(crate) fn row<S: LeaseStore + ?Sized>(
     store: &S,
     key: &LeaseKey,
     found: &Attributes,

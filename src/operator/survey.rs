@@ -6,7 +6,8 @@ use tokio::time::Instant;
 
 use super::paused::PauseState;
 use super::{Exit, Operator, ToolError, retry};
-use crate::lease::{LeaseKey, Row, StoreError, StoreErrorKind, StreamRow};
+use crate::lease::load::owner_cpu_percent;
+use crate::lease::{self, LeaseKey, Row, StoreError, StoreErrorKind, StreamRow};
 use crate::sharing::lineage::{LEAST_RETENTION, Lineage, Marks, Rows};
 use crate::sharing::opening::{known, same_stream};
 use crate::stream::{Shard, StreamDescription};
@@ -27,6 +28,8 @@ pub(crate) struct Survey {
     pub(super) shards: BTreeMap<String, Shard>,
     /// Of these shards, and of their parents that are no longer listed.
     pub(super) rows: RowsByShard,
+    /// The CPU use that the owners of shards have reported, in percent of their quota.
+    pub(super) cpu_percent: BTreeMap<String, u64>,
     /// Listed shards without a row that runs take for finished, as a descendant was begun (§parents-first).
     pub(super) presumed_done: BTreeSet<String>,
     pub(crate) opened_at: Option<Timestamp>,
@@ -61,10 +64,12 @@ impl Operator {
             .map_err(|other| ToolError::new(Exit::Refused, other.text()))?;
         let now = self.store.now();
         let ids = listed.iter().flat_map(|shard| shard.parents().chain([shard.id.as_str()]));
+        let (rows, cpu_percent) = self.rows_and_load(&ids.collect()).await?;
         let mut survey = Survey {
             key,
             description,
-            rows: self.rows(&ids.collect()).await?,
+            rows,
+            cpu_percent,
             shards: listed.iter().map(|shard| (shard.id.clone(), shard.clone())).collect(),
             presumed_done: BTreeSet::new(),
             opened_at: own.opened_at,
@@ -79,16 +84,27 @@ impl Operator {
 
     /// Reads these shards' rows. One that could not be read fails all (§unknown-is-not-absent).
     pub(super) async fn rows(&self, shards: &BTreeSet<&str>) -> Result<RowsByShard, ToolError> {
+        Ok(self.rows_and_load(shards).await?.0)
+    }
+
+    async fn rows_and_load(
+        &self,
+        shards: &BTreeSet<&str>,
+    ) -> Result<(RowsByShard, BTreeMap<String, u64>), ToolError> {
         let keys: Vec<_> = shards.iter().map(|shard| self.shard_key(shard)).collect();
         retry(|| async {
-            let mut rows = RowsByShard::new();
-            for (shard, row) in shards.iter().zip(self.store.rows(&keys).await?) {
-                match row.transpose() {
-                    Some(Err(error)) if error.kind() != StoreErrorKind::Row => return Err(error),
-                    row => rows.extend(row.map(|row| ((*shard).to_owned(), row))),
-                }
+            let (mut rows, mut load) = (RowsByShard::new(), BTreeMap::new());
+            for ((shard, key), found) in shards.iter().zip(&keys).zip(self.store.read(&keys).await?)
+            {
+                let Some(found) = found.transpose() else { continue };
+                let percent = found.as_ref().ok().and_then(owner_cpu_percent);
+                load.extend(percent.map(|percent| ((*shard).to_owned(), percent)));
+                match found.and_then(|found| lease::rows::row(&*self.store, key, &found)) {
+                    Err(error) if error.kind() != StoreErrorKind::Row => return Err(error),
+                    row => rows.insert((*shard).to_owned(), row),
+                };
             }
-            Ok(rows)
+            Ok((rows, load))
         })
         .await
     }

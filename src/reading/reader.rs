@@ -12,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::entries::{Sieve, Sifted};
 use self::troubles::Stall;
-use crate::budget::{PageSize, Reservation, Share};
+use crate::budget::{PageCost, PageSize, Reservation, Share};
+use crate::capacity::PageLoad;
 use crate::context::Context;
 use crate::handling::lanes::{Entry, Lanes};
 use crate::keeping::tenure::Tenure;
@@ -23,6 +24,7 @@ use crate::reading::opened::{Clocked, OpenStream};
 use crate::reading::start::Beginning;
 use crate::reading::until::Until;
 use crate::record::{HashRange, Record, SequenceNumber};
+use crate::stream::bound::{PageBound, PageBytes};
 use crate::stream::{Consumer, Onward, Opening, Pages, Retrieved, SourceError};
 use crate::time::Timestamp;
 
@@ -82,6 +84,8 @@ struct ReaderState {
     behind_ms: Option<u64>,
     /// Whether the last page had not all that there was.
     has_more: bool,
+    /// When the last page arrived, or reading began; and its size.
+    last_page: (Instant, usize),
     /// Whether a page has come.
     has_read: bool,
     /// What has gone wrong since the last page, and is being tried again.
@@ -128,11 +132,12 @@ impl Reader {
         ReaderState {
             sieve,
             began: self.opened.now(self.context.store.now()),
-            share: self.context.budget.share(stream.name(), self.opened.largest_record()),
+            share: self.context.budget.share(stream.name()),
             limit: 0,
             called: Instant::now(),
             behind_ms: None,
             has_more: false,
+            last_page: (Instant::now(), 0),
             has_read: false,
             stall: None,
             warned: None,
@@ -174,17 +179,38 @@ impl Reader {
         state: &mut ReaderState,
     ) -> Result<(Retrieved, Reservation), SourceError> {
         state.called = Instant::now();
-        // What comes without having waited for room has none yet.
-        let mut reservation = state.share.nothing();
+        // The end of a shard may be reported without a page, and so without room.
+        let (mut allowance, mut permit) = (None, None);
         let room = async {
-            let granted = self.room(state).await;
+            let (reservation, admitted) = self.room(state).await;
+            let (limit, page) = state.share.page(reservation, &self.page_cost());
             self.lanes.coming(state.has_more);
-            (state.called, state.limit) = (Instant::now(), granted.limit.min(self.lanes.most()));
-            reservation = granted.reservation;
-            state.limit
+            (state.called, state.limit) = (Instant::now(), limit.min(self.lanes.most()));
+            permit = admitted;
+            PageBound { limit: state.limit, memory: allowance.insert(Arc::new(page)).clone() }
         };
         let page = pages.next(pin!(room)).await?;
+        let reservation = allowance.and_then(|allowance| allowance.take());
+        let mut reservation = reservation.unwrap_or_else(|| state.share.nothing());
+        reservation.attach(self.context.capacity.page_arrived(permit, self.load(state, &page)));
+        state.last_page = (Instant::now(), page.size.total);
         Ok((page, reservation))
+    }
+
+    fn page_cost(&self) -> PageCost {
+        let (handler, batch_size) = (self.context.handler.clone(), self.context.read.batch_size);
+        PageCost { handler, lanes: self.lanes.used(), batch_size }
+    }
+
+    /// What a page shows of the shard's traffic.
+    fn load(&self, state: &ReaderState, page: &Retrieved) -> PageLoad {
+        let interval = state.last_page.0.elapsed();
+        let arrival = |record: Option<&Record>| record?.arrived_at;
+        let ends = arrival(page.records.first()).zip(arrival(page.records.last()));
+        // A page that reaches the tip has all that was written since the previous one.
+        let span = ends.filter(|_| page.more.is_some()).map(|(first, last)| last.since(first));
+        let (bytes, poll) = (page.size.total, self.context.read.pages.poll);
+        PageLoad { bytes, written_in: span.unwrap_or(interval), interval, poll }
     }
 
     /// Passes a page on. Says how the reading ends, if it does.
@@ -196,7 +222,8 @@ impl Reader {
         state: &mut ReaderState,
     ) -> Result<Option<ReadEnd>, SourceError> {
         self.look_at(state, &page);
-        let Retrieved { records, after, gap, behind_ms, read_to, at, onward, more, .. } = page;
+        let Retrieved { records, size, after, gap, behind_ms, read_to, at, onward, more, .. } =
+            page;
         if let Some(gap) = gap {
             self.behind_a_gap(state, &gap, records.first())?;
         }
@@ -207,8 +234,8 @@ impl Reader {
         let is_over = state.sieve.until.is_some_and(|until| until.is_over());
         let more = more.filter(|_| !is_over);
         state.has_more = more.is_some();
-        let size = entries.iter().map(Entry::size).sum::<usize>();
-        let left = reservation.settle(self.lanes.memory(size, &*self.context.handler));
+        let total = entries.iter().map(Entry::size).sum();
+        let left = reservation.settle(self.page_cost().of(PageBytes { total, ..size }));
         let room = if state.has_more { left } else { usize::MAX };
         let more_coming = more.is_some_and(|at| at <= Instant::now());
         self.lanes.send(entries, behind_ms, more_coming, room, reservation);
@@ -238,12 +265,13 @@ impl Reader {
     /// What a page shows, whatever its records are.
     fn look_at(&self, state: &mut ReaderState, page: &Retrieved) {
         let (records, behind_ms) = (page.records.len(), page.behind_ms);
-        tracing::debug!(records, bytes = page.size, behind_ms, "read a page");
+        let (bytes, overflow) = (page.size.total, page.overflow.map(|rest| rest.first_record));
+        tracing::debug!(records, bytes, overflow, behind_ms, "read a page");
         let is_clear = page.onward != Onward::Unclear;
         // What makes no sense says nothing of the next page's size either.
         if records > 0 || is_clear {
             (state.has_read, state.behind_ms) = (true, behind_ms);
-            state.share.saw(PageSize { records, bytes: page.size, limit: state.limit, behind_ms });
+            state.share.saw(PageSize { records, bytes, overflow, limit: state.limit, behind_ms });
         }
         let newest = page.records.last().map(|record| &record.sequence);
         if newest > page.after.as_ref() {

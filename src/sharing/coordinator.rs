@@ -28,6 +28,7 @@ use super::pause::is_paused;
 use super::plan::{Denials, Involvement, LookScope, Step};
 use super::take::{TakeAnswer, TakeResult, take};
 use super::trouble::{Trouble, of_rows, of_the_table, persist};
+use crate::capacity::LeaseCount;
 use crate::context::Context;
 use crate::keeping::keeper::ClaimSeen;
 use crate::lease::{Acquire, FAILED_AGAIN, OwnerId, StoreError, StoreErrorKind, Taken};
@@ -97,6 +98,7 @@ pub(crate) struct Coordinator {
     claims: JoinSet<ClaimResult>,
     workers: JoinSet<ShardReport>,
     controls: BTreeMap<Arc<str>, Control>,
+    leases: LeaseCount,
     claims_seen: (mpsc::UnboundedSender<ClaimSeen>, mpsc::UnboundedReceiver<ClaimSeen>),
     trouble: Arc<Trouble>,
     /// Looks that fail: told as it happens, and no error of the run's. What is, is a row that stays unread.
@@ -113,9 +115,10 @@ impl Coordinator {
     fn of(life: Life) -> Self {
         let (now, context) = (Instant::now(), life.spell());
         let (name, pages, run) = (&context.stream, &context.read.pages, &context.run);
+        let ticks = context.capacity.ticks();
         Self {
             life,
-            stream: context.source.consumer(name, pages, run.total, run.stop_when_caught_up),
+            stream: context.source.consumer(name, pages, run.total, run.stop_when_caught_up, ticks),
             knowledge: Knowledge::of_a_read_until(
                 context.read.window(),
                 Doubt::of_a_run(context.run.total),
@@ -141,6 +144,7 @@ impl Coordinator {
             claims: JoinSet::new(),
             workers: JoinSet::new(),
             controls: BTreeMap::new(),
+            leases: LeaseCount::new(&context.capacity),
             claims_seen: mpsc::unbounded_channel(),
             trouble: Arc::new(Trouble::new()),
             looks: Trouble::new(),
@@ -213,7 +217,16 @@ impl Coordinator {
 
     /// Whether it holds all that it may.
     fn is_full(&self) -> bool {
-        self.context.run.max_shards.is_some_and(|most| self.controls.len() >= most.get())
+        self.max_shards().is_some_and(|most| self.controls.len() >= most)
+    }
+
+    /// The most shards that it may hold: as set, and no more than the CPU quota can renew.
+    fn max_shards(&self) -> Option<usize> {
+        self.context.run.max_shards.map(usize::from).into_iter().chain(self.leases.limit()).min()
+    }
+
+    fn count_leases(&mut self) {
+        self.leases.set(self.workers.len() + self.takes.len());
     }
 
     /// Whether all is done that the subscription wants, for ever.
@@ -252,6 +265,7 @@ impl Coordinator {
             Some(Ok(listed)) = self.listings.join_next() => self.listed(listed),
             Some(seen) = self.claims_seen.1.recv() => self.is_asked(seen),
         }
+        self.count_leases();
         self.life.membership.works(!self.workers.is_empty());
     }
 
@@ -356,6 +370,7 @@ impl Coordinator {
         view.takes(&self.context.owner);
         let seen = view.row().cloned();
         self.takes.spawn(take(self.context.clone(), shard, seen).in_current_span());
+        self.count_leases();
     }
 
     /// A take has come back: if it succeeded, a worker starts.

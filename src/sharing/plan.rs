@@ -1,6 +1,6 @@
 //! Who takes what, and when to look again: pure decisions over the rows as last seen.
 //!
-//! The rules are those of "Sharing" in docs/rules.md, whose numbers come from a simulation; the names in it
+//! The rules are those of "Sharing" in docs/internals/rules.md, whose numbers come from a simulation; the names in it
 //! are used here: `n` shards are to be shared, by `k` owners.
 
 mod denials;

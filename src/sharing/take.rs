@@ -36,6 +36,7 @@ pub(crate) async fn take(context: Arc<Context>, shard: Arc<str>, seen: Option<Ro
     let key = context.shard_key(&shard);
     let mut backoff = Backoff::new(RETRY.0, RETRY.1);
     let mut tries = 0;
+    let _permit = context.capacity.admit_lease_write().await;
     loop {
         let result = catch_store_panic(async {
             let (sent, at) = (Moment::now(&*context.clock), context.store.now());

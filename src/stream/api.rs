@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use super::bound::{BoundedPage, PageBound, PageBuilder};
 use super::{SourceError, StreamName};
 use crate::record::{HashRange, Record, SequenceNumber};
 use crate::time::Timestamp;
@@ -122,6 +123,19 @@ pub trait KinesisApi: Send + Sync + 'static {
         iterator: &str,
         limit: u32,
     ) -> Result<Page, SourceError>;
+
+    /// Reads a page and keeps the records that fit in memory. A source that decodes records as they arrive applies
+    /// the bound meanwhile; for any other it is applied afterwards.
+    #[doc(hidden)]
+    async fn records_within(
+        &self,
+        stream: &StreamName,
+        iterator: &str,
+        bound: &PageBound,
+    ) -> Result<BoundedPage, SourceError> {
+        let page = self.records(stream, iterator, bound.limit).await?;
+        Ok(PageBuilder::new(bound).finish(page))
+    }
 }
 
 /// A service that several brokers read from, or whose type was chosen while the program ran.
@@ -151,5 +165,14 @@ impl<K: KinesisApi + ?Sized> KinesisApi for Arc<K> {
         limit: u32,
     ) -> Result<Page, SourceError> {
         (**self).records(stream, iterator, limit).await
+    }
+
+    async fn records_within(
+        &self,
+        stream: &StreamName,
+        iterator: &str,
+        bound: &PageBound,
+    ) -> Result<BoundedPage, SourceError> {
+        (**self).records_within(stream, iterator, bound).await
     }
 }

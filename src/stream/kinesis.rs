@@ -3,6 +3,7 @@
 mod body;
 mod decoder;
 mod fault;
+mod record;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use aws_sdk_kinesis::Client;
-use aws_sdk_kinesis::config::{Builder, Config, Region};
+use aws_sdk_kinesis::config::{Builder, Config, Region, StalledStreamProtectionConfig};
 use aws_sdk_kinesis::operation::get_records::GetRecordsOutput;
 use aws_sdk_kinesis::operation::get_shard_iterator::builders::GetShardIteratorFluentBuilder;
 use aws_sdk_kinesis::operation::list_shards::ListShardsOutput;
@@ -23,6 +24,7 @@ use tokio::time::sleep;
 
 use self::body::FirstRecords;
 use self::fault::KinesisCall;
+use super::bound::{BoundedPage, PageBound};
 use super::{KinesisApi, Page, Shard, SourceError, Start, StreamDescription, StreamName};
 use crate::aws::{
     CallKind, DateSeen, DateWatch, Keys, Reaction, SdkFailure, no_retries, region_text, timeouts,
@@ -79,7 +81,9 @@ impl KinesisSource {
             .to_builder()
             .identity_cache(keys.clone())
             .retry_config(no_retries())
-            .timeout_config(timeouts(PAGE_TIMEOUT));
+            .timeout_config(timeouts(PAGE_TIMEOUT))
+            // The timeout covers the body too.
+            .stalled_stream_protection(StalledStreamProtectionConfig::disabled());
         Self { home: Client::from_conf(config.build()), keys, abroad: Mutex::default() }
     }
 
@@ -302,17 +306,25 @@ impl KinesisApi for KinesisSource {
         iterator: &str,
         limit: u32,
     ) -> Result<Page, SourceError> {
-        let request = self
-            .client(stream)
-            .get_records()
-            .set_stream_arn(arn(stream))
-            .shard_iterator(iterator)
-            .limit(limit.clamp(1, MOST_RECORDS).cast_signed());
+        Ok(self.records_within(stream, iterator, &PageBound::records(limit)).await?.page)
+    }
+
+    async fn records_within(
+        &self,
+        stream: &StreamName,
+        iterator: &str,
+        bound: &PageBound,
+    ) -> Result<BoundedPage, SourceError> {
+        let client = self.client(stream);
         let send = || {
+            let request = client
+                .get_records()
+                .set_stream_arn(arn(stream))
+                .shard_iterator(iterator)
+                .limit(bound.limit.clamp(1, MOST_RECORDS).cast_signed());
             let (date, watch) = date();
-            let first = FirstRecords::default();
-            let sent =
-                request.clone().customize().interceptor(watch).interceptor(first.clone()).send();
+            let first = FirstRecords::new(bound);
+            let sent = request.customize().interceptor(watch).interceptor(first.clone()).send();
             async move { sent.await.map(|answer| (first.take(), answer, date.get().copied())) }
         };
         let call = self.call("GetRecords", stream);
@@ -322,8 +334,8 @@ impl KinesisApi for KinesisSource {
             if is_cut_short(&error) { failed.cut_short() } else { failed }
         })?;
         // The next reply may have the numbers of the same records.
-        let page = page(first, answer).map_err(|odd| call.odd(&odd.to_string()))?;
-        Ok(Page { server_time: date, ..page })
+        let rest = page(answer).map_err(|odd| call.odd(&odd.to_string()))?;
+        Ok(first.finish(Page { server_time: date, ..rest }))
     }
 }
 
@@ -372,14 +384,10 @@ fn is_cut_short<E>(error: &SdkError<E, HttpResponse>) -> bool {
     }
 }
 
-/// The page of a reply out of which these first `records` were taken.
-fn page(mut records: Vec<Record>, answer: GetRecordsOutput) -> Result<Page, NotASequenceNumber> {
-    records.reserve_exact(answer.records.len());
-    for read in answer.records {
-        records.push(record(read)?);
-    }
+/// The page that the SDK has decoded.
+fn page(answer: GetRecordsOutput) -> Result<Page, NotASequenceNumber> {
     Ok(Page {
-        records,
+        records: answer.records.into_iter().map(record).collect::<Result<_, _>>()?,
         next: answer.next_shard_iterator.filter(|iterator| !iterator.is_empty()),
         behind_ms: answer.millis_behind_latest.and_then(|millis| u64::try_from(millis).ok()),
         server_time: None,
@@ -387,7 +395,7 @@ fn page(mut records: Vec<Record>, answer: GetRecordsOutput) -> Result<Page, NotA
     })
 }
 
-/// Moves a record over: nothing of it is copied, since this runs for every record that is read.
+/// Converts a record without copying it.
 fn record(read: types::Record) -> Result<Record, NotASequenceNumber> {
     Ok(Record {
         sequence: read.sequence_number.try_into()?,

@@ -5,6 +5,7 @@
 
 mod account;
 mod api;
+pub(crate) mod bound;
 mod error;
 pub(crate) mod gap;
 #[cfg(feature = "kinesis")]

@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::Instant;
 
+use super::bound::{Overflow, PageBound, PageBytes};
 use super::gap::Gap;
 use super::tip::ReadTo;
 use super::{SourceError, Start};
@@ -49,8 +50,8 @@ pub(crate) struct Opening {
     pub(crate) known: Arc<dyn StreamFacts>,
 }
 
-/// Comes to its end when there is room in memory for a page, and says how many records that may have.
-pub(crate) type Room<'a> = Pin<&'a mut (dyn Future<Output = u32> + Send)>;
+/// Completes when a page may be fetched, and says how large it may be.
+pub(crate) type Room<'a> = Pin<&'a mut (dyn Future<Output = PageBound> + Send)>;
 
 /// The pages of a shard.
 #[async_trait]
@@ -85,7 +86,9 @@ pub(crate) struct Retrieved {
     /// The records, in order and each once.
     pub(crate) records: Vec<Record>,
     /// Roughly what they cost in memory.
-    pub(crate) size: usize,
+    pub(crate) size: PageBytes,
+    /// The part of the reply that did not fit in memory, and is read again.
+    pub(crate) overflow: Option<Overflow>,
     /// What is at or before this was retrieved before, or is done.
     pub(crate) after: Option<SequenceNumber>,
     /// What the stream may have lost in front of them.

@@ -21,12 +21,13 @@ use self::pace::{Pace, PageFacts};
 use self::position::PollPosition;
 use self::progress::Headway;
 use self::reply::{Continuation, Reply, Signs};
+use super::bound::{Overflow, PageBound, PageBytes};
 use super::gap::Gap;
 use super::pages::{Consumer, Onward, Opening, Pages, Retrieved, Room, StreamFacts};
 use super::tip::Tip;
 use super::{KinesisApi, SourceError, SourceErrorKind, StreamName};
 use crate::backoff::Backoff;
-use crate::record::{Record, SequenceNumber};
+use crate::record::Record;
 use crate::time::Timestamp;
 
 /// The first and the longest wait between tries of a call that was throttled or got no answer.
@@ -102,6 +103,8 @@ struct Polled {
     asked: Option<(&'static str, Instant)>,
     /// When the next call may be made.
     due: Instant,
+    /// The earliest time for another `GetRecords` within the shard's quota, whatever the last one returned.
+    next_read: Instant,
     backoff: Backoff,
 }
 
@@ -111,9 +114,9 @@ impl Pages for Polled {
         if let Some((behind_ms, now)) = self.stands.take() {
             self.open_anew(behind_ms, now);
         }
-        let mut limit = None;
+        let mut bound = None;
         loop {
-            match self.step(&mut room, &mut limit).await {
+            match self.step(&mut room, &mut bound).await {
                 Ok(None) => {}
                 Ok(Some(retrieved)) => return Ok(retrieved),
                 Err(error) => self.mend(error)?,
@@ -169,28 +172,29 @@ impl Polled {
             called: now,
             asked: None,
             due: now,
+            next_read: now,
             backoff: Backoff::new(RETRY.0, RETRY.1),
         }
     }
 
-    /// Does what is next, when it is due. How many records there is room for is found out once.
+    /// Does what is next, when it is due. Room for the page is requested once.
     async fn step(
         &mut self,
         room: &mut Room<'_>,
-        limit: &mut Option<u32>,
+        bound: &mut Option<PageBound>,
     ) -> Result<Option<Retrieved>, SourceError> {
-        sleep_until(self.due).await;
+        sleep_until(self.due.max(self.next_read)).await;
         if let Some(since) = self.doubt {
             return self.judge(since).await;
         }
         self.ready().await?;
-        let limit = match *limit {
-            Some(limit) => limit,
-            None => *limit.insert(room.as_mut().await),
+        let bound = match bound {
+            Some(bound) => bound,
+            None => bound.insert(room.as_mut().await),
         };
         // That may have taken long.
         self.ready().await?;
-        self.fetch(limit).await
+        self.fetch(bound).await
     }
 
     /// Sees that the iterator is good for a call.
@@ -219,15 +223,16 @@ impl Polled {
         Ok(())
     }
 
-    async fn fetch(&mut self, limit: u32) -> Result<Option<Retrieved>, SourceError> {
+    async fn fetch(&mut self, bound: &PageBound) -> Result<Option<Retrieved>, SourceError> {
         self.called = Instant::now();
+        self.next_read = self.called + self.stream.pace.least_interval();
         self.asked = Some(("GetRecords", self.called));
         let iterator = self.iterator.as_deref().unwrap_or_default();
-        let page = self.api.records(&self.stream.name, iterator, limit).await;
+        let read = self.api.records_within(&self.stream.name, iterator, bound).await;
         self.asked = None;
-        let page = page?;
-        let at = self.known.now(page.server_time);
-        let reply = Reply::new(page, iterator);
+        let read = read?;
+        let at = self.known.now(read.page.server_time);
+        let reply = Reply::new(read, iterator);
         self.is_resumed = false;
         if let Some(first_at) = reply.records.first().and_then(|record| record.arrived_at) {
             self.known.has_kept(first_at, at);
@@ -236,16 +241,16 @@ impl Polled {
             self.due = self.called + self.stream.pace.call_interval();
             return Ok(None);
         }
-        Ok(Some(self.take(reply, limit, at)))
+        Ok(Some(self.take(reply, bound.limit, at)))
     }
 
     /// Takes of a reply what can be believed.
     fn take(&mut self, reply: Reply, limit: u32, at: Timestamp) -> Retrieved {
         let (behind_ms, odd) = (reply.behind_ms(), reply.odd());
-        let Reply { records, onward, .. } = reply;
+        let Reply { records, onward, overflow, .. } = reply;
         let newest = records.last().map(|record| record.sequence.clone());
         let newest_at = records.last().and_then(|record| record.arrived_at);
-        let (facts, size) = self.weigh(&records, limit, behind_ms, newest.as_ref());
+        let (facts, size) = self.weigh(&records, limit, behind_ms, overflow);
         let goes_on = matches!(onward, Continuation::Iterator(_));
         // The last page of a closed shard ends it: what follows is in its children.
         let reported_ms = behind_ms.filter(|_| goes_on && records.is_empty());
@@ -270,11 +275,11 @@ impl Polled {
         if let (true, Some(read_to)) = (records.is_empty(), read_to) {
             self.signs.goes_on(read_to.time);
         }
-        self.due = self.called + self.stream.pace.interval(facts);
-        let more = (goes_on && facts.has_more()).then_some(self.due);
-        let onward = self.go_on(onward, has_new, reported_ms);
+        self.due = self.stream.pace.due(self.called, facts);
+        let more = ((goes_on && facts.has_more()) || facts.is_truncated).then_some(self.due);
+        let onward = self.go_on(onward, records.is_empty(), has_new, reported_ms);
         let after = self.position.pass(newest, newest_at, read_to, at);
-        Retrieved { records, size, after, gap, behind_ms, read_to, at, onward, more, odd }
+        Retrieved { records, size, overflow, after, gap, behind_ms, read_to, at, onward, more, odd }
     }
 
     /// What the page is like, from which follows when the next one is asked for; and what it takes in memory.
@@ -283,22 +288,32 @@ impl Polled {
         all: &[Record],
         limit: u32,
         behind_ms: Option<u64>,
-        newest: Option<&SequenceNumber>,
-    ) -> (PageFacts, usize) {
+        overflow: Option<Overflow>,
+    ) -> (PageFacts, PageBytes) {
         // One walk over all of them: it is made for every page.
-        let add = |(payload, memory), record: &Record| {
-            (payload + record.data.len(), memory + record.size())
+        let add = |(payload, memory): (usize, PageBytes), record: &Record| {
+            (payload + record.data.len(), memory.with(record.size()))
         };
-        let (bytes, memory) = all.iter().fold((0, 0), add);
+        let discarded = overflow.map_or(0, |overflow| overflow.bytes);
+        let (bytes, memory) = all.iter().fold((discarded, PageBytes::default()), add);
+        let newest = all.last().map(|record| &record.sequence);
         let (records, follows_tip) = (all.len(), self.at_tip);
         let repeats = records > 0 && !self.progress.is_new(newest);
-        let facts = PageFacts { records, bytes, limit, behind_ms, follows_tip, repeats };
+        let is_truncated = overflow.is_some();
+        let facts =
+            PageFacts { records, bytes, limit, behind_ms, follows_tip, repeats, is_truncated };
         self.at_tip = facts.is_at_tip();
         (facts, memory)
     }
 
     /// Decides what is called next, and when, if not as soon as the pace allows.
-    fn go_on(&mut self, next: Continuation, has_new: bool, reported_ms: Option<u64>) -> Onward {
+    fn go_on(
+        &mut self,
+        next: Continuation,
+        is_empty: bool,
+        has_new: bool,
+        reported_ms: Option<u64>,
+    ) -> Onward {
         let used = self.iterator.take();
         match next {
             Continuation::Iterator(next) => {
@@ -315,6 +330,11 @@ impl Polled {
                 Onward::Closed
             }
             Continuation::Ended => Onward::Ended,
+            Continuation::Truncated => {
+                // Without an iterator the shard is opened after the last record.
+                self.iterator = used.filter(|_| is_empty);
+                if self.is_closed { Onward::Closed } else { Onward::Open }
+            }
             Continuation::Unknown => {
                 self.iterator = used.filter(|_| !has_new && self.signs.may_lead_on());
                 self.due = Instant::now();
@@ -352,7 +372,8 @@ impl Polled {
     fn nothing(&mut self, onward: Onward, odd: Option<&'static str>) -> Retrieved {
         Retrieved {
             records: Vec::new(),
-            size: 0,
+            size: PageBytes::default(),
+            overflow: None,
             after: None,
             gap: self.gap.take_if(|_| onward == Onward::Ended),
             behind_ms: self.behind_ms,

@@ -11,6 +11,7 @@ use super::pages::Consumer;
 use super::polling::Polling;
 use super::polling::pace::Pace;
 use super::{KinesisApi, Shard, SourceError, StreamDescription, StreamName};
+use crate::capacity::Ticks;
 
 /// Where a [`Broker`](crate::Broker) reads from.
 ///
@@ -27,6 +28,8 @@ pub(crate) struct PageSettings {
     pub(crate) poll: Duration,
     /// The part of what a shard serves that may be used: over 0, at most 1.
     pub(crate) share: f64,
+    /// Whether reads keep to the shard's quota before the service has throttled one.
+    pub(crate) is_paced: bool,
 }
 
 impl<K: KinesisApi> From<K> for Source {
@@ -63,8 +66,9 @@ impl Source {
         pages: &PageSettings,
         lasts: Option<Duration>,
         ends_at_tip: bool,
+        ticks: Ticks,
     ) -> Arc<dyn Consumer> {
-        let pace = Pace::new(pages.poll, pages.share, ends_at_tip);
+        let pace = Pace::new(pages, ends_at_tip).with_ticks(ticks);
         Arc::new(Polling::new(self.api.clone(), stream.clone(), pace, lasts))
     }
 }

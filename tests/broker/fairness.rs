@@ -1,4 +1,4 @@
-//! How runs share a stream ("Sharing" in docs/rules.md): the real coordinators over a table with latency
+//! How runs share a stream ("Sharing" in docs/internals/rules.md): the real coordinators over a table with latency
 //! and a stream that never ends, on a paused clock.
 //!
 //! | module | |

@@ -1,5 +1,5 @@
 //! The lease protocol, exhaustively: every history of one row and three runs, within bounds, of the
-//! crate's own protocol. The invariants and their names are those of `docs/protocol.md`.
+//! crate's own protocol. The invariants and their names are those of `docs/internals/protocol.md`.
 //!
 //! `cargo test --features test-util --test model -- --nocapture` prints what each exploration came to;
 //! for one that finds a broken invariant, the history that breaks it. `TICKS=5 FAULTS=3` (8 million states;

@@ -75,8 +75,7 @@ impl Builder {
         let runtime = Arc::new(LambdaRuntime::start().await);
         let mut command = Command::new(&self.binary);
         command.env_clear().stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        // `make mutants` says by the last one which of them is played.
-        for name in ["PATH", "HOME", "MUTANT"] {
+        for name in ["PATH", "HOME"] {
             if let Some(value) = std::env::var_os(name) {
                 command.env(name, value);
             }

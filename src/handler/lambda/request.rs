@@ -57,7 +57,7 @@ pub(super) fn next_request(
     debug_assert_eq!(end, EMPTY_END, "an event ends with its records");
     let mut body = Vec::with_capacity(likely_size(place, records, limit)?);
     body.append(&mut frame);
-    let mut fitting = 0;
+    let (writer, mut fitting) = (place.writer()?, 0);
     for record in records {
         let before = body.len();
         let comma = usize::from(fitting > 0);
@@ -65,7 +65,7 @@ pub(super) fn next_request(
         let hopeless = before + comma + base64_len(record.data.len()) + end.len() > limit;
         if !hopeless {
             body.extend(std::iter::repeat_n(b',', comma));
-            serde_json::to_writer(&mut body, &place.entry(record))?;
+            writer.write(&mut body, record)?;
         }
         if hopeless || body.len() + end.len() > limit {
             body.truncate(before);

@@ -3,8 +3,10 @@ use std::collections::BTreeSet;
 use futures_util::FutureExt;
 
 use super::*;
+use crate::budget::PageCost;
 use crate::handler::{Batch, Handled, Handler, HandlerError};
 use crate::record::{SequenceNumber, kpl};
+use crate::stream::bound::PageBytes;
 
 /// The lanes of ten records with the partition key that this makes of their number.
 async fn lanes_of(key: impl Fn(u64) -> Option<String>) -> Vec<BTreeSet<u64>> {
@@ -96,7 +98,8 @@ fn each_lane_takes_memory_for_a_call_of_its_own() {
     }
     for (count, expected) in [(1, 160), (2, 200), (10, 200), (100, 200)] {
         let (lanes, _) = Lanes::new(NonZeroUsize::new(count).unwrap());
-        assert_eq!(lanes.memory(100, &Copies), expected, "{count} lanes");
+        let cost = PageCost { handler: Arc::new(Copies), lanes: lanes.used(), batch_size: 100 };
+        assert_eq!(cost.of(PageBytes { total: 100, largest: 1 }), expected, "{count} lanes");
     }
 }
 

@@ -62,6 +62,8 @@ impl Processor {
         let mut waits = Waits::new();
         let mut has_begun = false;
         while let Some(index) = work.next() {
+            // Whether to go on after an interrupted wait is decided below.
+            let _ = self.unless_over(self.context.capacity.yield_to_lease_writes()).await;
             if !self.tenure.may_work() {
                 return Err(self.unwanted());
             }

@@ -30,14 +30,10 @@ impl Expression {
         expression
     }
 
-    /// The names behind the placeholders; `None`: there are none, and DynamoDB wants no empty map.
-    pub(super) fn names(&self) -> Option<HashMap<String, String>> {
-        Some(self.names.clone()).filter(|names| !names.is_empty())
-    }
-
-    /// The values behind the placeholders; `None` as for the names.
-    pub(super) fn values(&self) -> Option<DynamoItem> {
-        Some(self.values.clone()).filter(|values| !values.is_empty())
+    /// The names and the values of the placeholders; `None` for an empty map, which DynamoDB refuses.
+    pub(super) fn into_placeholders(self) -> (Option<HashMap<String, String>>, Option<DynamoItem>) {
+        let Self { names, values, .. } = self;
+        ((!names.is_empty()).then_some(names), (!values.is_empty()).then_some(values))
     }
 
     /// The condition expression.
@@ -85,7 +81,8 @@ impl Expression {
         }
     }
 
-    fn edit(&mut self, attribute: &str, edit: &Edit<Value>) {
+    /// Adds an edit of one attribute.
+    pub(super) fn edit(&mut self, attribute: &str, edit: &Edit<Value>) {
         let name = self.name(attribute);
         match edit {
             Edit::Leave => {}
@@ -165,8 +162,8 @@ mod tests {
             "SET #lease_counter = :lease_counter, #claimed_by = :claimed_by, \
              #claimed_until = :claimed_until REMOVE #lease_owner"
         );
-        assert_eq!(write.names().unwrap().len(), 5);
-        assert_eq!(write.values().unwrap().len(), 4);
+        let (names, values) = write.into_placeholders();
+        assert_eq!((names.unwrap().len(), values.unwrap().len()), (5, 4));
     }
 
     #[test]

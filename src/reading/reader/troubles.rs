@@ -8,7 +8,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{Reader, ReaderState};
-use crate::budget::Granted;
+use crate::budget::Reservation;
+use crate::capacity::Permit;
 use crate::problem::{Cause, Problem};
 use crate::stream::{SourceError, SourceErrorKind};
 use crate::time::SCHEDULED;
@@ -53,13 +54,15 @@ impl Reader {
         note(state, SourceError::new(SourceErrorKind::Unavailable, text), StallKind::Fault);
     }
 
-    /// Waits until a page is wanted, and for room for it; tells of it where others have all that there is.
-    pub(super) async fn room(&self, state: &mut ReaderState) -> Granted {
+    /// Waits until a page is wanted, for memory for it, and for this shard's turn at the CPU. Logs it if other shards
+    /// keep all the memory.
+    pub(super) async fn room(&self, state: &mut ReaderState) -> (Reservation, Option<Permit>) {
         // What went wrong before is not tried again meanwhile: it does not last for as long.
         let (before, began) = (state.stall.take(), Instant::now());
         self.lanes.wanted().await;
-        let ReaderState { share, stall, logged, .. } = state;
-        let mut room = pin!(share.room(|| self.lanes.no_room()));
+        let expected = (state.has_read && !state.has_more).then_some(state.last_page.1);
+        let (ReaderState { share, stall, logged, .. }, cost) = (state, self.page_cost());
+        let mut room = pin!(share.room(&cost, || self.lanes.no_room()));
         let granted = loop {
             tokio::select! {
                 biased;
@@ -71,8 +74,8 @@ impl Reader {
                 continue;
             }
             let text = format!(
-                "nothing of shard {} of stream {} can be read, as what was read of others takes all the memory: see \
-                 which handlers do not get on, or let more be read ahead (LEASEHOLD_MEMORY_MB, or \
+                "shard {} of stream {} cannot be read: other shards have filled the read-ahead buffer; check \
+                 for stalled handlers, or raise the memory (MemorySize, LEASEHOLD_MEMORY_MB or \
                  Broker::read_ahead)",
                 self.shard, self.context.stream
             );
@@ -81,9 +84,11 @@ impl Reader {
             self.report(logged, since.elapsed(), StallKind::Memory, &what);
             *stall = Some(Stall { since, what, kind: StallKind::Memory });
         };
+        *stall = None;
+        let permit = self.context.capacity.admit_page(expected).await;
         let later = |before: Stall| Stall { since: before.since + began.elapsed(), ..before };
         *stall = before.map(later);
-        granted
+        (granted, permit)
     }
 
     /// What kept the run from getting on, though pages came.

@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::lease::{Row, Taken};
 use crate::problem::Problem;
 use crate::reading::start::Beginning;
+use crate::summary::Outcome;
 use crate::time::Timestamp;
 use crate::worker::ShardReport;
 
@@ -25,10 +26,13 @@ pub(super) fn taken(
 
 pub(super) fn ended(context: &Context, report: &ShardReport) {
     let ShardReport { shard, outcome, records, checkpoint, error, row, .. } = report;
-    tracing::info!(
-        %shard, ?outcome, records, checkpoint, error = error.as_ref().map(Problem::text),
-        lag_ms = row.as_ref().and_then(|row| lag_ms(context, row)), "ended"
-    );
+    let error = error.as_ref().map(Problem::text);
+    let lag_ms = row.as_ref().and_then(|row| lag_ms(context, row));
+    if *outcome == Outcome::Lost {
+        tracing::warn!(%shard, ?outcome, records, checkpoint, error, lag_ms, "ended");
+    } else {
+        tracing::info!(%shard, ?outcome, records, checkpoint, error, lag_ms, "ended");
+    }
 }
 
 fn lag_ms(context: &Context, row: &Row) -> Option<u64> {

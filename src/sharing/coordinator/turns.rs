@@ -27,9 +27,10 @@ impl Coordinator {
         let mut candidates = self.knowledge.candidates();
         self.rng.shuffle(&mut candidates);
         let plan = plan::plan(&self.situation(&candidates));
+        let shards = candidates.len();
         let Plan { take, claim, next, others, is_others, idle } = plan;
         let now = Instant::now();
-        let rest = candidates.len() * REST_FOR_A_THOUSAND / 1_000;
+        let rest = shards * REST_FOR_A_THOUSAND / 1_000;
         self.rested = now + Duration::from_millis(rest as u64);
         self.denials.saw(&others);
         self.life.membership.plans(is_others, idle && !self.expects_shards());
@@ -48,6 +49,8 @@ impl Coordinator {
         }
         self.wanted = take.into_iter();
         self.take_wanted();
+        let allowed = self.context.run.max_shards.map_or(usize::MAX, usize::from);
+        self.leases.warn_if_limited(shards.min(allowed));
         // What did not fit is planned for as soon as a take has come back.
         if !self.wanted.as_slice().is_empty() { Step::Wait } else { next }
     }
@@ -55,6 +58,7 @@ impl Coordinator {
     /// Takes what the last plan chose, as far as there is room.
     pub(super) fn take_wanted(&mut self) {
         while self.takes.len() < TAKES
+            && !self.leases.is_full()
             && let Some(shard) = self.wanted.next()
         {
             if !self.knowledge.may_have_reopened_parent(&shard) {
@@ -74,7 +78,7 @@ impl Coordinator {
             stays: run.stays(),
             relay: run.relay,
             elsewhere: self.life.membership.elsewhere(),
-            max_shards: run.max_shards.map(Into::into),
+            max_shards: self.max_shards(),
             looked: now - self.looked.elapsed(),
             fresh: self.fresh,
             moved: now - self.moved.elapsed(),

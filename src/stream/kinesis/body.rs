@@ -4,7 +4,7 @@
 //! takes several times the memory of the records, and most of the time that a reader spends.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use aws_smithy_runtime_api::box_error::BoxError;
@@ -17,20 +17,27 @@ use bytes::Bytes;
 use http_body::{Body, Frame};
 
 use super::decoder::PageDecoder;
-use crate::record::Record;
+use crate::stream::bound::{PageBound, PageBuilder};
 
-/// The first records of one call's reply. The SDK's output has those that follow them, if any.
-#[derive(Clone, Debug, Default)]
-pub(super) struct FirstRecords(Arc<Mutex<Vec<Record>>>);
+/// Takes the first records out of one call's reply. The SDK's output has those that follow them, if any.
+#[derive(Clone, Debug)]
+pub(super) struct FirstRecords {
+    bound: PageBound,
+    decoded: Arc<Mutex<Option<PageBuilder>>>,
+}
 
 impl FirstRecords {
-    /// They count only if the call has succeeded.
-    pub(super) fn take(&self) -> Vec<Record> {
-        self.replace(Vec::new())
+    pub(super) fn new(bound: &PageBound) -> Self {
+        Self { bound: bound.clone(), decoded: Arc::default() }
     }
 
-    fn replace(&self, records: Vec<Record>) -> Vec<Record> {
-        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), records)
+    /// The records, which count only if the call has succeeded.
+    pub(super) fn take(&self) -> PageBuilder {
+        self.decoded().take().unwrap_or_else(|| PageBuilder::new(&self.bound))
+    }
+
+    fn decoded(&self) -> MutexGuard<'_, Option<PageBuilder>> {
+        self.decoded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -46,9 +53,11 @@ impl Intercept for FirstRecords {
         _: &mut ConfigBag,
     ) -> Result<(), BoxError> {
         let response = context.response_mut();
-        let (chunks, decoder) = (response.take_body(), Some(PageDecoder::default()));
-        let body = DecodingBody { chunks, decoder, records: self.clone() };
-        *response.body_mut() = SdkBody::from_body_1_x(body);
+        if response.status().is_success() {
+            let (chunks, decoder) = (response.take_body(), Some(PageDecoder::new(&self.bound)));
+            let body = DecodingBody { chunks, decoder, records: self.clone() };
+            *response.body_mut() = SdkBody::from_body_1_x(body);
+        }
         Ok(())
     }
 }
@@ -79,7 +88,7 @@ impl Body for DecodingBody {
         }
         let Some(decoder) = decoder.take() else { return Poll::Ready(None) };
         let (first, rest) = decoder.finish();
-        records.replace(first);
+        *records.decoded() = Some(first);
         Poll::Ready(Some(Ok(Frame::data(rest.into()))))
     }
 }
@@ -164,6 +173,26 @@ mod tests {
         assert_eq!(read(usize::MAX).await.unwrap().records.len(), 1);
     }
 
+    /// §read-ahead-in-bounds
+    #[tokio::test(start_paused = true)]
+    async fn a_reply_that_does_not_fit_is_read_to_its_end_and_leads_nowhere() {
+        let record = |n| {
+            format!(r#"{{"SequenceNumber":"{n}","Data":"b25l","ApproximateArrivalTimestamp":17}}"#)
+        };
+        let body = format!(
+            r#"{{"MillisBehindLatest":0,"ChildShards":[{{"ShardId":"a","ParentShards":[]}}],"Records":[{},{}]}}"#,
+            record(1),
+            record(2)
+        );
+        let reply = Canned { announced: body.len(), body: body.into(), chunk: 50 };
+        let source = KinesisSource::new(&client(reply));
+        let bound = crate::stream::bound::tests::within(200);
+        let read = source.records_within(&"orders".parse().unwrap(), "it", &bound).await.unwrap();
+        assert!(read.overflow.is_some());
+        let Page { records, behind_ms, has_children, .. } = read.page;
+        assert_eq!((records.len(), behind_ms, has_children), (1, None, false));
+    }
+
     /// Mostly the first.
     fn usually<'a>(rng: &mut fastrand::Rng, all: &[&'a str]) -> &'a str {
         all[if rng.u8(..6) == 0 { rng.usize(..all.len()) } else { 0 }]
@@ -214,7 +243,7 @@ mod tests {
                 Canned { body: body.clone(), chunk: rng.usize(20..400), announced: body.len() };
             let client = client(reply);
             let theirs = client.get_records().shard_iterator("iterator").send().await.ok();
-            let theirs = theirs.and_then(|output| super::super::page(Vec::new(), output).ok());
+            let theirs = theirs.and_then(|output| super::super::page(output).ok());
             let source = KinesisSource::new(&client);
             let ours = source.records(&"orders".parse().unwrap(), "iterator", 9).await.ok();
             let [ours, theirs] = [ours, theirs]

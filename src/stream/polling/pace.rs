@@ -1,18 +1,19 @@
 //! When to read a shard again.
 //!
 //! A shard serves 5 `GetRecords` calls and 2 MiB a second, to all of its consumers together
-//! (<https://docs.aws.amazon.com/streams/latest/dev/service-sizes-and-limits.html>). A page that took
-//! more than a second's worth is followed by a pause, since the service is sure to refuse before. Up
-//! to the first refusal full pages are fetched as fast as they are worked off; from then on every
-//! read of the stream keeps to the limits, until none was refused for as long as a run of a schedule
-//! lasts. Who wants only a part of that
-//! (`LEASEHOLD_READ_SHARE`) leaves the rest to the others from the first read on.
+//! (<https://docs.aws.amazon.com/streams/latest/dev/service-sizes-and-limits.html>). Reads keep to that, or to the
+//! part of it that `LEASEHOLD_READ_SHARE` sets.
+//!
+//! With `LEASEHOLD_PACE_READS=false`, for stand-ins without quotas, full pages follow each other at once. A throttled
+//! read then turns pacing on for the whole stream, for as long as a scheduled run lasts.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::capacity::Ticks;
+use crate::stream::PageSettings;
 use crate::time::SCHEDULED;
 
 /// The shortest time between two calls within the limit of 5 a second.
@@ -32,6 +33,8 @@ pub(in crate::stream) struct PageFacts {
     pub(in crate::stream) follows_tip: bool,
     /// Whether all of its records have come before.
     pub(in crate::stream) repeats: bool,
+    /// Whether a part of the reply was discarded. `bytes` includes that part.
+    pub(in crate::stream) is_truncated: bool,
 }
 
 impl PageFacts {
@@ -55,24 +58,30 @@ pub(in crate::stream) struct Pace {
     bytes_per_second: f64,
     /// Whether the run ends where there is nothing new: that is found out without a poll.
     ends_at_tip: bool,
-    /// Whether only a part of the limits is ours: reads always keep to it then.
-    is_part: bool,
+    /// Whether reads keep to the limits even if none was throttled.
+    is_paced: bool,
     /// When the service refused a read last: reads keep to the limits for a while.
     refused: Mutex<Option<Instant>>,
+    ticks: Ticks,
 }
 
 impl Pace {
-    /// A pace with this wait between reads of a shard that has nothing new, which uses no more than
-    /// `share` (up to 1) of what a shard serves.
-    pub(in crate::stream) fn new(poll: Duration, share: f64, ends_at_tip: bool) -> Self {
+    pub(in crate::stream) fn new(settings: &PageSettings, ends_at_tip: bool) -> Self {
+        let PageSettings { poll, share, is_paced } = *settings;
         Self {
             poll,
             calls: CALL_INTERVAL.div_f64(share),
             bytes_per_second: BYTES_PER_SECOND as f64 * share,
             ends_at_tip,
-            is_part: share < 1.0,
+            is_paced: is_paced || share < 1.0,
             refused: Mutex::default(),
+            ticks: Ticks::default(),
         }
+    }
+
+    /// Polls all shards together at these ticks.
+    pub(in crate::stream) fn with_ticks(self, ticks: Ticks) -> Self {
+        Self { ticks, ..self }
     }
 
     /// The service refused a read: it does enforce its limits here.
@@ -82,7 +91,7 @@ impl Pace {
 
     fn keeps(&self) -> bool {
         let refused = *self.refused.lock().unwrap_or_else(PoisonError::into_inner);
-        self.is_part || refused.is_some_and(|at| at.elapsed() < SCHEDULED)
+        self.is_paced || refused.is_some_and(|at| at.elapsed() < SCHEDULED)
     }
 
     /// The shortest time between two calls.
@@ -90,9 +99,29 @@ impl Pace {
         self.calls
     }
 
+    /// The time that must pass between two calls in any case: none while reads are not paced.
+    pub(in crate::stream) fn least_interval(&self) -> Duration {
+        if self.keeps() { self.calls } else { Duration::ZERO }
+    }
+
+    /// When the next call may start, after one at `called` that returned this page.
+    pub(in crate::stream) fn due(&self, called: Instant, page: PageFacts) -> Instant {
+        let interval = self.interval(page);
+        if interval != self.poll {
+            return called + interval;
+        }
+        let earliest = called + self.time_for(page.bytes).min(interval);
+        self.ticks.nearest(called + interval, self.poll).max(earliest)
+    }
+
+    /// The time in which a shard serves so many bytes.
+    fn time_for(&self, bytes: usize) -> Duration {
+        Duration::from_secs_f64(bytes as f64 / self.bytes_per_second)
+    }
+
     /// How long after the start of the call that brought this page the next one may start.
-    pub(in crate::stream) fn interval(&self, page: PageFacts) -> Duration {
-        if page.records == 0 || page.repeats {
+    fn interval(&self, page: PageFacts) -> Duration {
+        if (page.records == 0 || page.repeats) && !page.is_truncated {
             // Lag that is unknown may be none: an idle shard must not be read five times a second.
             // The one that is to say so again is asked for at once; and each, where the run ends there.
             let is_first = page.is_at_tip() && !page.follows_tip;
@@ -102,7 +131,7 @@ impl Pace {
         }
         let keeps = self.keeps();
         let by_bytes = match keeps || page.bytes > BYTES_PER_SECOND {
-            true => Duration::from_secs_f64(page.bytes as f64 / self.bytes_per_second),
+            true => self.time_for(page.bytes),
             false => Duration::ZERO,
         };
         let by_calls = match page.is_at_tip() {
@@ -124,12 +153,38 @@ mod tests {
     const POLL: Duration = Duration::from_secs(1);
 
     fn page(records: usize, bytes: usize, behind_ms: Option<u64>) -> PageFacts {
-        PageFacts { records, bytes, limit: 10_000, behind_ms, follows_tip: false, repeats: false }
+        PageFacts {
+            records,
+            bytes,
+            limit: 10_000,
+            behind_ms,
+            follows_tip: false,
+            repeats: false,
+            is_truncated: false,
+        }
+    }
+
+    fn unpaced(poll: Duration, share: f64, ends_at_tip: bool) -> Pace {
+        Pace::new(&PageSettings { poll, share, is_paced: false }, ends_at_tip)
+    }
+
+    /// §within-the-limits
+    #[test]
+    fn paced_reads_keep_to_the_quota_from_the_first_call() {
+        for ends_at_tip in [false, true] {
+            let pace =
+                Pace::new(&PageSettings { poll: POLL, share: 1.0, is_paced: true }, ends_at_tip);
+            assert_eq!(pace.least_interval(), CALL_INTERVAL);
+            assert_eq!(pace.interval(page(10, 100, Some(9))), CALL_INTERVAL);
+            assert_eq!(pace.interval(page(10_000, 1 << 20, Some(9))), Duration::from_millis(500));
+            let discarded = PageFacts { is_truncated: true, ..page(0, 10 << 20, None) };
+            assert_eq!(pace.interval(discarded), Duration::from_secs(5));
+        }
     }
 
     #[test]
     fn empty_pages_are_polled_and_chased_while_behind() {
-        let pace = Pace::new(POLL, 1.0, false);
+        let pace = unpaced(POLL, 1.0, false);
         assert_eq!(pace.interval(page(0, 0, Some(0))), CALL_INTERVAL, "to be sure");
         let again = PageFacts { follows_tip: true, ..page(0, 0, Some(0)) };
         assert_eq!(pace.interval(again), POLL);
@@ -146,8 +201,8 @@ mod tests {
     }
 
     #[test]
-    fn full_pages_follow_at_once_until_the_service_refuses() {
-        let pace = Pace::new(POLL, 1.0, false);
+    fn unpaced_full_pages_follow_at_once_until_the_service_refuses() {
+        let pace = unpaced(POLL, 1.0, false);
         assert_eq!(pace.interval(page(10_000, 1 << 20, Some(0))), Duration::ZERO);
         assert_eq!(pace.interval(page(10, 100, Some(9))), Duration::ZERO);
         pace.refused();
@@ -157,7 +212,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_refusal_does_not_slow_a_service_for_ever() {
-        let pace = Pace::new(POLL, 1.0, false);
+        let pace = unpaced(POLL, 1.0, false);
         pace.refused();
         tokio::time::advance(SCHEDULED - POLL).await;
         assert_eq!(pace.interval(page(10, 100, Some(9))), CALL_INTERVAL);
@@ -167,15 +222,15 @@ mod tests {
 
     #[test]
     fn a_page_of_ten_mebibytes_is_followed_by_five_seconds() {
-        let pace = Pace::new(POLL, 1.0, false);
+        let pace = unpaced(POLL, 1.0, false);
         assert_eq!(pace.interval(page(10, 10 << 20, Some(9))), Duration::from_secs(5));
     }
 
     #[test]
     fn at_the_tip_the_next_read_waits_for_the_poll() {
-        let pace = Pace::new(POLL, 1.0, false);
+        let pace = unpaced(POLL, 1.0, false);
         assert_eq!(pace.interval(page(3, 600, Some(0))), POLL);
-        let quick = Pace::new(CALL_INTERVAL, 1.0, false);
+        let quick = unpaced(CALL_INTERVAL, 1.0, false);
         assert_eq!(
             quick.interval(page(3, 2 << 20, Some(0))),
             CALL_INTERVAL,
@@ -189,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_run_that_ends_at_the_tip_finds_out_at_once_and_keeps_to_the_calls_where_it_was_wrong() {
-        let pace = Pace::new(POLL, 1.0, true);
+        let pace = unpaced(POLL, 1.0, true);
         let first = page(3, 600, Some(0));
         assert_eq!(pace.interval(first), Duration::ZERO);
         let again = PageFacts { follows_tip: true, ..first };
@@ -197,20 +252,20 @@ mod tests {
         assert_eq!(pace.interval(page(0, 0, None)), POLL, "unknown lag");
         pace.refused();
         assert_eq!(pace.interval(first), CALL_INTERVAL);
-        assert_eq!(Pace::new(POLL, 0.5, true).interval(first), 2 * CALL_INTERVAL);
+        assert_eq!(unpaced(POLL, 0.5, true).interval(first), 2 * CALL_INTERVAL);
     }
 
     /// §within-the-limits: `READ_SHARE`.
     #[test]
     fn a_part_of_the_budget_is_kept_to_from_the_first_page_on() {
-        let pace = Pace::new(POLL, 0.5, false);
+        let pace = unpaced(POLL, 0.5, false);
         assert_eq!(pace.interval(page(10, 100, Some(9))), 2 * CALL_INTERVAL, "2.5 calls a second");
         assert_eq!(pace.interval(page(10_000, 1 << 20, Some(0))), Duration::from_secs(1));
         assert_eq!(pace.interval(page(10, 10 << 20, Some(9))), Duration::from_secs(10));
         assert_eq!(pace.interval(page(0, 0, Some(9))), 2 * CALL_INTERVAL);
         let again = PageFacts { follows_tip: true, ..page(0, 0, Some(0)) };
         assert_eq!(pace.interval(again), POLL);
-        let tenth = Pace::new(POLL, 0.1, false);
+        let tenth = unpaced(POLL, 0.1, false);
         assert_eq!(tenth.interval(again), 2 * POLL, "the poll is no way around it");
         assert_eq!(tenth.interval(page(3, 600, Some(0))), 2 * POLL);
     }

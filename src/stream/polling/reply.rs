@@ -9,6 +9,7 @@ use std::mem::replace;
 
 use crate::record::Record;
 use crate::stream::Page;
+use crate::stream::bound::{BoundedPage, Overflow};
 use crate::stream::tip::STEP_BACK;
 use crate::time::Timestamp;
 
@@ -24,6 +25,8 @@ pub(super) enum Continuation {
     /// With the iterator that the page was asked for with, though it has records: the same ones would
     /// come again.
     Circle,
+    /// After the last record that was kept: the reply did not fit in memory, so its iterator leads too far.
+    Truncated,
 }
 
 /// A reply, with its records in order.
@@ -31,6 +34,7 @@ pub(super) enum Continuation {
 pub(super) struct Reply {
     pub(super) records: Vec<Record>,
     pub(super) onward: Continuation,
+    pub(super) overflow: Option<Overflow>,
     /// How far behind the tip the page ends, in milliseconds, as the reply has it.
     reported_ms: Option<u64>,
     /// Whether its records had to be put in order.
@@ -39,23 +43,24 @@ pub(super) struct Reply {
 
 impl Reply {
     /// The reply to a call with this iterator.
-    pub(super) fn new(page: Page, asked_with: &str) -> Self {
+    pub(super) fn new(BoundedPage { page, overflow }: BoundedPage, asked_with: &str) -> Self {
         let Page { mut records, next, behind_ms: reported_ms, has_children, .. } = page;
         let was_out_of_order = put_in_order(&mut records);
         let onward = match next {
+            _ if overflow.is_some() => Continuation::Truncated,
             Some(next) if next == asked_with && !records.is_empty() => Continuation::Circle,
             Some(next) => Continuation::Iterator(next),
             None if has_children => Continuation::Ended,
             None => Continuation::Unknown,
         };
-        Self { records, onward, reported_ms, was_out_of_order }
+        Self { records, onward, overflow, reported_ms, was_out_of_order }
     }
 
     /// How far behind the tip the page ends, as far as the reply can be believed.
     pub(super) fn behind_ms(&self) -> Option<u64> {
         match self.onward {
             Continuation::Iterator(_) | Continuation::Ended => self.reported_ms,
-            Continuation::Unknown | Continuation::Circle => None,
+            Continuation::Unknown | Continuation::Circle | Continuation::Truncated => None,
         }
     }
 
@@ -156,7 +161,7 @@ mod tests {
             has_children: children,
             ..Page::default()
         };
-        Reply::new(page, "used")
+        Reply::new(BoundedPage { page, overflow: None }, "used")
     }
 
     #[test]

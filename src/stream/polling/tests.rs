@@ -6,6 +6,7 @@ use std::pin::pin;
 use tokio::time::sleep;
 
 use super::*;
+use crate::stream::bound::tests::within;
 use crate::stream::{MemoryStream, PageSettings, Source, Start};
 use crate::time::{Clock, TestClock};
 
@@ -38,7 +39,7 @@ fn open(
     (stream, clock): &(MemoryStream, Arc<TestClock>),
     bookmark: Option<String>,
 ) -> Box<dyn Pages> {
-    let pages = PageSettings { poll: Duration::from_secs(1), share: 1.0 };
+    let pages = PageSettings { poll: Duration::from_secs(1), share: 1.0, is_paced: true };
     let source = Source::from(stream.clone());
     let from = Opening {
         bookmark,
@@ -49,23 +50,25 @@ fn open(
         known: Arc::new(Facts(clock.clone())),
     };
     let shard = stream.shards()[0].as_str().into();
-    source.consumer(&"orders".parse().unwrap(), &pages, None, false).open(&shard, from)
+    source
+        .consumer(&"orders".parse().unwrap(), &pages, None, false, Default::default())
+        .open(&shard, from)
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_shard_gives_pages_to_its_end_and_goes_on_behind_a_bookmark() {
     let of = stream(5);
     let mut pages = open(&of, None);
-    let page = pages.next(pin!(ready(2))).await.unwrap();
+    let page = pages.next(pin!(ready(PageBound::records(2)))).await.unwrap();
     assert_eq!((page.records.len(), page.onward, page.more.is_some()), (2, Onward::Open, true));
 
     let mut later = open(&of, pages.bookmark());
-    let page = later.next(pin!(ready(10))).await.unwrap();
+    let page = later.next(pin!(ready(PageBound::records(10)))).await.unwrap();
     assert_eq!((page.records.len(), page.more), (3, None));
     assert_eq!(of.0.calls()["iterator"], 1, "a bookmark is gone on with as it is");
 
     of.0.split(&of.0.shards()[0]);
-    let page = later.next(pin!(ready(10))).await.unwrap();
+    let page = later.next(pin!(ready(PageBound::records(10)))).await.unwrap();
     assert_eq!((page.records.len(), page.onward), (0, Onward::Ended));
     assert_eq!(later.bookmark(), None);
 }
@@ -78,7 +81,7 @@ async fn a_page_is_fetched_when_there_is_room_for_it_with_an_iterator_that_is_st
     let room = async {
         assert!(!of.0.calls().contains_key("records"));
         sleep(Duration::from_secs(400)).await;
-        10
+        PageBound::records(10)
     };
     let page = pages.next(pin!(room)).await.unwrap();
     assert_eq!((page.records.len(), of.0.calls()["iterator"]), (1, 2));
@@ -87,11 +90,32 @@ async fn a_page_is_fetched_when_there_is_room_for_it_with_an_iterator_that_is_st
 #[tokio::test(start_paused = true)]
 async fn a_bookmark_that_is_of_no_use_is_not_told() {
     for bookmark in ["nonsense", "shardId-000000000000/0/0/0"] {
-        let page = open(&stream(1), Some(bookmark.to_owned())).next(pin!(ready(10))).await;
+        let page = open(&stream(1), Some(bookmark.to_owned()))
+            .next(pin!(ready(PageBound::records(10))))
+            .await;
         assert_eq!(
             page.unwrap().records.len(),
             1,
             "{bookmark}: one is no iterator, one has expired"
         );
     }
+}
+
+/// §read-ahead-in-bounds: the reply names the shard's children, but its last records were discarded.
+#[tokio::test(start_paused = true)]
+async fn a_truncated_last_page_does_not_end_a_closed_shard() {
+    let of = stream(5);
+    of.0.split(&of.0.shards()[0]);
+    let mut pages = open(&of, None);
+    let (mut read, mut ends) = (Vec::new(), Vec::new());
+    for room in [0, 400, 0, 400, 400] {
+        let page = pages.next(pin!(ready(within(room)))).await.unwrap();
+        assert_eq!(page.overflow.is_some(), page.more.is_some());
+        ends.push((page.records.len(), page.onward == Onward::Ended, page.behind_ms));
+        read.extend(page.records.into_iter().map(|record| record.sequence));
+    }
+    let cut = |records| (records, false, None);
+    assert_eq!(ends, [cut(0), cut(2), cut(0), cut(2), (1, true, Some(0))]);
+    assert!(read.is_sorted_by(|one, next| one < next), "{read:?}");
+    assert_eq!(of.0.calls()["iterator"], 3, "it is reopened only after records were kept");
 }

@@ -27,7 +27,7 @@ impl World {
         if !state.edited {
             state.stood = state.checkpoint.clone();
         } else if state.stood.as_ref() == Some(&checkpoint) {
-            // Back to what the owner wrote: for it, nobody has edited anything (docs/protocol.md).
+            // Back to what the owner wrote: for it, nobody has edited anything (docs/internals/protocol.md).
             return;
         }
         state.reopened |= state.checkpoint == Some(Checkpoint::ShardEnd);

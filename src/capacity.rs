@@ -1,0 +1,150 @@
+//! What a run does about the CPU quota of a Lambda function (§overload-slows-down).
+//!
+//! Lambda gives a function CPU in proportion to its memory, one vCPU at 1,769 MB. If a run starts all the work that is
+//! due, calls time out behind each other, their retries add load, and leases are lost. So work is admitted in order of
+//! importance:
+//!
+//! 1. A run holds no more leases than it can renew.
+//! 2. A bounded number of lease writes is in flight. While others are queued, no read or handler call starts.
+//! 3. A bounded amount of pages is being fetched or handled. Shards take turns.
+//!
+//! Outside Lambda no quota is known, and none of this applies.
+
+mod admission;
+mod advice;
+mod cpu;
+mod leases;
+mod monitor;
+mod ticks;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use self::admission::Admission;
+pub(crate) use self::admission::Permit;
+use self::advice::Demand;
+pub(crate) use self::advice::PageLoad;
+pub(crate) use self::cpu::CpuSpan;
+use self::cpu::{CpuClock, CpuMeter};
+pub(crate) use self::leases::LeaseCount;
+pub(crate) use self::ticks::Ticks;
+
+/// The memory at which a function has one vCPU, in MB.
+pub(crate) const MB_PER_VCPU: u32 = 1_769;
+
+/// The leases that a run holds at most, per MB. At 0.4 ms of CPU for a renewal, these use half of the quota. A CPU
+/// that is four times slower still renews each before its fence.
+const LEASES_PER_MB: usize = 2;
+
+/// One slot of each admission queue for this many MB: 16 slots at 128 MB.
+const MB_PER_SLOT: usize = 8;
+
+/// A page takes one slot for each so many bytes ...
+const BYTES_PER_SLOT: usize = 128 << 10;
+
+/// ... up to this many, so that several large pages are in flight.
+const MOST_SLOTS: usize = 4;
+
+/// The CPU quota of the process, shared by all of its runs. The default is no quota.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Capacity(Option<Arc<Quota>>);
+
+#[derive(Debug)]
+struct Quota {
+    memory_mb: u32,
+    cpu: Arc<CpuMeter>,
+    lease_writes: Arc<Admission>,
+    pages: Arc<Admission>,
+    /// Leases that are held or being acquired.
+    leases: AtomicUsize,
+    demand: Mutex<Demand>,
+    ticks: Ticks,
+}
+
+impl Quota {
+    fn demand(&self) -> MutexGuard<'_, Demand> {
+        self.demand.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Capacity {
+    /// The capacity of a Lambda function with this memory.
+    #[cfg(feature = "environment")]
+    pub(crate) fn of_function(memory_mb: u32) -> Self {
+        Self::measured_by(memory_mb, Box::new(cpu::process_time))
+    }
+
+    fn measured_by(memory_mb: u32, clock: CpuClock) -> Self {
+        let cpu = Arc::new(CpuMeter::new(f64::from(memory_mb) / f64::from(MB_PER_VCPU), clock));
+        let slots = (memory_mb as usize / MB_PER_SLOT).max(MOST_SLOTS);
+        Self(Some(Arc::new(Quota {
+            memory_mb,
+            lease_writes: Admission::new(slots, cpu.clone()),
+            pages: Admission::new(slots, cpu.clone()),
+            cpu,
+            leases: AtomicUsize::new(0),
+            demand: Mutex::default(),
+            ticks: Ticks::from_now(),
+        })))
+    }
+
+    /// Waits until a lease write may start.
+    pub(crate) async fn admit_lease_write(&self) -> Option<Permit> {
+        Some(self.0.as_ref()?.lease_writes.admit(1).await)
+    }
+
+    /// Waits until no lease write is queued.
+    pub(crate) async fn yield_to_lease_writes(&self) {
+        if let Some(quota) = &self.0 {
+            quota.lease_writes.drained().await;
+        }
+    }
+
+    /// Waits until a page may be fetched that is expected to have so many bytes; `None`: as many as fit.
+    pub(crate) async fn admit_page(&self, bytes: Option<usize>) -> Option<Permit> {
+        let slots = bytes.map_or(MOST_SLOTS, |bytes| slots(bytes).max(1));
+        let permit = self.0.as_ref()?.pages.admit(slots).await;
+        self.yield_to_lease_writes().await;
+        Some(permit)
+    }
+
+    /// Notes a page that has arrived. Returns the permit to keep until it is handled, which small pages do not need.
+    pub(crate) fn page_arrived(&self, permit: Option<Permit>, page: PageLoad) -> Option<Permit> {
+        let quota = self.0.as_ref()?;
+        quota.demand().add(page, quota.leases.load(Ordering::Relaxed));
+        permit?.resized(slots(page.bytes))
+    }
+
+    /// The common wake-up times of this process.
+    pub(crate) fn ticks(&self) -> Ticks {
+        self.0.as_ref().map(|quota| quota.ticks).unwrap_or_default()
+    }
+
+    /// Starts to measure CPU use.
+    pub(crate) fn measure_cpu(&self) -> Option<CpuSpan> {
+        self.0.as_ref().map(|quota| CpuSpan::start(&quota.cpu))
+    }
+
+    /// The CPU use of the last seconds, in percent of the quota.
+    pub(crate) fn cpu_percent(&self) -> Option<u64> {
+        self.0.as_ref()?.cpu.sustained_percent()
+    }
+
+    /// A sentence for the error of a lost lease, if the CPU quota was used up at the time.
+    pub(crate) fn overload_hint(&self) -> Option<String> {
+        let (memory_mb, percent) = (self.0.as_ref()?.memory_mb, self.cpu_percent()?);
+        advice::is_cpu_limited(percent).then(|| {
+            format!(
+                "the function was using {percent} % of the CPU that {memory_mb} MB give it: raise its \
+                 memory (MemorySize), or lower LEASEHOLD_MAX_SHARDS"
+            )
+        })
+    }
+}
+
+fn slots(bytes: usize) -> usize {
+    (bytes / BYTES_PER_SLOT).min(MOST_SLOTS)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,154 @@
+//! A first-come, first-served limit on work in flight.
+//!
+//! It differs from a semaphore in that permits expire. Work that waits for a slow service uses no CPU, and must not
+//! keep other work out: so a permit counts only briefly, unless the CPU quota is used up.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+use super::cpu::CpuMeter;
+
+/// How long a permit counts while there is CPU to spare.
+const SHORT_LIFE: Duration = Duration::from_millis(100);
+
+/// How long it counts at most: a handler that spins must not stop all reading.
+const LONG_LIFE: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Admission {
+    slots: usize,
+    cpu: Arc<CpuMeter>,
+    /// Held by the first in line. It is fair, so it is the queue.
+    line: tokio::sync::Mutex<()>,
+    queued: AtomicUsize,
+    drained: Notify,
+    permits: Mutex<Permits>,
+    released: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Permits {
+    /// When each was issued, and its slots; the oldest first.
+    live: BTreeMap<u64, (Instant, usize)>,
+    used: usize,
+    last: u64,
+}
+
+impl Permits {
+    fn expire(&mut self, life: Duration) {
+        while let Some(oldest) =
+            self.live.first_entry().filter(|oldest| oldest.get().0.elapsed() >= life)
+        {
+            self.used -= oldest.remove().1;
+        }
+    }
+}
+
+impl Admission {
+    pub(super) fn new(slots: usize, cpu: Arc<CpuMeter>) -> Arc<Self> {
+        Arc::new(Self {
+            slots,
+            cpu,
+            line: tokio::sync::Mutex::default(),
+            queued: AtomicUsize::new(0),
+            drained: Notify::new(),
+            permits: Mutex::default(),
+            released: Notify::new(),
+        })
+    }
+
+    /// Waits for so many slots. May be dropped at any await. It must not be awaited on a thread that a handler may
+    /// block, as everybody behind it would wait too.
+    pub(super) async fn admit(self: &Arc<Self>, slots: usize) -> Permit {
+        let _queued = Queued::new(self);
+        let _first_in_line = self.line.lock().await;
+        loop {
+            let released = self.released.notified();
+            if let Some(permit) = self.try_admit(slots) {
+                return permit;
+            }
+            let _ = timeout(SHORT_LIFE / 2, released).await;
+        }
+    }
+
+    fn try_admit(self: &Arc<Self>, slots: usize) -> Option<Permit> {
+        let mut permits = self.permits();
+        if permits.used + slots > self.slots {
+            permits.expire(if self.cpu.is_saturated() { LONG_LIFE } else { SHORT_LIFE });
+        }
+        if permits.used + slots > self.slots {
+            return None;
+        }
+        (permits.used, permits.last) = (permits.used + slots, permits.last + 1);
+        let number = permits.last;
+        permits.live.insert(number, (Instant::now(), slots));
+        Some(Permit { admission: self.clone(), number })
+    }
+
+    /// Waits until nobody is queued. It holds nothing meanwhile, so any thread may await it.
+    pub(super) async fn drained(&self) {
+        let drained = self.drained.notified();
+        if self.queued.load(Ordering::SeqCst) > 0 {
+            drained.await;
+        }
+    }
+
+    fn permits(&self) -> MutexGuard<'_, Permits> {
+        self.permits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Counts a waiter until it is dropped.
+struct Queued<'a>(&'a Admission);
+
+impl<'a> Queued<'a> {
+    fn new(admission: &'a Admission) -> Self {
+        admission.queued.fetch_add(1, Ordering::SeqCst);
+        Self(admission)
+    }
+}
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        if self.0.queued.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.0.drained.notify_waiters();
+        }
+    }
+}
+
+/// Slots that are in use until this is dropped or expires.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    admission: Arc<Admission>,
+    number: u64,
+}
+
+impl Permit {
+    /// The same permit for the work's real size, which may exceed the limit; `None` if that needs no slot.
+    pub(super) fn resized(self, slots: usize) -> Option<Self> {
+        (slots > 0).then(|| {
+            self.set_slots(Some(slots));
+            self
+        })
+    }
+
+    fn set_slots(&self, slots: Option<usize>) {
+        let mut permits = self.admission.permits();
+        let Some((issued, before)) = permits.live.remove(&self.number) else { return };
+        permits.live.extend(slots.map(|slots| (self.number, (issued, slots))));
+        permits.used = permits.used - before + slots.unwrap_or(0);
+        drop(permits);
+        self.admission.released.notify_waiters();
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.set_slots(None);
+    }
+}

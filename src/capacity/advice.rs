@@ -1,0 +1,125 @@
+//! Which memory size would be enough. Pure.
+
+use std::time::Duration;
+
+use crate::lease::RENEWAL_INTERVAL;
+
+/// The largest function that Lambda offers, in MB.
+pub(super) const MOST_MEMORY_MB: u32 = 10_240;
+
+/// Advice is a multiple of this, in MB.
+const STEP_MB: u32 = 64;
+
+/// The share of the quota that an advised size would use. The rest is for catching up.
+const TARGET_USE: f64 = 0.7;
+
+/// A call costs about as much CPU as this many bytes of records.
+const CALL_BYTES: f64 = 50_000.0;
+
+/// What one page shows of its shard's traffic.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PageLoad {
+    pub(crate) bytes: usize,
+    /// The time in which its records arrived at the stream.
+    pub(crate) written_in: Duration,
+    /// The time since the shard's previous page.
+    pub(crate) interval: Duration,
+    /// How often the shard would be read if the CPU allowed it.
+    pub(crate) poll: Duration,
+}
+
+/// The work that was done in a period, and the work that the shards would have needed. Both count bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Demand {
+    done: f64,
+    /// The work that the shards needed during `observed`.
+    needed: f64,
+    /// The sum of the pages' intervals, in seconds.
+    observed: f64,
+    /// The most shards that were held.
+    shards: usize,
+}
+
+impl Demand {
+    pub(super) fn add(&mut self, page: PageLoad, shards: usize) {
+        let (bytes, interval) = (page.bytes as f64, page.interval.as_secs_f64());
+        // Records that were put in one moment do not show a rate.
+        let written_in = page.written_in.max(page.poll).as_secs_f64();
+        self.done += bytes + CALL_BYTES;
+        self.needed += interval * (bytes / written_in + CALL_BYTES / page.poll.as_secs_f64());
+        self.observed += interval;
+        self.shards = self.shards.max(shards);
+    }
+
+    /// How many times more work the shards needed in `period` than was done. Those that had no turn in it are assumed
+    /// to be like the others.
+    pub(super) fn overload(self, period: Duration) -> f64 {
+        let shard_seconds = self.shards as f64 * period.as_secs_f64();
+        let renewals = shard_seconds / RENEWAL_INTERVAL.as_secs_f64() * CALL_BYTES;
+        let needed = self.needed / self.observed * shard_seconds;
+        let factor = (needed + renewals) / (self.done + renewals);
+        if factor.is_finite() { factor.max(1.0) } else { 1.0 }
+    }
+}
+
+/// Whether this use, in percent of the quota, holds the run back. Far above 100 no quota is enforced, as on a
+/// developer's machine.
+pub(super) fn is_cpu_limited(percent: u64) -> bool {
+    (85..=120).contains(&percent)
+}
+
+/// The memory with enough CPU for `overload` times the work that used `percent` of the quota.
+pub(super) fn memory_for_cpu(memory_mb: u32, percent: u64, overload: f64) -> u32 {
+    round_up(f64::from(memory_mb) * percent as f64 / 100.0 * overload / TARGET_USE)
+}
+
+/// The memory for a read-ahead budget that is `factor` times as large.
+pub(super) fn memory_for_pages(memory_mb: u32, factor: f64) -> u32 {
+    round_up(f64::from(memory_mb) * factor.max(1.0) + 1.0).min(MOST_MEMORY_MB)
+}
+
+/// The memory at which one run has the CPU to renew and poll so many shards.
+pub(super) fn memory_for_shards(shards: usize) -> u32 {
+    round_up(shards as f64).min(MOST_MEMORY_MB)
+}
+
+fn round_up(memory_mb: f64) -> u32 {
+    ((memory_mb / f64::from(STEP_MB)).ceil() as u32).saturating_mul(STEP_MB)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn overload(pages: usize, page: PageLoad, shards: usize) -> f64 {
+        let mut demand = Demand::default();
+        (0..pages).for_each(|_| demand.add(page, shards));
+        (demand.overload(10 * SECOND) * 10.0).round() / 10.0
+    }
+
+    #[test]
+    fn overload_is_the_needed_work_over_the_work_done() {
+        let quiet = PageLoad { bytes: 0, written_in: SECOND, interval: SECOND, poll: SECOND };
+        assert_eq!(overload(1_000, quiet, 100), 1.0, "every shard is polled in time");
+        assert_eq!(
+            overload(500, PageLoad { interval: 2 * SECOND, ..quiet }, 100),
+            1.6,
+            "renewals are not late"
+        );
+        // 1 MB/s on each of 100 shards, of which 10 MB/s are read.
+        let full =
+            PageLoad { bytes: 2_000_000, written_in: 2 * SECOND, interval: 20 * SECOND, ..quiet };
+        assert_eq!(overload(50, full, 100), 8.9);
+        assert_eq!(overload(0, full, 100), 1.0, "nothing is known");
+    }
+
+    #[test]
+    fn advice_is_always_more_than_the_current_size() {
+        assert_eq!(memory_for_cpu(128, 85, 1.0), 192);
+        assert_eq!(memory_for_cpu(128, 100, 2.0), 384);
+        assert_eq!(memory_for_pages(128, 0.9), 192);
+        assert_eq!(memory_for_shards(1_000), 1_024);
+    }
+}

@@ -1,0 +1,70 @@
+//! How many leases the process may hold, over all streams.
+
+use std::sync::atomic::Ordering;
+
+use super::{Capacity, LEASES_PER_MB, advice};
+
+/// One stream's part in the count of leases. It is withdrawn when this is dropped.
+#[derive(Debug)]
+pub(crate) struct LeaseCount {
+    capacity: Capacity,
+    count: usize,
+    has_warned: bool,
+}
+
+impl LeaseCount {
+    pub(crate) fn new(capacity: &Capacity) -> Self {
+        Self { capacity: capacity.clone(), count: 0, has_warned: false }
+    }
+
+    /// The stream now has so many leases, held or being acquired.
+    pub(crate) fn set(&mut self, count: usize) {
+        if let Some(quota) = &self.capacity.0 {
+            quota.leases.fetch_add(count, Ordering::Relaxed);
+            quota.leases.fetch_sub(self.count, Ordering::Relaxed);
+        }
+        self.count = count;
+    }
+
+    /// The most leases that this stream may have, given what the others have.
+    pub(crate) fn limit(&self) -> Option<usize> {
+        let quota = self.capacity.0.as_ref()?;
+        Some((quota.memory_mb as usize * LEASES_PER_MB).saturating_sub(self.of_others()))
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.limit().is_some_and(|limit| self.count >= limit)
+    }
+
+    fn of_others(&self) -> usize {
+        let all = self.capacity.0.as_ref().map(|quota| quota.leases.load(Ordering::Relaxed));
+        all.unwrap_or(0).saturating_sub(self.count)
+    }
+
+    /// Warns once if the limit is reached and the stream would otherwise have `wanted` leases.
+    pub(crate) fn warn_if_limited(&mut self, wanted: usize) {
+        let Some(quota) = &self.capacity.0 else { return };
+        if self.has_warned || !self.is_full() || wanted <= self.count {
+            return;
+        }
+        self.has_warned = true;
+        let (memory_mb, held, left) = (quota.memory_mb, self.count, wanted - self.count);
+        let needed_mb = advice::memory_for_shards(self.of_others() + wanted);
+        tracing::warn!(
+            event = "shard_limit",
+            memory_mb,
+            needed_mb,
+            held,
+            left,
+            "this run holds as many leases as it can renew with {memory_mb} MB, and leaves {left} shards \
+             to later runs; raise MemorySize to {needed_mb} MB to read more in one run, or set \
+             LEASEHOLD_MAX_SHARDS to spread them on purpose"
+        );
+    }
+}
+
+impl Drop for LeaseCount {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

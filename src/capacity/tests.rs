@@ -1,0 +1,204 @@
+//! Whole runs under a simulated CPU quota, on a paused clock.
+
+use std::num::NonZeroUsize;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::*;
+use crate::handler::Count;
+use crate::lease::{Attributes, Change, Condition, LeaseKey, StoreError, Update};
+use crate::stream::{KinesisApi, MemoryStream, Page, Shard, SourceError, Start};
+use crate::stream::{StreamDescription, StreamName};
+use crate::time::{TestClock, Timestamp};
+use crate::{Broker, LeaseStore, MemoryLeaseStore, Position, Run, Subscription, Summary};
+
+const MILLI: Duration = Duration::from_millis(1);
+
+/// The CPU of a 128 MB function: calls use it one after the other, at 1/14 of real time.
+#[derive(Default)]
+struct SlowCpu {
+    core: tokio::sync::Mutex<()>,
+    micros: AtomicU64,
+}
+
+impl SlowCpu {
+    /// One call: 7 ms of the quota are 0.5 ms of CPU.
+    async fn call(&self) {
+        let _core = self.core.lock().await;
+        sleep(7 * MILLI).await;
+        self.micros.fetch_add(7_000 * 128 / 1_769, Ordering::SeqCst);
+    }
+
+    fn capacity(self: &Arc<Self>) -> Capacity {
+        let cpu = self.clone();
+        Capacity::measured_by(
+            128,
+            Box::new(move || Duration::from_micros(cpu.micros.load(Ordering::SeqCst))),
+        )
+    }
+}
+
+/// A service whose calls cost CPU.
+struct Costly<T>(T, Arc<SlowCpu>);
+
+#[async_trait]
+impl LeaseStore for Costly<Arc<MemoryLeaseStore>> {
+    fn now(&self) -> Timestamp {
+        self.0.now()
+    }
+
+    async fn read(
+        &self,
+        keys: &[LeaseKey],
+    ) -> Result<Vec<Result<Option<Attributes>, StoreError>>, StoreError> {
+        self.0.read(keys).await
+    }
+
+    async fn update(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+    ) -> Result<Update, StoreError> {
+        self.1.call().await;
+        self.0.update(key, condition, change).await
+    }
+}
+
+#[async_trait]
+impl KinesisApi for Costly<MemoryStream> {
+    async fn describe(&self, stream: &StreamName) -> Result<StreamDescription, SourceError> {
+        self.0.describe(stream).await
+    }
+
+    async fn list_shards(&self, stream: &StreamName) -> Result<Vec<Shard>, SourceError> {
+        self.0.list_shards(stream).await
+    }
+
+    async fn iterator(
+        &self,
+        stream: &StreamName,
+        shard: &str,
+        at: &Start,
+    ) -> Result<String, SourceError> {
+        self.0.iterator(stream, shard, at).await
+    }
+
+    async fn records(
+        &self,
+        stream: &StreamName,
+        iterator: &str,
+        limit: u32,
+    ) -> Result<Page, SourceError> {
+        self.1.call().await;
+        self.0.records(stream, iterator, limit).await
+    }
+}
+
+struct Deployment {
+    clock: Arc<TestClock>,
+    stream: MemoryStream,
+    table: Arc<MemoryLeaseStore>,
+}
+
+impl Deployment {
+    /// A stream with one record in each shard.
+    fn new(shards: usize) -> Self {
+        let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
+        let stream = MemoryStream::new("orders".parse().unwrap(), shards, clock.clone());
+        for shard in stream.shards() {
+            stream.put(&shard, "key", "data").unwrap();
+        }
+        Self { table: Arc::new(MemoryLeaseStore::with_clock(clock.clone())), clock, stream }
+    }
+
+    /// A relay run of two minutes, in a process of its own.
+    async fn run(&self, is_aware: bool, max_shards: usize) -> Summary {
+        let cpu = Arc::<SlowCpu>::default();
+        let capacity = if is_aware { cpu.capacity() } else { Capacity::default() };
+        let broker =
+            Broker::new(Costly(self.stream.clone(), cpu.clone()), Costly(self.table.clone(), cpu));
+        let subscription = Subscription::new("orders").start_at(Position::TrimHorizon);
+        let broker = broker.clock(self.clock.clone()).with_capacity(capacity);
+        let run = Run::lasting(120_000 * MILLI).relay(10_000 * MILLI);
+        let run = run.max_shards(NonZeroUsize::new(max_shards).unwrap());
+        match broker.subscribe(subscription, Count).run(run).await {
+            Ok(summary) => summary,
+            Err(crate::Error::Failed { summary, .. }) => *summary,
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+/// §overload-slows-down
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_run_polls_less_often_and_loses_no_lease() {
+    let unaware = Deployment::new(250).run(false, 9_999).await;
+    assert!(unaware.lost > 0, "the scene overloads the CPU");
+    assert_eq!(unaware.cpu_percent, None);
+
+    let summary = Deployment::new(250).run(true, 9_999).await;
+    assert_eq!((summary.lost, summary.records, summary.failed().count()), (0, 250, 0));
+    assert!(summary.duration_ms <= 120_000);
+    assert!(summary.cpu_percent > Some(90), "{:?}", summary.cpu_percent);
+}
+
+/// §overload-slows-down
+#[tokio::test(start_paused = true)]
+async fn a_run_leaves_the_shards_that_it_cannot_renew_to_later_runs() {
+    let deployment = Deployment::new(500);
+    let later = sleep(60_000 * MILLI).then(|()| deployment.run(true, 9_999));
+    let (first, second) = tokio::join!(deployment.run(true, 9_999), later);
+    assert_eq!((first.taken, first.records, first.lost), (256, 256, 0));
+    assert_eq!((second.records, second.lost), (244, 0));
+    assert_eq!(Deployment::new(500).run(true, 10).await.taken, 10, "a lower setting wins");
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_share_the_limit_on_leases() {
+    let capacity = Arc::<SlowCpu>::default().capacity();
+    let (mut one, other) = (LeaseCount::new(&capacity), LeaseCount::new(&capacity));
+    one.set(252);
+    assert_eq!((one.limit(), other.limit()), (Some(256), Some(4)));
+    drop(one);
+    assert_eq!(other.limit(), Some(256));
+}
+
+/// A slow table or a slow handler uses no CPU, and must not hold up other shards.
+#[tokio::test(start_paused = true)]
+async fn work_that_only_waits_keeps_nothing_out() {
+    let capacity = Arc::<SlowCpu>::default().capacity();
+    let (began, mut waiting) = (Instant::now(), Vec::new());
+    for _ in 0..256 {
+        waiting.push(capacity.admit_lease_write().await);
+    }
+    assert!(began.elapsed() < crate::lease::RENEWAL_INTERVAL, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_and_handler_calls_wait_while_lease_writes_are_queued() {
+    let capacity = Arc::<SlowCpu>::default().capacity();
+    let in_flight: Vec<_> = (0..16).map(|_| capacity.admit_lease_write().now_or_never()).collect();
+    let mut queued = Box::pin(capacity.admit_lease_write());
+    assert!((&mut queued).now_or_never().is_none());
+    let mut read = Box::pin(capacity.admit_page(Some(0)));
+    assert!((&mut read).now_or_never().is_none());
+    assert!(capacity.yield_to_lease_writes().now_or_never().is_none());
+    drop(in_flight);
+    assert!(queued.now_or_never().is_some() && read.now_or_never().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_spins_delays_reads_but_does_not_stop_them() {
+    let began = Instant::now();
+    let capacity = Capacity::measured_by(128, Box::new(move || began.elapsed() * 128 / 1_769));
+    sleep(1_000 * MILLI).await;
+    let _stuck: Vec<_> = (0..4).map(|_| capacity.admit_page(None).now_or_never()).collect();
+    assert!(timeout(4_900 * MILLI, capacity.admit_page(None)).await.is_err());
+    assert!(timeout(200 * MILLI, capacity.admit_page(None)).await.is_ok());
+    assert!(capacity.overload_hint().unwrap().contains("100 % of the CPU that 128 MB"));
+}
