@@ -198,7 +198,7 @@ bench: ## Measure, and print the table of budgets
 
 .PHONY: memory
 memory: ## Measure the peak memory with 16 shards, pages of 10 MiB and 128 MB (MEMORY="-- lambda": those scenes)
-	MALLOC_MMAP_THRESHOLD_=131072 $(CARGO) bench --locked --all-features --bench memory $(MEMORY)
+	MALLOC_MMAP_THRESHOLD_=1048576 MALLOC_TRIM_THRESHOLD_=8388608 $(CARGO) bench --locked --all-features --bench memory $(MEMORY)
 
 .PHONY: costs
 costs: ## Count what a run costs for each shard, of few and of many (2 min; Debian's package valgrind; COSTS="-- open")

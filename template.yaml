@@ -260,7 +260,7 @@ Parameters:
   MemorySize:
     Type: Number
     Default: 128
-    Description: Memory in MB, which decides the CPU share too. Read-ahead stays within a part of it.
+    Description: Memory in MB, which decides the CPU share too. A run that needs more logs a warning with the size.
     MinValue: 128
     MaxValue: 10240
   ReservedConcurrency:
@@ -460,9 +460,10 @@ Resources:
           LEASEHOLD_RELAY_MS: !If [HasRelay, !Ref RelayMs, !Ref AWS::NoValue]
           LEASEHOLD_MAX_SHARDS: !If [HasMaxShards, !Ref MaxShards, !Ref AWS::NoValue]
           RUST_LOG: !Ref LogLevel
-          # Large pages are given back to the system as soon as they are done with. By itself glibc keeps them:
-          # with records of 10 MiB, twice the memory (benches/memory.rs).
-          MALLOC_MMAP_THRESHOLD_: "131072"
+          # glibc returns large records to the system at once (by default it keeps them, which doubles the peak),
+          # and reuses the memory of pages and requests instead of mapping it each time.
+          MALLOC_MMAP_THRESHOLD_: "1048576"
+          MALLOC_TRIM_THRESHOLD_: "8388608"
       # The defaults would run a failed tick three times and queue ticks for six hours. The next tick is a minute away.
       EventInvokeConfig:
         MaximumRetryAttempts: 0
@@ -1127,7 +1128,10 @@ Resources:
               "title": "Lease table", "stat": "Sum", ${Graph},
               "metrics": [["AWS/DynamoDB", "ConsumedWriteCapacityUnits", "TableName", "${Table}"],
                           [".", "ConsumedReadCapacityUnits", ".", "."]] } },
-            { "type": "log", "width": 24, "height": 6, "properties": {
+            { "type": "metric", "width": 6, "height": 6, "properties": {
+              "title": "CPU, in percent of the quota", "stat": "Maximum", ${Graph},
+              "metrics": [["leasehold", "CpuUtilization", "Namespace", "${Space}", "Stream", "${Streams}"]] } },
+            { "type": "log", "width": 18, "height": 6, "properties": {
               "title": "Warnings and errors", "region": "${AWS::Region}", "view": "table",
               "query": "SOURCE '${FunctionLogs}' | filter level in ['WARN', 'ERROR'] | sort @timestamp desc | limit 50" } }
           ] }

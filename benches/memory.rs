@@ -5,7 +5,7 @@
 //! is the peak of its resident memory (`VmHWM`), how long the run took, and that nothing is missing. Some
 //! payloads are the worst of their kind: many small objects for a filter, an aggregate of nothing but
 //! keys for the lanes.
-//! `MALLOC_…` variables are passed on: `template.yaml` sets `MALLOC_MMAP_THRESHOLD_=131072`.
+//! `MALLOC_…` variables are passed on: `make memory` sets them as `template.yaml` does.
 //! `cargo bench --all-features --bench memory [-- PART_OF_A_SCENE'S_NAME]`. `SHARD_PROCESSOR` names
 //! another binary than the one that was built along.
 
@@ -177,6 +177,7 @@ async fn play(scene: &Scene, binary: &str) -> (u64, f64, f64) {
         .env("LEASEHOLD_HANDLER", scene.handler)
         .env("LEASEHOLD_START_AT", "trim_horizon")
         .env("LEASEHOLD_MEMORY_MB", MEMORY_MB)
+        .env("LEASEHOLD_PACE_READS", "false")
         .env("AWS_ENDPOINT_URL_LAMBDA", target.url())
         .envs(scene.settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
         .envs(std::env::vars().filter(|(name, _)| name.starts_with("MALLOC_")))

@@ -1,7 +1,7 @@
 //! How fast, and at what cost, the function reads: against a bare `GetRecords` loop over the same SDK.
 //!
 //! Both read the same stream from the same stand-in, each as a process of its own, in turn; what is
-//! printed are medians, and ratios within this one run. `make bench`; `BENCH="-- RECORDS PAIRS"`. With
+//! printed are medians, and ratios within this one run. `make bench`; `BENCH="-- RECORDS PAIRS BYTES"`. With
 //! `OLD_PROCESSOR`, which names the function's binary of an earlier release, the two releases instead.
 
 #[path = "read/releases.rs"]
@@ -25,6 +25,7 @@ const TABLE: &str = "leases";
 const SHARDS: usize = 4;
 const RECORDS: u64 = 1_000_000;
 const PAIRS: usize = 7;
+const RECORD_BYTES: usize = 200;
 
 /// Names the address that a child reads from, bare.
 const BARE: &str = "LEASEHOLD_BENCH_BARE";
@@ -74,12 +75,13 @@ async fn main() {
     let numbers: Vec<u64> = std::env::args().filter_map(|arg| arg.parse().ok()).collect();
     let records = numbers.first().copied().unwrap_or(RECORDS);
     let pairs = numbers.get(1).map_or(PAIRS, |pairs| *pairs as usize).max(1);
+    let bytes = numbers.get(2).map_or(RECORD_BYTES, |bytes| *bytes as usize);
 
     let world = World::start().await;
     world.kinesis.create_stream(STREAM, SHARDS).await;
     world.dynamo.create_lease_table(TABLE).await;
-    println!("putting {records} records of 200 B into {SHARDS} shards ...");
-    Producer::new(world.kinesis.client(), STREAM).put(records).await;
+    println!("putting {records} records of {bytes} B into {SHARDS} shards ...");
+    Producer::new(world.kinesis.client(), STREAM).size(bytes).put(records).await;
 
     if let Ok(old) = std::env::var("OLD_PROCESSOR") {
         return releases::compare(&world, records, pairs, &old, &function()).await;
@@ -132,9 +134,9 @@ fn print_table(bare: &[Cost], ours: &[Cost]) {
         let (bare, ours, ratio) = (of(bare, measure), of(ours, measure), ratios(measure));
         println!("{what:28} {bare:>12.digits$} {ours:>12.digits$} {ratio:>8.3}   {must}");
     };
-    row("records/s", Cost::per_second, 0, ">= 0.95");
-    row("CPU s per million records", Cost::cpu_per_million, 2, "<= 1.2");
-    row("peak memory, MiB", Cost::peak_mib, 1, "<= 1.1");
+    row("records/s", Cost::per_second, 0, ">= 1.0");
+    row("CPU s per million records", Cost::cpu_per_million, 2, "<= 0.75; at 1 KB <= 0.55");
+    row("peak memory, MiB", Cost::peak_mib, 1, "<= 0.75");
     let writes = of(ours, Cost::writes_per_100_000);
     println!(
         "{:28} {:>12} {writes:>12.1} {:>8}   <= 10 + renewals",
@@ -156,13 +158,15 @@ async fn run_function(world: &World, records: u64, pair: usize) -> Cost {
 
 /// The function with this handler. Without the proxies: the bare loop goes to the stand-in itself too.
 fn reading(world: &World, binary: &str, handler: &str, namespace: &str) -> Builder {
-    world
+    let builder = world
         .function(binary, STREAM, TABLE)
         .env("AWS_ENDPOINT_URL_KINESIS", world.kinesis.url())
         .env("AWS_ENDPOINT_URL_DYNAMODB", world.dynamo.url())
         .env("LEASEHOLD_HANDLER", handler)
         .env("LEASEHOLD_START_AT", "trim_horizon")
-        .env("LEASEHOLD_NAMESPACE", namespace)
+        .env("LEASEHOLD_NAMESPACE", namespace);
+    // The bare loop does not keep to Kinesis's quotas either. Nor does d731349, which refuses the setting.
+    if binary == function() { builder.env("LEASEHOLD_PACE_READS", "false") } else { builder }
 }
 
 /// One invocation that reads all records.

@@ -2,7 +2,7 @@
 
 The pages are written to be read in the repository, so they link to source files and to READMEs outside docs/. mdBook
 wants one source directory and copies all that is in it. This copies only the pages of docs/SUMMARY.md and their
-pictures, and points every other link at the repository.
+pictures, and points every other link at the file in this checkout.
 """
 
 import os
@@ -12,7 +12,6 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 SUMMARY = ROOT / "docs/SUMMARY.md"
-REPOSITORY = re.search(r'^repository = "(.+)"', (ROOT / "Cargo.toml").read_text("utf-8"), re.M)[1]
 PICTURES = {".svg", ".png"}
 
 FENCED = r"^ *```(?s:.*?)^ *```"
@@ -56,7 +55,7 @@ def relinked(page, text):
         if file in pages or file.suffix in PICTURES:
             target = os.path.relpath(place(file), place(page).parent)
         else:
-            target = f"{REPOSITORY}/{'tree' if file.is_dir() else 'blob'}/main/{file.relative_to(ROOT)}"
+            target = file.as_uri()
         return link["before"] + target + (anchor and f"#{anchor}")
 
     return LINK.sub(moved, text)

@@ -20,7 +20,7 @@ PRICES = {
 }
 
 # tests/deploy/test_cost.py compares these, and the defaults of `Stack`, with the template and the code.
-METRICS, ALARM_METRICS = 20, 12
+METRICS, ALARM_METRICS = 21, 12
 RENEWAL, LOOK, MARGIN = 3, 30, 5
 
 # Seconds between reads of the stream's row, and of a row that another run holds (when the expiry last seen has come).

@@ -3,7 +3,7 @@
 
     tools/mutants.py [--list] [WORD ...]
 
-A mutant is a small change of the source that breaks one clause of a rule (docs/rules.md). They stand in
+A mutant is a small change of the source that breaks one clause of a rule (docs/internals/rules.md). They stand in
 tests/mutants/*.txt; mutants_format.py says how. With WORDs, only mutants whose clause, file or test holds one of them
 are played.
 

@@ -171,7 +171,7 @@ export interface LeaseholdParameters {
    */
   readonly runsPerTick?: 1 | 2 | 3 | 4;
   /**
-   * Memory in MB, which decides the CPU share too. Read-ahead stays within a part of it.
+   * Memory in MB, which decides the CPU share too. A run that needs more logs a warning with the size.
    * @default 128
    */
   readonly memorySize?: number;

@@ -58,7 +58,10 @@ resource "aws_cloudwatch_dashboard" "dashboard" {
         "title": "Lease table", "stat": "Sum", ${local.graph},
         "metrics": [["AWS/DynamoDB", "ConsumedWriteCapacityUnits", "TableName", "${local.table}"],
                     [".", "ConsumedReadCapacityUnits", ".", "."]] } },
-      { "type": "log", "width": 24, "height": 6, "properties": {
+      { "type": "metric", "width": 6, "height": 6, "properties": {
+        "title": "CPU, in percent of the quota", "stat": "Maximum", ${local.graph},
+        "metrics": [["leasehold", "CpuUtilization", "Namespace", "${local.space}", "Stream", "${local.streams}"]] } },
+      { "type": "log", "width": 18, "height": 6, "properties": {
         "title": "Warnings and errors", "region": "${local.region}", "view": "table",
         "query": "SOURCE '${aws_cloudwatch_log_group.function_logs.name}' | filter level in ['WARN', 'ERROR'] | sort @timestamp desc | limit 50" } }
     ] }

@@ -74,7 +74,8 @@ resource "aws_lambda_function" "function" {
       LEASEHOLD_RELAY_MS                           = local.has_relay ? var.relay_ms : null
       LEASEHOLD_MAX_SHARDS                         = local.has_max_shards ? var.max_shards : null
       RUST_LOG                                     = var.log_level
-      MALLOC_MMAP_THRESHOLD_                       = "131072"
+      MALLOC_MMAP_THRESHOLD_                       = "1048576"
+      MALLOC_TRIM_THRESHOLD_                       = "8388608"
     } : name => value if value != null }
   }
 

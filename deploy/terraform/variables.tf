@@ -381,7 +381,7 @@ variable "runs_per_tick" {
 }
 
 variable "memory_size" {
-  description = "Memory in MB, which decides the CPU share too. Read-ahead stays within a part of it."
+  description = "Memory in MB, which decides the CPU share too. A run that needs more logs a warning with the size."
   type        = number
   nullable    = false
   default     = 128

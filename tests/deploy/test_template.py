@@ -8,12 +8,14 @@ from stack import ALL_CHANGED, CHANGES, PARAMETERS, ROOT, SETTINGS, TEMPLATE, Re
 
 # Lambda tells the function its deadline and its memory, which Timeout and MemorySize set.
 FROM_LAMBDA = {"LEASEHOLD_RUN_MS", "LEASEHOLD_MEMORY_MB"}
+# Kinesis always enforces its quotas, so a stack has no use for this one.
+FOR_STAND_INS = {"LEASEHOLD_PACE_READS"}
 NAMED_OTHERWISE = {"Streams": "StreamArn", "Table": "ExistingLeaseTable", "Handler": "HandlerSetting"}
 
 
 class Parameters(unittest.TestCase):
     def test_each_setting_is_set_by_the_parameter_of_its_name(self):
-        settings = SETTINGS.keys() - FROM_LAMBDA
+        settings = SETTINGS.keys() - FROM_LAMBDA - FOR_STAND_INS
         stacks = [Stack(**ALL_CHANGED), Stack(TargetTimeoutMs=3000, RelayMs=140000)]
         found = set()
         for stack in stacks:

@@ -35,7 +35,8 @@ Resources:
           # One run works, and its successor waits for its end. More than the 119 s that may lie between two ticks.
           LEASEHOLD_RELAY_MS: "130000"
           # Without it glibc keeps the memory of large pages that are done with.
-          MALLOC_MMAP_THRESHOLD_: "131072"
+          MALLOC_MMAP_THRESHOLD_: "1048576"
+          MALLOC_TRIM_THRESHOLD_: "8388608"
       # A failed run needs no retry: the next tick is a minute away.
       EventInvokeConfig: { MaximumRetryAttempts: 0, MaximumEventAgeInSeconds: 60 }
       Events:
