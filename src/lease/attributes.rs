@@ -120,7 +120,7 @@ macro_rules! row {
                 Ok((row, ignored))
             }
 
-            /// The row as a store keeps it.
+            /// Encodes the row as the attributes that a store keeps.
             pub fn attributes(&self) -> Attributes {
                 let named = self.offers().into_iter();
                 named.filter_map(|(name, edit)| Some((name.to_owned(), edit.after(None)?))).collect()
@@ -144,19 +144,20 @@ macro_rules! row {
 /// What a write does to a row.
 macro_rules! change {
     ($($(#[$doc:meta])+ $field:ident: $type:ty = $weight:ident $names:expr;)+) => {
-        /// A write to a row: what it does to each attribute. Attributes that are not named here are
-        /// left alone, so that releases and services of all kinds can share a table.
+        /// A write to a row, as one edit per attribute. Other attributes are preserved, so that different releases and
+        /// services can share a table.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         pub struct Change {
             $($(#[$doc])+ pub $field: Edit<$type>,)+
-            /// What a stream's own row is given where it has nothing yet, or no news.
+            /// Attributes for the stream's own row. Each is set only if absent, except `retention`, which is
+            /// overwritten.
             pub opens: StreamRow,
-            /// `paused` in a stream's own row: any text pauses the stream, and may say why.
+            /// `paused` in the stream's own row. Any text pauses the stream, and may give the reason.
             pub pause: Edit<String>,
         }
 
         impl Change {
-            /// What it does, by the names of the attributes.
+            /// The edits, by attribute name.
             pub fn edits(&self) -> Vec<(&'static str, Edit<Value>)> {
                 let mut edits = Vec::new();
                 $(if self.$field != Edit::Leave {
@@ -170,8 +171,8 @@ macro_rules! change {
                 edits
             }
 
-            /// Whether `row` looks as it would after this change: a refused write was applied before, and
-            /// only its reply was lost. What others may write at any time is left out.
+            /// Whether `row` already reflects this change, which shows that a rejected write was applied earlier and
+            /// only its reply was lost. Attributes that others may write at any time are not compared.
             pub fn shown_by(&self, row: &Row) -> bool {
                 $((<$type>::IS_SHARED || self.$field.is_shown(row.$field.as_ref())))&&+
             }
@@ -182,7 +183,7 @@ macro_rules! change {
 macro_rules! shard_row {
     ($($table:tt)+) => {
         row! {
-            /// A shard's row, as far as this release knows it.
+            /// The attributes of a shard's row that this release knows.
             Row $($table)+
         }
         change! { $($table)+ }
@@ -190,53 +191,55 @@ macro_rules! shard_row {
 }
 
 shard_row! {
-    /// `lease_owner`: who holds the shard. A take writes it, a release removes it.
+    /// `lease_owner`: the shard's owner. Set on acquisition and removed on release.
     owner: OwnerId = lease [OWNER];
-    /// `lease_expiry`: until when. Takes and renewals write it.
+    /// `lease_expiry`: when the lease expires. Set on acquisition and renewal.
     expiry: Timestamp = lease [EXPIRY];
-    /// `lease_counter`: +1 on every write by an owner or a taker.
+    /// `lease_counter`: rises by 1 with each acquisition and each write of the owner.
     counter: u64 = lease [COUNTER];
-    /// `checkpoint`: up to where all records are done. The owner writes it, or a hand.
+    /// `checkpoint`: the position up to which all records are done. Written by the owner or an operator.
     checkpoint: Checkpoint = lease [CHECKPOINT];
     /// `checkpoint_at`: when the record at the checkpoint arrived. Written with the checkpoint.
     checkpoint_at: Timestamp = advice ["checkpoint_at"];
-    /// `since`: the shard was opened at this time (0: at its beginning), and so are its descendants: what
-    /// arrived before is not wanted. Absent where the shard goes on from a position of another origin.
+    /// `since`: the time at which the shard was opened (0: its beginning). The shard and its descendants skip older
+    /// records. Absent if the shard started from another kind of position.
     since: Timestamp = advice ["since"];
-    /// `start_at`: an operator has put the shard at this time (0: at its beginning). It wins over what the shard
-    /// inherits and over the subscription's start. Void where there is a checkpoint.
+    /// `start_at`: a position by time, set by an operator (0: the shard's beginning). It overrides an inherited
+    /// position and the subscription's start. Ignored if there is a checkpoint.
     start_at: Timestamp = lease ["start_at"];
-    /// `partial`: progress inside the aggregate that follows the checkpoint. The owner's; void behind another
-    /// checkpoint.
+    /// `partial`: progress within the aggregate after the checkpoint. Written by the owner, and ignored if it belongs
+    /// to another checkpoint.
     partial: Behind<Partial> = advice ["partial"];
-    /// `resume`: progress where there is no record to checkpoint. The owner's; void behind another checkpoint.
+    /// `resume`: progress when there is no record to checkpoint. Written by the owner, and ignored if it belongs to
+    /// another checkpoint.
     resume: Behind<Resume> = advice ["resume"];
-    /// `attempts`: failed tries of what follows the checkpoint. The owner's; void behind another checkpoint.
+    /// `attempts`: failed attempts at the records after the checkpoint. Written by the owner, and ignored if it belongs
+    /// to another checkpoint.
     attempts: Behind<Attempts> = advice ["attempts"];
-    /// `parked`: partition keys whose records go to the on-failure destination unhandled, until
-    /// somebody removes them here. The owner adds to it. No advice: to handle what is parked would break the
-    /// order of its key.
+    /// `parked`: partition keys whose records go to the on-failure destination unhandled, until an operator removes
+    /// them. The owner only adds keys. A malformed value makes the row invalid, because handling a parked key's records
+    /// would break their order.
     parked: BTreeSet<String> = lease ["parked"];
-    /// `failure`: why the last owner gave the shard back before its time, and when it is tried again. Void
-    /// where somebody holds the shard, or behind another checkpoint.
+    /// `failure`: why the last owner released the shard early, and when to retry. Ignored if the shard has an owner, or
+    /// if it belongs to another checkpoint.
     failure: Behind<ShardFailure> = advice ["failure"];
-    /// `releases_at`: what the owner says about giving the shard back. Void where it names another.
+    /// `releases_at`: when the owner plans to release the shard. Ignored if it names another owner.
     release: ReleasePlan = advice ["releases_at"];
-    /// `claimed_by` and `claimed_until`: a newcomer asks the owner for the shard. Newcomers write it; the owner
-    /// answers, and a take removes it. Void past its time.
+    /// `claimed_by` and `claimed_until`: another run's request for the shard. The claimant writes it, the owner grants
+    /// or denies it, and an acquisition removes it. Ignored once it has expired.
     claim: Claim = advice ["claimed_by", CLAIMED_UNTIL];
 }
 
 macro_rules! progress {
     ($($(#[$doc:meta])+ $field:ident: $type:ty;)+) => {
-        /// How far an owner has got beyond the checkpoint that it stores.
+        /// An owner's progress beyond the checkpoint that it stores.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         pub struct Progress {
             $($(#[$doc])+ pub $field: Option<$type>,)+
         }
 
         impl Row {
-            /// What the row tells beyond its checkpoint, as far as it belongs to that.
+            /// The row's progress beyond its checkpoint, excluding values that belong to another checkpoint.
             pub fn progress(&self) -> Progress {
                 let valid = self.checkpoint.as_ref();
                 Progress { $($field: CheckpointBound::behind(valid, self.$field.as_ref()),)+ }
@@ -263,32 +266,32 @@ macro_rules! progress {
 }
 
 progress! {
-    /// `partial`
+    /// `partial`: progress within the next aggregate.
     partial: Partial;
-    /// `resume`
+    /// `resume`: where reading can resume.
     resume: Resume;
-    /// `attempts`
+    /// `attempts`: failed attempts at the next records.
     attempts: Attempts;
 }
 
 row! {
-    /// A stream's own row: which stream the rows speak of, and since when. Whoever opens the stream first
-    /// writes it.
+    /// The stream's own row, which records the stream's identity and when it was first opened. The first run to open
+    /// the stream writes it.
     StreamRow
-    /// `stream_arn`.
+    /// `stream_arn`: the stream's ARN.
     arn: String = lease ["stream_arn"];
-    /// `stream_created_at`: tells a stream that was deleted and created anew.
+    /// `stream_created_at`: the creation time, which detects a stream that was deleted and recreated.
     created_at: Timestamp = lease ["stream_created_at"];
-    /// `opened_at`: when the stream was first opened by anyone on this table.
+    /// `opened_at`: when any run first opened the stream with this table.
     opened_at: Timestamp = lease ["opened_at"];
-    /// `paused`: set by an operator; nobody takes a lease, owners finish and return.
+    /// `paused`: set by an operator. No run acquires a lease, and owners finish and return.
     paused: Paused = lease [PAUSED];
-    /// `retention`: how long the stream keeps records, as it was told last. Whoever sees another one writes it.
+    /// `retention`: the stream's last reported retention. Any run that sees a change overwrites it.
     retention: Retention = advice ["retention"];
 }
 
 impl Change {
-    /// Does this to a row: for a store that has it at hand.
+    /// Applies this change to `row`, for a store that has direct access to its rows.
     pub fn apply(&self, row: &mut Attributes) {
         for (name, edit) in self.edits() {
             edit.apply(name, row);

@@ -10,12 +10,13 @@ use crate::time::Timestamp;
 /// A claim that ends later than this is void.
 pub(crate) const LONGEST_CLAIM: Duration = Duration::from_secs(2 * CLAIM_DURATION.as_secs());
 
-/// What an owner says about giving its shard back. Its presence tells our owners from foreign ones.
+/// An owner's announcement of when it will release its shard. Its presence distinguishes leasehold's owners from those
+/// of other software.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReleasePlan {
-    /// The owner that said it; void if the row has another.
+    /// The owner that made the announcement, which is ignored if the row has another owner.
     pub owner: OwnerId,
-    /// When it plans to give the shard back; `None`: it has no end.
+    /// When the owner plans to release the shard, or `None` if its run has no deadline.
     pub at: Option<Timestamp>,
 }
 
@@ -33,11 +34,11 @@ impl Stored for ReleasePlan {
     }
 }
 
-/// A newcomer asks the owner for this shard (§claims-never-force).
+/// Another run's request for an owner's shard (§claims-never-force).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Who asks.
+    /// The claimant.
     pub by: OwnerId,
-    /// Until when the claim holds.
+    /// When the claim expires.
     pub until: Timestamp,
 }

@@ -6,56 +6,55 @@ use super::ids::{Checkpoint, OwnerId};
 use super::value::{Attributes, Stored, Value};
 use crate::time::Timestamp;
 
-/// When a write may be applied.
+/// The condition under which a write is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Condition {
-    /// At any time.
+    /// Unconditional.
     Always,
-    /// The row can be taken by `owner` at `now` (it has no owner, or this one, or has expired:
-    /// §taken-when-free), and its counter is the one seen.
+    /// `owner` can acquire the row at `now`, because it is unowned, already its own, or expired (§taken-when-free), and
+    /// the counter is as last read.
     Free {
-        /// Who would take it.
+        /// The acquiring owner.
         owner: OwnerId,
-        /// The time by which expiry is judged.
+        /// The time against which expiry is checked.
         now: Timestamp,
-        /// The counter as last seen; `None`: there was none.
+        /// The counter as last read, or `None` if it was absent.
         counter: Option<u64>,
     },
-    /// `owner` holds the row, and nobody has written to it since: an owner or a taker by the counter, a
-    /// hand, which need not raise it, by the checkpoint.
+    /// `owner` holds the row, and it has not been written since. The counter detects writes by owners and acquisitions.
+    /// The checkpoint detects manual edits, which need not raise the counter.
     Held {
-        /// Who must hold it.
+        /// The expected owner.
         owner: OwnerId,
         /// The counter that this owner last saw.
         counter: Option<u64>,
-        /// The checkpoint that this owner last saw; `None`: there was none.
+        /// The checkpoint that this owner last saw, or `None` if it was absent.
         checkpoint: Option<Checkpoint>,
     },
-    /// `owner` holds the row, and nobody has a live claim on it at `now`. A claim is advice: it leaves
-    /// the counter alone.
+    /// `owner` holds the row, and it has no live claim at `now`. A claim is advisory and does not change the counter.
     Unclaimed {
-        /// Who must hold it.
+        /// The expected owner.
         owner: OwnerId,
-        /// The time by which an earlier claim has run out.
+        /// The time against which an earlier claim's expiry is checked.
         now: Timestamp,
     },
-    /// Each of these holds: for an operator, who holds no lease.
+    /// All of these tests hold. Used for edits by an operator, who holds no lease.
     All(Vec<Test>),
 }
 
-/// What is asked of one attribute. What is not there is neither equal to anything nor above or below it.
+/// A test of one attribute. An absent attribute is not equal to, above or below any value.
 ///
-/// Exhaustive on purpose: a store that missed a new case would be wrong, so it must not compile.
+/// Deliberately exhaustive: a store that does not handle a new variant must fail to compile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Test {
-    /// It is not there.
+    /// The attribute is absent.
     Absent(&'static str),
-    /// It has this value.
+    /// The attribute has this value.
     Is(&'static str, Value),
-    /// It is a number below this one.
+    /// The attribute is a number less than this one.
     Below(&'static str, i64),
-    /// It is a number above this one.
+    /// The attribute is a number greater than this one.
     Above(&'static str, i64),
 }
 
@@ -68,8 +67,8 @@ impl Condition {
         Self::All(vec![owner, checkpoint, is(COUNTER, seen.counter.as_ref())])
     }
 
-    /// The condition for a service that checks it itself: of each list one test must hold. No lists: it
-    /// always holds.
+    /// The condition as lists of tests, for a service that evaluates it remotely. At least one test in each list must
+    /// hold. With no lists, the condition always holds.
     pub fn tests(&self) -> Vec<Vec<Test>> {
         match self {
             Self::Always => Vec::new(),
@@ -98,14 +97,14 @@ impl Condition {
         }
     }
 
-    /// Whether the condition holds for a row; `None`: there is none.
+    /// Whether the condition holds for `row`. Pass `None` if the row does not exist.
     pub fn holds(&self, row: Option<&Attributes>) -> bool {
         self.tests().iter().all(|any| any.iter().any(|test| test.holds(row)))
     }
 }
 
 impl Test {
-    /// The attribute that is asked.
+    /// The name of the tested attribute.
     pub fn attribute(&self) -> &'static str {
         match self {
             Self::Absent(name)

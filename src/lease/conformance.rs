@@ -1,6 +1,6 @@
-//! What every lease store must do, as cases to run (feature `test-util`).
+//! A conformance suite for lease stores (feature `test-util`).
 //!
-//! A store of your own is right if [`run`] returns:
+//! Your store conforms if [`run`] returns without panicking:
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
@@ -11,12 +11,12 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 //!
-//! Each case is named after what must hold, and uses rows of its own, so a
-//! table that is there already will do. Time is a [`HandClock`], which stands still unless the case
-//! moves it: expiries are tried to the millisecond, and no case depends on how fast a store is.
+//! Each case is named after the rule that it checks, and uses its own rows, so you can use an existing table. Time
+//! comes from a [`HandClock`], which advances only when the case moves it. Expiry is therefore tested to the
+//! millisecond, and no case depends on the store's speed.
 //!
-//! To see that your store's leases hold behind a proxy that cuts replies short, run the cases on
-//! [`BadLine::terse`] of it as well.
+//! To check your store behind a proxy that omits the row from rejections, also run the cases with the store wrapped in
+//! [`BadLine::terse`].
 
 mod claiming;
 mod holding;
@@ -36,11 +36,10 @@ use super::{
 };
 use crate::time::{Clock, SharedClock, Timestamp};
 
-/// Runs all cases, each on a store that `make` makes. The store must take the time from the clock
-/// that it is given, and from nothing else.
+/// Runs all cases, each on a store created by `make`. The store must use the given clock as its only source of time.
 ///
 /// # Panics
-/// If a case fails: with the names of all that did, and what was wrong.
+/// If any case fails. The message names each failed case and what was wrong.
 pub async fn run<S: LeaseStore>(make: impl AsyncFn(SharedClock) -> S) {
     let mut broken = Vec::new();
     for case in cases() {
@@ -51,12 +50,12 @@ pub async fn run<S: LeaseStore>(make: impl AsyncFn(SharedClock) -> S) {
     assert!(broken.is_empty(), "the store breaks {} rules:\n{}", broken.len(), broken.join("\n"));
 }
 
-/// All cases, for a test of its own for each.
+/// Returns all cases, so that each can run as a separate test.
 pub fn cases() -> Vec<Case> {
     [taking::CASES, holding::CASES, claiming::CASES, rows::CASES].concat()
 }
 
-/// One rule, and how to see that a store keeps it.
+/// A test of one rule that a store must follow.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
     name: &'static str,
@@ -66,15 +65,15 @@ pub struct Case {
 type CaseFn = for<'a> fn(&'a Bench) -> Pin<Box<dyn Future<Output = CaseResult> + Send + 'a>>;
 
 impl Case {
-    /// The rule.
+    /// The rule's name.
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Runs the case on a store that `make` makes.
+    /// Runs the case on a store created by `make`.
     ///
     /// # Errors
-    /// If the store breaks the rule: with what was found.
+    /// If the store violates the rule. The error describes the violation.
     pub async fn check<S: LeaseStore>(
         &self,
         make: &impl AsyncFn(SharedClock) -> S,
@@ -87,7 +86,7 @@ impl Case {
     }
 }
 
-/// What a store did wrong.
+/// A store's violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Broken(String);
@@ -101,7 +100,7 @@ impl From<StoreError> for Broken {
 /// What came of a case.
 type CaseResult = Result<(), Broken>;
 
-/// A wall clock that stands still unless it is moved.
+/// A wall clock that advances only when it is moved explicitly.
 #[derive(Debug)]
 pub struct HandClock(AtomicI64);
 

@@ -61,14 +61,14 @@ const READ_ROUNDS: u32 = 6;
 /// The longest pause before they are asked for the first time again; it doubles from there.
 const READ_BACKOFF: Duration = Duration::from_millis(50);
 
-/// A lease table in DynamoDB: one string key, `lease_key`, written as `stream:shard` (§row-per-shard).
+/// A lease table in DynamoDB. Its only key is the string `lease_key`, of the form `stream:shard` (§row-per-shard).
 ///
-/// It needs `dynamodb:BatchGetItem`, `GetItem` and `UpdateItem` on the table, and nothing else; the
-/// table must be there. The client's endpoint, credentials and region are kept; its retries are
-/// turned off and its timeouts replaced, since a renewal must not outlive its lease.
+/// The table must already exist. The store needs only `dynamodb:BatchGetItem`, `GetItem` and `UpdateItem` on it. The
+/// client's endpoint, credentials and region are kept. Its retries are disabled and its timeouts replaced, because a
+/// renewal must not outlive its lease.
 ///
-/// Expiries are written and judged by this host's clock, corrected by what DynamoDB's replies tell
-/// of the service's (§table-clock).
+/// Expiries are written and checked with the host's clock, corrected by the service time in DynamoDB's replies
+/// (§table-clock).
 #[derive(Debug)]
 pub struct DynamoLeaseStore {
     table: String,
@@ -82,7 +82,7 @@ pub struct DynamoLeaseStore {
 }
 
 impl DynamoLeaseStore {
-    /// Keeps the leases in `table`, through a client like this one.
+    /// Creates a store that keeps its leases in `table`, using a reconfigured copy of `client`.
     pub fn new(client: Client, table: impl Into<String>) -> Self {
         let clock: SharedClock = Arc::new(SystemClock);
         let offset = Arc::default();
@@ -104,7 +104,7 @@ impl DynamoLeaseStore {
         Self { capacity, ..self }
     }
 
-    /// Takes the time from `clock` instead of the system's.
+    /// Uses `clock` instead of the system clock.
     #[must_use]
     pub fn clock(mut self, clock: SharedClock) -> Self {
         self.offset = Arc::default();
@@ -113,8 +113,7 @@ impl DynamoLeaseStore {
         self
     }
 
-    /// Judges expiries by the clock alone, whatever the service's shows: for a clock that a test
-    /// moves.
+    /// Disables the correction by DynamoDB's time, for tests that control the clock.
     #[must_use]
     pub fn without_correction(mut self) -> Self {
         self.corrected = false;

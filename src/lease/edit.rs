@@ -4,24 +4,24 @@ use super::value::{Attributes, Value};
 
 /// What a write does to one attribute.
 ///
-/// Exhaustive on purpose: a store that missed a new case would be wrong, so it must not compile.
+/// Deliberately exhaustive: a store that does not handle a new variant must fail to compile.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Edit<T> {
-    /// Leave it alone.
+    /// Leaves the attribute unchanged.
     #[default]
     Leave,
-    /// Set it.
+    /// Sets the attribute.
     Set(T),
-    /// Set it, if it is not there yet: whoever comes first decides.
+    /// Sets the attribute only if it is absent, so the first writer wins.
     Offer(T),
-    /// Add these texts to the set that is there by then, which may have lost others meanwhile.
+    /// Adds these strings to the stored set, from which others may have been removed concurrently.
     Add(T),
-    /// Remove it.
+    /// Removes the attribute.
     Remove,
 }
 
 impl<T: Clone + PartialEq> Edit<T> {
-    /// What makes `new` of `old`.
+    /// The edit that turns `old` into `new`.
     pub fn between(old: Option<&T>, new: Option<T>) -> Self {
         match new {
             new if new.as_ref() == old => Self::Leave,
@@ -73,7 +73,7 @@ impl<T> Edit<T> {
 }
 
 impl<T> From<Option<T>> for Edit<T> {
-    /// Sets what is there, and leaves the rest alone.
+    /// Sets the attribute for `Some`, and leaves it unchanged for `None`.
     fn from(value: Option<T>) -> Self {
         value.map_or(Self::Leave, Self::Set)
     }

@@ -2,7 +2,7 @@
 
 use crate::words::{ONE_ERROR, cut};
 
-/// An error of a lease store. Its text names the table, what was tried and what to do.
+/// An error from a lease store. Its message names the table, the action and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct StoreError {
@@ -13,26 +13,26 @@ pub struct StoreError {
     pub(crate) meaning: Option<crate::aws::Meaning>,
 }
 
-/// What an error of a lease store means for its user.
+/// The category of a lease store error, which tells the caller how to react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreErrorKind {
-    /// The service asks for fewer calls: try again later. Whether a write was applied is known: no.
+    /// The service throttled the call. Retry later; a write was definitely not applied.
     Throttled,
-    /// No answer, or a passing fault: try again. A write may have been applied.
+    /// No reply, or a transient fault. Retry; a write may have been applied.
     Unavailable,
-    /// The write was made of a time that has turned out to be wrong, and was not sent: make it anew.
+    /// The write was not sent, because it was based on a time that proved wrong. Rebuild it and retry.
     Untimely,
-    /// One row makes no sense; the others are fine. Nothing may be written over it.
+    /// One row is malformed and must not be overwritten. Other rows are unaffected.
     Row,
-    /// The table cannot be used at all: it is missing, has another key, or may not be used.
+    /// The table is unusable: it is missing, has the wrong key schema, or access is denied.
     Table,
     /// The store's own code panicked. A write may have been applied.
     Panicked,
 }
 
 impl StoreError {
-    /// An error of this kind with a text for the reader, of which 2 KiB are kept.
+    /// Creates an error. The message is truncated to 2 KiB.
     pub fn new(kind: StoreErrorKind, message: impl Into<String>) -> Self {
         Self {
             kind,
@@ -42,12 +42,12 @@ impl StoreError {
         }
     }
 
-    /// What the error means.
+    /// The error's category.
     pub fn kind(&self) -> StoreErrorKind {
         self.kind
     }
 
-    /// Whether trying again may help. It is not a refusal: the lease may still be held.
+    /// Whether a retry may succeed. An error is not a rejection: the lease may still be held.
     pub fn is_transient(&self) -> bool {
         use StoreErrorKind::{Throttled, Unavailable, Untimely};
         matches!(self.kind, Throttled | Unavailable | Untimely)

@@ -5,28 +5,27 @@ use std::sync::Arc;
 
 use crate::record::{NotASequenceNumber, SequenceNumber};
 
-/// Who holds a lease: unique to one run of one broker, never to a host, a function or a process
+/// Identifies a lease's owner. Each run of a broker has its own id; it never stands for a host, a function or a process
 /// (§owner-per-run).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OwnerId(Arc<str>);
 
 impl OwnerId {
-    /// An id that nobody else has: random, behind a prefix for the reader (an invocation's request
-    /// id, say).
+    /// Creates a unique id from a human-readable prefix, such as an invocation's request id, and a random suffix.
     pub fn unique(prefix: &str) -> Self {
         let joint = if prefix.is_empty() { "" } else { "/" };
         // From the system's randomness, each time: a generator's state is copied with a machine.
         Self(format!("{prefix}{joint}{}", uuid::Uuid::new_v4().simple()).into())
     }
 
-    /// The id as it stands in the table.
+    /// The id as stored in the table.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
 impl From<&str> for OwnerId {
-    /// An id as it was read from a table. For a run of your own, see [`OwnerId::unique`].
+    /// Wraps an id that was read from a table. For a new run, use [`OwnerId::unique`].
     fn from(text: &str) -> Self {
         Self(text.into())
     }
@@ -44,7 +43,7 @@ impl fmt::Debug for OwnerId {
     }
 }
 
-/// The key of a row: `stream:shard`, or `namespace/stream:shard`; a stream's own row has no shard.
+/// The key of a row: `stream:shard` or `namespace/stream:shard`. The key of a stream's own row omits the shard.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseKey(Arc<str>);
 
@@ -62,13 +61,13 @@ impl LeaseKey {
         }
     }
 
-    /// Whether it is the key of a stream's own row.
+    /// Whether this is the key of a stream's own row.
     pub fn is_streams(&self) -> bool {
         // Neither a namespace nor a stream's name has a colon.
         !self.0.contains(':')
     }
 
-    /// The key as it stands in the table.
+    /// The key as stored in the table.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -86,9 +85,9 @@ impl fmt::Debug for LeaseKey {
     }
 }
 
-/// How far a shard is done. Ordered: nothing comes after [`Checkpoint::ShardEnd`].
+/// The position up to which a shard's records are done. [`Checkpoint::ShardEnd`] sorts after all other values.
 ///
-/// Exhaustive on purpose: these are the values that other readers of the table understand.
+/// Deliberately exhaustive: these are the values that other readers of the table understand.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Checkpoint {
     /// All records up to and including this one are done.
@@ -101,7 +100,7 @@ pub enum Checkpoint {
 const SHARD_END: &str = "SHARD_END";
 
 impl Checkpoint {
-    /// The value as it stands in the table.
+    /// The value as stored in the table.
     pub fn as_str(&self) -> &str {
         match self {
             Self::At(sequence) => sequence.as_str(),

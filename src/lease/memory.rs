@@ -8,11 +8,10 @@ use async_trait::async_trait;
 use super::{Attributes, Change, Condition, LeaseKey, LeaseStore, StoreError, Update};
 use crate::time::{SharedClock, SystemClock, Timestamp};
 
-/// The default store: it lives in the process.
+/// The default store, which keeps leases in the process's memory.
 ///
-/// It suits one instance and is empty again after a restart. A restarted service has no checkpoints
-/// then, and every shard opens at the end of the stream, unless `start_at` sets another position
-/// (§shared-by-table).
+/// It suits a single instance. A restart loses all checkpoints, so every shard then opens at the tip of the stream,
+/// unless `start_at` sets another position (§shared-by-table).
 #[derive(Debug)]
 pub struct MemoryLeaseStore {
     clock: SharedClock,
@@ -26,17 +25,17 @@ impl Default for MemoryLeaseStore {
 }
 
 impl MemoryLeaseStore {
-    /// An empty store.
+    /// Creates an empty store.
     pub fn new() -> Self {
         Self::with_clock(Arc::new(SystemClock))
     }
 
-    /// An empty store that judges expiry by `clock`.
+    /// Creates an empty store that checks expiry against `clock`.
     pub fn with_clock(clock: SharedClock) -> Self {
         Self { clock, rows: Mutex::default() }
     }
 
-    /// Deletes a row, as somebody does who does not keep to the protocol: for tests.
+    /// Deletes a row, bypassing the protocol. For tests.
     #[cfg(any(test, feature = "test-util"))]
     pub fn delete(&self, key: &LeaseKey) {
         self.table().remove(key);

@@ -1,10 +1,10 @@
-//! Leases: who reads which shard, and how far they have got.
+//! Leases, which record who reads each shard and how far they have got.
 //!
-//! [`LeaseStore`] is the table, reduced to what the protocol needs: a strongly consistent read and
-//! one conditional write, of [`Value`]s by name. What an attribute means is said once, in the table of
-//! `attributes`; what each write requires and what a refusal means, in [`protocol`], over plain data
-//! ([`Row`], [`Condition`], [`Change`]). So every store has both, and nothing of it needs a network to be
-//! tested. The rules are those of "Lease" in docs/rules.md.
+//! [`LeaseStore`] reduces the table to what the protocol needs: a strongly consistent read and a conditional write of
+//! named [`Value`]s. The meaning of each attribute is defined once, in the private module `attributes`. [`protocol`]
+//! defines each write's condition and what a rejection means, in terms of plain data ([`Row`], [`Condition`],
+//! [`Change`]). All stores share this logic, and it can be tested without a network. The requirements are under "Lease"
+//! in the repository's `docs/internals/rules.md`.
 
 mod attributes;
 mod claim;
@@ -57,8 +57,8 @@ pub const LEASE_DURATION: Duration = Duration::from_secs(10);
 /// How often an owner renews (§lease-times).
 pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// An owner stops by itself this long after it sent the last renewal that was applied (§fenced-before-taken):
-/// the rest of the lease is for clocks that disagree.
+/// An owner stops this long after sending its last applied renewal (§fenced-before-taken). The rest of the lease covers
+/// clock skew.
 pub const FENCE_AFTER: Duration = Duration::from_millis(7_500);
 
 // Whoever changes one of these has to keep them apart.
@@ -68,62 +68,61 @@ const _: () = assert!(
     "an owner renews before its fence falls, and that falls before its lease runs out"
 );
 
-/// How long a claim on a busy owner's shard holds (§claims-never-force).
+/// How long a claim on another owner's shard is valid (§claims-never-force).
 pub const CLAIM_DURATION: Duration = Duration::from_secs(10);
 
-/// A shard that has failed is tried again after this long, by one run: what was wrong may have been
-/// mended. A run that a schedule starts a minute after the one that failed finds it due.
+/// The delay after which one run retries a failed shard, in case the cause has been fixed. It is short enough that a
+/// run scheduled a minute after the failed one finds the retry due.
 pub const FAILED_AGAIN: Duration = Duration::from_secs(55);
 
-/// What a conditional write did.
+/// The result of a conditional write.
 ///
-/// Exhaustive on purpose: a write is applied or it is not.
+/// Deliberately exhaustive: a write is either applied or rejected.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Update<R = Attributes> {
-    /// It was applied; the row as it is now.
+    /// The write was applied. Contains the updated row.
     Applied(R),
-    /// Its condition did not hold; the row as it is, if there is one. A store that cannot tell the row
-    /// with a refusal says `None`: the protocol reads it then.
+    /// The condition failed. Contains the current row, if it exists. A store that cannot return the row with a
+    /// rejection returns `None`, and the protocol then reads it.
     Refused(Option<R>),
 }
 
 /// A lease table.
 ///
-/// A store belongs to one broker (§shared-by-table): it is moved into it. A store of your own implements
-/// three methods, and keeps whatever attributes it is given: [`Condition::holds`] and [`Change::apply`] say
-/// what a write means, for a store that can do both in one transaction; [`Condition::tests`] and
-/// [`Change::edits`] say the same for one that must put it to a service. What rows mean, and the operations on
-/// leases (`acquire`, `renew`, `checkpoint`, `release`), are provided, for whoever calls a store by itself: a
-/// broker calls [`name`](Self::name), [`now`](Self::now), [`read`](Self::read) and [`update`](Self::update) alone,
-/// so a store's own versions of the others are never called. The [`conformance`] suite (feature `test-util`) says
-/// whether a store is right.
+/// A store is owned by one broker (§shared-by-table). A custom store implements three methods, and must preserve every
+/// attribute that it is given. If it can check and write in one transaction, use [`Condition::holds`] and
+/// [`Change::apply`]. If it must translate the write for a service, use [`Condition::tests`] and [`Change::edits`].
+///
+/// Row decoding and the lease operations (`acquire`, `renew`, `checkpoint`, `release`) are provided methods, for code
+/// that uses a store directly. A broker calls only [`name`](Self::name), [`now`](Self::now), [`read`](Self::read) and
+/// [`update`](Self::update), so overriding the others does not affect it. Check your store with the [`conformance`]
+/// suite (feature `test-util`).
 #[async_trait]
 pub trait LeaseStore: Send + Sync + 'static {
-    /// What the table is called in errors.
+    /// The table's name in error messages.
     fn name(&self) -> String {
         "the lease table".to_owned()
     }
 
-    /// The time by which expiries are written and judged. Expiry is judged between machines, so a
-    /// store that knows its service's clock corrects the host's by it.
+    /// The time used to write and check expiries. Expiries are compared across machines, so a store that knows its
+    /// service's time should correct the host's clock with it.
     fn now(&self) -> Timestamp;
 
-    /// Reads rows, strongly consistently, in the order of `keys`: `None` where there is no row, an
-    /// error where one could not be read though others could: whether there is one is not known then.
+    /// Reads rows with strong consistency, in the order of `keys`. An entry is `None` if the row does not exist. It is
+    /// an error if that row alone could not be read, in which case its existence is unknown.
     ///
     /// # Errors
-    /// If the store could not be read; nothing is known then.
+    /// If the store could not be read. Nothing is then known about any row.
     async fn read(
         &self,
         keys: &[LeaseKey],
     ) -> Result<Vec<Result<Option<Attributes>, StoreError>>, StoreError>;
 
-    /// Applies `change` to the row at `key` if `condition` holds, atomically, leaving every
-    /// attribute alone that `change` does not name. A row that is not there is created, if the
-    /// condition holds for it.
+    /// Atomically applies `change` to the row at `key` if `condition` holds, preserving every attribute that `change`
+    /// does not name. A missing row is created if the condition holds for it.
     ///
     /// # Errors
-    /// If the outcome is not known (the write may have been applied), or the store cannot be used.
+    /// If the outcome is unknown (the write may have been applied), or the store is unusable.
     async fn update(
         &self,
         key: &LeaseKey,
@@ -131,11 +130,11 @@ pub trait LeaseStore: Send + Sync + 'static {
         change: &Change,
     ) -> Result<Update, StoreError>;
 
-    /// Reads shards' rows as [`read`](Self::read) does: an error of kind [`StoreErrorKind::Row`] stands where a
-    /// row makes no sense.
+    /// Reads and decodes shard rows, using [`read`](Self::read). A malformed row yields an error of kind
+    /// [`StoreErrorKind::Row`] in its place.
     ///
     /// # Errors
-    /// If the store could not be read; nothing is known then.
+    /// If the store could not be read. Nothing is then known about any row.
     async fn rows(
         &self,
         keys: &[LeaseKey],
@@ -143,11 +142,11 @@ pub trait LeaseStore: Send + Sync + 'static {
         rows::read(self, keys).await
     }
 
-    /// Writes to a shard's row as [`update`](Self::update) does, and shows it. A refusal without a row is no
-    /// word about who holds it: it is read then.
+    /// Writes to a shard's row with [`update`](Self::update), and returns the decoded row. If a rejection omits the
+    /// row, the row is read, because the rejection alone does not show who owns it.
     ///
     /// # Errors
-    /// If the outcome is not known, the store cannot be used, or the row makes no sense.
+    /// If the outcome is unknown, the store is unusable, or the row is malformed.
     async fn write(
         &self,
         key: &LeaseKey,
@@ -157,19 +156,19 @@ pub trait LeaseStore: Send + Sync + 'static {
         rows::write(self, key, condition, change).await
     }
 
-    /// Reads a stream's own row; an empty one where there is none.
+    /// Reads a stream's own row. Returns an empty row if it does not exist.
     ///
     /// # Errors
-    /// If the store could not be read, or the row makes no sense.
+    /// If the store could not be read, or the row is malformed.
     async fn read_stream(&self, key: &LeaseKey) -> Result<StreamRow, StoreError> {
         rows::read_stream(self, key).await
     }
 
-    /// Fills in what a stream's own row does not have yet, and returns it as it is then: whoever
-    /// comes first decides (`opened_at` is the durable meaning of `LATEST`, §durable-latest).
+    /// Sets the missing attributes of a stream's own row, and returns the updated row. The first writer wins, which
+    /// makes `opened_at` the durable meaning of `LATEST` (§durable-latest).
     ///
     /// # Errors
-    /// If the outcome is not known, or the store cannot be used.
+    /// If the outcome is unknown, or the store is unusable.
     async fn open_stream(
         &self,
         key: &LeaseKey,
@@ -178,11 +177,11 @@ pub trait LeaseStore: Send + Sync + 'static {
         rows::open_stream(self, key, offered).await
     }
 
-    /// Takes a shard for `owner`, if the row has no owner, if the owner is this one, or if the lease
-    /// has expired. `seen` is the row as the last look showed it: see [`protocol::acquire`].
+    /// Acquires a shard for `owner` if the lease is unowned, already its own, or expired. `seen` is the row as last
+    /// read: see [`protocol::acquire`].
     ///
     /// # Errors
-    /// If the outcome is not known, or the store cannot be used.
+    /// If the outcome is unknown, or the store is unusable.
     async fn acquire(
         &self,
         key: &LeaseKey,
@@ -193,32 +192,32 @@ pub trait LeaseStore: Send + Sync + 'static {
         protocol::acquire(self, key, owner, seen, releases_at).await
     }
 
-    /// Renews a lease and stores `standing` with it, in one write: see [`protocol::renew`].
+    /// Renews a lease and stores `standing`, in one write: see [`protocol::renew`].
     ///
     /// # Errors
-    /// If the outcome is not known, or the store cannot be used.
+    /// If the outcome is unknown, or the store is unusable.
     async fn renew(&self, lease: &mut Lease, standing: &Standing) -> Result<Hold, StoreError> {
         protocol::renew(self, lease, standing).await
     }
 
-    /// Stores `standing` and leaves the expiry as it is: see [`protocol::checkpoint`].
+    /// Stores `standing` without changing the expiry: see [`protocol::checkpoint`].
     ///
     /// # Errors
-    /// If the outcome is not known, or the store cannot be used.
+    /// If the outcome is unknown, or the store is unusable.
     async fn checkpoint(&self, lease: &mut Lease, standing: &Standing) -> Result<Hold, StoreError> {
         protocol::checkpoint(self, lease, standing).await
     }
 
-    /// Stores the last `standing` and gives the shard back, in one write: see [`protocol::release`].
+    /// Stores the final `standing` and releases the lease, in one write: see [`protocol::release`].
     ///
     /// # Errors
-    /// If the outcome is not known, or the store cannot be used.
+    /// If the outcome is unknown, or the store is unusable.
     async fn release(&self, lease: &mut Lease, standing: &Standing) -> Result<Hold, StoreError> {
         protocol::release(self, lease, standing).await
     }
 }
 
-/// A store whose type was chosen while the program ran.
+/// Lets a program choose its store at run time.
 #[async_trait]
 impl<S: LeaseStore + ?Sized> LeaseStore for Box<S> {
     fn name(&self) -> String {

@@ -6,13 +6,13 @@ use super::value::{Attributes, Stored, Value, map, member};
 use crate::record::SequenceNumber;
 use crate::time::Timestamp;
 
-/// Something that holds behind one checkpoint. Where the row shows another, somebody moved it who knew
-/// nothing of this (an operator, a foreign service), and it is void.
+/// A value that is valid only for one checkpoint. It is ignored if the row has another checkpoint, which means that an
+/// operator or another service moved the checkpoint without updating the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Behind<T> {
-    /// The checkpoint that it belongs to; `None`: the shard had none yet.
+    /// The checkpoint that the value belongs to, or `None` if the shard had none yet.
     pub checkpoint: Option<Checkpoint>,
-    /// What holds behind it.
+    /// The value, which describes the records after that checkpoint.
     pub value: T,
 }
 
@@ -60,13 +60,12 @@ impl<T: CheckpointBound> Stored for Behind<T> {
     }
 }
 
-/// `partial`: the first user records of the aggregate that follows the checkpoint are done
-/// (§inside-an-aggregate).
+/// `partial`: progress within the aggregate after the checkpoint (§inside-an-aggregate).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partial {
     /// The sequence number of the aggregate.
     pub sequence: SequenceNumber,
-    /// How many of its user records are done.
+    /// How many of its user records are done, counting from the first.
     pub done: u64,
 }
 
@@ -86,24 +85,24 @@ impl CheckpointBound for Partial {
     }
 }
 
-/// `resume`: where reading goes on if all records up to here are done (§resume).
+/// `resume`: where reading continues, provided that all earlier records are done (§resume).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resume {
     /// The newest iterator.
     pub iterator: Option<IssuedIterator>,
-    /// Up to when nothing follows the checkpoint: whatever arrived before is done.
+    /// The time up to which the shard has no records after the checkpoint. Everything that arrived earlier is done.
     pub empty_at: Option<Timestamp>,
-    /// When Kinesis showed that, by its own clock.
+    /// When Kinesis reported `empty_at`, by its own clock.
     pub told_at: Option<Timestamp>,
-    /// A read that was to end at this time (`until`) is over: whatever it wanted is done.
+    /// The end time (`until`) of a bounded read that has completed: all records in its window are done.
     pub read_until: Option<Timestamp>,
-    /// Where that read began shards without a checkpoint (0: at their beginning); `None`: where the stream was
-    /// opened (`latest`).
+    /// Where that read started shards without a checkpoint (0: at their beginning). `None` if it started where the
+    /// stream was first opened (`latest`).
     pub read_from: Option<Timestamp>,
-    /// Whether the shard ended before that read was sure that nothing older comes: what follows it may have some.
+    /// Whether the shard ended before that read could rule out more records older than its end time. If so, the shard's
+    /// children may hold some.
     pub goes_on: bool,
-    /// When the first record behind the checkpoint arrived; or, until one has been read, when the shard was
-    /// begun.
+    /// When the first record after the checkpoint arrived or, until one has been read, when the shard was started.
     pub waits_since: Option<Timestamp>,
 }
 
@@ -147,32 +146,32 @@ impl CheckpointBound for Resume {
     }
 }
 
-/// A shard iterator, which is good for 300 s.
+/// A shard iterator, which is valid for 300 s.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuedIterator {
     /// The iterator.
     pub iterator: String,
-    /// When Kinesis gave it out, by its own clock.
+    /// When Kinesis issued it, by its own clock.
     pub at: Timestamp,
 }
 
-/// `attempts`: failed tries of what follows the checkpoint, over all runs (§tries-over-runs).
+/// `attempts`: failed attempts at the records after the checkpoint, across all runs (§tries-over-runs).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attempts {
-    /// How many tries have failed.
+    /// The number of failed attempts.
     pub tries: u32,
-    /// How many calls have begun since then of which no end was told, one that is at work included: the process may
-    /// have died of them. Only counted behind a lease that had run out.
+    /// The number of calls started since then with no recorded end, including one in progress. They may have crashed
+    /// the process. Counted only after a lease has expired.
     pub unended: u32,
-    /// How many records these were tries of; or, where a failed batch was bisected, how many the next
-    /// one has; or how many a run had begun that was too short for them.
+    /// The number of records that these attempts covered. After bisecting, it is the size of the next batch. If a run
+    /// was too short for its records, it is the number that the run had started.
     pub size: Option<u32>,
-    /// When a run first had too little time left to begin it. That is no try.
+    /// When a run first had too little time left to start these records. This is not an attempt.
     pub left_at: Option<Timestamp>,
 }
 
 impl Attempts {
-    /// How often somebody has tried, or may have.
+    /// The number of attempts, including calls with no recorded end.
     pub fn all(&self) -> u32 {
         self.tries.saturating_add(self.unended)
     }
@@ -197,12 +196,12 @@ impl CheckpointBound for Attempts {
     }
 }
 
-/// `failure`: the work on the shard has failed before its time, and its owner gave it back.
+/// `failure`: the shard failed, and its owner released it early.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardFailure {
-    /// What it failed with, for whoever finds the shard left alone.
+    /// The error message, for runs and operators that find the shard waiting for its retry.
     pub why: String,
-    /// When somebody is to try it again.
+    /// When the shard is due to be retried.
     pub again_at: Timestamp,
 }
 

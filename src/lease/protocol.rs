@@ -1,17 +1,17 @@
-//! The lease protocol: what each write requires, and what a refusal means.
+//! The lease protocol: the condition of each write, and what a rejection means.
 //!
-//! A write may be applied and its reply lost; whoever tries again then finds the condition broken by
-//! his own write. So a refusal is judged by the row as it is (§lost-reply-is-no-lost-lease):
+//! A write may be applied and its reply lost. The retry then fails its condition because of the caller's own write.
+//! A rejection is therefore interpreted from the current row (§lost-reply-is-no-lost-lease):
 //!
-//! | the row shows | meaning |
+//! | The row shows | Meaning |
 //! |---|---|
-//! | our owner id and the values we wrote | the write was applied |
-//! | our owner id, and what an earlier attempt of ours wrote | that landed late: take its counter and write again |
-//! | our owner id, and what none of ours wrote | a hand has edited the row: the lease is lost |
-//! | another owner, no owner, or no row | the lease is lost |
+//! | our owner id and the values that we sent | The write was applied. |
+//! | our owner id and an earlier write of ours | That write landed late: write again with its counter. |
+//! | our owner id and values that we never wrote | A manual edit: the lease is lost. |
+//! | another owner, no owner, or no row | The lease is lost. |
 //!
-//! A lease counts from the moment its write was *sent*: each function here reads the time once,
-//! before it writes, and the caller must too.
+//! A lease counts from the moment its write was *sent*. Each function here reads the time once, before it writes,
+//! and the caller must do the same.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ use crate::time::Timestamp;
 /// is still in flight can do that once; a caller has rarely two of them.
 const REWRITES: usize = 4;
 
-/// A lease that this owner holds, as far as it knows.
+/// An owner's local view of a lease that it holds.
 #[derive(Clone, Debug)]
 pub struct Lease {
     key: LeaseKey,
@@ -45,12 +45,12 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// The row that the lease is on.
+    /// The key of the lease's row.
     pub fn key(&self) -> &LeaseKey {
         &self.key
     }
 
-    /// Who holds it.
+    /// The lease's owner.
     pub fn owner(&self) -> &OwnerId {
         &self.owner
     }
@@ -60,8 +60,8 @@ impl Lease {
         self.row.checkpoint.as_ref()
     }
 
-    /// Says in every renewal from now on what becomes of a claim on the shard: the owner that finishes
-    /// a batch for a claimant carries it forward; one that keeps the shard removes it.
+    /// Sets how later renewals answer a claim on the shard. An owner that is finishing a batch for the claimant extends
+    /// the claim with every renewal; one that keeps the shard removes it, once.
     pub fn answer(&mut self, answer: Edit<Claim>) {
         self.answer = answer;
     }
@@ -132,52 +132,52 @@ impl Fingerprint {
     }
 }
 
-/// A shard that was taken.
+/// The result of a successful acquisition.
 #[derive(Clone, Debug)]
 pub struct Taken {
     /// The lease.
     pub lease: Lease,
-    /// The row as the reply to the acquire shows it: the only source of a position.
+    /// The row from the acquisition's reply. Reading must start from this row's position and no other.
     pub row: Row,
-    /// Whether it was taken from an owner whose lease had run out.
+    /// Whether the shard was acquired from an owner whose lease had expired.
     pub had_expired: bool,
-    /// Whether the row showed this owner: it had lost the shard, or an earlier take had landed unseen.
+    /// Whether the row already named this owner, either because it had lost the lease or because an earlier acquisition
+    /// was applied and its reply lost.
     pub was_own: bool,
 }
 
-/// What came of an attempt to take a shard.
+/// The result of an attempt to acquire a shard.
 ///
-/// Exhaustive on purpose: a lease is taken or it is not.
+/// Deliberately exhaustive: a lease is either acquired or not.
 #[derive(Clone, Debug)]
 pub enum Acquire {
-    /// It is ours.
+    /// The lease was acquired.
     Taken(Box<Taken>),
-    /// Somebody else holds it; the row as it is.
+    /// Another owner holds the lease. Contains the current row.
     Held(Option<Box<Row>>),
 }
 
-/// What came of a write by an owner.
+/// The result of an owner's write.
 ///
-/// Exhaustive on purpose: a lease is kept or it is not.
+/// Deliberately exhaustive: a lease is either kept or lost.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Hold {
-    /// It was applied; the row as it is now.
+    /// The write was applied. Contains the updated row.
     Kept(Box<Row>),
-    /// The lease is lost (or, for a release, was given up already). Nothing was written. A row that shows
-    /// this owner still was edited by a hand, which moved its checkpoint: the shard is to be taken anew
-    /// from there.
+    /// The lease is lost (or, for a release, was already released), and nothing was written. If the row still names
+    /// this owner, a manual edit moved its checkpoint, and the shard must be reacquired from there.
     Lost(Option<Box<Row>>),
 }
 
-/// Takes a shard, if it can be taken (§taken-when-free), and announces when it will be given back.
+/// Acquires a shard if it is available (§taken-when-free), and announces when it will be released.
 ///
-/// The write carries the counter of the look, so that it cannot land on a lease that was taken and
-/// given up since; if only the counter has moved and the row can still be taken, it is tried again
-/// with the new one.
+/// The write is conditional on the counter as last read, so it cannot apply to a lease that has since been acquired and
+/// released. If only the counter has changed and the shard is still available, the write is retried with the new
+/// counter.
 ///
 /// # Errors
-/// If the outcome is not known, or the store cannot be used. A take that landed unseen is found by
-/// the next look: the row then shows this owner, who may take it.
+/// If the outcome is unknown, or the store is unusable. If the write was applied and its reply lost, the next read
+/// shows this owner, which can acquire the shard again.
 pub async fn acquire<S: LeaseStore + ?Sized>(
     store: &S,
     key: &LeaseKey,
@@ -238,12 +238,12 @@ pub async fn acquire<S: LeaseStore + ?Sized>(
 
 /// Renews a lease by [`LEASE_DURATION`] and stores `standing`, in one write.
 ///
-/// After an error (the reply may be lost), the next call tries the same renewal again: its expiry still
-/// counts from the first try, and so must the caller.
+/// After an error, which may be a lost reply, the next call retries the same renewal. Its expiry still counts from the
+/// first attempt, and so must the caller's own timing.
 ///
 /// # Errors
-/// If the outcome is not known, the store cannot be used, or the checkpoint would move back. An
-/// error is not a refusal: the lease may still be held.
+/// If the outcome is unknown, the store is unusable, or the checkpoint would move back. An error is not a rejection:
+/// the lease may still be held.
 pub async fn renew<S: LeaseStore + ?Sized>(
     store: &S,
     lease: &mut Lease,
@@ -272,10 +272,10 @@ pub async fn renew<S: LeaseStore + ?Sized>(
     Ok(hold)
 }
 
-/// Stores `standing` and leaves the expiry as it is.
+/// Stores `standing` without changing the expiry.
 ///
 /// # Errors
-/// As [`renew`].
+/// See [`renew`].
 pub async fn checkpoint<S: LeaseStore + ?Sized>(
     store: &S,
     lease: &mut Lease,
@@ -284,13 +284,13 @@ pub async fn checkpoint<S: LeaseStore + ?Sized>(
     write(store, lease, standing, |_, change| change).await
 }
 
-/// Stores the last `standing` and gives the shard back, in one write.
+/// Stores the final `standing` and releases the lease, in one write.
 ///
-/// A refused release is done unless this owner still holds the row: [`Hold::Lost`] says that the row
-/// shows somebody else's work since.
+/// A rejected release is complete unless this owner still holds the row. [`Hold::Lost`] means that another writer has
+/// changed the row since.
 ///
 /// # Errors
-/// As [`renew`].
+/// See [`renew`].
 pub async fn release<S: LeaseStore + ?Sized>(
     store: &S,
     lease: &mut Lease,
@@ -305,11 +305,12 @@ pub async fn release<S: LeaseStore + ?Sized>(
     .await
 }
 
-/// Asks `holder` for its shard, until `claim.until`; says whether the claim stands, and shows the row.
+/// Asks `holder` for its shard, with a claim that is valid until `claim.until`. Returns whether the claim is in place,
+/// and the row.
 ///
 /// # Errors
-/// If the outcome is not known, or the store cannot be used. A claim that landed unseen is found by the
-/// next look.
+/// If the outcome is unknown, or the store is unusable. If the claim was applied and its reply lost, the next read
+/// shows it.
 pub async fn claim<S: LeaseStore + ?Sized>(
     store: &S,
     key: &LeaseKey,

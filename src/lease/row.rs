@@ -12,7 +12,7 @@ use crate::position::Window;
 use crate::time::Timestamp;
 
 impl StreamRow {
-    /// Whether the stream is paused: nobody takes a lease, owners finish and return.
+    /// Whether the stream is paused: no run acquires a lease, and owners finish and return.
     pub fn is_paused(&self) -> bool {
         self.paused.is_some()
     }
@@ -52,25 +52,27 @@ impl Row {
         self.owner.as_ref() == Some(owner)
     }
 
-    /// Whether the lease has an owner and has not run out at `now`.
+    /// Whether the lease has an owner and has not expired at `now`.
     pub fn is_live(&self, now: Timestamp) -> bool {
         self.owner.is_some() && self.expiry.is_none_or(|expiry| expiry >= now)
     }
 
-    /// Whether all of the shard is done.
+    /// Whether the shard is closed and all of its records are done.
     pub fn is_finished(&self) -> bool {
         self.checkpoint == Some(Checkpoint::ShardEnd)
     }
 
-    /// The time up to which all records are done, as far as the row tells: the arrival of the one at the
-    /// checkpoint, or of the first behind it, or of the last read that found nothing there.
+    /// The time up to which the row shows all records as done. It is the latest of the checkpointed record's arrival,
+    /// the next record's arrival, and the time up to which a read found nothing after the checkpoint.
     pub fn done_to(&self) -> Option<Timestamp> {
         let resume = self.progress().resume.unwrap_or_default();
         self.passed_at().max(resume.empty_at).max(resume.waits_since)
     }
 
-    /// When the record at the checkpoint arrived, if that is told of this checkpoint. Who knows only the first four
-    /// attributes, or sets the checkpoint by hand, leaves the time of another one beside it: what else is told shows that.
+    /// When the record at the checkpoint arrived, if known for the current checkpoint.
+    ///
+    /// A manual edit, or a writer that knows only the four basic attributes, can move the checkpoint and leave a stale
+    /// time. That is detected when `resume` or `attempts` belongs to another checkpoint.
     pub fn passed_at(&self) -> Option<Timestamp> {
         let is_of_another = |bound_to: Option<&Option<Checkpoint>>| {
             bound_to.is_some_and(|checkpoint| *checkpoint != self.checkpoint)
@@ -116,47 +118,47 @@ impl Row {
         (is_same && resume.read_until? >= window.until).then_some(resume)
     }
 
-    /// The claim on the shard, unless it has run out at `now`. One that holds for longer than any comes
-    /// from a clock that was off, and would keep everybody off the shard.
+    /// The claim on the shard, unless it has expired at `now`. A claim that expires implausibly far ahead is ignored:
+    /// it comes from a skewed clock, and would block all other claims.
     pub fn live_claim(&self, now: Timestamp) -> Option<&Claim> {
         self.claim.as_ref().filter(|claim| (now..=now + LONGEST_CLAIM).contains(&claim.until))
     }
 
-    /// What the present owner says about giving the shard back; announcements of an earlier owner
-    /// are void.
+    /// The current owner's release plan. An earlier owner's plan is ignored.
     pub fn announcement(&self) -> Option<&ReleasePlan> {
         self.release.as_ref().filter(|plan| self.is_owned_by(&plan.owner))
     }
 
-    /// What the last one to work on the shard has failed with, if nobody has tried it since. Void where
-    /// somebody holds the shard, be it one who knows nothing of this, or has moved its checkpoint.
+    /// The last owner's failure, if the shard has not been retried since. `None` if the checkpoint has moved, or if the
+    /// shard has an owner, even one that does not know this attribute.
     pub fn failed_with(&self) -> Option<&ShardFailure> {
         let failure = self.failure.as_ref().filter(|failure| failure.checkpoint == self.checkpoint);
         failure.filter(|_| self.owner.is_none()).map(|failure| &failure.value)
     }
 
-    /// Until when the shard is left alone, as it has failed a moment ago. A time further ahead than any
-    /// that is meant comes from a clock that was off.
+    /// The time until which the shard is skipped after a recent failure. A time implausibly far ahead comes from a
+    /// skewed clock, and is ignored.
     pub fn rests_until(&self, now: Timestamp) -> Option<Timestamp> {
         let again_at = self.failed_with()?.again_at;
         (now < again_at && again_at <= now + 2 * FAILED_AGAIN).then_some(again_at)
     }
 }
 
-/// How far a shard's owner has got: what it stores beside its renewals.
+/// An owner's progress on a shard, which it stores with its renewals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// The checkpoint; `None` leaves the row's as it is.
+    /// The checkpoint. `None` leaves the stored value unchanged.
     pub checkpoint: Option<Checkpoint>,
     /// When the record at the checkpoint arrived, if known.
     pub checkpoint_at: Option<Timestamp>,
-    /// When the shard was opened, if this owner opened it at a time; `None` leaves the row's as it is.
+    /// The time at which the shard was opened, if this owner opened it by time. `None` leaves the stored value
+    /// unchanged.
     pub since: Option<Timestamp>,
-    /// How far it has got beyond the checkpoint; `None` leaves what the row tells as it is.
+    /// Progress beyond the checkpoint. `None` leaves the stored values unchanged.
     pub progress: Option<Progress>,
-    /// The partition keys that are parked; `None` leaves the row's as they are.
+    /// The parked partition keys. `None` leaves the stored keys unchanged.
     pub parked: Option<BTreeSet<String>>,
-    /// What the work on the shard has failed with, if it has: the next take removes it.
+    /// The shard's failure, if any. The next acquisition removes it.
     pub failure: Option<ShardFailure>,
 }
 

@@ -12,9 +12,10 @@ pub struct Paused;
 /// How long a stream keeps its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// For so long, as the stream told last.
+    /// The retention period that the stream last reported.
     pub lasts: Duration,
-    /// Whatever arrived before this time was gone when that was raised last: it does not come back.
+    /// Records that arrived before this time had already expired when the retention was last increased. An increase
+    /// does not restore them.
     pub gone: Timestamp,
 }
 

@@ -10,29 +10,29 @@ use super::ids::{Checkpoint, OwnerId};
 use crate::time::Timestamp;
 use crate::words::cut;
 
-/// A row: its attributes by name, those included that this release has never heard of.
+/// A row's attributes by name, including those unknown to this release.
 pub type Attributes = BTreeMap<String, Value>;
 
-/// A value of an attribute.
+/// The value of an attribute.
 ///
-/// Exhaustive on purpose: a store that missed a new case would be wrong, so it must not compile.
+/// Deliberately exhaustive: a store that does not handle a new variant must fail to compile.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Value {
-    /// A text.
+    /// A string.
     Text(String),
-    /// A whole number.
+    /// An integer.
     Number(i64),
-    /// Texts without an order, each once. Never empty: an empty set is an attribute that is not there.
+    /// A set of strings. Never empty: an empty set is stored as an absent attribute.
     Set(BTreeSet<String>),
-    /// Values by name.
+    /// A map of named values.
     Map(Attributes),
-    /// A value of a kind that none of our attributes has, as a hand or another service may have written it: as
-    /// a text for the reader. It is read, never written.
+    /// A human-readable description of a value whose type leasehold does not use, such as one written by an operator or
+    /// another service. It is read but never written.
     Other(String),
 }
 
 impl Value {
-    /// A text.
+    /// Creates a string value.
     pub fn text(text: impl Into<String>) -> Self {
         Self::Text(text.into())
     }
@@ -56,7 +56,7 @@ impl fmt::Display for Value {
 /// The most bytes of an odd value that a text about it repeats.
 const SHOWN: usize = 100;
 
-/// An attribute that makes no sense.
+/// A malformed attribute.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{attribute} is {what}")]
 pub struct Odd {

@@ -17,7 +17,7 @@ enum Fault {
     Deaf,
 }
 
-/// A store behind a bad line.
+/// A store wrapper that simulates a faulty connection.
 pub struct BadLine {
     store: Arc<dyn LeaseStore>,
     fault: Fault,
@@ -30,9 +30,8 @@ impl std::fmt::Debug for BadLine {
 }
 
 impl BadLine {
-    /// Refusals do not show the row, as those of some stand-ins and proxies, which ignore
-    /// `ReturnValuesOnConditionCheckFailure`. A store that keeps every rule keeps them behind this line
-    /// too.
+    /// Omits the row from rejected writes, like emulators and proxies that ignore
+    /// `ReturnValuesOnConditionCheckFailure`. A conforming store still conforms with this wrapper.
     pub fn terse(store: impl LeaseStore) -> Self {
         Self { store: Arc::new(store), fault: Fault::Terse }
     }
