@@ -18,12 +18,12 @@ impl<D: Destination> ErasedDestination for D {
     }
 }
 
-/// A destination of any type, for programs that choose one while they run. Clones are the same one.
+/// A type-erased destination, for programs that choose one at run time. Clones share the same destination.
 #[derive(Clone)]
 pub struct AnyDestination(Arc<dyn ErasedDestination>);
 
 impl AnyDestination {
-    /// Forgets the type of `destination`.
+    /// Erases the type of `destination`.
     pub fn new(destination: impl Destination) -> Self {
         Self(Arc::new(destination))
     }

@@ -4,20 +4,20 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// A service that takes batches which are given up.
+/// An AWS service that can receive given-up batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Service {
-    /// Amazon SQS: a queue.
+    /// An Amazon SQS queue.
     Sqs,
-    /// Amazon SNS: a topic.
+    /// An Amazon SNS topic.
     Sns,
-    /// Amazon S3: a bucket.
+    /// An Amazon S3 bucket.
     S3,
 }
 
 impl Service {
-    /// Whether this program was built with the feature for it.
+    /// Whether the Cargo feature for this service is enabled.
     pub fn is_built_in(self) -> bool {
         match self {
             Self::Sqs => cfg!(feature = "sqs"),
@@ -57,7 +57,7 @@ pub struct DestinationArn {
     text: Arc<str>,
 }
 
-/// A text that is no ARN of a destination.
+/// The error for a string that is not a destination's ARN.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is no destination: give the ARN of an SQS queue (arn:aws:sqs:REGION:ACCOUNT:NAME), an SNS \
@@ -66,10 +66,10 @@ pub struct DestinationArn {
 pub struct InvalidDestination(String);
 
 impl DestinationArn {
-    /// Reads an ARN.
+    /// Parses an ARN.
     ///
     /// # Errors
-    /// If `text` is no ARN of a queue, a topic or a bucket.
+    /// If `text` is not the ARN of a queue, a topic or a bucket.
     pub fn parse(text: &str) -> Result<Self, InvalidDestination> {
         let parts: Vec<&str> = text.split(':').collect();
         let service = match parts[..] {
@@ -93,7 +93,7 @@ impl DestinationArn {
         })
     }
 
-    /// The service that it is of.
+    /// The service that the ARN belongs to.
     pub fn service(&self) -> Service {
         self.service
     }
@@ -108,7 +108,7 @@ impl DestinationArn {
         self.part(5)
     }
 
-    /// The region of the queue or topic; a bucket's ARN does not name it.
+    /// The region of the queue or topic. A bucket's ARN has no region.
     pub fn region(&self) -> Option<&str> {
         Some(self.part(3)).filter(|region| !region.is_empty())
     }

@@ -8,26 +8,27 @@ use crate::record::Record;
 use crate::stream::StreamName;
 use crate::time::Timestamp;
 
-/// Why a batch is given up: `requestContext.condition` of the document.
+/// Why a batch was given up: `requestContext.condition` in the failure document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum GivenUp {
-    /// It was tried as often as `MaximumRetryAttempts` allows. The ESM's word.
+    /// The batch used all attempts that `MaximumRetryAttempts` allows. The event source mapping (ESM) uses the same
+    /// value.
     RetryAttemptsExhausted,
-    /// Its records are older than `MaximumRecordAgeInSeconds`. The ESM's word: its guide does not give
-    /// it, its documents do.
+    /// The records are older than `MaximumRecordAgeInSeconds`. The ESM uses the same value in its failure documents,
+    /// although its guide does not list it.
     RecordAgeExceeded,
-    /// It is one record that is too large for any request to the function that handles it. Ours.
+    /// A single record is too large for any request to the target function. Specific to leasehold.
     RecordTooLarge,
-    /// Records of its partition key were given up before, and the key is parked: it was not tried.
-    /// Ours.
+    /// The partition key is parked because earlier records with that key were given up, so the batch was not attempted.
+    /// Specific to leasehold.
     KeyParked,
-    /// It is one record, a KPL aggregate with a right digest and broken content. Ours.
+    /// A single record is a KPL aggregate with a valid digest but malformed content. Specific to leasehold.
     BrokenAggregate,
 }
 
 impl GivenUp {
-    /// The word in the document.
+    /// The value as it appears in the failure document.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::RetryAttemptsExhausted => "RetryAttemptsExhausted",
@@ -45,50 +46,49 @@ impl fmt::Display for GivenUp {
     }
 }
 
-/// What a function said of the last try of records that it was handed.
+/// The target function's reply to the last attempt at a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FunctionReply {
-    /// The version that ran (`X-Amz-Executed-Version`), if that was told.
+    /// The version that ran (`X-Amz-Executed-Version`), if reported.
     pub executed_version: Option<Arc<str>>,
-    /// The word for a function that failed (`X-Amz-Function-Error`); `None`: it answered, and its
-    /// answer names records that failed, or makes no sense.
+    /// The function's error type (`X-Amz-Function-Error`). `None` if the function returned a reply that names failed
+    /// records or is invalid.
     pub function_error: Option<Arc<str>>,
 }
 
 /// Records of one shard that are given up together.
 #[derive(Clone)]
 pub struct FailedBatch {
-    /// The stream that they came from.
+    /// The stream that the records came from.
     pub stream: StreamName,
     /// The stream's ARN.
     pub stream_arn: Arc<str>,
-    /// What keeps this application's leases apart from others', if it is set.
+    /// The namespace that separates this application's leases from others, if set.
     pub namespace: Option<Arc<str>>,
-    /// The shard that they came from.
+    /// The shard that the records came from.
     pub shard: Arc<str>,
-    /// The records, in order: at least one.
+    /// The records, in order. Never empty.
     pub records: Arc<[Record]>,
-    /// Why they are given up.
+    /// Why the records were given up.
     pub reason: GivenUp,
-    /// How often they were tried, about: the number may be lost with the process that counted.
+    /// The approximate number of attempts. A crash can lose part of the count.
     pub attempts: u32,
-    /// What the last try failed with.
+    /// The error of the last attempt.
     pub error: Option<Arc<str>>,
-    /// The invocation that gives them up, as the run was named.
+    /// The name of the run (or invocation) that gave the records up.
     pub invocation: Arc<str>,
-    /// Under which id the run that gives them up holds its leases: no other run has it, of whichever
-    /// application.
+    /// The owner id of the run that gave the records up. It is unique across all runs and applications.
     pub owner: OwnerId,
-    /// The ARN of the function that they were handed to, if it was one.
+    /// The ARN of the function that the records were sent to, if any.
     pub function: Option<Arc<str>>,
-    /// What it said of the last try; `None`: it gave no reply, or to an earlier run.
+    /// The function's reply to the last attempt. `None` if it did not reply, or replied to an earlier run.
     pub reply: Option<FunctionReply>,
-    /// When they are given up: the same each time that this batch is written.
+    /// When the records were given up. It stays the same when writing this batch is retried.
     pub at: Timestamp,
 }
 
 impl fmt::Debug for FailedBatch {
-    /// Names the place and the reason, never the payloads.
+    /// Shows the batch's position and reason, never its payloads.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FailedBatch")
             .field("stream", &self.stream)

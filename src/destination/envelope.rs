@@ -20,35 +20,35 @@ use crate::time::Timestamp;
 /// How much of the last error's text is written, in characters.
 const ERROR_SHOWN: usize = 1_000;
 
-/// How large a document may be, in bytes of UTF-8.
+/// Size limits for a failure document, in bytes of UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fit {
-    /// Documents of several records are filled up to this.
+    /// The size up to which a document with several records is filled.
     pub aim: usize,
-    /// A document of one record may have this, or it is written without the payload.
+    /// The maximum size of a document with one record. Above it, the payload is omitted.
     pub most: usize,
 }
 
 impl Fit {
-    /// For a destination that takes no more than this.
+    /// Sets both limits to `bytes`, for a destination that accepts no more than that.
     pub fn within(bytes: usize) -> Self {
         Self { aim: bytes, most: bytes }
     }
 }
 
-/// A document, ready to be written.
+/// A failure document, ready to be written.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Document {
-    /// The document: JSON, without line breaks and without characters that XML cannot hold.
+    /// The document as JSON, without line breaks or characters that are invalid in XML.
     pub json: String,
-    /// Which of the batch's records it is about.
+    /// The range of the batch's records that the document covers.
     pub records: Range<usize>,
-    /// The records are not in it: even one of them would have made it too large.
+    /// Whether the payload was omitted because even one record would have exceeded the limit.
     pub payload_omitted: bool,
 }
 
 impl fmt::Debug for Document {
-    /// Says how large it is, and nothing that is in it.
+    /// Shows the document's size, never its content.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Document")
             .field("bytes", &self.json.len())
@@ -58,7 +58,7 @@ impl fmt::Debug for Document {
     }
 }
 
-/// The documents of a batch, made one at a time: see [`FailedBatch::documents`].
+/// An iterator that builds a batch's failure documents one at a time: see [`FailedBatch::documents`].
 #[derive(Clone, Debug)]
 pub struct Documents<'a> {
     batch: &'a FailedBatch,
@@ -67,11 +67,11 @@ pub struct Documents<'a> {
 }
 
 impl FailedBatch {
-    /// The batch as documents of a size that fits: for destinations.
+    /// Splits the batch into failure documents within the limits of `fit`, for a destination to write.
     ///
-    /// Each speaks of a part of the records, in order, as if it had been a batch of its own: with its
-    /// own `startSequenceNumber`, `endSequenceNumber` and `batchSize`. Its `payload` is the ESM's event
-    /// with these records (their data in base64), as a string. A single record that does not fit has a
+    /// Each document describes consecutive records as if they were a separate batch, with its own
+    /// `startSequenceNumber`, `endSequenceNumber` and `batchSize`. Its `payload` is a string that holds the event
+    /// source mapping's event for these records, with their data in base64. A single record that does not fit gets a
     /// document without `payload`, in which `leasehold.payloadOmitted` is true.
     pub fn documents(&self, fit: Fit) -> Documents<'_> {
         Documents { batch: self, fit, next: 0 }

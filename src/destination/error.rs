@@ -2,7 +2,7 @@
 
 use crate::words::{ONE_ERROR, cut};
 
-/// An error of a destination. Its text names the destination, the action and what to do.
+/// An error from a destination. Its message names the destination, the action and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct DestinationError {
@@ -11,47 +11,46 @@ pub struct DestinationError {
     done: usize,
 }
 
-/// What an error of a destination means for whoever writes to it.
+/// The category of a destination error, which tells the caller how to react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DestinationErrorKind {
-    /// The service asks for fewer calls: wait and try again.
+    /// The service throttled the call. Wait and retry.
     Throttled,
-    /// No answer, or a passing fault: try again. It may have been written.
+    /// No reply, or a transient fault. Retry; the batch may already have been written.
     Unavailable,
-    /// This batch is not taken; others may be.
+    /// This batch was rejected. Others may be accepted.
     Batch,
-    /// Nothing can be written until somebody sees to it: the destination is missing, may not be
-    /// used, or its key may not.
+    /// Nothing can be written until an operator intervenes: the destination is missing, or access to it or to its key
+    /// is denied.
     Destination,
 }
 
 impl DestinationError {
-    /// An error of this kind with a text for the reader, of which 2 KiB are kept. Payloads have no place
-    /// in it: it is logged.
+    /// Creates an error. The message is truncated to 2 KiB. It is logged, so it must not contain payloads.
     pub fn new(kind: DestinationErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: cut(message, ONE_ERROR), done: 0 }
     }
 
-    /// Says that the first `count` records of the batch are written for certain, whatever became of the
-    /// rest: they are passed, and only the rest is put again. By default none is.
+    /// Marks the first `count` records of the batch as definitely written; none by default. The checkpoint may pass
+    /// them, and only the rest is retried.
     #[must_use]
     pub fn done_to(mut self, count: usize) -> Self {
         self.done = count;
         self
     }
 
-    /// How many of the first records [`DestinationError::done_to`] has named.
+    /// The number of records that [`DestinationError::done_to`] marked as written.
     pub fn done(&self) -> usize {
         self.done
     }
 
-    /// What the error means.
+    /// The error's category.
     pub fn kind(&self) -> DestinationErrorKind {
         self.kind
     }
 
-    /// Whether trying again may help without anybody's doing.
+    /// Whether a retry may succeed without an operator's intervention.
     pub fn is_transient(&self) -> bool {
         matches!(self.kind, DestinationErrorKind::Throttled | DestinationErrorKind::Unavailable)
     }

@@ -1,20 +1,19 @@
-//! On-failure destinations: what a batch that is given up is written to, before the checkpoint passes
-//! it (§written-before-passed).
+//! On-failure destinations, to which a given-up batch is written before the checkpoint passes it
+//! (§written-before-passed).
 //!
-//! A shard gives a batch up when its tries or its time are used up, or when no try could help. What it
-//! then writes is the document of AWS's own event source mapping (ESM), with the records in it wherever
-//! they fit, so that they can be put back: see [`FailedBatch::documents`]. If it cannot be written, the
-//! checkpoint does not pass the batch.
+//! A batch is given up when it exceeds its retry or age limit, or when no retry could succeed. It is written as the
+//! failure document of AWS's event source mapping (ESM). The document includes the records whenever they fit, so that
+//! they can be redriven: see [`FailedBatch::documents`]. If the write fails, the checkpoint does not pass the batch.
 //!
-//! | `LEASEHOLD_ON_FAILURE` | destination | feature | the role needs |
+//! | `LEASEHOLD_ON_FAILURE` | Destination | Feature (on by default) | Required permission |
 //! |---|---|---|---|
-//! | `arn:aws:sqs:REGION:ACCOUNT:NAME` | [`SqsDestination`] | `sqs` (default) | `sqs:SendMessage` |
+//! | `arn:aws:sqs:REGION:ACCOUNT:NAME` | [`SqsDestination`] | `sqs` | `sqs:SendMessage` |
 //! | `arn:aws:sns:REGION:ACCOUNT:NAME` | [`SnsDestination`] | `sns` | `sns:Publish` |
 //! | `arn:aws:s3:::NAME` | [`S3Destination`] | `s3` | `s3:PutObject` |
 //! | `discard` | [`Discard`] | | |
 //!
-//! A queue, topic or bucket with a key of its own also takes `kms:GenerateDataKey` and `kms:Decrypt` on
-//! that key. Another kind of destination is a type that implements [`Destination`].
+//! A queue, topic or bucket with its own KMS key also requires `kms:GenerateDataKey` and `kms:Decrypt` on that key. For
+//! any other destination, implement [`Destination`].
 
 mod any;
 mod arn;
@@ -56,18 +55,17 @@ use std::sync::Arc;
 #[cfg(feature = "environment")]
 use aws_config::SdkConfig;
 
-/// Takes batches that are given up. A type of one's own has an `async fn put`.
+/// Receives given-up batches. Implement it with an `async fn put`.
 pub trait Destination: Send + Sync + 'static {
-    /// Writes `batch` so that it outlives this process.
+    /// Writes `batch` durably, so that it outlives this process.
     ///
-    /// Whoever calls this tries again after an error, with what the error does not call
-    /// [done](DestinationError::done_to). The same records may then be there twice, where the destination
-    /// cannot tell. The call is made with no retries of its own and has a time-out; its future may be
-    /// dropped.
+    /// After an error, the caller retries with the records that the error does not mark as
+    /// [done](DestinationError::done_to). Records may then be written twice, unless the destination deduplicates them.
+    /// An implementation should not retry, and should set its own timeout. Its future may be dropped.
     ///
     /// # Errors
-    /// If not all of it is written for certain: the records must not be passed, but for those that the
-    /// error calls done.
+    /// If any record may not have been written. The checkpoint must then pass only the records that the error marks as
+    /// done.
     fn put(&self, batch: &FailedBatch)
     -> impl Future<Output = Result<(), DestinationError>> + Send;
 }
@@ -78,7 +76,7 @@ impl<D: Destination> Destination for Arc<D> {
     }
 }
 
-/// Keeps nothing (`discard`): who asks for it accepts that batches which are given up are lost.
+/// A destination that keeps nothing (`discard`). Given-up batches are lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Discard;
 
@@ -88,21 +86,21 @@ impl Destination for Discard {
     }
 }
 
-/// What becomes of a batch that is given up (`LEASEHOLD_ON_FAILURE`).
+/// Where given-up batches go (`LEASEHOLD_ON_FAILURE`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnFailure {
-    /// `discard`: it is lost.
+    /// `discard`: the batch is lost.
     Discard,
-    /// An ARN: it is written there, before the checkpoint passes it.
+    /// An ARN: the batch is written there before the checkpoint passes it.
     Destination(DestinationArn),
 }
 
-/// The destination that a setting names, reached through clients of this configuration. Nothing is
-/// called yet: whether it exists shows when the first batch is written.
+/// Creates the destination that a setting names, with clients built from the given SDK configuration. It makes no
+/// calls, so a missing destination is detected only when the first batch is written.
 ///
 /// # Errors
-/// If this program was built without the feature for it.
+/// If the Cargo feature for that destination is disabled.
 #[cfg(feature = "environment")]
 pub fn from_setting(
     setting: &OnFailure,

@@ -25,19 +25,19 @@ const FIT: Fit = Fit { aim: 8 * 1024 * 1024, most: usize::MAX };
 /// shards may give up at the same time, and what they write is in nobody's budget.
 const ON_THE_WAY: u32 = 16;
 
-/// Puts batches that are given up into an S3 bucket.
+/// Writes given-up batches to an S3 bucket.
 ///
-/// A batch becomes one object of JSON, or several of about 8 MiB, always with all its records. The keys
-/// are like those of the ESM (`aws/lambda/MAPPING/SHARD/YYYY/MM/DD/YYYY-MM-DDTHH.MM.SS-UUID`):
+/// A batch becomes one JSON object, or several of about 8 MiB, and always includes all its records. The keys resemble
+/// those of the event source mapping (`aws/lambda/MAPPING/SHARD/YYYY/MM/DD/YYYY-MM-DDTHH.MM.SS-UUID`):
 ///
 /// ```text
 /// leasehold/[NAMESPACE/]STREAM/SHARD/YYYY/MM/DD/YYYY-MM-DDTHH.MM.SS-FIRST-LAST-NAME
 /// ```
 ///
-/// with the time (UTC) at which the batch was given up, the sequence numbers of its first and last record
-/// (`SEQUENCE.N` for the `N`th user record of a KPL aggregate), and 32 digits that stand for all of its
-/// records and the run. What is put again has the same key: the bucket holds it once. No other run, of
-/// whichever application, writes to that key.
+/// The time, in UTC, is when the batch was given up. `FIRST` and `LAST` are the sequence numbers of its first and last
+/// record (`SEQUENCE.N` for the `N`th user record of a KPL aggregate). `NAME` is 32 digits that identify all of its
+/// records and the run. A retried write uses the same key, so it creates no duplicate. No other run of any application
+/// writes to that key.
 #[derive(Clone, Debug)]
 pub struct S3Destination {
     client: Client,
@@ -47,13 +47,12 @@ pub struct S3Destination {
 }
 
 impl S3Destination {
-    /// Puts into the bucket with this ARN, through a client like this one, whose region must be the
-    /// bucket's.
+    /// Creates a destination for the bucket with this ARN. The client must be configured for the bucket's region.
     ///
-    /// The client's endpoint and credentials are kept; its retries and timeouts are replaced.
+    /// The client's endpoint and credentials are kept; its retry and timeout settings are replaced.
     ///
     /// # Errors
-    /// If `arn` is no bucket's.
+    /// If `arn` is not a bucket's ARN.
     pub fn new(client: &Client, arn: &str) -> Result<Self, InvalidDestination> {
         Ok(Self::of(client, DestinationArn::parse_as(Service::S3, arn)?))
     }

@@ -13,15 +13,14 @@ use crate::aws::{Keys, SdkFailure, no_retries, timeouts};
 /// The most bytes of a message ("Publish" in the API reference of SNS).
 const LARGEST_MESSAGE: usize = 256 * 1024;
 
-/// Publishes batches that are given up to an SNS topic.
+/// Publishes given-up batches to an SNS topic.
 ///
-/// A batch becomes one message, or several where its records do not fit into one, in order. A message
-/// has at most 256 KiB. A record of more than about 190 KB does not fit: its message says so, and the
-/// record itself must be read from the stream, by its sequence number, before its retention ends. What
-/// a topic without a subscription is told is gone.
+/// A batch becomes one message of at most 256 KiB, or several in order if its records do not fit in one. A record
+/// larger than about 190 KB does not fit at all. Its message says so, and you must fetch the record from the stream by
+/// sequence number before it expires. Messages published to a topic without subscriptions are lost.
 ///
-/// A FIFO topic keeps the order of a shard (its group) and drops a batch that is published a second time
-/// within five minutes.
+/// A FIFO topic preserves the order within a shard, which is the message group, and drops a batch that is published
+/// again within five minutes.
 #[derive(Clone, Debug)]
 pub struct SnsDestination {
     client: Client,
@@ -30,13 +29,13 @@ pub struct SnsDestination {
 }
 
 impl SnsDestination {
-    /// Publishes to the topic with this ARN, through a client like this one.
+    /// Creates a destination for the topic with this ARN.
     ///
-    /// The client's endpoint and credentials are kept; its region becomes the topic's, and its retries
-    /// and timeouts are replaced.
+    /// The client's endpoint and credentials are kept. Its region is set to the topic's, and its retry and timeout
+    /// settings are replaced.
     ///
     /// # Errors
-    /// If `arn` is no topic's.
+    /// If `arn` is not a topic's ARN.
     pub fn new(client: &Client, arn: &str) -> Result<Self, InvalidDestination> {
         Ok(Self::of(client, DestinationArn::parse_as(Service::Sns, arn)?))
     }

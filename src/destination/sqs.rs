@@ -15,15 +15,14 @@ use crate::aws::{Keys, SdkFailure, no_retries, timeouts};
 /// message quotas": up to 1 MiB today.)
 const EVERY_QUEUE: usize = 256 * 1024;
 
-/// Sends batches that are given up to an SQS queue.
+/// Sends given-up batches to an SQS queue.
 ///
-/// A batch becomes one message, or several where its records do not fit into one, in order. A message
-/// has at most 256 KiB, which every queue takes; [`SqsDestination::largest_message`] allows more. A
-/// record of more than about 190 KB does not fit: its message says so, and the record itself must be
-/// read from the stream, by its sequence number, before its retention ends.
+/// A batch becomes one message, or several in order if its records do not fit in one. A message is at most 256 KiB;
+/// [`SqsDestination::largest_message`] changes that limit. By default, a record larger than about 190 KB does not fit
+/// at all. Its message says so, and you must fetch the record from the stream by sequence number before it expires.
 ///
-/// A FIFO queue keeps the order of a shard (its group) and drops a batch that is sent a second time within
-/// five minutes.
+/// A FIFO queue preserves the order within a shard, which is the message group, and drops a batch that is sent again
+/// within five minutes.
 #[derive(Clone, Debug)]
 pub struct SqsDestination {
     client: Client,
@@ -34,13 +33,13 @@ pub struct SqsDestination {
 }
 
 impl SqsDestination {
-    /// Sends to the queue with this ARN, through a client like this one.
+    /// Creates a destination for the queue with this ARN.
     ///
-    /// The client's endpoint and credentials are kept; its region becomes the queue's, and its retries
-    /// and timeouts are replaced.
+    /// The client's endpoint and credentials are kept. Its region is set to the queue's, and its retry and timeout
+    /// settings are replaced.
     ///
     /// # Errors
-    /// If `arn` is no queue's.
+    /// If `arn` is not a queue's ARN.
     pub fn new(client: &Client, arn: &str) -> Result<Self, InvalidDestination> {
         Ok(Self::of(client, DestinationArn::parse_as(Service::Sqs, arn)?))
     }
@@ -58,8 +57,8 @@ impl SqsDestination {
         Self { client, keys, url: url_of(&queue), queue, fit: Fit::within(EVERY_QUEUE) }
     }
 
-    /// Lets a message have this many bytes: at most the queue's `MaximumMessageSize`, which may be up
-    /// to 1 MiB (1,048,576).
+    /// Sets the maximum message size in bytes. It must not exceed the queue's `MaximumMessageSize`, which can be up to
+    /// 1 MiB (1,048,576).
     #[must_use]
     pub fn largest_message(mut self, bytes: usize) -> Self {
         self.fit = Fit::within(bytes);

@@ -49,7 +49,7 @@ impl<H: Handler> ErasedHandler for H {
     }
 }
 
-/// A handler of any type, for programs that choose one while they run. Clones are the same handler.
+/// A type-erased handler, for programs that choose one at run time. Clones share the same handler.
 ///
 /// ```
 /// use leasehold::handler::{AnyHandler, Count};
@@ -66,7 +66,7 @@ impl<H: Handler> ErasedHandler for H {
 pub struct AnyHandler(Arc<dyn ErasedHandler>);
 
 impl AnyHandler {
-    /// Forgets the type of `handler`.
+    /// Erases the type of `handler`.
     pub fn new(handler: impl Handler) -> Self {
         Self(Arc::new(handler))
     }

@@ -90,16 +90,15 @@ impl Batch {
         self.parts.behind_ms
     }
 
-    /// The time left until running handlers are cancelled; `None`: the run has no end. It is less than it was
-    /// once a run is told to stop before its time.
+    /// The time until running handlers are cancelled, or `None` if the run has no deadline. It shrinks when the run is
+    /// stopped early.
     pub fn time_left(&self) -> Option<Duration> {
         let cancel_at = self.cancel_at.get().copied().or(self.parts.deadline);
         cancel_at.map(|at| at.saturating_duration_since(Instant::now()))
     }
 
-    /// Cancelled when the handler's work is no longer wanted: the lease was lost, or the run is about
-    /// to end. The handler's future is dropped then; pass this on to what it has started elsewhere. To cancel it
-    /// yourself ends nothing else.
+    /// A token that is cancelled when the lease is lost or the run is about to end. The handler's future is dropped at
+    /// that point; pass the token to any work that it has spawned. Cancelling the token yourself stops nothing else.
     pub fn cancelled(&self) -> &CancellationToken {
         &self.parts.cancelled
     }
@@ -111,10 +110,12 @@ impl Batch {
         }
     }
 
-    /// Says that the first `count` records of this batch are done, whatever becomes of the rest: if
-    /// the handler then fails, panics or is cancelled, only the rest is tried again. Never goes back, nor
-    /// does what [`Handled::Failed`](super::Handled::Failed) names: user records of one aggregate share
-    /// their sequence number, and those that were done of it stay done.
+    /// Marks the first `count` records of this batch as done. If the handler then fails, panics or is cancelled, only
+    /// the rest is retried.
+    ///
+    /// Progress never moves back, either through this method or through [`Handled::Failed`](super::Handled::Failed). In
+    /// particular, the user records of an aggregate share a sequence number, and those already marked stay done if that
+    /// number is reported as failed.
     pub fn done_to(&self, count: usize) {
         let count = count.min(self.parts.records.len());
         if self.progress.done.fetch_max(count, Ordering::AcqRel) < count {
@@ -176,7 +177,7 @@ impl Deref for Batch {
 }
 
 impl fmt::Debug for Batch {
-    /// Names the place, never the payloads.
+    /// Shows the batch's position, never its payloads.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Batch")
             .field("stream", &self.parts.stream)

@@ -10,14 +10,14 @@ use super::{Batch, BatchParts};
 use crate::record::{Record, SequenceNumber};
 use crate::stream::StreamName;
 
-/// Makes a [`Batch`] for the test of a handler: see [`Batch::of`].
+/// Builds a [`Batch`] for testing a handler: see [`Batch::of`].
 #[derive(Clone, Debug)]
 #[must_use = "it makes a batch by `build`"]
 pub struct BatchBuilder(BatchParts);
 
 impl Batch {
-    /// A batch of these payloads, for the test of a handler: records 1, 2 and so on of the shard
-    /// `shardId-000000000000` of a stream `test`, all with one partition key.
+    /// Builds a batch of these payloads, for testing a handler. The records are numbered 1, 2 and so on, share one
+    /// partition key, and come from shard `shardId-000000000000` of stream `test`.
     ///
     /// ```
     /// use leasehold::{Batch, Handled, Handler, HandlerError};
@@ -45,7 +45,7 @@ impl Batch {
         Self::of_records((1..).zip(payloads).map(record))
     }
 
-    /// A batch of these records, for the test of a handler.
+    /// Builds a batch of these records, for testing a handler.
     pub fn of_records(records: impl IntoIterator<Item = Record>) -> BatchBuilder {
         BatchBuilder(BatchParts {
             records: records.into_iter().collect(),
@@ -61,43 +61,43 @@ impl Batch {
 }
 
 impl BatchBuilder {
-    /// The stream that the records came from, and its ARN.
+    /// Sets the stream and its ARN.
     pub fn stream(mut self, stream: StreamName, arn: &str) -> Self {
         (self.0.stream, self.0.stream_arn) = (stream, arn.into());
         self
     }
 
-    /// The shard that they came from.
+    /// Sets the shard id.
     pub fn shard(mut self, shard: &str) -> Self {
         self.0.shard = shard.into();
         self
     }
 
-    /// The invocation (or run) that reads them.
+    /// Sets the name of the invocation (or run).
     pub fn invocation(mut self, invocation: &str) -> Self {
         self.0.invocation = invocation.into();
         self
     }
 
-    /// How far behind the shard's tip they were when read, in milliseconds; unknown by default.
+    /// Sets how far behind the shard's tip the records were when read, in milliseconds; unknown by default.
     pub fn behind_ms(mut self, behind: u64) -> Self {
         self.0.behind_ms = Some(behind);
         self
     }
 
-    /// The time that is left until running handlers are cancelled, from now on; by default the run has no end.
+    /// Sets the time from now until running handlers are cancelled. By default the run has no deadline.
     pub fn time_left(mut self, time: Duration) -> Self {
         self.0.deadline = Instant::now().checked_add(time);
         self
     }
 
-    /// What tells the handler that its work is no longer wanted.
+    /// Sets the cancellation token that the handler sees.
     pub fn cancelled_by(mut self, token: CancellationToken) -> Self {
         self.0.cancelled = token;
         self
     }
 
-    /// The batch.
+    /// Returns the batch.
     pub fn build(self) -> Batch {
         Batch::from(self.0)
     }

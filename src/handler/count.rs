@@ -2,7 +2,7 @@
 
 use super::{Batch, Handled, Handler, HandlerError};
 
-/// Does nothing with the records; the run's summary counts them.
+/// A handler that does nothing with the records. The run's summary still counts them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Count;
 

@@ -5,15 +5,15 @@ use std::future::Future;
 use super::{Batch, Handled, Handler, HandlerError, IntoHandled};
 use crate::record::Record;
 
-/// See [`each`].
+/// The handler that [`each`] returns.
 #[derive(Clone, Copy, Debug)]
 pub struct Each<F>(F);
 
-/// Makes a handler of batches out of a function of single records.
+/// Creates a batch handler from a function that handles one record.
 ///
-/// The records of a shard are handled one after the other. Where one fails, panics or is cut short,
-/// those before it count as done. One that fails is tried again by itself, and given up by itself if it is
-/// (see [`Subscription::maximum_retry_attempts`](crate::Subscription::maximum_retry_attempts)).
+/// A shard's records are handled sequentially. If a call fails, panics or is cancelled, the preceding records count as
+/// done. A failing record is retried on its own and, at the retry limit, given up on its own (see
+/// [`Subscription::maximum_retry_attempts`](crate::Subscription::maximum_retry_attempts)).
 ///
 /// ```
 /// use leasehold::{Record, each};

@@ -28,15 +28,15 @@ pub(crate) fn set_lambda_context(context: &Context) {
     *LAMBDA_CONTEXT.lock().unwrap_or_else(PoisonError::into_inner) = Some(context.clone());
 }
 
-/// See [`esm()`].
+/// The handler that [`esm()`] returns.
 #[derive(Clone, Debug)]
 pub struct Esm<F> {
     function: F,
     replies: Arc<ReplyReader>,
 }
 
-/// Makes a handler of a function that was written for Lambda's Kinesis event source mapping (ESM), with version 1
-/// of `aws_lambda_events` and `lambda_runtime`. It stands where `service_fn` stood:
+/// Creates a handler from a function written for Lambda's Kinesis event source mapping (ESM), with version 1 of
+/// `aws_lambda_events` and `lambda_runtime`. Use it in place of `service_fn`:
 ///
 /// ```no_run
 /// use aws_lambda_events::{kinesis::KinesisEvent, streams::KinesisEventResponse};
@@ -53,21 +53,21 @@ pub struct Esm<F> {
 /// }
 /// ```
 ///
-/// **The event** holds about what fits into the ESM's 6 MB, so a batch may take several calls; a larger record
-/// comes alone. KPL aggregates come whole, unless [`Subscription::deaggregate`](crate::Subscription::deaggregate)
-/// is set. An absent partition key is the empty string, and an unknown time of arrival is 1970, as the types cannot
-/// hold either. `invoke_identity_arn` is empty, and `encryption_type` is always `None`.
+/// **The event** is limited to about the ESM's 6 MB, so a batch may take several calls; a larger record is delivered
+/// alone. KPL aggregates are delivered whole, unless [`Subscription::deaggregate`](crate::Subscription::deaggregate) is
+/// set. A missing partition key becomes the empty string and an unknown arrival time becomes 1970, because the event
+/// types cannot represent either. `invoke_identity_arn` is empty, and `encryption_type` is always `None`.
 ///
-/// **The reply** may be of any type, `()` too. It is read as [`LambdaTarget`](super::LambdaTarget) reads a
-/// function's: `batchItemFailures` names the records that failed, and an identifier that is empty, absent, or of no
-/// record in the event fails all of it. So does an error or a panic.
+/// **The reply** may be of any type, including `()`. It is interpreted as by [`LambdaTarget`](super::LambdaTarget):
+/// `batchItemFailures` names the failed records, and an identifier that is empty, missing or not in the event fails the
+/// whole event. So does an error or a panic.
 ///
-/// **The context** is that of the invocation, and empty outside Lambda, but for two fields. `request_id` is new for
-/// each call, since handlers name their output by it. `deadline` is when the call is cancelled, or 15 minutes ahead
-/// in a run without an end.
+/// **The context** is the invocation's, or empty outside Lambda, except for two fields. `request_id` is unique to each
+/// call, because handlers use it to name their output. `deadline` is when the call will be cancelled, or 15 minutes
+/// ahead if the run has no deadline.
 ///
-/// **Unlike under the ESM**, calls for different shards run at the same time in one process, and a call may be
-/// dropped at any await: see [`Handler`].
+/// **Unlike with the ESM**, calls for different shards run concurrently in one process, and a call may be dropped at
+/// any await point: see [`Handler`].
 pub fn esm<F, Fut, R, E>(function: F) -> Esm<F>
 where
     F: Fn(LambdaEvent<KinesisEvent>) -> Fut + Send + Sync + 'static,
@@ -102,12 +102,12 @@ where
         Ok(Handled::All)
     }
 
-    /// An event holds a copy of its records.
+    /// Accounts for the copy of the records that an event holds.
     fn memory(&self, bytes: usize) -> usize {
         bytes
     }
 
-    /// What the next event holds.
+    /// The number of records in the next event.
     fn together(&self, batch: &Batch, done: usize) -> usize {
         let mut size = 0;
         let fits = |(index, record): &(usize, &Record)| {

@@ -31,13 +31,13 @@ const LONGEST_WAIT: Duration = Duration::from_secs(10);
 /// How often a batch that waits for the output looks whether an abandoned write has it.
 const ABANDONED_CHECK: Duration = Duration::from_millis(500);
 
-/// Where JSON lines go.
+/// Where JSON lines are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JsonlOutput {
-    /// To standard output.
+    /// Standard output.
     Stdout,
-    /// To the end of this file.
+    /// The end of this file.
     File(PathBuf),
 }
 
@@ -50,30 +50,31 @@ impl fmt::Display for JsonlOutput {
     }
 }
 
-/// Appends one JSON object per record, a line each, to a file or to standard output.
+/// Appends one line of JSON per record to a file or to standard output.
 ///
-/// | key | value |
+/// | Key | Value |
 /// |---|---|
 /// | `invocation` | the invocation (or run) that read the record |
-/// | `stream`, `shard` | where it came from: the stream's name, the shard's id |
-/// | `sequence` | its sequence number, a string |
-/// | `sub_sequence` | its number inside a KPL aggregate; `null` unless it was in one |
-/// | `partition_key` | its partition key; `null` if it has none |
-/// | `arrived_at` | when Kinesis took it in, in milliseconds since 1970; `null` if it did not tell |
+/// | `stream`, `shard` | the stream's name and the shard's id |
+/// | `sequence` | the sequence number, as a string |
+/// | `sub_sequence` | the index within a KPL aggregate; `null` for a plain record |
+/// | `partition_key` | the partition key; `null` if there is none |
+/// | `arrived_at` | when Kinesis received the record, in milliseconds since 1970; `null` if unknown |
 /// | `data` | the payload in base64 |
-/// | `at` | when it was written here, in milliseconds since 1970 |
+/// | `at` | when the line was written, in milliseconds since 1970 |
 ///
-/// A batch counts as done once the operating system has all of it (it is not forced to the disk).
-/// Lines stay whole: several processes may append to one file, and do so one at a time by its lock
-/// (which others may not hold for long: after 10 s of waiting the batch fails, without a try). Where a
-/// write broke off (the disk is full, the process was killed) whoever appends next begins a new line;
-/// what was written before it counts as done. A reader should skip a line that is no JSON.
+/// A batch is done once the operating system has accepted all of it; it is not synced to disk. Several processes can
+/// append to one file without interleaving lines, because each takes the file's lock. After waiting 10 s for the lock,
+/// the batch fails without counting as an attempt.
 ///
-/// A file that was moved or deleted, as logs are, is made anew with the next batch.
+/// If a write is interrupted, for example by a full disk or a killed process, the next writer starts a new line, and
+/// the records written before the interruption count as done. Readers should skip lines that are not valid JSON.
 ///
-/// Clones write to the same output, one batch at a time, off the threads that the async work runs on.
-/// Once a batch is being written, dropping the handler's future does not break it off. While such a write
-/// hangs, other batches fail without a try.
+/// A file that was moved or deleted, as in log rotation, is recreated for the next batch.
+///
+/// Clones write to the same output, one batch at a time, outside the async runtime's worker threads. Dropping the
+/// handler's future does not interrupt a write in progress. While such a write hangs, other batches fail without
+/// counting as attempts.
 #[derive(Clone, Debug)]
 pub struct Jsonl {
     sink: Arc<Mutex<Sink>>,
@@ -95,15 +96,14 @@ impl Drop for AbandonOnDrop<'_> {
 }
 
 impl Jsonl {
-    /// Writes to this output. A file is opened with the first batch, and created if it is not there;
-    /// while that fails, or it cannot be written to, batches fail without a try, and their error says what
-    /// to do.
+    /// Creates a handler that writes to `output`. A file is opened for the first batch, and created if missing. While
+    /// it cannot be opened or written, batches fail without counting as attempts, and the error gives the remedy.
     pub fn new(output: JsonlOutput) -> Self {
         let sink = Arc::new(Mutex::new(Sink::new(output.clone())));
         Self { sink, output, is_abandoned: Arc::default(), clock: Arc::new(SystemClock) }
     }
 
-    /// Tells the time by `clock`.
+    /// Sets the clock that timestamps the lines.
     #[must_use]
     pub fn clock(mut self, clock: SharedClock) -> Self {
         self.clock = clock;

@@ -41,50 +41,53 @@ const LONGEST_TIMEOUT: Duration = Duration::from_secs(5_400);
 const FUNCTION_ERROR: &str = "x-amz-function-error";
 const EXECUTED_VERSION: &str = "x-amz-executed-version";
 
-/// What a [`LambdaTarget`] may know about the function.
+/// Optional information about the function that a [`LambdaTarget`] invokes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LambdaTargetOptions {
-    /// The function's time-out (`LEASEHOLD_TARGET_TIMEOUT_MS`). A call is started only where the time
-    /// left of the run covers it: a call cannot be stopped, so one that outlives the run would have
-    /// its records handled by the next run at the same time. Where a reply is lost, the call fails only
-    /// when this time is over, so that the next one does not come beside it. `None`: calls are started while
-    /// any time is left, and again at once, and both may happen.
+    /// The function's timeout (`LEASEHOLD_TARGET_TIMEOUT_MS`).
+    ///
+    /// A call starts only if the run has at least this much time left. An invocation cannot be stopped, so one that
+    /// outlived the run could process its records concurrently with the next run. If a reply is lost, the call fails
+    /// only after this timeout, so that the retry does not overlap it.
+    ///
+    /// If `None`, calls start as long as any time is left and retries do not wait for the timeout, so both overlaps are
+    /// possible.
     pub timeout: Option<Duration>,
-    /// What the event says in `invokeIdentityArn`: the ESM names the function's role there. By default
-    /// empty, as this process is told its role by nobody.
+    /// The event's `invokeIdentityArn`, which the event source mapping sets to the function's role. Empty by default,
+    /// because this process does not know its role.
     pub identity_arn: String,
 }
 
-/// Invokes a function with the ESM's Kinesis event, so that a handler for that works unchanged.
+/// Invokes a function with the Kinesis event of the event source mapping (ESM), so that an ESM handler works unchanged.
 ///
-/// **The event** is the ESM's; a record without a partition key has `null` there. A request is at most
-/// 6,000,000 bytes, so a batch may take several, one after the other; what the earlier ones hold stays
-/// done if a later one fails. A record that is too large for a request of its own (from about 4.4 MB)
-/// fails, and its text says so.
+/// **The event** has the ESM's format; a missing partition key is `null`. A request is at most 6,000,000 bytes, so a
+/// batch may take several sequential requests. If one fails, the records of the earlier ones stay done. A record that
+/// is too large for any request (from about 4.4 MB) fails with an error that says so.
 ///
-/// **KPL aggregates** come whole, as from the ESM, unless [`Subscription::deaggregate`](crate::Subscription::deaggregate)
-/// is set. So does one that another handler has partly done: its first user records are then delivered again.
+/// **KPL aggregates** are delivered whole, as by the ESM, unless
+/// [`Subscription::deaggregate`](crate::Subscription::deaggregate) is set. This includes an aggregate that another
+/// handler has partly processed, whose first user records are then delivered again.
 ///
-/// **The reply** is read as the ESM reads it with `ReportBatchItemFailures`:
-/// `{"batchItemFailures":[{"itemIdentifier":"SEQUENCE"}]}` names the records that failed. Without that
-/// key, or with `null` or an empty list there, all is done, whatever else the reply says; an identifier
-/// that is empty, absent, or of no record in the request fails all of it. A key that differs only in
-/// case is another key, as it is to the ESM: all is done, and a warning says so once a run.
+/// **The reply** is interpreted as by the ESM with `ReportBatchItemFailures`:
+/// `{"batchItemFailures":[{"itemIdentifier":"SEQUENCE"}]}` names the failed records. If that key is missing, `null` or
+/// an empty list, all records are done, whatever else the reply contains. An identifier that is empty, missing or not
+/// in the request fails the whole request. The key is case-sensitive, as in the ESM: with different capitalisation all
+/// records are done, and a warning is logged once per run.
 ///
-/// **A try** is what the function may have worked on: an error of its own, a reply that makes no sense,
-/// a time-out or a connection that is lost after the request was sent. A call that Lambda refuses, for
-/// whatever reason, or that is never sent, is none: [`HandlerError::unavailable`]. A request that is
-/// refused for its size is made again of half the records.
+/// **An attempt** is a call that the function may have worked on: a function error, an invalid reply, a timeout, or a
+/// connection lost after the request was sent. A call that Lambda rejects for any reason, or that is never sent, is not
+/// an attempt: see [`HandlerError::unavailable`]. A request that is rejected as too large is sent again with half the
+/// records.
 ///
-/// Nothing is sent again here: whoever calls this handler does that, and the SDK's own retries are off,
-/// as a call that timed out may still run.
+/// Other retries are left to the caller. The SDK's retries are disabled, because a call that timed out may still be
+/// running.
 ///
-/// **A long call** is silent until the function answers, and NAT gateways and VPC endpoints forget a
-/// connection that was silent for 350 s. The function of this crate keeps its connections to Lambda
-/// alive; a client of your own has to (TCP keep-alive, which the SDK's default client leaves off).
+/// **A long call** has no traffic until the function replies, and NAT gateways and VPC endpoints drop a connection that
+/// is idle for 350 s. The ready-made function keeps its connections to Lambda alive. Your own client must enable TCP
+/// keep-alive, which is off in the SDK's default client.
 ///
-/// **Documents** of what is given up name the function by its whole ARN. What a bare name leaves out is
-/// that of the stream (its account), so give the ARN where the stream is another account's.
+/// **Failure documents** identify the function by its full ARN. A bare name is completed from the stream's ARN,
+/// including its account, so pass the function's ARN if the stream belongs to another account.
 #[derive(Clone, Debug)]
 pub struct LambdaTarget {
     client: Client,
@@ -95,10 +98,10 @@ pub struct LambdaTarget {
 }
 
 impl LambdaTarget {
-    /// Invokes `function`, a name or an ARN, through a client like this one.
+    /// Creates a handler that invokes `function`, given by name or ARN.
     ///
-    /// The client's endpoint and credentials are kept; its retries and timeouts are replaced, and its
-    /// region by the function's, where an ARN names that.
+    /// The client's endpoint and credentials are kept, and its retry and timeout settings are replaced. If `function`
+    /// is an ARN, its region replaces the client's.
     pub fn new(client: &Client, function: impl Into<String>, options: LambdaTargetOptions) -> Self {
         let function = function.into();
         let longest = options.timeout.unwrap_or(LONGEST_TIMEOUT).saturating_add(GRACE);
@@ -269,7 +272,7 @@ impl Handler for LambdaTarget {
         FunctionName::parse(&self.function)?.arn(self.region(), stream_arn)
     }
 
-    /// A request holds the records once more, as base64.
+    /// Accounts for the base64 copy of the records that a request holds.
     fn memory(&self, bytes: usize) -> usize {
         base64_len(bytes).min(REQUEST_LIMIT)
     }
@@ -278,7 +281,7 @@ impl Handler for LambdaTarget {
         self.options.timeout
     }
 
-    /// What the next request holds.
+    /// The number of records in the next request.
     fn together(&self, batch: &Batch, done: usize) -> usize {
         fitting(&self.place(batch), &batch[done..], REQUEST_LIMIT).unwrap_or_default()
     }

@@ -129,7 +129,7 @@ impl Display for Passed {
 impl Error for Passed {}
 
 impl HandlerError {
-    /// The same as an error, for errors of other crates and of your own, which take nothing else.
+    /// Converts this into a standard error, for error types that can only wrap one.
     pub fn into_error(self) -> impl Error + Send + Sync + 'static {
         self.0
     }

@@ -1,8 +1,8 @@
-//! Handlers: what is done with the records.
+//! Handlers, which process the records.
 //!
-//! A handler gets the [`Batch`]es of a shard in order, one at a time unless it is set otherwise. It says that all of it is done, or
-//! fails, or names the records that failed; a panic is caught and counts as a failure. See
-//! [`Handler`] for what each means for the checkpoint.
+//! A handler receives a shard's [`Batch`]es in order, by default one at a time. It reports that the whole batch is
+//! done, returns an error, or names the records that failed. A panic is caught and counts as a failure. See [`Handler`]
+//! for how each result affects the checkpoint.
 
 mod any;
 mod batch;
@@ -47,31 +47,32 @@ use crate::destination::GivenUp;
 use crate::record::SequenceNumber;
 use crate::words::{ONE_ERROR, cut};
 
-/// What a handler made of a batch.
+/// The result of handling a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Handled {
-    /// All of it is done.
+    /// All records are done.
     #[default]
     All,
-    /// These records failed (`batchItemFailures` of Lambda's event source mapping). The checkpoint
-    /// moves to just before the first of them; it and all that follow are tried again, as a batch of
-    /// their own: where something before them was done, they have had no try of theirs yet.
+    /// These records failed (`batchItemFailures` in Lambda's event source mapping). The checkpoint moves to just before
+    /// the first of them. That record and all later ones are retried as a new batch, which starts with no attempts
+    /// counted if any earlier record was done.
     Failed(Vec<SequenceNumber>),
-    /// What [`Batch::done_to`] has not named was not begun, as there is not enough time left for it:
-    /// no failure, and no try. The shard is left to the next run.
+    /// The records not marked by [`Batch::done_to`] were not started, because too little time is left. This is neither
+    /// a failure nor an attempt. The shard is left for the next run.
     NotStarted,
 }
 
-/// Why a handler failed. `?` makes one of any error, and of anything else that can be shown:
+/// Why a handler failed. `?` converts any error, or any other displayable value, into this type:
 /// `Err("no such table")?`.
 ///
-/// What one of these says, [throttled](Self::throttled) or [too large](Self::too_large), survives `?`:
-/// it may come back in a `Box<dyn Error>`, as the source of what is in one, or wrapped in anything that
-/// shows its text (`{:#}`, as `anyhow` and `eyre` show all they wrap).
+/// The error's kind, such as [throttled](Self::throttled) or [too large](Self::too_large), survives `?`. It is
+/// recovered from a `Box<dyn Error>`, from the source of a boxed error, and from any wrapper that displays its text
+/// with `{:#}`, as `anyhow` and `eyre` do.
 ///
-/// As `anyhow::Error`, it is no [`Error`](std::error::Error) itself, or `?` could not make it of all others:
-/// [`into_error`](Self::into_error) makes one of it, and so does `?` where a `Box<dyn Error>` is returned.
+/// Like `anyhow::Error`, this type does not implement [`Error`](std::error::Error), because that would prevent the
+/// conversion from all other errors. To get a standard error, call [`into_error`](Self::into_error), or use `?` in a
+/// function that returns `Box<dyn Error>`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HandlerError(Passed);
 
@@ -95,22 +96,22 @@ impl HandlerError {
         Self(Passed { text: cut(text, ONE_ERROR), kind })
     }
 
-    /// A failure with this text, of which 2 KiB are kept. Payloads have no place in it: it is logged.
+    /// Creates an error. The text is truncated to 2 KiB. It is logged, so it must not contain payloads.
     pub fn new(text: impl Into<String>) -> Self {
         Self::of(text, FailureKind::Failed)
     }
 
-    /// What the handler needs is throttled or overloaded: as [`HandlerError::unavailable`].
+    /// Reports that a dependency is throttled or overloaded. Treated like [`HandlerError::unavailable`].
     pub fn throttled(text: impl Into<String>) -> Self {
         Self::of(text, FailureKind::NotTried)
     }
 
-    /// Nobody has worked on the records, because what the handler needs cannot be had: it is not
-    /// there, may not be used, refuses every call, or was never reached.
+    /// Reports that the records were not processed because a dependency is unavailable: it is missing, denies access,
+    /// rejects every call, or was never reached.
     ///
-    /// This says nothing of the records, and is no try of theirs: the batch is not bisected, and no
-    /// number of these gives it up (its age may). It is handed over again after waits of seconds, its
-    /// shard waits for it, and a run that ends so has failed.
+    /// This does not count as an attempt, because it says nothing about the records. The batch is not bisected, and no
+    /// number of these errors gives it up, although the maximum record age still can. It is retried after a backoff of
+    /// seconds. Its shard is blocked meanwhile, and a run that ends in this state fails.
     pub fn unavailable(text: impl Into<String>) -> Self {
         Self::of(text, FailureKind::NotTried)
     }
@@ -120,14 +121,13 @@ impl HandlerError {
         Self::of(text, FailureKind::TooMany)
     }
 
-    /// The first record that is not done (see [`Batch::done_to`]) is too large to be handled, now or
-    /// ever: it is given up without more tries, if there is an on-failure destination, and else blocks
-    /// its shard.
+    /// Reports that the first record that is not done (see [`Batch::done_to`]) is too large ever to be handled. With an
+    /// on-failure destination, the record is given up without further attempts. Without one, it blocks its shard.
     pub fn too_large(text: impl Into<String>) -> Self {
         Self::of(text, FailureKind::Hopeless(GivenUp::RecordTooLarge))
     }
 
-    /// What is told of it.
+    /// The error's message.
     pub fn text(&self) -> &str {
         &self.0.text
     }
@@ -137,10 +137,10 @@ impl HandlerError {
     }
 }
 
-/// Does something with batches of records.
+/// Processes batches of records.
 ///
-/// A function or a closure from [`Batch`] to a future of `()`, of [`Handled`], or of a `Result` of one of these
-/// is a handler. `?` works on any error in it:
+/// A function or closure is a handler if it takes a [`Batch`] and returns a future of `()`, of [`Handled`], or of a
+/// `Result` of either. Inside it, `?` works on any error:
 ///
 /// ```
 /// use leasehold::{Batch, HandlerError};
@@ -155,66 +155,65 @@ impl HandlerError {
 /// # is_handler(handle);
 /// ```
 ///
-/// A type is one by this trait, with an `async fn handle`.
+/// For your own type, implement this trait with an `async fn handle`.
 ///
-/// - Batches of one shard come one at a time and in order, unless a parallelization factor is set:
-///   then records of one partition key come in order. Batches of different shards come at the same
-///   time.
-/// - After an error or a panic the checkpoint moves to what [`Batch::done_to`] has named, and the
-///   rest of the batch is tried again, with backoff, until it is done, the run ends, or it is given up
-///   (see [`Subscription::maximum_retry_attempts`](crate::Subscription::maximum_retry_attempts)).
-/// - The future may be dropped at any await: when the lease is lost, and shortly before the run's
-///   deadline. A record may then be handled again by another run (delivery is at-least-once).
-/// - A run without an end waits for a call for as long as that takes, and logs every 15 minutes that it does:
-///   give what a handler waits for a time-out.
-/// - A handler that blocks its thread delays its shard, and those that block all threads that handlers
-///   are called on delay the other handlers. They delay no renewal, and not the end of a run, unless the
-///   run's own runtime has but one thread: see [`Broker::handlers_on`](crate::Broker::handlers_on).
+/// - Batches of one shard arrive one at a time and in order. With a parallelization factor, order holds per partition
+///   key instead. Batches of different shards are handled concurrently.
+/// - After an error or a panic, the checkpoint moves past the records marked by [`Batch::done_to`]. The rest of the
+///   batch is retried with backoff until it is done, the run ends, or it is given up (see
+///   [`Subscription::maximum_retry_attempts`](crate::Subscription::maximum_retry_attempts)).
+/// - The future may be dropped at any await point: when the lease is lost, and shortly before the run's deadline.
+///   Another run may then handle a record again (delivery is at-least-once).
+/// - A run without a deadline waits for a call indefinitely, and logs this every 15 minutes. Put a timeout on anything
+///   that the handler awaits.
+/// - A handler that blocks its thread delays its shard. If all handler threads are blocked, other handlers are delayed
+///   too. Lease renewals and shutdown are not, unless the run's own runtime is single-threaded: see
+///   [`Broker::handlers_on`](crate::Broker::handlers_on).
 pub trait Handler: Send + Sync + 'static {
-    /// Does something with `batch`.
+    /// Processes `batch`.
     ///
     /// # Errors
-    /// If the batch, or what [`Batch::done_to`] has not named of it, must be tried again.
+    /// If the records not marked by [`Batch::done_to`] must be retried.
     fn handle(&self, batch: Batch) -> impl Future<Output = Result<Handled, HandlerError>> + Send;
 
-    /// The ARN of the Lambda function that records of the stream with this ARN are handed to, if that
-    /// is what the handler does: the documents of what is given up name it. None, unless a handler
-    /// says so.
+    /// The ARN of the Lambda function to which this handler sends the given stream's records, if any. It appears in
+    /// failure documents. `None` by default.
     fn function_arn(&self, _stream_arn: &str) -> Option<String> {
         None
     }
 
-    /// How many bytes are taken, beside the records themselves, while records of this many bytes are
-    /// handled: a request that they are copied into, say. What is read ahead is bounded with that in
-    /// mind ([`Broker::read_ahead`](crate::Broker::read_ahead)). Nothing, unless a handler says so.
+    /// The extra bytes needed to handle records of the given total size, for example for a request that copies them.
+    /// They count towards the read-ahead limit ([`Broker::read_ahead`](crate::Broker::read_ahead)). Zero by default.
     fn memory(&self, _bytes: usize) -> usize {
         0
     }
 
-    /// How much time a call needs, if that is known: a function's time-out, say. A batch that waits for
-    /// more records ([`Subscription::batching_window`](crate::Subscription::batching_window)) is handed
-    /// over while so much is left of the run, and shards are given back when it no longer is. Of a handler
-    /// that does not say, the first call has half of the run, and later ones twice the time of the longest.
+    /// The time that a call needs, if known: for example, a target function's timeout.
+    ///
+    /// A batch that is waiting for more records
+    /// ([`Subscription::batching_window`](crate::Subscription::batching_window)) is delivered while the run still has
+    /// this much time, and shards are released once it has less. If `None`, the default, the first call is allowed half
+    /// of the run, and later ones twice the duration of the longest call.
     fn time(&self) -> Option<Duration> {
         None
     }
 
-    /// How many records are handled together, of those behind the first `done` of `batch`. What a call
-    /// fails with, is cut off in, or takes the whole process along with is a try of these, and not of those
-    /// behind them, which nobody has begun. All of them, unless a handler says so.
+    /// The number of records that are handled together, starting after the first `done` of `batch`. A failure,
+    /// cancellation or crash counts as an attempt only for these records, not for later ones that were never started.
+    /// By default, all remaining records.
     fn together(&self, batch: &Batch, done: usize) -> usize {
         batch.len().saturating_sub(done)
     }
 
-    /// Whether KPL aggregates are taken apart for it, where
-    /// [`Subscription::deaggregate`](crate::Subscription::deaggregate) is not set. They are, unless a handler says
-    /// otherwise: code that was written for an event source mapping expects them whole.
+    /// Whether KPL aggregates are unpacked for this handler if
+    /// [`Subscription::deaggregate`](crate::Subscription::deaggregate) is not set. `true` by default; code written for
+    /// an event source mapping expects whole aggregates.
     fn deaggregate(&self) -> bool {
         true
     }
 }
 
-/// What a closure may return to be a handler.
+/// A value that a function or closure can return as a handler.
 #[diagnostic::on_unimplemented(
     message = "a handler cannot return `{Self}`",
     label = "returns `{Self}`",
@@ -222,7 +221,7 @@ pub trait Handler: Send + Sync + 'static {
             error"
 )]
 pub trait IntoHandled {
-    /// As a handler's result.
+    /// Converts this value into a handler's result.
     ///
     /// # Errors
     /// If the value is an error.
