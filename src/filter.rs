@@ -23,68 +23,66 @@ use crate::record::{Record, kpl};
 
 pub use self::error::FilterError;
 
-/// Which records a handler gets: the event source mapping's filter patterns.
+/// Selects the records that a handler receives, using the filter patterns of Lambda's event source mapping (ESM).
 ///
-/// A record that no pattern matches is left out and counts as done. Patterns are the ESM's, as AWS's
-/// pages "Control which events Lambda sends to your function" and "Using event filtering with a
-/// Kinesis event source" have them:
+/// A record that matches no pattern is skipped and counts as done. The syntax follows AWS's pages "Control which events
+/// Lambda sends to your function" and "Using event filtering with a Kinesis event source":
 ///
 /// ```
 /// use leasehold::Filter;
 ///
-/// // Large orders, and whatever has the partition key "vip".
+/// // Large orders, and any record with the partition key "vip".
 /// let filter = Filter::parse(r#"{"Filters": [
 ///     {"Pattern": "{\"data\": {\"order\": {\"quantity\": [{\"numeric\": [\">=\", 1000]}]}}}"},
 ///     {"Pattern": "{\"partitionKey\": [\"vip\"]}"}
 /// ]}"#)?;
-/// // One pattern may stand alone.
+/// // A single pattern needs no wrapper.
 /// let buys = Filter::parse(r#"{"data": {"order": {"type": ["buy"]}}}"#)?;
 /// # Ok::<(), leasehold::FilterError>(())
 /// ```
 ///
-/// # What a pattern says
+/// # Pattern syntax
 ///
-/// A pattern is an object shaped as what it speaks of. Every field that it names must match; the
+/// A pattern is an object with the same shape as the data that it matches. Every field that it names must match. The
 /// values in a field's list are alternatives, and so are the patterns of a filter.
 ///
-/// | rule | matches |
+/// | Rule | Matches |
 /// |---|---|
 /// | `"buy"`, `""`, `300`, `true`, `null` | exactly this value; `""` is not `null` |
-/// | `{"prefix": "us-"}`, `{"suffix": ".png"}` | text that begins, or ends, with this |
-/// | `{"equals-ignore-case": "alice"}` | this text in upper or lower case |
-/// | `{"anything-but": "buy"}`, `{"anything-but": [1, 2]}` | any value but this, or these |
+/// | `{"prefix": "us-"}`, `{"suffix": ".png"}` | a string with this prefix or suffix |
+/// | `{"equals-ignore-case": "alice"}` | this string, ignoring case |
+/// | `{"anything-but": "buy"}`, `{"anything-but": [1, 2]}` | any value except these |
 /// | `{"numeric": [">", 0, "<=", 5]}` | numbers: `=`, `<`, `<=`, `>`, `>=`, or a range |
 /// | `{"exists": true}`, `{"exists": false}` | any value; no value |
-/// | `"$or": [{…}, {…}]` beside fields | if one of these objects does |
+/// | `"$or": [{…}, {…}]` beside fields | if any of these objects matches |
 ///
-/// Rules see values only, never objects: of a field that holds an object `{"exists": false}` is true.
-/// An array matches if one of its elements does; the fields of one object in a pattern must match
-/// within one element of an array. Of two fields of one name in an object the last one counts.
+/// Rules apply only to leaf values, so `{"exists": false}` matches a field that holds an object. An array matches if
+/// any of its elements does; the fields of one pattern object must all match within the same element. If an object has
+/// duplicate field names, the last one counts.
 ///
-/// Only the fields that a pattern names are looked at. The rest is passed over, whatever it holds:
-/// numbers of any size, nesting of any depth, and text that is no Unicode. In a field that is named,
-/// text with half a surrogate pair (`"\ud83d"`, of an emoji that was cut in two) or with bytes that are
-/// no UTF-8 is a value that matches no rule on text.
+/// Only the fields that a pattern names are examined. Others are skipped and may hold anything: numbers of any size,
+/// nesting of any depth, or invalid Unicode. In a named field, a string with an unpaired surrogate (`"\ud83d"`, as in a
+/// truncated emoji) or with invalid UTF-8 is a value that matches no string rule.
 ///
-/// # What a pattern speaks of
+/// # Fields
 ///
-/// - `data`: the payload as JSON. A payload that is no JSON matches no pattern that speaks of `data`. A
-///   list in place of an object, for payloads that are plain text, is refused, as by the ESM.
-/// - `partitionKey` (`null` where a record has none), `sequenceNumber`, `approximateArrivalTimestamp`
-///   (seconds), and `kinesisSchemaVersion`, `eventName`, `eventSource`, `eventVersion`, as the ESM's
-///   event has them. A pattern of these alone does not look at the payload.
+/// - `data`: the payload as JSON. A payload that is not JSON matches no pattern that names `data`. A list instead of an
+///   object, for plain-text payloads, is rejected, as it is by the ESM.
+/// - `partitionKey` (`null` if the record has none), `sequenceNumber`, `approximateArrivalTimestamp` (seconds),
+///   `kinesisSchemaVersion`, `eventName`, `eventSource` and `eventVersion`, as in the ESM's event. A pattern that names
+///   only these does not read the payload.
 ///
 /// # Aggregates
 ///
-/// Of a KPL aggregate that is not taken apart (`LEASEHOLD_DEAGGREGATE`, off by default for `lambda:`) nobody
-/// can say which of its user records a pattern is meant for: it is always kept.
+/// A KPL aggregate that is not unpacked (`LEASEHOLD_DEAGGREGATE`, off by default for `lambda:`) is always kept, because
+/// a pattern cannot select among its user records.
 ///
-/// # Where this differs from the ESM
+/// # Differences from the ESM
 ///
-/// Numbers are compared by value: 300, 300.0 and 3e2 are one, as for EventBridge's published matcher,
-/// though AWS's page says that they are compared as text; and of any size. Operators that EventBridge
-/// has and the page does not list for Lambda (`wildcard`, `cidr`, `anything-but` around `prefix`) are
-/// refused. There may be any number of patterns.
+/// Numbers of any size are compared by value, so 300, 300.0 and 3e2 are equal. EventBridge's published matcher does the
+/// same, although AWS's page says that numbers are compared as strings. EventBridge operators that the page does not
+/// list for Lambda (`wildcard`, `cidr`, `anything-but` around `prefix`) are rejected. The number of patterns is
+/// unlimited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     alternatives: Vec<Alternative>,
@@ -124,11 +122,11 @@ const METADATA: [(&str, Metadata); 7] = [
 ];
 
 impl Filter {
-    /// Reads a filter: the ESM's `FilterCriteria`, or one pattern.
+    /// Parses the ESM's `FilterCriteria`, or a single pattern.
     ///
     /// # Errors
-    /// If anything in it is wrong or not known: the error says where and what is allowed. Nothing is
-    /// ignored, as what is not understood would leave out records that were meant to be kept.
+    /// If any part is invalid or unknown. The error gives its location and what is allowed. Nothing is ignored, because
+    /// that could drop records that were meant to be kept.
     pub fn parse(text: &str) -> Result<Self, FilterError> {
         let mut filter = Self { alternatives: Vec::new(), payloads: Matcher::new() };
         for pattern in parse::filter(text)? {
@@ -152,9 +150,9 @@ impl Filter {
         self.alternatives.push(alternative);
     }
 
-    /// Whether the handler gets this record.
+    /// Whether the handler receives this record.
     ///
-    /// The payload is read only if a pattern that could keep the record speaks of it.
+    /// The payload is read only if a pattern that could still match refers to it.
     pub fn keeps(&self, record: &Record) -> bool {
         if kpl::is_aggregate(record) {
             return true;

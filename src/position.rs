@@ -12,32 +12,32 @@ pub(crate) fn is_ahead(time: Timestamp, now: Timestamp) -> bool {
     time > now + CLOCKS_DIFFER
 }
 
-/// What to do where the stream no longer has what follows a shard's position: nobody read the shard
-/// for longer than the stream keeps its records (§gap-is-counted).
+/// What to do when records after a shard's position have expired, because the shard was not read for longer than the
+/// stream's retention (§gap-is-counted).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnGap {
-    /// Go on at the oldest record that is left. The gap is counted
-    /// ([`Summary::gaps`](crate::Summary)) and logged with both of its ends.
+    /// Continue at the oldest remaining record. The gap is counted ([`Summary::gaps`](crate::Summary)), and its start
+    /// and end are logged.
     #[default]
     Continue,
-    /// Fail the shard and leave its position where it is, until somebody decides. A shard that no row tells to have
-    /// been begun has none: that it may have lost something is counted and logged, and it is read.
+    /// Fail the shard and keep its position until an operator intervenes. A shard that no row shows as started has no
+    /// position: its possible gap is counted and logged, and it is read.
     Fail,
 }
 
-/// Where a shard begins that has no stored position. The names are Kinesis's.
+/// Where a shard without a stored position starts. The names follow Kinesis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Position {
-    /// At what arrives from now on, where "now" is when the stream was first opened with this lease
-    /// table: later runs go on from there, so nothing is missed between them (§durable-latest).
+    /// At the time when the stream was first opened with this lease table. Later runs continue from there, so no
+    /// records are missed between runs (§durable-latest).
     #[default]
     Latest,
-    /// At the oldest record that the stream still has.
+    /// At the oldest record still in the stream.
     TrimHorizon,
-    /// At the first record that arrived at this time or later. A run is refused where it lies more
-    /// than a minute ahead of the service's clock (§no-start-ahead): it would read nothing, and say nothing.
+    /// At the first record that arrived at or after this time. A time more than a minute ahead of the service's clock
+    /// fails the run (§no-start-ahead), which would otherwise silently read nothing.
     AtTimestamp(Timestamp),
 }
 

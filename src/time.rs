@@ -1,7 +1,7 @@
-//! Wall-clock time as the lease table and Kinesis tell it, and the clock that it comes from.
+//! Wall-clock timestamps, as used by the lease table and Kinesis, and the clocks that supply them.
 //!
-//! Logic never asks `std::time` for the time: it asks a [`Clock`], so that a test can move it, or
-//! tokio's [`Instant`], which a test can pause.
+//! The crate's logic never reads the time from `std::time`. It uses a [`Clock`], which a test can move, or tokio's
+//! [`Instant`], which a test can pause.
 
 use std::fmt;
 use std::pin::pin;
@@ -71,7 +71,7 @@ impl Timestamp {
         self.0
     }
 
-    /// How long `self` lies after `earlier`; zero if it does not.
+    /// The time from `earlier` to `self`, or zero if `self` is not later.
     pub fn since(self, earlier: Timestamp) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
@@ -99,7 +99,7 @@ impl std::ops::Sub<Duration> for Timestamp {
 }
 
 impl fmt::Display for Timestamp {
-    /// RFC 3339 in UTC, to the millisecond.
+    /// Formats the time as RFC 3339 in UTC, to the millisecond.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (year, month, day) = date(self.0.div_euclid(DAY_MS));
         if !(1..=9_999).contains(&year) {
@@ -133,15 +133,15 @@ fn date(days: i64) -> (i64, i64, i64) {
     (era * 400 + year + i64::from(is_next), if is_next { month - 9 } else { month + 3 }, day)
 }
 
-/// Where the time comes from: the wall clock and the monotonic clock of this process.
+/// A source of time: the process's wall clock and monotonic clock.
 ///
-/// Both may be wrong in their own way: a wall clock is set and stepped, a monotonic clock may stand
-/// still while the machine is suspended. Whoever must not be fooled asks both: see [`Moment`].
+/// Either can mislead: the wall clock can be set or stepped, and the monotonic clock may stop while the machine is
+/// suspended. Code that must tolerate both uses the two together: see [`Moment`].
 pub trait Clock: Send + Sync + fmt::Debug + 'static {
-    /// The wall clock.
+    /// Reads the wall clock.
     fn wall(&self) -> Timestamp;
 
-    /// The monotonic clock. Timers run on tokio's, so this differs from it only in tests that stop it.
+    /// Reads the monotonic clock. Timers use tokio's clock, and this differs from it only in tests that stop it.
     fn monotonic(&self) -> Instant {
         Instant::now()
     }
@@ -162,7 +162,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A moment on both clocks.
+/// A point in time, recorded on both clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     wall: Timestamp,
@@ -170,13 +170,13 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// Now, on both of `clock`'s clocks.
+    /// Reads both the wall clock and the monotonic clock of `clock`.
     pub fn now(clock: &dyn Clock) -> Self {
         Self { wall: clock.wall(), monotonic: clock.monotonic() }
     }
 
-    /// The time gone by since this moment, by the clock that has moved further: a suspended machine
-    /// may have stopped one of them (§fenced-before-taken).
+    /// The time elapsed since this moment, by whichever clock has advanced more, because suspending the machine may
+    /// have stopped one of them (§fenced-before-taken).
     pub fn elapsed(&self, clock: &dyn Clock) -> Duration {
         self.until(&Self::now(clock))
     }
@@ -210,8 +210,8 @@ impl Moment {
     }
 }
 
-/// A clock that a test moves: its wall clock follows tokio's (pausable) clock from a chosen start,
-/// and can be put off by any amount at any time; its monotonic clock can be stopped.
+/// A clock for tests. Its wall clock follows tokio's pausable clock from a chosen start, and can be skewed by any
+/// amount at any time. Its monotonic clock can be stopped.
 #[cfg(any(test, feature = "test-util"))]
 #[derive(Debug)]
 pub struct TestClock {
@@ -223,7 +223,7 @@ pub struct TestClock {
 
 #[cfg(any(test, feature = "test-util"))]
 impl TestClock {
-    /// A clock that shows `start` now.
+    /// Creates a clock whose current time is `start`.
     pub fn starting_at(start: Timestamp) -> Arc<Self> {
         Arc::new(Self {
             epoch: Instant::now(),
@@ -233,12 +233,12 @@ impl TestClock {
         })
     }
 
-    /// Puts the wall clock off by `skew_ms` milliseconds (positive: it runs ahead).
+    /// Skews the wall clock by `skew_ms` milliseconds. A positive value puts it ahead.
     pub fn skew(&self, skew_ms: i64) {
         self.skew_ms.store(skew_ms, std::sync::atomic::Ordering::SeqCst);
     }
 
-    /// Stops the monotonic clock, as a suspended machine does, or lets it go on with the true time.
+    /// Stops the monotonic clock, as suspending a machine does, or lets it follow the true time again.
     pub fn stop_monotonic(&self, stop: bool) {
         if let Ok(mut stopped) = self.stopped.lock() {
             *stopped = stop.then(Instant::now);

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// A filter that cannot be read: where in it, what is wrong there, and what is allowed.
+/// An invalid filter. The message gives the location, the problem and what is allowed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilterError {
     path: String,
@@ -14,7 +14,7 @@ impl FilterError {
         Self { path: path.to_owned(), problem: problem.into() }
     }
 
-    /// Where in the filter, as `Filters[0].Pattern.data.order.type[1]`; empty: all of it.
+    /// The error's location, such as `Filters[0].Pattern.data.order.type[1]`. Empty if it concerns the whole filter.
     pub fn path(&self) -> &str {
         &self.path
     }

@@ -19,14 +19,14 @@ pub(crate) fn parse_hash_key(text: &[u8]) -> Option<u128> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// The hash keys that a shard takes, both ends included.
+/// A shard's range of hash keys, inclusive at both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashRange {
     start: u128,
     end: u128,
 }
 
-/// Two texts that are no range of hash keys.
+/// The error for two strings that do not form a hash key range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{start:?} to {end:?} is no range of hash keys (two decimal numbers below 2^128, in order)"
@@ -37,10 +37,10 @@ pub struct NotAHashRange {
 }
 
 impl HashRange {
-    /// Reads a shard's `StartingHashKey` and `EndingHashKey`: decimal numbers of up to 39 digits.
+    /// Parses a shard's `StartingHashKey` and `EndingHashKey`, which are decimal numbers of up to 39 digits.
     ///
     /// # Errors
-    /// If one of them is no such number, or the end comes before the start.
+    /// If either is not such a number, or the end is less than the start.
     pub fn parse(start: &str, end: &str) -> Result<Self, NotAHashRange> {
         match (parse_hash_key(start.as_bytes()), parse_hash_key(end.as_bytes())) {
             (Some(start), Some(end)) if start <= end => Ok(Self { start, end }),
@@ -48,7 +48,7 @@ impl HashRange {
         }
     }
 
-    /// Whether the shard takes records of this hash key.
+    /// Whether the range contains this hash key.
     pub fn contains(&self, hash_key: u128) -> bool {
         (self.start..=self.end).contains(&hash_key)
     }

@@ -21,15 +21,15 @@ use crate::time::Timestamp;
 /// `data` is bytes: nothing assumes UTF-8, and payloads are never logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Where the record stands in its shard.
+    /// The record's position in its shard.
     pub sequence: SequenceNumber,
-    /// Which user record of a KPL aggregate this is, from 0; `None` for a plain record.
+    /// The zero-based index of this user record within its KPL aggregate, or `None` for a plain record.
     pub sub_sequence: Option<u64>,
-    /// The partition key; absent where the service distributes the records itself.
+    /// The partition key, or `None` if the service distributes the records itself.
     pub partition_key: Option<String>,
     /// The payload.
     pub data: Bytes,
-    /// When Kinesis took the record in (approximate, as the service says), if it told.
+    /// The approximate time at which Kinesis received the record, if reported.
     pub arrived_at: Option<Timestamp>,
 }
 

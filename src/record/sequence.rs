@@ -8,18 +8,18 @@ const MOST_DIGITS: usize = 129;
 
 /// The sequence number of a record in its shard.
 ///
-/// Numbers of up to 129 digits fit no integer type, so they stay text and are compared by length,
-/// then digit by digit; leading zeros are not kept.
+/// Sequence numbers have up to 129 digits and fit no integer type. They are stored as text without leading zeros, and
+/// compared by length, then digit by digit.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct SequenceNumber(Box<str>);
 
-/// A text that is no sequence number.
+/// The error for a string that is not a sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is no sequence number (1 to {MOST_DIGITS} decimal digits)")]
 pub struct NotASequenceNumber(String);
 
 impl SequenceNumber {
-    /// Reads a sequence number.
+    /// Parses a sequence number.
     ///
     /// # Errors
     /// If `text` is not 1 to 129 decimal digits.
@@ -47,7 +47,7 @@ fn is_decimal(text: &str) -> bool {
 impl TryFrom<String> for SequenceNumber {
     type Error = NotASequenceNumber;
 
-    /// As [`SequenceNumber::parse`], but keeps the string's memory: for each record of a page.
+    /// Like [`SequenceNumber::parse`], but reuses the string's allocation, since it runs for every record of a page.
     fn try_from(text: String) -> Result<Self, Self::Error> {
         if is_decimal(&text) && !text.starts_with('0') {
             return Ok(Self(text.into_boxed_str()));

@@ -10,39 +10,38 @@ use super::{SourceError, StreamName};
 use crate::record::{HashRange, Record, SequenceNumber};
 use crate::time::Timestamp;
 
-/// A stream's identity. What the service leaves out is unknown: it is neither stored nor compared.
+/// A stream's identity. Values that the service omits are unknown, and are neither stored nor compared.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamDescription {
-    /// The stream's ARN; empty if the service did not tell.
+    /// The stream's ARN, or empty if not reported.
     pub arn: String,
-    /// When it was created: tells a stream that was deleted and created anew; `None` if the service
-    /// did not tell.
+    /// The creation time, if reported. It detects a stream that was deleted and recreated.
     pub created_at: Option<Timestamp>,
-    /// The service's own clock when it answered, to the second; `None` if it did not tell.
+    /// The service's time when it replied, to the second, if reported.
     pub server_time: Option<Timestamp>,
-    /// How long it keeps records; `None` if it did not tell.
+    /// The retention period, if reported.
     pub retention: Option<Duration>,
-    /// How many bytes a record of it may have; `None` if it did not tell.
+    /// The maximum record size in bytes, if reported.
     pub largest_record: Option<usize>,
 }
 
-/// A shard as the stream lists it.
+/// A shard in a stream's listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shard {
     /// The shard's id.
     pub id: String,
     /// The shard that it was split from, or one of the two that it was merged from.
     pub parent: Option<String>,
-    /// The other one of two that it was merged from.
+    /// The second parent of a merged shard.
     pub adjacent_parent: Option<String>,
-    /// Whether it takes no more records: it was split or merged.
+    /// Whether the shard was split or merged, and accepts no more records.
     pub closed: bool,
-    /// Which records it takes, by the hash of their partition key; `None`: the listing did not tell.
+    /// The shard's range of partition key hashes, if the listing reported it.
     pub hash_range: Option<HashRange>,
 }
 
 impl Shard {
-    /// The shards that this one goes on from.
+    /// The ids of this shard's parents.
     pub fn parents(&self) -> impl Iterator<Item = &str> {
         self.parent.iter().chain(&self.adjacent_parent).map(String::as_str)
     }
@@ -57,16 +56,16 @@ impl Shard {
     }
 }
 
-/// Where an iterator starts. The names are Kinesis's.
+/// Where an iterator starts. The names follow Kinesis.
 ///
-/// Exhaustive on purpose: a source that missed a new case would be wrong, so it must not compile.
+/// Deliberately exhaustive: a source that does not handle a new variant must fail to compile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// At the oldest record that the stream still has.
+    /// At the oldest record still in the stream.
     TrimHorizon,
-    /// At the first record that arrived at this time or later.
+    /// At the first record that arrived at or after this time.
     AtTimestamp(Timestamp),
-    /// Behind this record.
+    /// After the record with this sequence number.
     AfterSequenceNumber(SequenceNumber),
 }
 
@@ -75,37 +74,36 @@ pub enum Start {
 pub struct Page {
     /// The records, in order.
     pub records: Vec<Record>,
-    /// The iterator to go on with. `None`: the shard is closed and this was its last page, or the reply
-    /// is malformed. Which of the two it is, [`Page::has_children`] or the listing says.
+    /// The next iterator. `None` means that this is the last page of a closed shard, or that the reply is malformed;
+    /// [`Page::has_children`] or the listing shows which.
     pub next: Option<String>,
-    /// How far behind the tip the page ends, in milliseconds; `None`: unknown.
+    /// How far behind the tip the page ends, in milliseconds, if known.
     pub behind_ms: Option<u64>,
-    /// The service's own clock when it answered, to the second; `None` if it did not tell.
+    /// The service's time when it replied, to the second, if reported.
     pub server_time: Option<Timestamp>,
-    /// Whether the reply names shards that go on from this one (`ChildShards`), as that with the last
-    /// page of a closed shard does.
+    /// Whether the reply names child shards (`ChildShards`), as it does for the last page of a closed shard.
     pub has_children: bool,
 }
 
-/// Kinesis, as a reader needs it.
+/// The Kinesis calls that a reader needs.
 #[async_trait]
 pub trait KinesisApi: Send + Sync + 'static {
-    /// Tells which stream this is (`DescribeStreamSummary`).
+    /// Describes the stream (`DescribeStreamSummary`).
     ///
     /// # Errors
-    /// If the stream is missing, may not be read, or the service does not answer.
+    /// If the stream is missing, access is denied, or the service does not respond.
     async fn describe(&self, stream: &StreamName) -> Result<StreamDescription, SourceError>;
 
-    /// Lists all of its shards, closed ones too, as far as retention goes (`ListShards`).
+    /// Lists all shards within the retention period, including closed ones (`ListShards`).
     ///
     /// # Errors
-    /// As [`KinesisApi::describe`].
+    /// See [`KinesisApi::describe`].
     async fn list_shards(&self, stream: &StreamName) -> Result<Vec<Shard>, SourceError>;
 
-    /// Opens a shard (`GetShardIterator`).
+    /// Returns an iterator for a shard (`GetShardIterator`).
     ///
     /// # Errors
-    /// As [`KinesisApi::describe`], or if the shard cannot be opened at `start`.
+    /// As for [`KinesisApi::describe`], or if the shard cannot be opened at `start`.
     async fn iterator(
         &self,
         stream: &StreamName,
@@ -116,7 +114,7 @@ pub trait KinesisApi: Send + Sync + 'static {
     /// Reads a page of at most `limit` records (`GetRecords`).
     ///
     /// # Errors
-    /// As [`KinesisApi::describe`], if the call was throttled, or if the iterator has expired.
+    /// As for [`KinesisApi::describe`], or if the call was throttled or the iterator has expired.
     async fn records(
         &self,
         stream: &StreamName,
@@ -138,7 +136,7 @@ pub trait KinesisApi: Send + Sync + 'static {
     }
 }
 
-/// A service that several brokers read from, or whose type was chosen while the program ran.
+/// Lets several brokers share a source, or a program choose one at run time.
 #[async_trait]
 impl<K: KinesisApi + ?Sized> KinesisApi for Arc<K> {
     async fn describe(&self, stream: &StreamName) -> Result<StreamDescription, SourceError> {

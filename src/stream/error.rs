@@ -2,7 +2,7 @@
 
 use crate::words::{ONE_ERROR, cut};
 
-/// An error of a stream. Its text names the stream, the action and what to do.
+/// An error from a stream's source. Its message names the stream, the action and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct SourceError {
@@ -14,29 +14,28 @@ pub struct SourceError {
     is_cut_short: bool,
 }
 
-/// What an error of a stream means for its reader.
+/// The category of a source error, which tells the reader how to react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SourceErrorKind {
-    /// The shard's or the account's limit: wait and try again.
+    /// The shard's or the account's quota was exceeded. Wait and retry.
     Throttled,
-    /// No answer, or a passing fault: try again.
+    /// No reply, or a transient fault. Retry.
     Unavailable,
-    /// The iterator is older than five minutes: open the shard again.
+    /// The iterator is older than five minutes. Reopen the shard.
     ExpiredIterator,
-    /// The service takes the position that a shard is to be opened at for invalid: it is past
-    /// retention, or never was in this shard.
+    /// The service rejected the starting position as invalid: it is past retention, or was never in this shard.
     InvalidPosition,
-    /// The position that a shard is to be opened at is past retention: the service says so.
+    /// The service reported that the starting position is past retention.
     Trimmed,
-    /// This shard cannot be read; others may be.
+    /// This shard cannot be read. Others may be readable.
     Shard,
-    /// The stream cannot be read at all: it is missing, or may not be read.
+    /// The stream cannot be read at all: it is missing, or access is denied.
     Stream,
 }
 
 impl SourceError {
-    /// An error of this kind with a text for the reader, of which 2 KiB are kept.
+    /// Creates an error. The message is truncated to 2 KiB.
     pub fn new(kind: SourceErrorKind, message: impl Into<String>) -> Self {
         Self {
             kind,
@@ -47,24 +46,23 @@ impl SourceError {
         }
     }
 
-    /// The same error of a call whose reply did not come in time, or not to its end: a reply that is
-    /// smaller may.
+    /// Marks the error as a reply that timed out or was truncated, so a request for less data may succeed.
     #[must_use]
     pub fn cut_short(self) -> Self {
         Self { is_cut_short: true, ..self }
     }
 
-    /// Whether the reply did not come in time, or not to its end.
+    /// Whether the reply timed out or was truncated.
     pub fn is_cut_short(&self) -> bool {
         self.is_cut_short
     }
 
-    /// What the error means.
+    /// The error's category.
     pub fn kind(&self) -> SourceErrorKind {
         self.kind
     }
 
-    /// Whether trying again may help.
+    /// Whether a retry may succeed.
     pub fn is_transient(&self) -> bool {
         matches!(self.kind, SourceErrorKind::Throttled | SourceErrorKind::Unavailable)
     }

@@ -53,11 +53,11 @@ const EMPTY_PAGES: usize = 8;
 const PAGE_TRIES: u32 = 5;
 const PAGE_RETRY: Duration = Duration::from_millis(200);
 
-/// Kinesis through the AWS SDK.
+/// Reads Kinesis through the AWS SDK.
 ///
-/// The client's endpoint, credentials and region are kept; its retries and timeouts are replaced
-/// by ones that suit a reader. A stream that is given by an ARN of another region is read there.
-/// Records are decoded as they arrive, so the client's interceptors do not find them in the output of `GetRecords`.
+/// The client's endpoint, credentials and region are kept; its retry and timeout settings are replaced with ones that
+/// suit a reader. A stream given by an ARN in another region is read in that region. Records are decoded as they
+/// arrive, so the client's interceptors do not see them in the output of `GetRecords`.
 #[derive(Debug)]
 pub struct KinesisSource {
     home: Client,
@@ -73,7 +73,7 @@ impl From<Client> for KinesisSource {
 }
 
 impl KinesisSource {
-    /// Reads through a client like this one.
+    /// Creates a source that uses a reconfigured copy of `client`.
     pub fn new(client: &Client) -> Self {
         let keys = Keys::kept_in(client.config().identity_cache());
         let config = client

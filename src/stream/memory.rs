@@ -15,10 +15,11 @@ use crate::time::{SharedClock, Timestamp};
 /// How long an iterator is good for.
 const ITERATOR_LIFE: Duration = Duration::from_secs(300);
 
-/// A stream in memory that behaves as Kinesis does: shards split and merge, closed shards end, pages
-/// tell how far behind the tip they are, iterators expire, retention takes records away, a time ahead
-/// of the stream's clock is refused. Each shard has a range of hash keys, and takes any record that is
-/// put into it all the same. Clones are the same stream.
+/// An in-memory stream that behaves like Kinesis.
+///
+/// Shards split and merge, closed shards end, pages report their lag, iterators and records expire, and a time ahead of
+/// the stream's clock is rejected. Each shard has a hash key range, but accepts any record that is put into it. Clones
+/// share the same stream.
 #[derive(Clone, Debug)]
 pub struct MemoryStream {
     name: StreamName,
@@ -54,7 +55,7 @@ struct Contents {
 }
 
 impl MemoryStream {
-    /// A stream with this many open shards.
+    /// Creates a stream with this many open shards.
     pub fn new(name: StreamName, shards: usize, clock: SharedClock) -> Self {
         let state =
             StreamState { created_at: clock.wall(), next_sequence: 1, ..StreamState::default() };
@@ -69,12 +70,12 @@ impl MemoryStream {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The ids of all shards, in the order of their creation.
+    /// The ids of all shards, in creation order.
     pub fn shards(&self) -> Vec<String> {
         self.state().shards.keys().cloned().collect()
     }
 
-    /// Puts a record into a shard; `None` if there is no such shard, or it is closed.
+    /// Puts a record into a shard. Returns `None` if the shard does not exist or is closed.
     pub fn put(&self, shard: &str, key: &str, data: impl Into<Bytes>) -> Option<SequenceNumber> {
         let arrived_at = Some(self.clock.wall());
         let mut state = self.state();
@@ -91,7 +92,7 @@ impl MemoryStream {
         Some(sequence)
     }
 
-    /// Splits a shard into two; their ids.
+    /// Splits a shard, and returns the ids of its two children.
     pub fn split(&self, shard: &str) -> [String; 2] {
         let mut state = self.state();
         let halves = state.close(shard).map(HashRange::halves);
@@ -99,7 +100,7 @@ impl MemoryStream {
         [state.add(&[shard], half(0)), state.add(&[shard], half(1))]
     }
 
-    /// Merges two shards into one; its id.
+    /// Merges two shards, and returns the id of their child.
     pub fn merge(&self, one: &str, other: &str) -> String {
         let mut state = self.state();
         let joined = match (state.close(one), state.close(other)) {
@@ -109,7 +110,7 @@ impl MemoryStream {
         state.add(&[one, other], joined)
     }
 
-    /// Forgets a shard, as retention does.
+    /// Removes a shard, as if it had expired.
     pub fn forget(&self, shard: &str) {
         let mut state = self.state();
         for parent in state.shards.remove(shard).iter().flat_map(|gone| gone.shard.parents()) {
@@ -117,8 +118,8 @@ impl MemoryStream {
         }
     }
 
-    /// Keeps records for this long from now on; what is gone does not come back. A position past that is
-    /// refused, or else reading begins at the oldest record that is left, without a word.
+    /// Sets the retention period from now on; expired records are not restored. If `refuses` is true, a position past
+    /// retention is rejected. Otherwise reading silently starts at the oldest remaining record.
     pub fn retain(&self, retention: Duration, refuses: bool) {
         let now = self.clock.wall();
         let mut state = self.state();
@@ -126,23 +127,23 @@ impl MemoryStream {
         (state.retention, state.refuses_trimmed) = (Some(retention), refuses);
     }
 
-    /// Lets a page look through no more than this much of the time that records arrived in: a quiet
-    /// while is answered with empty pages that are behind the tip.
+    /// Limits the span of arrival times that one page scans, so that a quiet period yields empty pages that are behind
+    /// the tip.
     pub fn look_through(&self, span: Duration) {
         self.state().span = Some(span);
     }
 
-    /// Tells that no record has more bytes than this.
+    /// Sets the maximum record size that the stream reports, in bytes.
     pub fn set_largest_record(&self, bytes: usize) {
         self.state().largest_record = Some(bytes);
     }
 
-    /// Lets every iterator expire that was given out before now.
+    /// Expires every iterator issued before now.
     pub fn expire_iterators(&self) {
         self.state().expired_before = Some(self.clock.wall());
     }
 
-    /// How often each call was made.
+    /// The number of calls to each operation.
     pub fn calls(&self) -> BTreeMap<&'static str, u64> {
         self.state().calls.clone()
     }

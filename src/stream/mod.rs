@@ -1,7 +1,7 @@
-//! A stream as it is read.
+//! Stream sources and the Kinesis calls that they use.
 //!
-//! A [`Source`] tells of streams, and has a consumer for each that opens its shards. It stands on the calls of
-//! [`KinesisApi`]: [`KinesisSource`] makes them through the SDK, tests put a stream of their own in its place.
+//! A [`Source`] describes streams and opens their shards, with one consumer per stream. It is built on [`KinesisApi`],
+//! which [`KinesisSource`] implements with the SDK. Tests can substitute their own implementation.
 
 mod account;
 mod api;

@@ -15,7 +15,7 @@ pub struct StreamName {
     arn: Option<Arc<str>>,
 }
 
-/// A text that names no stream.
+/// The error for a string that is neither a stream's name nor its ARN.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} names no stream: give a name (1 to 128 of a-z A-Z 0-9 _ . -) or an ARN \
@@ -24,7 +24,7 @@ pub struct StreamName {
 pub struct InvalidStreamName(String);
 
 impl StreamName {
-    /// Reads a stream's name or ARN.
+    /// Parses a stream's name or ARN.
     ///
     /// # Errors
     /// If `text` is neither.
@@ -65,18 +65,18 @@ impl StreamName {
         &self.name
     }
 
-    /// The ARN, if the stream was given by it (another account's or region's stream, say).
+    /// The ARN, if the stream was given by one, for example because it is in another account or region.
     pub fn arn(&self) -> Option<&str> {
         self.arn.as_deref()
     }
 
-    /// The region that the ARN names, if the stream was given by one.
+    /// The region in the ARN, if the stream was given by one.
     pub fn region(&self) -> Option<&str> {
         self.arn()?.split(':').nth(3)
     }
 
-    /// Whether both name one stream. A bare name is a stream of this account and region, which an
-    /// ARN with that name may be too: two such are taken for one.
+    /// Whether both may refer to the same stream. A bare name means a stream in the current account and region. An ARN
+    /// with that name could be the same stream, so the two are treated as one.
     pub fn may_be(&self, other: &StreamName) -> bool {
         self.name == other.name
             && (self.arn.is_none() || other.arn.is_none() || self.arn == other.arn)
@@ -120,7 +120,7 @@ impl InvalidStreamName {
     }
 }
 
-/// Of what is a name already.
+/// Lets an already parsed name be passed where a fallible conversion is expected.
 impl From<Infallible> for InvalidStreamName {
     fn from(never: Infallible) -> Self {
         match never {}

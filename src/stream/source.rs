@@ -15,7 +15,7 @@ use crate::capacity::Ticks;
 
 /// Where a [`Broker`](crate::Broker) reads from.
 ///
-/// It is made of a client of the AWS SDK, or of whatever else answers the calls of [`KinesisApi`]. Either is polled.
+/// Create it from an AWS SDK client or any other implementation of [`KinesisApi`]. Both are read by polling.
 pub struct Source {
     api: Arc<dyn KinesisApi>,
     account: AccountPace,

@@ -6,7 +6,7 @@ use prost::Message;
 
 use super::MAGIC;
 
-/// Packs user records into one record of the stream, as the KPL does: for tests of what reads them.
+/// Packs user records into one Kinesis record as the KPL does, for testing consumers.
 ///
 /// ```
 /// # use leasehold::Aggregate;
@@ -63,12 +63,12 @@ impl Aggregate {
         self
     }
 
-    /// The data of the stream's record.
+    /// Encodes the aggregate as the data of a Kinesis record.
     pub fn seal(&self) -> Bytes {
         Self::seal_message(&self.whole.encode_to_vec())
     }
 
-    /// The same around a message of your own, which may be broken: the digest is right.
+    /// Frames an arbitrary, possibly malformed message as an aggregate with a valid digest.
     pub fn seal_message(message: &[u8]) -> Bytes {
         [&MAGIC[..], message, &Md5::digest(message)[..]].concat().into()
     }
