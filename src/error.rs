@@ -7,16 +7,15 @@ use crate::stream::StreamName;
 use crate::summary::Summary;
 use crate::words::{ONE_ERROR, cut};
 
-/// An error of a broker or of the function around it.
+/// An error from a broker or from the Lambda function around it.
 ///
-/// Its text is for a reader, and tells all that there is to tell. What failed in a run, and why, is there
-/// to be matched too:
+/// Its message is a complete, human-readable description. You can also match on what failed in a run, and why:
 ///
 /// ```
 /// use leasehold::stream::SourceErrorKind;
 /// use leasehold::{Cause, Error};
 ///
-/// /// The streams that this program may not read, or that are not there.
+/// /// The streams that are missing, or that this program is not allowed to read.
 /// fn unreadable(error: &Error) -> Vec<&str> {
 ///     let Error::Failed { failures, .. } = error else { return Vec::new() };
 ///     let is_unreadable = |cause: &Cause| {
@@ -29,16 +28,16 @@ use crate::words::{ONE_ERROR, cut};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Settings are wrong, the environment's or a program's.
+    /// Invalid settings, from the environment or from the program.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A broker reads a stream through one subscription.
+    /// A stream has two subscriptions. A broker allows only one per stream.
     #[error(
         "the stream {0} has two subscriptions: a broker reads a stream through one; a second broker \
          with a lease store of its own reads all of it once more"
     )]
     DuplicateSubscription(StreamName),
-    /// Two streams of one name, with the same rows in the lease table.
+    /// Two streams have the same name, and would share rows in the lease table.
     #[error(
         "the streams {:?} and {:?} have one name, and with it the same rows in the lease table: give one of \
          the subscriptions a namespace of its own (Subscription::namespace)",
@@ -46,15 +45,15 @@ pub enum Error {
         .0[1]
     )]
     SameRows([StreamName; 2]),
-    /// The run is to read a stream that the broker has no subscription to.
+    /// The run selects a stream that the broker does not subscribe to.
     #[error("this broker does not read the stream {stream}; it reads {}", names(.reads))]
     UnknownStream {
-        /// The stream that the run asks for.
+        /// The stream that the run selects.
         stream: StreamName,
-        /// Those that the broker reads.
+        /// The streams that the broker subscribes to.
         reads: Vec<StreamName>,
     },
-    /// The run is to read none of the streams that the broker reads, which are these.
+    /// The run selects none of the broker's streams, which this variant lists.
     #[error("this run is to read none of the broker's streams ({})", names(.0))]
     NothingToRead(Vec<StreamName>),
     /// The AWS SDK has no region or no credentials.
@@ -62,30 +61,30 @@ pub enum Error {
     Aws {
         /// What is missing, and what to set.
         message: String,
-        /// The SDK's error, if it gave one.
+        /// The SDK's error, if any.
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
-    /// The on-failure destination of the settings cannot be made.
+    /// The configured on-failure destination cannot be created.
     #[error(transparent)]
     Destination(DestinationError),
-    /// The process cannot serve invocations: it is not in Lambda, or has lost the runtime API.
+    /// The process cannot serve invocations: it is not running in Lambda, or has lost the runtime API.
     #[error("{message}")]
     Runtime {
         /// What failed.
         message: String,
-        /// The error of the runtime or of the system, if there was one.
+        /// The error from the runtime or the operating system, if any.
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
-    /// What a program's own code has failed with: see [`Error::other`].
+    /// An error from the program's own code: see [`Error::other`].
     #[error(transparent)]
     Other(Box<dyn std::error::Error + Send + Sync>),
-    /// The run is over, everything is released, and something failed.
+    /// A stream or a shard failed. The run has ended and released its leases.
     #[error("{}", texts(.failures).join("; "))]
     Failed {
-        /// Each stream and each shard that failed. The error's text tells of those that failed alike
-        /// once, of at most a dozen causes, and with 3 KiB of each at most.
+        /// Every stream and shard that failed. The error's message groups similar failures, and shows at most 12 causes
+        /// of at most 3 KiB each.
         failures: Vec<Failure>,
-        /// What the run did all the same.
+        /// What the run did despite the failures.
         summary: Box<Summary>,
     },
 }
@@ -96,7 +95,8 @@ fn names(streams: &[StreamName]) -> String {
 }
 
 impl Error {
-    /// An error of a program's own code, which makes a broker for [`lambda::serve`](crate::lambda::serve), say.
+    /// Wraps an error from your own code, for example from building a broker for
+    /// [`lambda::serve`](crate::lambda::serve).
     pub fn other(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         Self::Other(error.into())
     }

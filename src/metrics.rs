@@ -19,17 +19,17 @@ const NAMESPACE: &str = "leasehold";
 #[cfg(feature = "json")]
 pub(crate) const NO_VALUE: &str = "-";
 
-/// A number of a stream, by its name in CloudWatch.
+/// One metric of a stream, under its CloudWatch name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metric {
-    /// Its name.
+    /// The metric's name.
     pub name: &'static str,
-    /// Its unit, as CloudWatch calls it: `Count`, `Bytes`, `Milliseconds` or `Percent`.
+    /// The CloudWatch unit: `Count`, `Bytes`, `Milliseconds` or `Percent`.
     pub unit: &'static str,
-    /// How much it is.
+    /// The metric's value.
     pub value: u64,
-    /// Whether that is how things stand now (a gauge), and not what is new since it was told last (a counter).
+    /// Whether the value is the current state (a gauge) rather than the increase since the last report (a counter).
     pub is_gauge: bool,
 }
 
@@ -45,15 +45,14 @@ macro_rules! stream_metrics {
             $((concat!($($about),*), &[$(($metric, $unit, false))?]),)*
         ];
 
-        /// What has happened on one stream since it was last told; it is told once a minute and at the end of
-        /// a run.
+        /// A stream's activity since the last report. It is reported once a minute and at the end of a run.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct StreamMetrics {
             /// The stream's name.
             pub stream: String,
-            /// What keeps the reader's leases apart from those of others of the stream, if it is set: a replay
-            /// is hours behind, and says nothing of the live reader.
+            /// The reader's lease namespace, if set. It separates the metrics of a replay, which may be hours behind,
+            /// from those of the live reader.
             pub namespace: Option<String>,
             $(
                 $(#[doc = $about])*
@@ -68,8 +67,8 @@ macro_rules! stream_metrics {
         }
 
         impl StreamMetrics {
-            /// Those that CloudWatch gets, as far as they are known: whoever passes them on to something else
-            /// needs no list of his own.
+            /// The metrics that are sent to CloudWatch, omitting those with no known value. Use this to export them to
+            /// another system without listing the fields.
             pub fn metrics(&self) -> impl Iterator<Item = Metric> {
                 let counted = [$($(Some(($metric, $unit, self.$name, false)),)?)*];
                 let others = [$(Option::from(self.$field).map(|value| ($label, $in, value, $gauge)),)*];
@@ -91,23 +90,23 @@ macro_rules! stream_metrics {
     };
 }
 counted!(stream_metrics {
-    /// 1 if the run ended with a failure of this stream or of one of its shards, else 0. Only in a run's last report.
+    /// 1 if the run ended with a failure of this stream or one of its shards, otherwise 0. Only in a run's last report.
     failed_runs: Option<u64> = "FailedRuns" "Count", gauge: false;
-    /// 1 if the run ended without such a failure, also if it found nothing to take or the stream paused; else 0.
-    /// Only in a run's last report.
+    /// 1 if the run ended without such a failure, even if it found nothing to acquire or the stream was paused;
+    /// otherwise 0. Only in a run's last report.
     successful_runs: Option<u64> = "SuccessfulRuns" "Count", gauge: false;
-    /// Shards that could be read, and that nobody has read for two minutes or more (§unread-shards). Known while the
-    /// run looks at rows.
+    /// Readable shards that no run has read for two minutes or more (§unread-shards). Reported while the run is reading
+    /// lease rows.
     unread_shards: Option<u64> = "UnreadShards" "Count", gauge: true;
-    /// 1 if the stream was paused when the run last looked, and absent otherwise.
+    /// 1 if the stream was paused when the run last checked, otherwise absent.
     paused: Option<u64> = "Paused" "Count", gauge: true;
-    /// Leases held by this run now. A run of under a minute reports the most that it held at once.
+    /// Leases that this run currently holds. A run shorter than a minute reports the most that it held at once.
     leases_held: u64 = "LeasesHeld" "Count", gauge: true;
-    /// The lag of the shard that is furthest behind, in milliseconds, whoever holds it, if anybody. It is the age of
-    /// what was done last or, where nothing is left, of the last read. Known once a row shows it.
+    /// The largest lag of any shard, in milliseconds, regardless of its owner or whether it has one. A shard's lag is
+    /// the age of its last finished record or, if no records remain, of its last read. Reported once a row shows it.
     lag_ms: Option<u64> = "LagMilliseconds" "Milliseconds", gauge: true;
-    /// The CPU time of the whole process since the last report, as a share of the function's quota. Near 100, more
-    /// memory is needed. Known in Lambda, for a run that has acquired a lease.
+    /// The CPU time of the whole process since the last report, as a share of the function's quota. Near 100, the
+    /// function needs more memory. Reported in Lambda, by a run that has acquired a lease.
     cpu_percent: Option<u64> = "CpuUtilization" "Percent", gauge: true;
 });
 
@@ -121,9 +120,9 @@ impl StreamMetrics {
 
 #[cfg(feature = "json")]
 impl StreamMetrics {
-    /// The metrics as a line of CloudWatch's embedded metric format, in the namespace `leasehold`, with
-    /// the dimensions `Stream` and `Namespace`, which is `-` where none is set
-    /// (<https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/CloudWatch_Embedded_Metric_Format_Specification.html>).
+    /// Formats the metrics as one line of CloudWatch's embedded metric format, in the namespace `leasehold`. The
+    /// dimensions are `Stream` and `Namespace`, which is `-` if unset. See
+    /// <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/CloudWatch_Embedded_Metric_Format_Specification.html>.
     pub fn embedded(&self, at: Timestamp) -> String {
         let announced = |Metric { name, unit, .. }| json!({ "Name": name, "Unit": unit });
         let metrics: Vec<_> = self.metrics().map(announced).collect();

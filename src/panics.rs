@@ -11,7 +11,7 @@ use tokio::task::JoinError;
 
 use crate::words::{ONE_ERROR, cut};
 
-/// Code has panicked. The text says whose, as far as that is known, and with which words.
+/// A caught panic. The text gives its message and, if known, which code panicked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Panicked(String);

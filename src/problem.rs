@@ -17,20 +17,20 @@ use crate::panics::Panicked;
 use crate::stream::SourceError;
 use crate::words::{ONE_ERROR, cut};
 
-/// What kept a run from reading a stream, or one of its shards.
+/// A failure that kept a run from reading a stream or one of its shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Failure {
     /// The stream's name.
     pub stream: String,
-    /// The shard's id; `None`: it is the whole stream.
+    /// The shard's id, or `None` if the whole stream failed.
     pub shard: Option<String>,
     /// What went wrong.
     pub problem: Problem,
 }
 
-/// What went wrong with a stream or a shard. Its text names what it is about and what to do; its
-/// [cause](Problem::cause) is there to be matched, and is its source where it is an error too.
+/// What went wrong with a stream or a shard. The message names what failed and the remedy. The [cause](Problem::cause)
+/// can be matched on and, if it holds an error, is also the error's source.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Problem(Arc<Described>);
 
@@ -40,40 +40,40 @@ struct Described {
     text: String,
 }
 
-/// What a stream or a shard was not read for.
+/// Why a stream or a shard could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
-    /// The lease store: the table is missing, say, does not answer, or has a row that makes no sense.
+    /// The lease store failed: for example, the table is missing, does not respond, or has a malformed row.
     Store(StoreError),
-    /// The stream's source: Kinesis refuses a call, say, or its replies lead nowhere.
+    /// The stream's source failed: for example, Kinesis rejects a call, or its replies make no progress.
     Source(SourceError),
-    /// The handler failed, or panicked.
+    /// The handler failed or panicked.
     Handler(HandlerError),
-    /// What was given up could not be written to its on-failure destination, and nothing passes it.
+    /// A given-up batch could not be written to the on-failure destination, so the checkpoint cannot pass it.
     Destination(DestinationError),
-    /// The rows in the lease table are of another stream, which has or had the same name.
+    /// The rows in the lease table belong to another stream that has or had the same name.
     OtherStream,
-    /// Nothing can be read between the subscription's beginning and its end, or not yet.
+    /// The window between the subscription's start and end is empty, or starts in the future.
     Window,
-    /// The lease passed to somebody else, its row was edited or deleted, or it could not be renewed in time:
-    /// then this is what the last try came to.
+    /// Another owner acquired the lease, its row was edited or deleted, or it could not be renewed in time. In the last
+    /// case, this holds the error of the last attempt.
     LeaseLost(Option<StoreError>),
     /// The run had too little time for the handler.
     NoTime,
-    /// What was read of other shards, and is not handled yet, takes all the memory that pages may take: see
+    /// Unhandled records of other shards fill the read-ahead budget: see
     /// [`Broker::read_ahead`](crate::Broker::read_ahead).
     NoMemory,
-    /// A handler blocks its thread: its own shard's, or the last one that others could have had.
+    /// This shard's handler blocks its thread, or other handlers block all threads that it could run on.
     StuckThread,
-    /// Children wait for a parent that Kinesis does not list, and that nobody has finished.
+    /// Child shards are waiting for an unfinished parent that Kinesis does not list.
     ParentMissing,
-    /// Another run has failed on the shard a moment ago, and nobody has tried it again since.
+    /// Another run recently failed on the shard, and it has not been retried since.
     FailedBefore,
-    /// Code panicked that is neither the store's, the handler's nor the destination's: this crate's own, which is
-    /// a fault of it, or that of a source or a clock.
+    /// Code other than the store, the handler or the destination panicked: a source, a clock, or this crate itself,
+    /// which is a bug.
     Panic(Panicked),
-    /// It was read from a summary's JSON, which has the text alone.
+    /// The problem was deserialized from a summary's JSON, which contains only the message.
     Deserialized,
 }
 
@@ -106,7 +106,7 @@ impl Problem {
         Self::new(self.cause().clone(), text)
     }
 
-    /// What it comes from.
+    /// The problem's cause.
     pub fn cause(&self) -> &Cause {
         &self.0.cause
     }
@@ -149,7 +149,7 @@ impl Error for Problem {
     }
 }
 
-/// A summary has the text.
+/// Serializes only the message.
 impl Serialize for Problem {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.text())

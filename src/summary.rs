@@ -13,64 +13,64 @@ use crate::time::Timestamp;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Reason {
-    /// Its time was up.
+    /// The run reached its deadline.
     Deadline,
-    /// Every shard was read to its tip, and the run was asked to stop there.
+    /// Every shard was read to its tip, and the run was configured to stop there.
     CaughtUp,
-    /// There was no shard to take.
+    /// There was no shard to acquire.
     NothingToTake,
-    /// The subscription ends at a time ([`Subscription::until`](crate::Subscription::until)), and all
-    /// that arrived before is done, by this run or by earlier ones.
+    /// The subscription has an end time ([`Subscription::until`](crate::Subscription::until)), and this run or earlier
+    /// ones finished all records that arrived before it.
     Finished,
-    /// The program asked it to stop.
+    /// The program stopped the run.
     Stopped,
     /// An operator paused the stream.
     Paused,
-    /// The stream could not be read: the run's error says why.
+    /// The stream could not be read. The run's error gives the cause.
     Failed,
 }
 
-/// What became of a shard in a run.
+/// The outcome of a shard in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Outcome {
-    /// Given back, to be gone on with by the next run.
+    /// The shard was released for the next run to continue.
     Released,
-    /// Read to its end: the shard is closed and all of it is done, or all that arrived before the
-    /// subscription's [`until`](crate::Subscription::until).
+    /// The shard is closed and all of its records are done, or all records that arrived before the subscription's
+    /// [`until`](crate::Subscription::until) are done.
     Finished,
-    /// The lease passed to somebody else, or could not be renewed in time.
+    /// Another owner acquired the lease, or it could not be renewed in time.
     Lost,
-    /// The handler failed, or the shard could not be read, be it by this run or a moment ago by another,
-    /// whose failure stands in the row; what was done before is checkpointed.
+    /// The handler failed or the shard could not be read, either in this run or in a recent one whose failure is stored
+    /// in the row. Records finished before the failure are checkpointed.
     Failed,
-    /// Held by somebody else all along.
+    /// Another owner held the shard throughout the run.
     Left,
 }
 
-/// Where a shard's first position came from.
+/// Where a shard's starting position came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Origin {
     /// The row's checkpoint.
     Checkpoint,
-    /// The progress inside an aggregate.
+    /// Stored progress within an aggregate.
     Partial,
-    /// A stored iterator or the time since which the shard was empty.
+    /// A stored iterator, or the time up to which the shard was empty.
     Resume,
-    /// When the stream was first opened: the durable meaning of `LATEST`.
+    /// The time when the stream was first opened: the durable meaning of `LATEST`.
     OpenedAt,
     /// The subscription's `start_at`.
     StartAt,
-    /// The beginning, as the shard goes on where a parent with a position ended.
+    /// The shard's beginning, because it continues from a parent that had a position.
     Parent,
-    /// The time at which an operator has put the shard (`leasehold reset`, `leasehold import`).
+    /// A time set by an operator (`leasehold reset`, `leasehold import`).
     Reset,
 }
 
-/// One shard of a run.
+/// What a run did with one shard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ShardSummary {
@@ -78,53 +78,54 @@ pub struct ShardSummary {
     pub stream: String,
     /// The shard's id.
     pub shard: String,
-    /// What became of it.
+    /// The shard's outcome.
     pub outcome: Outcome,
-    /// Where reading began from; `None` if it was not read.
+    /// Where the starting position came from, or `None` if the shard was not read.
     pub from: Option<Origin>,
-    /// How many records were done here.
+    /// The number of this shard's records that the run finished.
     pub records: u64,
-    /// The checkpoint that was stored last, as it stands in the table; of a shard that was left to others, as
-    /// this run last saw it.
+    /// The last stored checkpoint, in the table's format. For a shard held by another owner, the checkpoint that this
+    /// run last saw.
     pub checkpoint: Option<String>,
-    /// How far behind the tip the last read was, in milliseconds; of a shard that was left to others, the lag that
-    /// its row showed. `None`: unknown.
+    /// How far behind the tip the last read was, in milliseconds, if known. For a shard held by another owner, the lag
+    /// that its row showed.
     pub behind_ms: Option<u64>,
-    /// What went wrong, if anything did.
+    /// The shard's error, if any.
     pub error: Option<Problem>,
 }
 
 macro_rules! summary {
     ($($(#[$about:meta])* $name:ident [$($json:meta)?] $($metric:literal $unit:literal)?;)*) => {
-        /// What a run did. A function answers it as JSON, and whoever invokes that reads it back.
+        /// What a run did. The Lambda function returns it as JSON, which its caller can deserialize into this type.
         #[derive(Clone, Debug, Serialize, Deserialize)]
         #[non_exhaustive]
         pub struct Summary {
-            /// The invocation's request id, or what the run was named.
+            /// The invocation's request id, or the run's name.
             pub invocation: String,
-            /// The id under which it held leases.
+            /// The owner id under which the run held leases.
             pub owner: String,
-            /// Why it ended.
+            /// Why the run ended.
             pub reason: Reason,
-            /// When it began, in epoch milliseconds; `None` from an earlier release, or if the clock failed.
+            /// When the run started, in epoch milliseconds. `None` in a summary from an earlier release, or if the
+            /// clock failed.
             pub started_at: Option<Timestamp>,
-            /// How long it took, in milliseconds.
+            /// The run's duration, in milliseconds.
             pub duration_ms: u64,
-            /// The CPU time of the process during the run, in percent of the function's quota. `None` outside
-            /// Lambda, or from an earlier release.
+            /// The CPU time of the process during the run, as a percentage of the function's quota. `None` outside
+            /// Lambda, or in a summary from an earlier release.
             pub cpu_percent: Option<u64>,
             // A function of an earlier release has counted less.
             $($(#[$about])* $(#[$json])? #[serde(default)] pub $name: u64,)*
-            /// Shards left to others.
+            /// The number of shards left to other owners.
             pub left: u64,
-            /// A handler call blocks its thread and cannot be cancelled: its shard was not released, and the
-            /// process must end.
+            /// Whether a handler call is blocking its thread and cannot be cancelled. If so, its shard was not
+            /// released, and the process must exit.
             #[serde(skip)]
             pub stuck: bool,
-            /// Shards that are not among `shards`.
+            /// The number of shards omitted from `shards`.
             pub omitted: u64,
-            /// The shards, of all streams. Where there are more than 100, those that did nothing are only
-            /// counted. What a function answers and logs has as many as make 32 KiB, failed ones first.
+            /// The shards of all streams. If there are more than 100, those without activity are only counted. The
+            /// function's reply and log include as many as fit in 32 KiB, failed shards first.
             pub shards: Vec<ShardSummary>,
         }
 

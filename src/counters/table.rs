@@ -11,36 +11,36 @@ macro_rules! counted {
     ($then:ident $($first:tt)?) => {
         $then! {
             $($first)?
-            /// Records done.
+            /// Records handled successfully.
             records [] "Records" "Count";
-            /// Payload bytes of the records done.
+            /// Payload bytes of the records handled successfully.
             bytes [] "Bytes" "Bytes";
-            /// Records that the filter left out. They are done too, but are counted only here.
+            /// Records that the filter excluded. They are checkpointed too, but counted only here.
             filtered [] "FilteredRecords" "Count";
-            /// Records that a handler failed on, counted once per try.
+            /// Records that a handler failed on, counted once per attempt.
             failed_records [] "FailedRecords" "Count";
-            /// Records that were given up, and went to the on-failure destination.
+            /// Records that were given up and sent to the on-failure destination.
             given_up [] "GivenUpRecords" "Count";
-            /// Batches that were tried again.
+            /// Batch retries.
             retries [serde(skip)] "Retries" "Count";
-            /// The time that handlers took, in milliseconds, of all shards together.
+            /// Time spent in handlers, in milliseconds, summed over all shards.
             handler_ms [serde(skip)] "HandlerMilliseconds" "Milliseconds";
-            /// Conditional writes to the lease table, tries included.
+            /// Conditional writes to the lease table, including retries.
             lease_writes [];
             /// Rows read from the lease table.
             lease_reads [];
             /// Calls that Kinesis or the lease table throttled.
             throttled [] "Throttles" "Count";
-            /// Places where records were lost to the stream's retention before anyone read them (§gap-is-counted).
+            /// Gaps in which records expired from the stream before they were read (§gap-is-counted).
             gaps [] "Gaps" "Count";
-            /// Replies of Kinesis to `GetRecords` that contradict themselves or the listing: without an iterator
-            /// though the shard is open, with one that leads back, or with records out of order. Their records
-            /// are delivered, and reading goes on behind them (§no-reply-alone).
+            /// `GetRecords` replies that contradict themselves or the shard listing: no next iterator for an open
+            /// shard, an iterator that moves backwards, or records out of order. Their records are delivered, and
+            /// reading continues after them (§no-reply-alone).
             malformed_replies [] "MalformedReplies" "Count";
-            /// User records of aggregates that belong to another shard by their keys, as after a reshard. They
-            /// are delivered all the same.
+            /// User records of KPL aggregates whose keys belong to another shard, for example after a reshard. They are
+            /// still delivered.
             outside_hash_range [];
-            /// Leases taken.
+            /// Leases acquired.
             taken [serde(skip)] "LeasesTaken" "Count";
             /// Leases lost.
             lost [] "LeasesLost" "Count";

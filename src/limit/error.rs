@@ -4,8 +4,8 @@ use std::fmt;
 
 use crate::words::{ONE_ERROR, WHOLE_ERROR, cut};
 
-/// Settings that are wrong, missing or not known: all of them, in one line, so that CloudWatch shows
-/// them together. Each names the variable, the value that was given and what is allowed.
+/// All invalid, missing or unknown settings, on one line so that CloudWatch shows them together. Each problem names the
+/// variable, the given value and what is allowed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
     problems: Vec<String>,
@@ -16,7 +16,7 @@ impl ConfigError {
         Self { problems: problems.into_iter().map(|problem| cut(problem, ONE_ERROR)).collect() }
     }
 
-    /// The problems one by one, for a reader with more than one line.
+    /// The individual problems, for multi-line output.
     pub fn problems(&self) -> impl Iterator<Item = &str> {
         self.problems.iter().map(String::as_str)
     }
