@@ -42,10 +42,10 @@ const DEFAULT_BUDGET: usize = 200 * 1024 * 1024;
 /// What is left at least between the cancelling of handlers and the end of the run.
 const LAST_MOMENT: Duration = Duration::from_millis(50);
 
-/// A lease store and the streams that are read through it.
+/// Reads subscribed streams, coordinating through a lease store.
 ///
-/// The store is moved in, so it belongs to one broker. Two brokers with stores of their own each read
-/// the whole stream; brokers that share a table share its shards (§shared-by-table).
+/// A broker owns its store. Two brokers with separate stores each read the whole stream; brokers that share a table
+/// divide its shards between them (§shared-by-table).
 ///
 /// ```no_run
 /// # async fn example(config: aws_config::SdkConfig) -> Result<(), Box<dyn std::error::Error>> {
@@ -78,8 +78,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// A broker that reads from Kinesis and keeps its leases in `store`. What it reads through is a client of the
-    /// SDK, or anything else that a [`Source`] is made of: a stand-in for tests, say.
+    /// Creates a broker that reads from `source` and keeps its leases in `store`. The source is an SDK Kinesis client,
+    /// or anything else that converts into a [`Source`], such as a test double.
     pub fn new(source: impl Into<Source>, store: impl LeaseStore) -> Self {
         Self {
             source: Arc::new(source.into()),
@@ -94,14 +94,14 @@ impl Broker {
         }
     }
 
-    /// Tells the time by `clock`.
+    /// Sets the broker's clock.
     pub fn clock(mut self, clock: SharedClock) -> Self {
         self.clock = clock;
         self
     }
 
-    /// Tells `observer` what happens on each stream, once a minute and at the end of a run. There may be
-    /// several: each is told, whatever the others do.
+    /// Adds an observer, which receives each stream's metrics once a minute and at the end of a run. A broker can have
+    /// several observers; each is called regardless of what the others do.
     pub fn observe(mut self, observer: impl Fn(StreamMetrics) + Send + Sync + 'static) -> Self {
         self.observers.push(Observer::new(observer, false));
         self
@@ -116,19 +116,18 @@ impl Broker {
         self
     }
 
-    /// Calls handlers, destinations and the observer on this runtime.
+    /// Calls handlers, destinations and observers on `runtime`.
     ///
-    /// By default they are called on threads of their own, of which a process has as many as cores, and
-    /// two at least; in a runtime with one thread, they are called there, and a handler that blocks it
-    /// stops renewals and the run's end with it. Whatever blocks all threads of another runtime delays
-    /// neither.
+    /// By default they run on dedicated threads: one per core in each process, and at least two. On a single-threaded
+    /// runtime they run on that runtime instead, so a handler that blocks also blocks lease renewals and shutdown.
+    /// Blocking every thread of a separate runtime delays neither.
     pub fn handlers_on(mut self, runtime: Handle) -> Self {
         self.handlers = Some(runtime);
         self
     }
 
-    /// Bounds the bytes that are read ahead, over all shards and all runs of this broker; 200 MiB by
-    /// default. Only a single record that is larger than that exceeds it.
+    /// Limits the bytes read ahead across all shards and runs of this broker; 200 MiB by default. The limit is exceeded
+    /// only for a single record that is larger than it.
     pub fn read_ahead(self, bytes: usize) -> Self {
         self.within(Budget::new(bytes))
     }
@@ -151,15 +150,17 @@ impl Broker {
         &self.budget
     }
 
-    /// Reads a stream with this handler. A second subscription to the same stream is refused when the
-    /// broker runs, before anything is read; so is one to another stream of the same name (of another
-    /// region or account), unless one of them has a namespace of its own.
+    /// Subscribes `handler` to a stream.
+    ///
+    /// A second subscription to the same stream is rejected when the broker runs, before anything is read. So is a
+    /// subscription to a stream of the same name in another region or account, unless the two have different
+    /// namespaces.
     pub fn subscribe(mut self, subscription: Subscription, handler: impl Handler) -> Self {
         self.subscriptions.push((subscription, Arc::new(handler)));
         self
     }
 
-    /// Reads each of these streams with this handler, as [`Broker::subscribe`] does one.
+    /// Subscribes `handler` to each of these streams: see [`Broker::subscribe`].
     pub fn subscribe_all(
         mut self,
         subscriptions: impl IntoIterator<Item = Subscription>,
@@ -195,12 +196,12 @@ impl Broker {
         Ok(())
     }
 
-    /// Takes leases, reads and handles records, renews and checkpoints, until the run is over; then
-    /// gives every lease back and returns. Runs of one broker may overlap, and share its shards.
+    /// Acquires leases, reads and handles records, renews and checkpoints until the run ends, then releases every lease
+    /// and returns. Runs of one broker may overlap, in which case they share its shards.
     ///
     /// # Errors
-    /// If a stream has two subscriptions, or one that cannot be meant, before anything is read; else,
-    /// after everything is released, if a stream or a shard failed: [`Error::Failed`] has the summary too.
+    /// Fails before reading anything if a subscription is invalid or a stream has two. If a stream or a shard failed,
+    /// returns [`Error::Failed`], which includes the summary, after releasing the leases.
     pub async fn run(&self, run: Run) -> Result<Summary, Error> {
         self.check(&run)?;
         let began = (Instant::now(), self.moment());

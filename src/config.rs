@@ -1,11 +1,10 @@
-//! Settings: what the environment says, read once and checked together (§settings-at-once).
+//! Settings from environment variables, read once and validated together (§settings-at-once).
 //!
-//! Each setting is one line here that names it, says what it may be, and what holds without it.
-//! Nothing is wrong quietly: a value that is not allowed, a name that is not known (`LEASEHOLD_POLL`
-//! for `LEASEHOLD_POLL_MS`) and a setting that is set to nothing are all told in one [`ConfigError`].
-//! Who wants a default leaves the variable out.
+//! Each setting is declared with its name, its allowed values and its default. Invalid values, unknown names
+//! (`LEASEHOLD_POLL` for `LEASEHOLD_POLL_MS`) and empty values are all reported in one [`ConfigError`]. To use a
+//! default, leave the variable unset.
 //!
-//! AWS's own variables (`AWS_REGION`, `AWS_ENDPOINT_URL_KINESIS`, …) are read by the SDK.
+//! The SDK reads AWS's own variables (`AWS_REGION`, `AWS_ENDPOINT_URL_KINESIS`, …).
 
 #[cfg(feature = "lambda-target")]
 mod handler;
@@ -51,30 +50,30 @@ const LEAST_MEMORY_MB: u32 = 128;
 /// The memory of the function, in MiB, as AWS tells it.
 const FUNCTION_MEMORY: &str = "AWS_LAMBDA_FUNCTION_MEMORY_SIZE";
 
-/// The settings of a program that has a handler of its own.
+/// The settings of a program that supplies its own handler.
 ///
-/// The environment is written straight into what a [`Broker`](crate::Broker) takes; each variable is listed in
-/// `docs/settings.md` in the source tree, and means what the method
-/// of its name does. The ready-made function, which takes its handler from the environment too, has a [`FunctionConfig`].
+/// Variables are parsed directly into the types that a [`Broker`](crate::Broker) takes, and each has the same meaning
+/// as the method of the same name. The repository's `docs/settings.md` lists them. The ready-made function, which also
+/// takes its handler from the environment, uses [`FunctionConfig`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// `LEASEHOLD_STREAMS`, names or ARNs, separated by commas (required), and how each is read.
+    /// `LEASEHOLD_STREAMS` (required; comma-separated names or ARNs), with the settings for reading each stream.
     ///
-    /// What is given up has a place only once the SDK is there: see [`Config::on_failure`].
+    /// These subscriptions have no on-failure destination yet, because creating one needs the SDK: see
+    /// [`Config::on_failure`].
     pub subscriptions: Vec<Subscription>,
-    /// How a run behaves, but for its deadline.
+    /// The run's settings, except for its deadline.
     pub run: Run,
-    /// `LEASEHOLD_TABLE`: the lease table, a name or an ARN; `None`: leases live in this process.
+    /// `LEASEHOLD_TABLE`: the name or ARN of the lease table. If `None`, leases are kept in this process's memory.
     pub table: Option<String>,
-    /// `LEASEHOLD_ON_FAILURE`: what becomes of batches that are given up; `None`: none is ever given
-    /// up, and a batch that keeps failing blocks its shard.
+    /// `LEASEHOLD_ON_FAILURE`: where given-up batches go. If `None`, no batch is given up, and one that keeps failing
+    /// blocks its shard.
     pub on_failure: Option<OnFailure>,
-    /// `LEASEHOLD_RUN_MS`: how long a run lasts whose deadline is implausible or absent; 60 s by
-    /// default.
+    /// `LEASEHOLD_RUN_MS`: the length of a run whose deadline is missing or implausible; 60 s by default.
     pub run_time: Duration,
-    /// `LEASEHOLD_MEMORY_MB`: the memory to plan reads with, in MiB; by default the function's
-    /// (`AWS_LAMBDA_FUNCTION_MEMORY_SIZE`), elsewhere 512.
+    /// `LEASEHOLD_MEMORY_MB`: the memory size from which reads are budgeted, in MiB. Defaults to the function's
+    /// (`AWS_LAMBDA_FUNCTION_MEMORY_SIZE`), or to 512 outside Lambda.
     pub memory_mb: u32,
     /// The memory of the Lambda function, which decides its CPU quota; `None` outside Lambda.
     pub(crate) function_mb: Option<u32>,
@@ -85,32 +84,32 @@ pub struct Config {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct FunctionConfig {
-    /// What every program has.
+    /// The settings common to all programs.
     pub config: Config,
-    /// `LEASEHOLD_HANDLER`: what is done with the records; required. There is no default: a function
-    /// that checkpointed records which nobody handled would lose them.
+    /// `LEASEHOLD_HANDLER` (required): the handler for the records. There is no default, because checkpointing
+    /// unhandled records would lose them.
     pub handler: HandlerSetting,
-    /// `LEASEHOLD_TARGET_TIMEOUT_MS`: the time-out of the function that `lambda:` invokes. It is not
-    /// invoked where less than this is left of the run; `None`: it is invoked while any time is left.
+    /// `LEASEHOLD_TARGET_TIMEOUT_MS`: the timeout of the function that `lambda:` invokes. The function is not invoked
+    /// if the run has less time left than this. If `None`, it is invoked as long as any time is left.
     pub target_timeout: Option<Duration>,
 }
 
 impl Config {
-    /// Reads the environment.
+    /// Reads the settings from the environment.
     ///
-    /// `LEASEHOLD_HANDLER` and `LEASEHOLD_TARGET_TIMEOUT_MS` must not be set: the program's own
-    /// handler would be called whatever they say.
+    /// `LEASEHOLD_HANDLER` and `LEASEHOLD_TARGET_TIMEOUT_MS` must not be set, because they have no effect on a
+    /// program's own handler.
     ///
     /// # Errors
-    /// If a setting is missing, wrong or not known; all of them are told.
+    /// If any setting is missing, invalid or unknown. The error lists all of them.
     pub fn from_env() -> Result<Self, ConfigError> {
         Self::from_vars(environment())
     }
 
-    /// As [`Config::from_env`], with these names and values for an environment.
+    /// Like [`Config::from_env`], but reads the given names and values instead of the environment.
     ///
     /// # Errors
-    /// As [`Config::from_env`].
+    /// See [`Config::from_env`].
     pub fn from_vars(
         vars: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
@@ -185,18 +184,18 @@ fn read_settings(vars: &mut EnvReader) -> ReadSettings {
 
 #[cfg(feature = "lambda-target")]
 impl FunctionConfig {
-    /// Reads the environment.
+    /// Reads the settings from the environment.
     ///
     /// # Errors
-    /// If a setting is missing, wrong or not known; all of them are told.
+    /// If any setting is missing, invalid or unknown. The error lists all of them.
     pub fn from_env() -> Result<Self, ConfigError> {
         Self::from_vars(environment())
     }
 
-    /// As [`FunctionConfig::from_env`], with these names and values for an environment.
+    /// Like [`FunctionConfig::from_env`], but reads the given names and values instead of the environment.
     ///
     /// # Errors
-    /// As [`FunctionConfig::from_env`].
+    /// See [`FunctionConfig::from_env`].
     pub fn from_vars(
         vars: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {

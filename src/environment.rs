@@ -23,9 +23,9 @@ use crate::subscription::Subscription;
 /// `benches/memory.rs` measures what comes of it.
 const READ_AHEAD: f64 = 0.45;
 
-/// What a program is told by its environment: the settings (`LEASEHOLD_*`, see [`Config`]), and the way to AWS.
+/// The settings (`LEASEHOLD_*`, see [`Config`]) and the AWS configuration, loaded from the environment.
 ///
-/// A service that runs elsewhere than in Lambda needs no more than this:
+/// This is a complete service that runs outside Lambda:
 ///
 /// ```no_run
 /// use leasehold::{CancellationToken, Environment, Error, each};
@@ -34,7 +34,7 @@ const READ_AHEAD: f64 = 0.45;
 /// async fn main() -> Result<(), Error> {
 ///     let env = Environment::load().await?;
 ///     let handler = each(|record| async move { println!("{} bytes", record.data.len()) });
-///     // Told to end, it gives its shards back: else others wait until its leases run out.
+///     // Release the shards on shutdown, so that other runs need not wait for the leases to expire.
 ///     let stop = CancellationToken::new();
 ///     let told = stop.clone();
 ///     tokio::spawn(async move {
@@ -47,7 +47,7 @@ const READ_AHEAD: f64 = 0.45;
 /// }
 /// ```
 ///
-/// A broker with a store of its own, or with a handler for each stream, is put together from the same parts:
+/// To use your own store, or a different handler for each stream, build the broker from the same parts:
 ///
 /// ```no_run
 /// # use leasehold::{Batch, Broker, Environment, Error, MemoryLeaseStore};
@@ -75,19 +75,19 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Reads the settings, and finds a region and credentials. These are loaded anew on the runtime that this is
-    /// called on, which has to last as long as what is made of the environment.
+    /// Reads the settings, and resolves a region and credentials. Credentials are refreshed on the calling runtime,
+    /// which must outlive everything built from this environment.
     ///
     /// # Errors
-    /// If a setting is missing, wrong or not known, or there is no region, or are no credentials.
+    /// If a setting is missing, invalid or unknown, or if no region or credentials are found.
     pub async fn load() -> Result<Self, Error> {
         Self::of(Config::from_env()?).await
     }
 
-    /// The same with these settings.
+    /// Resolves a region and credentials as `load` does, but uses the given settings.
     ///
     /// # Errors
-    /// If there is no region, or are no credentials.
+    /// If no region or credentials are found.
     pub async fn of(config: Config) -> Result<Self, Error> {
         Ok(Self::with(config, credentials::config().await?))
     }
@@ -109,33 +109,33 @@ impl Environment {
         &self.config
     }
 
-    /// The SDK's configuration for clients of a lease store of one's own. Its connections are not used any more
-    /// once the process was frozen: see [`sdk::http_client`](crate::sdk::http_client).
+    /// The SDK configuration for the clients of a custom lease store. It does not reuse connections that went stale
+    /// while the process was frozen: see [`sdk::http_client`](crate::sdk::http_client).
     pub fn aws(&self) -> &SdkConfig {
         &self.aws
     }
 
-    /// The same for clients of handlers and destinations, which may block their threads.
+    /// The SDK configuration for the clients of handlers and destinations, which may block their threads.
     pub fn aws_for_handlers(&self) -> &SdkConfig {
         &self.aws_for_handlers
     }
 
-    /// A broker that reads the streams of the settings with this handler.
+    /// Builds a broker that reads the configured streams with `handler`.
     ///
     /// # Errors
-    /// As [`Environment::subscriptions`].
+    /// See [`Environment::subscriptions`].
     pub fn broker(&self, handler: impl Handler) -> Result<Broker, Error> {
         Ok(self.broker_on(self.store()).subscribe_all(self.subscriptions()?, handler))
     }
 
-    /// A broker that keeps its leases in `store`, and reads nothing yet: see [`Broker::subscribe`]. The brokers of
-    /// one environment share the memory that pages may take, unless [`Broker::read_ahead`] gives one its own.
+    /// Builds a broker that keeps its leases in `store` and has no subscriptions yet: see [`Broker::subscribe`].
+    /// Brokers from one environment share a read-ahead budget, unless [`Broker::read_ahead`] gives one its own.
     pub fn broker_on(&self, store: impl LeaseStore) -> Broker {
         let broker = Broker::new(aws_sdk_kinesis::Client::new(&self.aws), store);
         broker.within(self.memory.clone()).with_capacity(self.capacity.clone())
     }
 
-    /// The lease store of the settings: the table, or the memory of this process.
+    /// The configured lease store: the DynamoDB table, or an in-memory store.
     pub fn store(&self) -> Box<dyn LeaseStore> {
         let Some(table) = &self.config.table else {
             tracing::warn!(
@@ -148,10 +148,10 @@ impl Environment {
         Box::new(store.reporting(self.capacity.clone()))
     }
 
-    /// The streams of the settings, and how each is read; what is given up goes where they say.
+    /// The configured subscriptions, including their on-failure destination.
     ///
     /// # Errors
-    /// If this program was built without the feature for that.
+    /// If the Cargo feature for that destination is disabled.
     pub fn subscriptions(&self) -> Result<Vec<Subscription>, Error> {
         let subscriptions = self.config.subscriptions.clone();
         let Some(setting) = &self.config.on_failure else { return Ok(subscriptions) };
@@ -161,7 +161,7 @@ impl Environment {
         Ok(subscriptions.into_iter().map(with).collect())
     }
 
-    /// How the settings have a run behave. It goes on until it is told to stop: see [`Run::stopped_by`].
+    /// A run with the configured settings. It continues until it is stopped: see [`Run::stopped_by`].
     pub fn run(&self) -> Run {
         self.config.run.clone()
     }

@@ -1,7 +1,7 @@
-//! The Lambda shell: a broker once per process, a run per invocation.
+//! The Lambda entry points: one broker per process, one run per invocation.
 //!
-//! It is thin on purpose. Everything that makes a run is in [`Broker`]; a service that runs elsewhere
-//! does without this module.
+//! This module is a thin wrapper around [`Broker`], which implements the run. A service outside Lambda does not need
+//! it.
 
 #[cfg(feature = "lambda-target")]
 mod configured;
@@ -39,24 +39,23 @@ use crate::spans;
 use crate::summary::Summary;
 use crate::time::{Clock, SystemClock, Timestamp};
 
-/// Serves a function that hands every batch to `handler`: your own `main` in one line.
+/// Serves Lambda invocations, passing every batch to `handler`. This can be all of your `main`.
 ///
-/// Settings come from the environment: see [`Config`]. Wrong settings do not end the process: each
-/// invocation fails and names them all.
+/// Settings come from the environment: see [`Config`]. Invalid settings do not end the process; instead, each
+/// invocation fails and lists them all.
 ///
-/// Returns when the process is told to end (SIGTERM, SIGINT): the run that is under way ends as at its
-/// deadline and gives its shards back, its reply goes out, and no other is begun. A second signal ends
-/// the process at once.
+/// Returns on SIGTERM or SIGINT. The current run shuts down as it would at its deadline, releases its shards and sends
+/// its reply, and no further run starts. A second signal ends the process immediately.
 ///
 /// # Errors
-/// If this is not a Lambda function's environment.
+/// If the process is not running in a Lambda environment.
 pub async fn run(handler: impl Handler) -> Result<(), Error> {
     let handler = AnyHandler::new(handler);
     serve(move |env| ready(env.broker(handler.clone()))).await
 }
 
-/// Serves a function whose broker you put together: with a lease store of your own, a handler for each stream,
-/// an observer. Each invocation is a run of it, as [`run`] has it.
+/// Serves Lambda invocations with a broker that you build, for example with a custom lease store, a handler per stream,
+/// or an observer. Each invocation is one run of that broker, as with [`run`].
 ///
 /// ```no_run
 /// use leasehold::{Error, MemoryLeaseStore, each};
@@ -74,12 +73,12 @@ pub async fn run(handler: impl Handler) -> Result<(), Error> {
 /// }
 /// ```
 ///
-/// `broker` is called once, before the first invocation. If it fails, each invocation calls it again, and fails
-/// with its error: [`Error::other`] makes one of your own. If it does not come to an end, an invocation fails shortly
-/// before its deadline, and the process ends: the next one begins anew.
+/// `broker` is called once, before the first invocation. If it fails, each invocation calls it again and fails with its
+/// error; [`Error::other`] wraps an error of your own. If it never completes, the invocation fails shortly before its
+/// deadline and the process exits, so that the next process starts afresh.
 ///
 /// # Errors
-/// If this is not a Lambda function's environment.
+/// If the process is not running in a Lambda environment.
 pub async fn serve<M, F>(broker: M) -> Result<(), Error>
 where
     M: Fn(Environment) -> F + Send + Sync + 'static,

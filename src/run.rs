@@ -56,17 +56,17 @@ pub struct Run {
 }
 
 impl Run {
-    /// A run that has returned by `deadline`.
+    /// A run that returns by `deadline`.
     pub fn until(deadline: Instant) -> Self {
         Self { deadline: Some(deadline), ..Self::until_stopped() }
     }
 
-    /// A run that has returned after this time. One that no clock will ever show has no end.
+    /// A run that returns within `time`. If that is too long for the clock to represent, the run has no deadline.
     pub fn lasting(time: Duration) -> Self {
         Instant::now().checked_add(time).map_or_else(Self::until_stopped, Self::until)
     }
 
-    /// A run that goes on until [`Run::stopped_by`] tells it to stop: a service.
+    /// A run without a deadline, for a service. It continues until it is stopped through [`Run::stopped_by`].
     pub fn until_stopped() -> Self {
         Self {
             name: "run".to_owned(),
@@ -83,37 +83,38 @@ impl Run {
         }
     }
 
-    /// Names the run in logs, in its summary and in front of its owner id.
+    /// Sets the run's name, which appears in logs, in its summary and as the prefix of its owner id.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Holds leases under this id. It must be unique to this run: two runs with one id would each
-    /// take the other's shards for their own.
+    /// Sets the owner id for the run's leases. It must be unique to this run: two runs with the same id would each
+    /// treat the other's shards as their own.
     pub fn owner(mut self, owner: OwnerId) -> Self {
         self.owner = Some(owner);
         self
     }
 
-    /// How long the other runs of these streams last, where this one is shorter: one by hand, say. What it has
-    /// too little time for is no try then, and no failure, if the others have the time (§only-work-is-a-try).
+    /// Sets the usual length of these streams' runs, for a shorter run such as a manual invocation. If this run lacks
+    /// time for work that a usual run could finish, that counts as neither an attempt nor a failure
+    /// (§only-work-is-a-try).
     pub fn usually(mut self, time: Duration) -> Self {
         self.usual = Some(time);
         self
     }
 
-    /// Stops reading this long before the deadline, so that running handler calls can finish. From 300 ms to a day,
-    /// 5 s by default; at most a fifth of the run is used. A run without a deadline takes as long to end, at most,
-    /// when it is told to stop.
+    /// Stops reading this long before the deadline, so that running handler calls can finish: 300 ms to a day, 5 s by
+    /// default. At most a fifth of the run is used. A run without a deadline takes at most this long to return after it
+    /// is stopped.
     pub fn margin(mut self, margin: Duration) -> Self {
         self.margin = margin;
         self
     }
 
-    /// Ends the run, as at its deadline, when this token is cancelled: shards are given back, and it
-    /// returns within its margin. A service cancels it when it is told to end; this crate listens for
-    /// signals nowhere but in [`lambda`](crate::lambda).
+    /// Stops the run when this token is cancelled. As at a deadline, the run releases its shards and returns within its
+    /// margin. A service should cancel the token on shutdown, because this crate listens for signals only in
+    /// [`lambda`](crate::lambda).
     ///
     /// ```no_run
     /// # async fn example(broker: leasehold::Broker) -> Result<(), leasehold::Error> {
@@ -135,7 +136,7 @@ impl Run {
         self
     }
 
-    /// Ends the run once it has read what was there when its reading of each shard began.
+    /// Ends the run once it has read the records that each shard held when the run started reading it.
     pub fn stop_when_caught_up(mut self, stop: bool) -> Self {
         self.stop_when_caught_up = stop;
         self
@@ -147,8 +148,8 @@ impl Run {
         self
     }
 
-    /// Relays instead of balancing (§worth-the-wait): with nothing to take, waits for a release that is
-    /// announced at most this far ahead: 1 ms to a day.
+    /// Uses relay mode instead of balancing (§worth-the-wait). A run with nothing to acquire waits for a release that
+    /// is announced at most this far ahead: 1 ms to a day.
     pub fn relay(mut self, ahead: Duration) -> Self {
         self.relay = Some(ahead);
         self
@@ -160,8 +161,8 @@ impl Run {
         self
     }
 
-    /// Seeds what is left to chance (the order in which shards are tried), so that a run can be
-    /// repeated. Without a seed each run tries them in another order, clones of one `Run` too.
+    /// Seeds the run's random choices (the order in which it tries to acquire shards), to make it reproducible. Without
+    /// a seed, each run uses a different order, even for clones of one `Run`.
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = Some(seed);
         self

@@ -145,10 +145,10 @@ pub(crate) fn namespace(text: &str) -> Result<String, String> {
     }
 }
 
-/// A stream to read, and how.
+/// A stream to read, and the settings for reading it.
 ///
-/// What cannot be meant (a batch of no records, a limit on tries with no place for what is given up) is told by
-/// [`Broker::run`](crate::Broker::run), all of it at once, before anything is read.
+/// [`Broker::run`](crate::Broker::run) reports all invalid settings together before it reads anything: for example, a
+/// batch size of zero, or a retry limit without an on-failure destination.
 #[derive(Clone, Debug)]
 #[must_use = "nothing is read without a broker"]
 pub struct Subscription {
@@ -157,8 +157,8 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Reads all shards of this stream, given by its name or its ARN; by default from [`Position::Latest`], in
-    /// batches of up to 100 records, looking once a second for new ones.
+    /// Subscribes to all shards of a stream, given by name or ARN. By default it starts at [`Position::Latest`],
+    /// delivers batches of up to 100 records, and polls for new records once a second.
     ///
     /// ```
     /// # use leasehold::{Position, Subscription};
@@ -175,148 +175,144 @@ impl Subscription {
         &self.stream
     }
 
-    /// Where shards begin that have no checkpoint yet: a stored checkpoint wins. A time more than a
-    /// minute ahead of the service's clock is refused by the run.
+    /// Sets where shards without a checkpoint start; a stored checkpoint takes precedence. The run rejects a time more
+    /// than a minute ahead of the service's clock.
     pub fn start_at(mut self, position: Position) -> Self {
         self.read.start_at = position;
         self
     }
 
-    /// Ends the read at a time: what arrived at `time` or later is not delivered.
+    /// Sets an end time. Records that arrived at or after `time` are not delivered.
     ///
-    /// To replay a window, give the reader a namespace of its own ([`Subscription::namespace`]), so
-    /// that the positions of the live one are left alone, begin at [`Position::AtTimestamp`] and end
-    /// here. A shard is done when nothing older than `time` can come any more, or when it is closed and read
-    /// to its end; then its children are read too. Its outcome is
-    /// [`Outcome::Finished`](crate::Outcome::Finished), and its row keeps the checkpoint in front of the first
-    /// record that was left out: only a closed shard is marked as ended. Once all shards are done, the run ends
-    /// with [`Reason::Finished`](crate::Reason::Finished), a run without an end too, and later runs see it from
-    /// the rows: they read no shard, and end at once with the same reason.
+    /// To replay a window, start at [`Position::AtTimestamp`] and end here. Give the reader its own namespace
+    /// ([`Subscription::namespace`]), so that the live reader's positions are unaffected.
     ///
-    /// Arrival times are approximate, and may step back from one record to the next: a shard that has shown
-    /// a record of `time` or later is read on for up to a minute past `time`, and what is older is delivered.
-    /// A later `time`, or none, goes on at the first record that was left out, and some behind it come again
+    /// A shard is done when it can return no more records older than `time`, or when it is closed and read to its end,
+    /// in which case its children are read too. Its outcome is [`Outcome::Finished`](crate::Outcome::Finished). Its
+    /// checkpoint stays before the first excluded record; only a closed shard is marked as ended. Once all shards are
+    /// done, the run ends with [`Reason::Finished`](crate::Reason::Finished), even if it has no deadline. Later runs
+    /// see this in the rows, and end immediately with the same reason without reading any shard.
+    ///
+    /// Arrival times are approximate, and can decrease from one record to the next. After the first record at or after
+    /// `time`, a shard is therefore read for up to a minute past `time`, and older records are still delivered. A run
+    /// with a later `time`, or none, resumes at the first excluded record, so some records after it are delivered again
     /// (§ends-at-a-time).
     pub fn until(mut self, time: Timestamp) -> Self {
         self.read.until = Some(time);
         self
     }
 
-    /// What to do where a shard was not read for longer than the stream keeps its records, and what
-    /// followed its position is lost; [`OnGap::Continue`] by default.
+    /// Sets what happens when records after a shard's position have expired unread; [`OnGap::Continue`] by default.
     pub fn on_gap(mut self, on_gap: OnGap) -> Self {
         self.read.on_gap = on_gap;
         self
     }
 
-    /// Keeps the leases of this reader apart from those of others that use the same table: 1 to 128 of
-    /// `a-z A-Z 0-9 _ . -`, or the broker refuses to run.
+    /// Separates this reader's leases from those of other readers that use the same table. The namespace must be 1 to
+    /// 128 characters of `a-z A-Z 0-9 _ . -`, or the broker refuses to run.
     pub fn namespace(mut self, namespace: impl Into<String>) -> Self {
         self.read.namespace = Some(namespace.into());
         self
     }
 
-    /// The most records in a batch (`BatchSize`): 1 to 10,000; 100 by default.
+    /// Sets the maximum number of records in a batch (`BatchSize`): 1 to 10,000; 100 by default.
     pub fn batch_size(mut self, records: usize) -> Self {
         self.read.batch_size = records;
         self
     }
 
-    /// How long a batch that is not full waits for more records
-    /// (`MaximumBatchingWindowInSeconds`), at most 300 s; zero, the default: not at all. It goes earlier with the 6 MB
-    /// that an event may have, where memory is short, and in time for its handling to end within the run
-    /// (see [`Handler::time`](crate::Handler::time)).
+    /// Sets how long a partial batch waits for more records (`MaximumBatchingWindowInSeconds`): at most 300 s; zero by
+    /// default. A batch is delivered earlier if it reaches the 6 MB event limit, if memory is short, or if it could not
+    /// otherwise be handled before the run ends (see [`Handler::time`](crate::Handler::time)).
     pub fn batching_window(mut self, window: Duration) -> Self {
         self.read.batching_window = window;
         self
     }
 
-    /// Whether aggregates of the Kinesis Producer Library are taken apart; by default they are, but for
-    /// handlers of an event source mapping ([`Handler::deaggregate`](crate::Handler::deaggregate)). Each user
-    /// record then comes with a partition key and a sub-sequence number of its own, and a shard goes on
-    /// in the middle of an aggregate where it was left.
+    /// Sets whether Kinesis Producer Library aggregates are unpacked. By default they are, except for handlers written
+    /// for an event source mapping ([`Handler::deaggregate`](crate::Handler::deaggregate)). Each user record then has
+    /// its own partition key and sub-sequence number, and a shard can resume in the middle of an aggregate.
     pub fn deaggregate(mut self, deaggregate: bool) -> Self {
         self.read.deaggregate = Some(deaggregate);
         self
     }
 
-    /// How many batches of a shard are handled at once (`ParallelizationFactor`): 1, the default, to 10.
+    /// Sets how many batches of a shard are handled concurrently (`ParallelizationFactor`): 1 to 10; 1 by default.
     ///
-    /// Records of one partition key stay in order; records without one have no order then. The
-    /// checkpoint is behind the oldest record that is not done.
+    /// Records with the same partition key stay in order. With a factor above 1, records without a key are unordered.
+    /// The checkpoint stays before the oldest record that is not done.
     pub fn parallelization_factor(mut self, batches: NonZeroUsize) -> Self {
         self.read.lanes = batches;
         self
     }
 
-    /// Gives a batch up after its first try and so many more (`MaximumRetryAttempts`, at most 10,000), counted over
-    /// all runs; by default it is tried for ever, and its shard waits. Needs
+    /// Gives up a batch after its first attempt and this many retries (`MaximumRetryAttempts`, at most 10,000), counted
+    /// across all runs. By default a batch is retried indefinitely and blocks its shard. Requires
     /// [`Subscription::on_failure`].
     pub fn maximum_retry_attempts(mut self, retries: u32) -> Self {
         self.read.failure.retries = Some(retries);
         self
     }
 
-    /// Gives records up that are older than this, untried too (`MaximumRecordAgeInSeconds`, a minute to a
-    /// week); by default none is. Needs [`Subscription::on_failure`].
+    /// Gives up records older than `age`, even if they were never attempted (`MaximumRecordAgeInSeconds`, a minute to a
+    /// week). By default there is no limit. Requires [`Subscription::on_failure`].
     pub fn maximum_record_age(mut self, age: Duration) -> Self {
         self.read.failure.age = Some(age);
         self
     }
 
-    /// Splits a batch that fails in two, and so on until the record is found that it fails on
-    /// (`BisectBatchOnFunctionError`). This uses up no tries.
+    /// Splits a failing batch in two, repeatedly, until the failing record is isolated (`BisectBatchOnFunctionError`).
+    /// Splitting does not count towards the retry limit.
     pub fn bisect_batch_on_error(mut self, bisect: bool) -> Self {
         self.read.failure.bisect = bisect;
         self
     }
 
-    /// Parks the partition key of each record that is given up: later records of that key in the shard
-    /// go to the on-failure destination too, in order and unhandled, until the key is removed from the
-    /// attribute `parked` of the shard's row; the shard's other keys go on. By default later records of
-    /// the key are handled, although an earlier one was not.
+    /// Parks the partition key of each given-up record. The shard's later records with that key go to the on-failure
+    /// destination too, in order and unhandled, until the key is removed from the `parked` attribute of the shard's
+    /// row. Other keys continue. By default, a key's later records are handled even though an earlier one was not.
     ///
-    /// Shards of a split or merge take their parents' parked keys over. At most 100 keys of a shard are
-    /// parked; it blocks where more would be. Whoever edits the row adds 1 to `lease_counter`, so that
-    /// its owner sees it. Needs [`Subscription::on_failure`].
+    /// After a split or merge, children inherit their parents' parked keys. A shard parks at most 100 keys, and blocks
+    /// if it would need more. A manual edit of the row must add 1 to `lease_counter`, so that the owner notices it.
+    /// Requires [`Subscription::on_failure`].
     pub fn park_failing_keys(mut self, parks: bool) -> Self {
         self.read.failure.parks = parks;
         self
     }
 
-    /// Where batches go that are given up: they are written there before the checkpoint passes them.
+    /// Sets the destination for given-up batches, which are written there before the checkpoint passes them.
     /// [`Discard`](crate::Discard) keeps nothing.
     pub fn on_failure(mut self, destination: impl Destination) -> Self {
         self.read.failure.destination = Some(Arc::new(destination));
         self
     }
 
-    /// Which records the handler gets: the others count as done (`FilterCriteria`). Without it, the
-    /// default, all.
+    /// Selects the records that the handler receives (`FilterCriteria`); the others count as done. By default it
+    /// receives all records.
     #[cfg(feature = "json")]
     pub fn filter(mut self, filter: Filter) -> Self {
         self.read.filter = Some(Arc::new(filter));
         self
     }
 
-    /// How long a shard that has nothing new is left alone; at least 200 ms, as a shard serves five
-    /// reads a second to all of its consumers, and at most 4 minutes, as an iterator lives for 5.
+    /// Sets the polling interval for a shard with no new records. The minimum is 200 ms, because a shard serves five
+    /// reads a second across all its consumers. The maximum is 4 minutes, because an iterator expires after 5.
     pub fn poll(mut self, interval: Duration) -> Self {
         self.read.pages.poll = interval;
         self
     }
 
-    /// The part of what a shard serves that this reader may use: 0.01 to 1, the
-    /// default. A shard serves 5 reads and 2 MiB a second to all of its consumers together.
+    /// Sets the fraction of a shard's read quota that this reader may use: 0.01 to 1; 1 by default. A shard serves 5
+    /// reads and 2 MiB a second across all its consumers.
     pub fn read_share(mut self, share: f64) -> Self {
         self.read.pages.share = share;
         self
     }
 
-    /// Whether reads keep to a shard's quota from the first call; `true` by default.
+    /// Sets whether reads are paced to a shard's quota from the first call; `true` by default.
     ///
-    /// Turn it off for a stand-in or a benchmark without quotas: a backlog is then read at full speed until a call is
-    /// throttled. A [`read_share`](Self::read_share) below 1 applies in any case.
+    /// Disable it for an emulator or a benchmark without quotas: a backlog is then read at full speed until a call is
+    /// throttled. A [`read_share`](Self::read_share) below 1 always applies.
     pub fn pace_reads(mut self, pace: bool) -> Self {
         self.read.pages.is_paced = pace;
         self

@@ -26,7 +26,7 @@ pub enum HandlerSetting {
     Lambda(String),
     /// `jsonl:PATH` or `jsonl:-`: appends JSON lines.
     Jsonl(JsonlOutput),
-    /// `count`: does nothing with the records.
+    /// `count`: only counts the records.
     Count,
 }
 

@@ -9,11 +9,11 @@ use crate::config::FunctionConfig;
 use crate::environment::Environment;
 use crate::error::Error;
 
-/// Serves the ready-made function, whose handler `LEASEHOLD_HANDLER` names: see [`FunctionConfig`].
-/// Returns as [`run`](super::run) does.
+/// Serves the ready-made function, whose handler is set by `LEASEHOLD_HANDLER`: see [`FunctionConfig`]. Returns under
+/// the same conditions as [`run`](super::run).
 ///
 /// # Errors
-/// If this is not a Lambda function's environment.
+/// If the process is not running in a Lambda environment.
 pub async fn run_configured() -> Result<(), Error> {
     serve_function(FunctionConfig::from_env().map(|function| {
         let FunctionConfig { config, handler, target_timeout } = function;
