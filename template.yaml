@@ -269,7 +269,7 @@ Parameters:
     Description: >-
       Concurrent executions set aside for the function, which is also the most it can run at once. 0 reserves nothing,
       which is right for a new account with a small quota. A relay needs 5: one that works, and up to four that stand by
-      where ticks come late.
+      where ticks come late. Multiply that if the shards need several runs (more than two for each MB of memory).
     MinValue: 0
     MaxValue: 10000
 
@@ -339,7 +339,7 @@ Rules:
     RuleCondition: !Not [!Equals [!Ref RunsPerTick, "1"]]
     Assertions:
       - Assert: !Or [!Equals [!Ref RelayMs, "off"], !Not [!Equals [!Ref MaxShards, "0"]]]
-        AssertDescription: One run of a relay takes all shards. RunsPerTick above 1 needs MaxShards, or RelayMs=off.
+        AssertDescription: One run of a relay takes all the shards it can. RunsPerTick above 1 needs MaxShards, or RelayMs=off.
 
 Conditions:
   HasStream2: !Not [!Equals [!Select [1, !Split [",", !Sub "${StreamName},,,,"]], ""]]

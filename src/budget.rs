@@ -103,10 +103,10 @@ impl Budget {
         Arc::new(Self { total: bytes.max(1), state: Mutex::default() })
     }
 
-    /// The share of one shard of this stream.
-    pub(crate) fn share(self: &Arc<Self>, stream: &str) -> Share {
+    /// The share of one shard of this stream, whose records have at most `largest` bytes, if that is known.
+    pub(crate) fn share(self: &Arc<Self>, stream: &str, largest: Option<usize>) -> Share {
         self.state().shares += 1;
-        Share::new(self, stream.into())
+        Share::new(self, stream.into(), largest)
     }
 
     /// By what factor the budget would have to grow to serve every waiter now; `None` if nobody waits.

@@ -57,6 +57,8 @@ struct Quota {
     pages: Arc<Admission>,
     /// Leases that are held or being acquired.
     leases: AtomicUsize,
+    /// The streams that share them.
+    streams: AtomicUsize,
     demand: Mutex<Demand>,
     ticks: Ticks,
 }
@@ -83,6 +85,7 @@ impl Capacity {
             pages: Admission::new(slots, cpu.clone()),
             cpu,
             leases: AtomicUsize::new(0),
+            streams: AtomicUsize::new(0),
             demand: Mutex::default(),
             ticks: Ticks::from_now(),
         })))

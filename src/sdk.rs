@@ -41,7 +41,7 @@ use crate::time::SystemClock;
 /// - resends a request that the server provably did not process (HTTP/2 `GOAWAY` or `REFUSED_STREAM`), and no
 ///   other;
 /// - opens another connection when those it has are at the server's stream limit;
-/// - makes at most four handshakes with a host at a time, and buffers at most 128 KiB of an HTTP/2 response;
+/// - makes at most four handshakes with a host at a time, and buffers at most 256 KiB of an HTTP/2 response;
 /// - never shares a connection between tokio runtimes, so a blocked runtime delays only its own calls.
 ///
 /// It trusts the system's root certificates, and follows `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.

@@ -18,9 +18,9 @@ const LARGEST_PAGE: usize = 10 << 20;
 const LARGE_PAGE: usize = 2 << 20;
 
 /// From this size on the call itself is a small part of a page's cost.
-const SMALL_PAGE: usize = 512 << 10;
+pub(super) const SMALL_PAGE: usize = 512 << 10;
 
-/// The size that is assumed for the records of a stream until one was read.
+/// The size that is assumed for records that will arrive at the tip of a stream of which none was read yet.
 const ASSUMED_RECORD: usize = 2 << 10;
 
 /// What records take in memory while they are handled.
@@ -92,13 +92,16 @@ pub(super) struct Expected {
     record: Option<usize>,
     /// The size of the last page, if it reached the tip: the next one is expected to be like it.
     at_tip: Option<usize>,
+    /// The largest record that the stream accepts. A backlog of unknown records is assumed to consist of such.
+    largest: usize,
     in_time: InTime,
 }
 
 impl Expected {
     /// Of a shard that has not been read yet.
-    pub(super) fn first(stream: StreamEstimate) -> Self {
-        Self { seen: None, record: None, at_tip: None, in_time: stream.in_time }
+    pub(super) fn first(stream: StreamEstimate, largest: Option<usize>) -> Self {
+        let largest = largest.unwrap_or(LARGEST_PAGE).max(1);
+        Self { seen: None, record: None, at_tip: None, largest, in_time: stream.in_time }
     }
 
     /// Uses the stream's record size if the shard has had no record yet.
@@ -143,13 +146,15 @@ impl Expected {
                 false => too_many = middle,
             }
         }
+        // Whole batches, since each call of a handler has a cost of its own.
+        let limit = if limit > cost.batch_size { limit - limit % cost.batch_size } else { limit };
         let limit = self.in_time.limit(limit as u32);
         let expected = bytes(limit as usize).min(self.at_tip.unwrap_or(usize::MAX));
         (limit, self.reservation(expected, cost))
     }
 
     fn record(self) -> usize {
-        self.record.unwrap_or(ASSUMED_RECORD)
+        self.record.unwrap_or(if self.at_tip.is_some() { ASSUMED_RECORD } else { self.largest })
     }
 
     /// What to reserve for records of `bytes` in all: a third more, since a record arrives as base64 and sizes vary.

@@ -40,8 +40,8 @@ impl PageMemory for PageAllowance {
         let mut reservation = self.reservation();
         let Some(reservation) = reservation.as_mut() else { return false };
         // A little more than is needed, so that the budget's lock is not taken for each record.
-        reservation.try_grow(cost, cost.saturating_add(cost / 8), size.is_single());
+        let fits = reservation.try_grow(cost, cost.saturating_add(cost / 8), size.is_single());
         self.reserved.store(reservation.bytes(), Ordering::Relaxed);
-        cost <= reservation.bytes()
+        fits
     }
 }

@@ -42,20 +42,26 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Grows to `most` bytes, or as far as there is room, without waiting. It stays as it is if `least` do not fit.
-    /// Returns the most that would have fitted.
-    pub(super) fn try_grow(&mut self, least: usize, most: usize, is_single: bool) -> usize {
-        let holder = self.holder.clone();
-        let mut state = holder.budget.state();
-        let room = holder.budget.room(&state, self.request(is_single)).max(self.bytes);
-        if room >= least {
-            self.resize(&mut state, room.min(most).max(least).max(self.bytes));
-        }
-        room
+    /// The most bytes that this could grow to now, for one record or for several.
+    pub(super) fn room(&self, is_single: bool) -> usize {
+        self.room_in(&self.holder.budget.state(), is_single)
     }
 
-    fn request(&self, is_single: bool) -> RoomRequest {
-        RoomRequest { reserved: self.bytes, held: self.holder.held() - self.bytes, is_single }
+    /// Grows towards `most` bytes without waiting. Returns `false`, and stays as it is, if not even `least` fit.
+    pub(super) fn try_grow(&mut self, least: usize, most: usize, is_single: bool) -> bool {
+        let holder = self.holder.clone();
+        let mut state = holder.budget.state();
+        let room = self.room_in(&state, is_single);
+        if room >= least {
+            self.resize(&mut state, room.min(most).max(self.bytes));
+        }
+        room >= least
+    }
+
+    fn room_in(&self, state: &BudgetState, is_single: bool) -> usize {
+        let held = self.holder.held() - self.bytes;
+        let request = RoomRequest { reserved: self.bytes, held, is_single };
+        self.holder.budget.room(state, request).max(self.bytes)
     }
 
     pub(super) fn resize(&mut self, state: &mut BudgetState, bytes: usize) {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::estimate::{Expected, PageCost, PageSize};
+use super::estimate::{Expected, PageCost, PageSize, SMALL_PAGE};
 use super::reservation::Holder;
-use super::{Budget, PageAllowance, Reservation, RoomRequest, Waiter};
+use super::{Budget, PageAllowance, Reservation, Waiter};
 
 /// How long a waiter has priority, and then does not: at first, and at most.
 const TURNS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(80));
@@ -25,9 +25,9 @@ pub(crate) struct Share {
 }
 
 impl Share {
-    pub(super) fn new(budget: &Arc<Budget>, stream: Arc<str>) -> Self {
+    pub(super) fn new(budget: &Arc<Budget>, stream: Arc<str>, largest: Option<usize>) -> Self {
         let of_stream = budget.state().streams.get(&stream).copied().unwrap_or_default();
-        Self { holder: Holder::new(budget), stream, expected: Expected::first(of_stream) }
+        Self { holder: Holder::new(budget), stream, expected: Expected::first(of_stream, largest) }
     }
 
     /// Whether nothing of the shard is in memory.
@@ -47,9 +47,7 @@ impl Share {
             let released = self.holder.released.notified();
             let (need, held) = (self.expected.need(cost), self.holder.held());
             // Reading ahead in ever smaller pages would waste calls.
-            let worthwhile = need.max(held / 2);
-            if self.available(true) >= worthwhile && reservation.try_grow(need, need, true) >= need
-            {
+            if reservation.try_grow(need.max(held.min(SMALL_PAGE) / 2), need, true) {
                 return reservation;
             }
             waits();
@@ -59,12 +57,6 @@ impl Share {
                 return granted;
             }
         }
-    }
-
-    fn available(&self, is_single: bool) -> usize {
-        let budget = &self.holder.budget;
-        let state = budget.state();
-        budget.room(&state, RoomRequest { reserved: 0, held: self.holder.held(), is_single })
     }
 
     async fn wait_in_queue(&self, need: usize) -> Option<Reservation> {
@@ -91,7 +83,7 @@ impl Share {
         mut reservation: Reservation,
         cost: &PageCost,
     ) -> (u32, PageAllowance) {
-        let room = reservation.try_grow(0, 0, false);
+        let room = reservation.room(false);
         let budget = &self.holder.budget;
         let even_share = budget.total / budget.state().shares;
         let (limit, bytes) = self.expected().page(room, even_share, cost);

@@ -21,7 +21,7 @@ fn cost() -> PageCost {
 
 /// The share of a shard with a backlog of records of this size.
 fn share(budget: &Arc<Budget>, record: usize) -> Share {
-    let mut share = budget.share(&format!("a stream of {record} bytes"));
+    let mut share = budget.share(&format!("a stream of {record} bytes"), Some(MIB));
     share.saw(full(record));
     share
 }
@@ -71,7 +71,7 @@ fn page(share: &Share, record: usize) -> Option<(usize, Reservation)> {
 async fn with_plenty_of_memory_a_page_has_a_second_of_the_quota_or_a_batch() {
     let budget = Budget::new(300 * MIB);
     let limits = [100, KIB, MIB].map(|record| limit(&share(&budget, record)));
-    assert_eq!(limits, [MOST_RECORDS, 2_048, 100]);
+    assert_eq!(limits, [MOST_RECORDS, 2_000, 100]);
     assert_eq!(budget.used(), 0);
 }
 
@@ -82,11 +82,13 @@ async fn a_page_has_no_more_records_than_there_is_room_for() {
     let share = share(&budget, MIB);
     let (records, held) = page(&share, MIB).unwrap();
     assert_eq!((records, budget.used()), (5, 5 * MIB), "7 MiB hold five as base64");
+    let ahead = page(&share, MIB).unwrap();
+    assert_eq!(ahead.0, 1);
     assert!(page(&share, MIB).is_none(), "that is its part");
-    let mut ahead = Box::pin(room(&share));
-    assert!((&mut ahead).now_or_never().is_none());
-    drop(held);
-    drop(ahead.now_or_never().expect("its own page was released"));
+    let mut waiting = Box::pin(room(&share));
+    assert!((&mut waiting).now_or_never().is_none());
+    drop((held, ahead));
+    drop(waiting.now_or_never().expect("its own page was released"));
     assert_eq!(budget.used(), 0);
 }
 
@@ -183,12 +185,13 @@ async fn room_that_was_granted_to_a_waiter_that_left_is_released() {
 #[tokio::test(start_paused = true)]
 async fn shards_without_records_use_the_estimate_of_their_stream() {
     let budget = Budget::new(64 * MIB);
-    let (mut one, mut quiet) = (budget.share("orders"), budget.share("orders"));
+    let (mut one, mut quiet) =
+        (budget.share("orders", Some(MIB)), budget.share("orders", Some(MIB)));
     quiet.saw(EMPTY);
-    assert_eq!(limit(&quiet), 1_024);
+    assert_eq!(limit(&quiet), 1_000);
     one.saw(full(MIB));
-    assert_eq!([limit(&quiet), limit(&budget.share("orders"))], [5, 5]);
-    assert_eq!(limit(&budget.share("others")), 1_024);
+    assert_eq!([limit(&quiet), limit(&budget.share("orders", Some(MIB)))], [5, 5]);
+    assert_eq!(limit(&budget.share("others", None)), 1, "a record may have 10 MiB");
     quiet.saw(full(KIB));
     assert_eq!(limit(&quiet), 10, "one page of small records does not erase the large ones");
 }
@@ -197,7 +200,7 @@ async fn shards_without_records_use_the_estimate_of_their_stream() {
 async fn a_waiter_goes_on_when_others_have_ended_and_its_part_of_the_reserve_is_larger() {
     let budget = Budget::new(8 * MIB);
     let (stuck, waits) = (share(&budget, KIB), share(&budget, 20 * KIB));
-    let others: Vec<_> = (0..98).map(|_| budget.share("orders")).collect();
+    let others: Vec<_> = (0..98).map(|_| budget.share("orders", Some(MIB))).collect();
     let mut held = stuck.nothing();
     held.settle(7 * MIB);
     let mut waiting = Box::pin(room(&waits));
@@ -266,7 +269,7 @@ async fn any_mix_of_sizes_on_any_shards_is_read_within_the_budget() {
                     let most = rng.choice([200, 5 * KIB, 500 * KIB, 10 * MIB]).unwrap();
                     backlog.extend((0..rng.usize(1..20)).map(|_| rng.usize(most / 2..=most)));
                 }
-                let (mut share, mut handling) = (budget.share("orders"), JoinSet::new());
+                let (mut share, mut handling) = (budget.share("orders", Some(MIB)), JoinSet::new());
                 while !backlog.is_empty() {
                     let room = room(&share).await;
                     sleep(Duration::from_millis(rng.u64(..30))).await;

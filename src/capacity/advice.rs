@@ -111,7 +111,7 @@ mod tests {
         // 1 MB/s on each of 100 shards, of which 10 MB/s are read.
         let full =
             PageLoad { bytes: 2_000_000, written_in: 2 * SECOND, interval: 20 * SECOND, ..quiet };
-        assert_eq!(overload(50, full, 100), 8.9);
+        assert_eq!(overload(50, full, 100), 9.0);
         assert_eq!(overload(0, full, 100), 1.0, "nothing is known");
     }
 

@@ -4,6 +4,9 @@ use std::sync::atomic::Ordering;
 
 use super::{Capacity, LEASES_PER_MB, advice};
 
+/// Streams that open late may together exceed the limit by one in this many, so that none is left unread.
+const LATECOMERS: usize = 4;
+
 /// One stream's part in the count of leases. It is withdrawn when this is dropped.
 #[derive(Debug)]
 pub(crate) struct LeaseCount {
@@ -14,6 +17,9 @@ pub(crate) struct LeaseCount {
 
 impl LeaseCount {
     pub(crate) fn new(capacity: &Capacity) -> Self {
+        if let Some(quota) = &capacity.0 {
+            quota.streams.fetch_add(1, Ordering::Relaxed);
+        }
         Self { capacity: capacity.clone(), count: 0, has_warned: false }
     }
 
@@ -29,7 +35,9 @@ impl LeaseCount {
     /// The most leases that this stream may have, given what the others have.
     pub(crate) fn limit(&self) -> Option<usize> {
         let quota = self.capacity.0.as_ref()?;
-        Some((quota.memory_mb as usize * LEASES_PER_MB).saturating_sub(self.of_others()))
+        let total = quota.memory_mb as usize * LEASES_PER_MB;
+        let least = total.div_ceil(LATECOMERS * quota.streams.load(Ordering::Relaxed));
+        Some(total.saturating_sub(self.of_others()).max(least))
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -57,7 +65,7 @@ impl LeaseCount {
             held,
             left,
             "this run holds as many leases as it can renew with {memory_mb} MB, and leaves {left} shards \
-             to later runs; raise MemorySize to {needed_mb} MB to read more in one run, or set \
+             to other runs; raise MemorySize to {needed_mb} MB to read more in one run, or set \
              LEASEHOLD_MAX_SHARDS to spread them on purpose"
         );
     }
@@ -66,5 +74,8 @@ impl LeaseCount {
 impl Drop for LeaseCount {
     fn drop(&mut self) {
         self.set(0);
+        if let Some(quota) = &self.capacity.0 {
+            quota.streams.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 }

@@ -162,8 +162,10 @@ async fn a_run_leaves_the_shards_that_it_cannot_renew_to_later_runs() {
 async fn streams_share_the_limit_on_leases() {
     let capacity = Arc::<SlowCpu>::default().capacity();
     let (mut one, other) = (LeaseCount::new(&capacity), LeaseCount::new(&capacity));
-    one.set(252);
-    assert_eq!((one.limit(), other.limit()), (Some(256), Some(4)));
+    one.set(200);
+    assert_eq!((one.limit(), other.limit()), (Some(256), Some(56)));
+    one.set(256);
+    assert_eq!(other.limit(), Some(32), "a stream that opens late is still read");
     drop(one);
     assert_eq!(other.limit(), Some(256));
 }

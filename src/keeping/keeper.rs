@@ -173,12 +173,14 @@ impl Keeper {
     /// Renews once, trying again as long as the lease lasts.
     async fn renew(&mut self, orders: &mut oneshot::Receiver<Order>) -> Renewal {
         let mut backoff = Backoff::new(RETRY.0, RETRY.1);
-        let mut last_error = None;
-        let _permit = tokio::select! {
+        // A renewal is interrupted by an order only.
+        let never = CancellationToken::new();
+        let admitted = tokio::select! {
             biased;
-            permit = self.admitted() => permit,
+            admitted = self.admitted(&never) => admitted,
             order = &mut *orders => return Renewal::Ordered(order.unwrap_or(Order::Abandon)),
         };
+        let mut last_error = admitted.as_ref().err().cloned();
         // A try whose reply is lost may have been applied: each one writes the same, and the lease
         // counts from the first.
         let sent = Moment::now(&*self.clock);
@@ -233,9 +235,20 @@ impl Keeper {
         }
     }
 
-    /// Waits for this write's turn, but not beyond the fence. Its timeout starts afterwards.
-    async fn admitted(&self) -> Option<Permit> {
-        timeout(self.tenure.until_fence(), self.capacity.admit_lease_write()).await.ok().flatten()
+    /// Waits for a write's turn, but not beyond the fence or `end`. Its timeout starts afterwards.
+    async fn admitted(&self, end: &CancellationToken) -> Result<Option<Permit>, StoreError> {
+        tokio::select! {
+            biased;
+            permit = self.capacity.admit_lease_write() => return Ok(permit),
+            () = sleep(self.tenure.until_fence()) => {}
+            () = end.cancelled() => {}
+        }
+        let text = format!(
+            "a write to {} was still queued behind those of other shards; raise MemorySize or MarginMs, or \
+             lower LEASEHOLD_MAX_SHARDS",
+            self.lease.key()
+        );
+        Err(StoreError::new(StoreErrorKind::Unavailable, text))
     }
 
     /// A claim is shown to an owner by the reply to its renewal.
@@ -265,7 +278,11 @@ impl Keeper {
         let mut backoff = Backoff::new(RETRY.0, RETRY.1);
         let (mut last_error, mut is_unanswered) = (None, false);
         let end = self.end.clone();
-        let _permit = end.run_until_cancelled(self.admitted()).await;
+        let _permit = match self.admitted(&end).await {
+            Ok(permit) => permit,
+            Err(error) if end.is_cancelled() => return self.unreleased(error),
+            Err(error) => return self.fence(Some(error)),
+        };
         let (standing, _) = self.tenure.standing();
         loop {
             let left = self.tenure.until_fence();
@@ -304,13 +321,7 @@ impl Keeper {
                 }
             };
             if end.is_cancelled() {
-                let key = self.lease.key();
-                let text = format!("the lease {key} could not be given back and runs out: {error}");
-                return self.ending(
-                    Fate::Left,
-                    None,
-                    Some(Problem::new(Cause::Store(error), text)),
-                );
+                return self.unreleased(error);
             }
             last_error = Some(error);
             tokio::select! {
@@ -318,6 +329,13 @@ impl Keeper {
                 () = end.cancelled() => {}
             }
         }
+    }
+
+    /// The run ended before the release was applied.
+    fn unreleased(&self, error: StoreError) -> LeaseEnd {
+        let key = self.lease.key();
+        let text = format!("the lease {key} could not be given back and runs out: {error}");
+        self.ending(Fate::Left, None, Some(Problem::new(Cause::Store(error), text)))
     }
 
     fn may_have_released(&self, row: &Option<Box<Row>>) -> bool {

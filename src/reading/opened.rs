@@ -29,6 +29,8 @@ struct LastDescription {
     retention: Option<(Duration, Duration)>,
     /// A record that has come though it was believed to be gone: when it arrived.
     kept: Option<Timestamp>,
+    /// How many bytes a record of it may have.
+    largest_record: Option<usize>,
     /// What Kinesis's clock showed, and when.
     time: Option<(Timestamp, Instant)>,
     /// When it was asked.
@@ -45,7 +47,8 @@ impl LastDescription {
         let retention = retention(&identity, description, now);
         let retention = retention.map(|kept| (kept.lasts, now.since(kept.gone)));
         let time = description.server_time.map(|time| (time, asked));
-        Self { identity, retention, kept: None, time, asked: Some(asked) }
+        let largest_record = description.largest_record;
+        Self { identity, retention, kept: None, largest_record, time, asked: Some(asked) }
     }
 
     /// How long ago it was asked.
@@ -121,6 +124,11 @@ impl OpenStream {
     /// When the stream was created, if it told.
     pub(crate) fn created_at(&self) -> Option<Timestamp> {
         self.last().identity.created_at
+    }
+
+    /// How many bytes a record of the stream may have, if it told.
+    pub(crate) fn largest_record(&self) -> Option<usize> {
+        self.last().largest_record
     }
 
     /// Kinesis's clock, or `else_now` where it did not tell. It is never ahead of the true one: its

@@ -6,6 +6,7 @@ mod troubles;
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -27,6 +28,9 @@ use crate::record::{HashRange, Record, SequenceNumber};
 use crate::stream::bound::{PageBound, PageBytes};
 use crate::stream::{Consumer, Onward, Opening, Pages, Retrieved, SourceError};
 use crate::time::Timestamp;
+
+/// A page that is due within this time counts as on its way: a shard serves five calls a second.
+const NEXT_CALL: Duration = Duration::from_millis(200);
 
 /// Why a reader ended.
 #[derive(Debug)]
@@ -132,7 +136,7 @@ impl Reader {
         ReaderState {
             sieve,
             began: self.opened.now(self.context.store.now()),
-            share: self.context.budget.share(stream.name()),
+            share: self.context.budget.share(stream.name(), self.opened.largest_record()),
             limit: 0,
             called: Instant::now(),
             behind_ms: None,
@@ -237,7 +241,7 @@ impl Reader {
         let total = entries.iter().map(Entry::size).sum();
         let left = reservation.settle(self.page_cost().of(PageBytes { total, ..size }));
         let room = if state.has_more { left } else { usize::MAX };
-        let more_coming = more.is_some_and(|at| at <= Instant::now());
+        let more_coming = more.is_some_and(|at| at <= Instant::now() + NEXT_CALL);
         self.lanes.send(entries, behind_ms, more_coming, room, reservation);
         if is_over {
             return Ok(Some(ReadEnd::Until { goes_on: false }));

@@ -102,7 +102,7 @@ async fn sixteen_shards_with_pages_of_10_mib_are_read_with_64_mib() {
     let summary = broker.run(scene.once()).await.unwrap();
     assert_eq!(summary.records, 16 * 30);
     let largest = source.reads().iter().filter_map(|read| read.bytes).max();
-    assert!(largest <= Some(4 * MIB), "no page takes it all: {largest:?}");
+    assert!(largest <= Some(64 * MIB / 8), "no page takes more than an eighth: {largest:?}");
 }
 
 /// Whoever is stuck, the others go on.
@@ -161,7 +161,7 @@ async fn stuck_shards_of_records_of_10_mib_do_not_keep_small_records_from_being_
 /// A record may have 10 MiB, unless the stream says that it has less.
 #[tokio::test(start_paused = true)]
 async fn the_first_page_has_room_for_the_largest_record_of_its_stream() {
-    for (largest, expected) in [(None, 1), (Some(MIB), 2)] {
+    for (largest, expected) in [(None, 1), (Some(MIB), 4)] {
         let scene = stream(&[(1, 10)]);
         largest.into_iter().for_each(|bytes| scene.stream.set_largest_record(bytes));
         let source = service(&scene);
@@ -178,17 +178,20 @@ async fn a_shard_that_others_leave_no_memory_for_is_told() {
     let warnings = Warnings::listen();
     let scene = stream(&[(1, 10 * MIB); 2]);
     let counts = Counts::default();
-    let broker = service(&scene).broker(&scene).read_ahead(40 * MIB);
+    let broker = service(&scene).broker(&scene).read_ahead(16 * MIB);
     let broker = broker.subscribe(horizon(), stuck_on(&scene, &counts, 0..2, true));
     let look = async {
         tokio::time::sleep(secs(30)).await;
         warnings.assert_none();
         tokio::time::sleep(secs(60)).await;
-        assert!(warnings.text().contains("takes all the memory"), "{}", warnings.text());
+        assert!(warnings.text().contains("filled the read-ahead buffer"), "{}", warnings.text());
     };
     let (result, ()) = tokio::join!(broker.run(Run::lasting(secs(300))), look);
     let error = result.unwrap_err().to_string();
-    assert!(error.contains("did not finish") && error.contains("takes all the memory"), "{error}");
+    assert!(
+        error.contains("did not finish") && error.contains("filled the read-ahead buffer"),
+        "{error}"
+    );
 }
 
 /// The causes of what a run has failed on.
@@ -202,7 +205,7 @@ fn causes(result: Result<Summary, Error>) -> Vec<Cause> {
 async fn what_kept_a_shard_from_being_read_is_the_cause() {
     let lasting = || Run::lasting(secs(300));
     let scene = stream(&[(1, 10 * MIB); 2]);
-    let broker = service(&scene).broker(&scene).read_ahead(40 * MIB);
+    let broker = service(&scene).broker(&scene).read_ahead(16 * MIB);
     let broker = broker.subscribe(horizon(), stuck_on(&scene, &Counts::default(), 0..2, true));
     let found = causes(broker.run(lasting()).await);
     assert!(found.contains(&Cause::NoMemory), "{found:?}");
@@ -227,10 +230,11 @@ async fn a_call_that_failed_once_is_no_error_while_there_is_no_memory_for_the_ne
     for kind in [SourceErrorKind::Throttled, SourceErrorKind::Unavailable] {
         let scene = stream(&[(1, 10 * MIB); 2]);
         let source = refusing(&scene, move |n| (n == 0).then_some(kind));
-        let broker = source.broker(&scene).read_ahead(40 * MIB);
+        let broker = source.broker(&scene).read_ahead(16 * MIB);
         let broker = broker.subscribe(horizon(), slow(Duration::from_millis(9_800)));
         let summary = broker.run(Run::lasting(secs(12))).await.unwrap();
-        assert_eq!((summary.records, source.reads().len()), (1, 2), "{kind:?}");
+        let reads = source.reads().len();
+        assert_eq!((summary.records, reads), (1, 3), "{kind:?}: failed, kept and discarded");
     }
 }
 
@@ -239,10 +243,63 @@ async fn a_call_that_failed_once_is_no_error_while_there_is_no_memory_for_the_ne
 async fn no_page_is_asked_for_with_an_iterator_that_grew_old_while_there_was_no_memory() {
     let scene = stream(&[(3, 10 * MIB); 2]);
     let source = service(&scene);
-    let broker = source.broker(&scene).read_ahead(40 * MIB).subscribe(horizon(), slow(secs(400)));
+    let broker = source.broker(&scene).read_ahead(16 * MIB).subscribe(horizon(), slow(secs(400)));
     let summary = broker.run(Run::lasting(secs(3_600))).await.unwrap();
     assert_eq!(summary.records, 6);
     assert!(source.reads().iter().all(|read| read.bytes.is_some()), "{:?}", source.reads());
+}
+
+/// Small records, and then large ones: the estimate is wrong, and the shards are closed.
+#[tokio::test(start_paused = true)]
+async fn pages_that_are_larger_than_expected_lose_and_repeat_nothing() {
+    let scene = stream(&[(20, 200); 16]);
+    let large = Bytes::from(vec![b'.'; 480_000]);
+    for shard in 0..16 {
+        for _ in 0..16 {
+            scene.stream.put(&scene.shard(shard), "key", large.clone()).expect("it is open");
+        }
+        scene.stream.split(&scene.shard(shard));
+    }
+    let (source, counts) = (service(&scene), Counts::default());
+    let broker = source.broker(&scene).read_ahead(16 * MIB);
+    let broker = broker.subscribe(horizon(), stuck_on(&scene, &counts, 0..0, true));
+    assert_eq!(broker.run(scene.once()).await.unwrap().records, 16 * 36);
+    let served: usize = source.reads().iter().filter_map(|read| read.bytes).sum();
+    assert!(served > 16 * 17 * 480_000, "the last pages of closed shards were truncated");
+    for shard in 0..16 {
+        assert_eq!(counts.of(&scene.shard(shard)), 36);
+        assert_eq!(scene.table.checkpoint(&scene.shard(shard)).await.as_deref(), Some("SHARD_END"));
+    }
+}
+
+/// §within-the-limits: from the first call, and a burst after silence takes one.
+#[tokio::test(start_paused = true)]
+async fn reads_keep_to_five_calls_a_second_unless_pacing_is_off() {
+    for is_paced in [true, false] {
+        let scene = stream(&[(50, 10)]);
+        let source = service(&scene).pages_of(5);
+        let subscription = horizon().pace_reads(is_paced);
+        source
+            .broker(&scene)
+            .subscribe(subscription, slow(secs(0)))
+            .run(scene.once())
+            .await
+            .unwrap();
+        let reads = source.reads();
+        let shortest = reads.windows(2).map(|pair| pair[1].at - pair[0].at).min().unwrap();
+        assert_eq!(shortest >= Duration::from_millis(200), is_paced, "{shortest:?}");
+    }
+
+    let scene = stream(&[(0, 0)]);
+    let source = service(&scene);
+    let broker = source.broker(&scene).read_ahead(57 * MIB).subscribe(horizon(), slow(secs(0)));
+    let burst = async {
+        tokio::time::sleep(secs(10)).await;
+        scene.put(&scene.shard(0), 0..500);
+    };
+    let (summary, ()) = tokio::join!(broker.run(Run::lasting(secs(30))), burst);
+    assert_eq!(summary.unwrap().records, 500);
+    assert_eq!(source.reads().iter().filter(|read| read.bytes > Some(0)).count(), 1);
 }
 
 /// Over all runs of the process.

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
 use super::{Reader, ReaderState};
@@ -54,19 +55,37 @@ impl Reader {
         note(state, SourceError::new(SourceErrorKind::Unavailable, text), StallKind::Fault);
     }
 
-    /// Waits until a page is wanted, for memory for it, and for this shard's turn at the CPU. Logs it if other shards
-    /// keep all the memory.
+    /// Waits until a page is wanted, for memory for it, and for this shard's turn at the CPU.
     pub(super) async fn room(&self, state: &mut ReaderState) -> (Reservation, Option<Permit>) {
-        // What went wrong before is not tried again meanwhile: it does not last for as long.
+        // An earlier failure is not retried meanwhile, so this time does not count towards its duration.
         let (before, began) = (state.stall.take(), Instant::now());
         self.lanes.wanted().await;
+        let reservation = self.memory(state).await;
         let expected = (state.has_read && !state.has_more).then_some(state.last_page.1);
+        let mut turn = pin!(self.context.capacity.admit_page(expected));
+        let room = match turn.as_mut().now_or_never() {
+            Some(permit) => (reservation, permit),
+            None => {
+                // The shards ahead may need this memory, or the permit of a batch that waits for this page.
+                drop(reservation);
+                self.lanes.coming(false);
+                let permit = turn.await;
+                (self.memory(state).await, permit)
+            }
+        };
+        state.stall =
+            before.map(|before| Stall { since: before.since + began.elapsed(), ..before });
+        room
+    }
+
+    /// Waits for memory for one record, and logs it if other shards keep all of it.
+    async fn memory(&self, state: &mut ReaderState) -> Reservation {
         let (ReaderState { share, stall, logged, .. }, cost) = (state, self.page_cost());
         let mut room = pin!(share.room(&cost, || self.lanes.no_room()));
-        let granted = loop {
+        let reservation = loop {
             tokio::select! {
                 biased;
-                granted = &mut room => break granted,
+                reservation = &mut room => break reservation,
                 () = sleep(LASTING) => {}
             }
             if !share.holds_nothing() {
@@ -85,10 +104,7 @@ impl Reader {
             *stall = Some(Stall { since, what, kind: StallKind::Memory });
         };
         *stall = None;
-        let permit = self.context.capacity.admit_page(expected).await;
-        let later = |before: Stall| Stall { since: before.since + began.elapsed(), ..before };
-        *stall = before.map(later);
-        (granted, permit)
+        reservation
     }
 
     /// What kept the run from getting on, though pages came.

@@ -131,7 +131,7 @@ async fn a_batch_does_not_wait_for_a_page_that_is_not_on_its_way() {
     let after = batches.lock().unwrap()[0].1 - began;
     let call = Duration::from_millis(700);
     assert!((call..secs(1)).contains(&after), "as long as the call: {after:?}");
-    assert_eq!(sizes(&batches), [1, 9]);
+    assert_eq!(sizes(&batches), [4, 6]);
 
     // At a part of the budget each call comes after a pause: nobody waits for that.
     let scene = waiting(10);
@@ -144,7 +144,7 @@ async fn a_batch_does_not_wait_for_a_page_that_is_not_on_its_way() {
     let subscription = Subscription::new(name()).start_at(Position::TrimHorizon).read_share(0.1);
     let broker = Scripted::new(&scene).pages_of(4).broker(&scene).subscribe(subscription, handler);
     broker.run(Run::lasting(secs(60))).await.unwrap();
-    assert_eq!(sizes(&batches), [1, 4, 4, 1]);
+    assert_eq!(sizes(&batches), [4, 4, 2]);
 }
 
 /// A backlog of half a minute, of which a filter takes one record in each page, or only the first.
@@ -177,7 +177,8 @@ async fn what_a_filter_has_chosen_does_not_wait_for_the_end_of_the_backlog() {
         };
         let subscription = Subscription::new(name()).start_at(Position::TrimHorizon);
         let filter = Filter::parse(r#"{"partitionKey": ["chosen"]}"#).unwrap();
-        let broker = service.broker(&scene).subscribe(subscription.filter(filter), handler);
+        let subscription = subscription.filter(filter).pace_reads(false);
+        let broker = service.broker(&scene).subscribe(subscription, handler);
         broker.run(scene.once()).await.unwrap();
         let waited = waited.lock().unwrap();
         assert_eq!(waited.len(), 30_000_usize.div_ceil(each));

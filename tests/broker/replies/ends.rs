@@ -38,7 +38,7 @@ async fn an_open_shard_does_not_end_with_a_reply_without_an_iterator() {
         for at in 0..4 {
             let (scene, shard) = ten();
             let service = Scripted::new(&scene)
-                .pages_of(4)
+                .pages_of(3)
                 .replying(move |asked, page| Ok(if asked.n == at { change(page) } else { page }));
             let broker = service.noting(&scene);
             let later = async {
@@ -316,7 +316,7 @@ async fn a_page_that_repeats_for_ever_makes_no_storm() {
         Ok(Page { next: Some(format!("{}#{}", asked.iterator, asked.n)), ..stale.clone() })
     });
     service.noting(&scene).run(Run::lasting(secs(30))).await.unwrap();
-    assert_eq!(scene.notes.all(), ["0"]);
+    assert_eq!(scene.notes.all(), in_order(0..4));
     assert!(service.calls("records") < 5 * 30, "{}", service.calls("records"));
 }
 
