@@ -23,6 +23,9 @@ PRICES = {
 METRICS, ALARM_METRICS = 21, 12
 RENEWAL, LOOK, MARGIN = 3, 30, 5
 
+# From the sizing table in docs/capacity.md.
+SHARDS_PER_128_MB = 60
+
 # Seconds between reads of the stream's row, and of a row that another run holds (when the expiry last seen has come).
 PAUSE_LOOK, EXPIRY_LOOK = 4.5, 9
 
@@ -32,17 +35,26 @@ class Stack:
     """One stream and its schedule. Times are in seconds, memory is in MB."""
 
     shards: int = 1
-    memory: int = 128
+    memory: int = 0
     every: int = 60
     timeout: int = 900
     relay: int = 130
     max_shards: int = 0
 
     def __post_init__(self):
-        if min(self.shards, self.memory, self.every, self.timeout) <= 0 or min(self.relay, self.max_shards) < 0:
-            raise ValueError("--relay and --max-shards may be 0; all else must be positive")
+        if min(self.shards, self.every, self.timeout) <= 0 or min(self.memory, self.relay, self.max_shards) < 0:
+            raise ValueError("--memory, --relay and --max-shards may be 0; all else must be positive")
         if self.relay and not self.every <= self.relay < self.timeout:
             raise ValueError("a relay needs every <= relay < timeout; for other schedules give --relay 0")
+        least = self.least_memory()
+        if 0 < self.memory < least:
+            raise ValueError(f"a run needs about {least} MB to poll its shards on time; see docs/capacity.md")
+        object.__setattr__(self, "memory", self.memory or least)
+
+    def least_memory(self) -> int:
+        """The memory in MB that gives one run the CPU for its shards, if they are quiet."""
+        shards = min(self.shards, self.max_shards or self.shards) if self.relay else self.shards / max(self.runs()[0], 1)
+        return min(128 * math.ceil(shards / SHARDS_PER_128_MB), 10240)
 
     def runs(self):
         """How many runs are alive on average; how often in a month a shard changes hands, and a run joins another."""
@@ -84,7 +96,7 @@ class Stack:
 
 OPTIONS = {
     "shards": "open shards of the stream",
-    "memory": "the function's memory in MB",
+    "memory": "the function's memory in MB, 0 for the least that quiet shards need",
     "every": "seconds between ticks",
     "timeout": "the function's timeout in seconds; for a job that ends when caught up, how long it takes",
     "relay": "RelayMs in seconds, 0 for off",

@@ -178,7 +178,8 @@ export interface LeaseholdParameters {
   /**
    * Concurrent executions set aside for the function, which is also the most it can run at once. 0 reserves
    * nothing, which is right for a new account with a small quota. A relay needs 5: one that works, and up to four
-   * that stand by where ticks come late.
+   * that stand by where ticks come late. Multiply that if the shards need several runs (more than two for each MB
+   * of memory).
    * @default 0
    */
   readonly reservedConcurrency?: number;

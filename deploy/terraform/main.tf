@@ -117,7 +117,7 @@ resource "aws_lambda_function" "function" {
 
     precondition {
       condition     = var.runs_per_tick == 1 || (var.relay_ms == "off" || var.max_shards != 0)
-      error_message = "One run of a relay takes all shards. runs_per_tick above 1 needs max_shards, or relay_ms=off."
+      error_message = "One run of a relay takes all the shards it can. runs_per_tick above 1 needs max_shards, or relay_ms=off."
     }
   }
 }

@@ -393,7 +393,7 @@ variable "memory_size" {
 }
 
 variable "reserved_concurrency" {
-  description = "Concurrent executions set aside for the function, which is also the most it can run at once. 0 reserves nothing, which is right for a new account with a small quota. A relay needs 5: one that works, and up to four that stand by where ticks come late."
+  description = "Concurrent executions set aside for the function, which is also the most it can run at once. 0 reserves nothing, which is right for a new account with a small quota. A relay needs 5: one that works, and up to four that stand by where ticks come late. Multiply that if the shards need several runs (more than two for each MB of memory)."
   type        = number
   nullable    = false
   default     = 0

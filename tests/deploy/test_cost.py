@@ -11,13 +11,13 @@ import cost
 
 SHARDS = (1, 10, 100)
 SCHEDULES = {
-    "**Relay, 128 MB (the default)**": {},
+    "**Relay (the default)**": {},
     "Relay, 512 MB": {"memory": 512},
     "Relay, 1,769 MB (one vCPU)": {"memory": 1769},
-    "Relay, 128 MB, 25 shards per run": {"max_shards": 25},
-    "Balanced, timeout 130 s, 128 MB": {"relay": 0, "timeout": 130},
-    "Hourly job of 1 minute, 128 MB": {"relay": 0, "every": 3600, "timeout": 60},
-    "Nightly job of 10 minutes, 128 MB": {"relay": 0, "every": 86400, "timeout": 600},
+    "Relay, 25 shards per run": {"max_shards": 25},
+    "Balanced, timeout 130 s": {"relay": 0, "timeout": 130},
+    "Hourly job of 1 minute": {"relay": 0, "every": 3600, "timeout": 60},
+    "Nightly job of 10 minutes": {"relay": 0, "every": 86400, "timeout": 600},
 }
 
 
@@ -54,7 +54,7 @@ class Cost(unittest.TestCase):
         rule = re.search(r"([\d.]+) \+ ([\d.]+) × memory / 128 MB \+ ([\d.]+) × shards", text("docs/cost.md"))
         fixed, per_128_mb, per_shard = map(float, rule.groups())
         for shards in SHARDS:
-            for memory in (128, 1024):
+            for memory in (cost.Stack(shards).memory, 1024):
                 estimate = fixed + per_128_mb * memory / 128 + per_shard * shards
                 self.assertAlmostEqual(estimate / cost.Stack(shards, memory).total(), 1, delta=0.02)
 
@@ -85,6 +85,6 @@ class Cost(unittest.TestCase):
         self.assert_says("src/sharing/plan.rs", f"LOOK_SLOW: Duration = Duration::from_secs({cost.LOOK})")
 
     def test_a_schedule_that_the_formula_does_not_cover_is_refused(self):
-        for given in ({"shards": 0}, {"max_shards": -1}, {"every": 3600}, {"timeout": 60}):
+        for given in ({"shards": 0}, {"max_shards": -1}, {"every": 3600}, {"timeout": 60}, {"shards": 100, "memory": 128}):
             with self.subTest(given), self.assertRaises(ValueError):
                 cost.Stack(**given)
