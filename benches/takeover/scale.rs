@@ -31,6 +31,8 @@ async fn world() -> World {
 fn counting(world: &World) -> Builder {
     world
         .function(real::binary(), STREAM, TABLE)
+        // A run holds two leases for each MB.
+        .memory_mb(1_024)
         // Straight to the stream: only the table's calls are counted.
         .env("AWS_ENDPOINT_URL_KINESIS", world.kinesis.url())
         .env("LEASEHOLD_HANDLER", "count")

@@ -13,7 +13,7 @@ use super::{Capacity, CpuSpan, Quota};
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// What limits a run, and the memory in MB that would be enough.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bottleneck {
     Cpu { percent: u64, needed_mb: u32 },
     Memory { needed_mb: u32 },
@@ -22,20 +22,25 @@ enum Bottleneck {
 impl Capacity {
     /// Watches a run, and never returns. `shortfall` says by what factor the read-ahead budget is too small, if it is.
     pub(crate) async fn monitor(&self, shortfall: impl Fn() -> Option<f64>) -> Infallible {
-        let Some(quota) = &self.0 else { return pending().await };
-        let (mut cpu, mut was_limited) = (CpuSpan::start(&quota.cpu), false);
-        loop {
-            sleep(PERIOD).await;
-            match quota.bottleneck(cpu.lap().unwrap_or(0), shortfall()) {
-                Some(bottleneck) if was_limited => break warn(quota.memory_mb, bottleneck),
-                found => was_limited = found.is_some(),
-            }
+        if let Some(quota) = &self.0 {
+            warn(quota.memory_mb, quota.lasting_bottleneck(shortfall).await);
         }
         pending().await
     }
 }
 
 impl Quota {
+    async fn lasting_bottleneck(&self, shortfall: impl Fn() -> Option<f64>) -> Bottleneck {
+        let (mut cpu, mut was_limited) = (CpuSpan::start(&self.cpu), false);
+        loop {
+            sleep(PERIOD).await;
+            match self.bottleneck(cpu.lap().unwrap_or(0), shortfall()) {
+                Some(bottleneck) if was_limited => return bottleneck,
+                found => was_limited = found.is_some(),
+            }
+        }
+    }
+
     fn bottleneck(&self, percent: u64, shortfall: Option<f64>) -> Option<Bottleneck> {
         let demand = std::mem::take(&mut *self.demand());
         if advice::is_cpu_limited(percent) {
@@ -74,5 +79,38 @@ fn warn(memory_mb: u32, bottleneck: Bottleneck) {
             "memory is the limit: shards are waiting for room for their next record; raise MemorySize \
              from {memory_mb} to {needed_mb} MB, or check for stalled handlers"
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+    use crate::capacity::MB_PER_VCPU;
+
+    /// What limits a 128 MB function that uses `percent` of its quota for the first `busy_secs`.
+    async fn bottleneck(
+        percent: u32,
+        busy_secs: u64,
+        shortfall: Option<f64>,
+    ) -> Option<Bottleneck> {
+        let began = Instant::now();
+        let busy = move || began.elapsed().min(Duration::from_secs(busy_secs));
+        let used = move || busy() * percent * 128 / (100 * MB_PER_VCPU);
+        let quota = Capacity::measured_by(128, Box::new(used)).0.unwrap();
+        timeout(10 * PERIOD, quota.lasting_bottleneck(|| shortfall)).await.ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_lasting_limit_is_reported() {
+        let cpu = Bottleneck::Cpu { percent: 100, needed_mb: 192 };
+        assert_eq!(bottleneck(100, 900, None).await, Some(cpu));
+        assert_eq!(bottleneck(100, 900, Some(3.0)).await, Some(cpu), "memory waits for the CPU");
+        let memory = Bottleneck::Memory { needed_mb: 448 };
+        assert_eq!(bottleneck(20, 900, Some(3.0)).await, Some(memory));
+        assert_eq!(bottleneck(100, 12, None).await, None, "a busy start");
+        assert_eq!(bottleneck(70, 900, None).await, None);
+        assert_eq!(bottleneck(500, 900, None).await, None, "no quota is enforced");
     }
 }

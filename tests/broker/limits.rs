@@ -401,3 +401,14 @@ async fn renewals_that_hang_cost_no_lease() {
     let summary = scene.noting(Position::TrimHorizon).run(Run::lasting(secs(60))).await.unwrap();
     assert_eq!((summary.records, summary.lost), (10, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_lease_is_a_warning() {
+    let (warnings, scene) = (Warnings::listen(), Scene::new(1));
+    scene.table.fail(
+        |_, change| if is_renewal(change) { Fate::LoseReply(secs(3_600)) } else { Fate::Pass },
+    );
+    let run = scene.noting(Position::TrimHorizon).run(Run::lasting(secs(14))).await;
+    assert_eq!(run.unwrap().lost, 1);
+    assert!(warnings.text().contains("no renewal was applied"), "{}", warnings.text());
+}

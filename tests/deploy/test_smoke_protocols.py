@@ -15,7 +15,8 @@ class Protocols(unittest.TestCase):
         table = {"message": protocols.MESSAGE, "host": "dynamodb", "protocol": "HTTP/1.1"}
         self.assertEqual(
             protocols.describe([kinesis, {"handled": []}, table, kinesis])[1:],
-            ["  dynamodb  HTTP/1.1", "  kinesis   HTTP/2, at most 5 streams per connection"])
+            ["  dynamodb  HTTP/1.1", "  kinesis   HTTP/2, at most 5 streams per connection"],
+        )
 
     def test_a_log_without_the_line_is_reported(self) -> None:
         self.assertIn("no TLS connection", protocols.describe([])[1])

@@ -49,8 +49,11 @@ impl Coordinator {
         }
         self.wanted = take.into_iter();
         self.take_wanted();
-        let allowed = self.context.run.max_shards.map_or(usize::MAX, usize::from);
-        self.leases.warn_if_limited(shards.min(allowed));
+        // A run that only catches up releases shards as it goes, and takes the others itself.
+        if !self.context.run.stop_when_caught_up {
+            let allowed = self.context.run.max_shards.map_or(usize::MAX, usize::from);
+            self.leases.warn_if_limited(shards.min(allowed));
+        }
         // What did not fit is planned for as soon as a take has come back.
         if !self.wanted.as_slice().is_empty() { Step::Wait } else { next }
     }

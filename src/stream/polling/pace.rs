@@ -111,7 +111,9 @@ impl Pace {
             return called + interval;
         }
         let earliest = called + self.time_for(page.bytes).min(interval);
-        self.ticks.nearest(called + interval, self.poll).max(earliest)
+        // At most a second, and a whole number of them in the interval.
+        let tick = self.poll / self.poll.as_secs_f64().ceil() as u32;
+        self.ticks.nearest(called + interval, tick).max(earliest)
     }
 
     /// The time in which a shard serves so many bytes.
