@@ -17,9 +17,11 @@ use super::lock;
 /// As much as rustls accepts in one write.
 const WRITE_SIZE: usize = 64 * 1024;
 
+type WriteBuffer = BufWriter<TokioIo<Box<dyn Transport>>>;
+
 /// A transport that sends what is written to it when its buffer is full, or on [`Corked::poll_uncork`].
 #[derive(Clone)]
-pub(super) struct Corked(Arc<Mutex<BufWriter<TokioIo<Box<dyn Transport>>>>>);
+pub(super) struct Corked(Arc<Mutex<WriteBuffer>>);
 
 impl Corked {
     pub(super) fn new(transport: Box<dyn Transport>) -> Self {
