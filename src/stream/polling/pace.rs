@@ -132,10 +132,7 @@ impl Pace {
             return if hurries { self.calls } else { self.poll.max(self.calls) };
         }
         let keeps = self.keeps();
-        let by_bytes = match keeps || page.bytes > BYTES_PER_SECOND {
-            true => self.time_for(page.bytes),
-            false => Duration::ZERO,
-        };
+        let by_bytes = if keeps { self.time_for(page.bytes) } else { Duration::ZERO };
         let by_calls = match page.is_at_tip() {
             true if !self.ends_at_tip => self.poll.max(self.calls),
             // Nearly always the next page is empty. If not, the stream is busy at its tip.
@@ -223,8 +220,10 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_ten_mebibytes_is_followed_by_five_seconds() {
+    fn a_page_of_ten_mebibytes_is_followed_by_five_seconds_once_reads_are_paced() {
         let pace = unpaced(POLL, 1.0, false);
+        assert_eq!(pace.interval(page(10, 10 << 20, Some(9))), Duration::ZERO);
+        pace.refused();
         assert_eq!(pace.interval(page(10, 10 << 20, Some(9))), Duration::from_secs(5));
     }
 
@@ -239,8 +238,8 @@ mod tests {
             "as much as is served"
         );
         let second = Duration::from_secs(1);
-        assert_eq!(quick.interval(page(3, 4 << 20, Some(0))), 2 * second, "more than is served");
         quick.refused();
+        assert_eq!(quick.interval(page(3, 4 << 20, Some(0))), 2 * second, "more than is served");
         assert_eq!(quick.interval(page(3, 2 << 20, Some(0))), second);
     }
 
