@@ -8,10 +8,10 @@ use aws_config::SdkConfig;
 use aws_config::identity::IdentityCache;
 
 use crate::broker::Broker;
-use crate::budget::Budget;
-use crate::capacity::Capacity;
 use crate::config::Config;
 use crate::destination;
+use crate::engine::budget::Budget;
+use crate::engine::capacity::Capacity;
 use crate::error::Error;
 use crate::handler::Handler;
 use crate::lease::{DynamoLeaseStore, LeaseStore, MemoryLeaseStore};

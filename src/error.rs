@@ -1,8 +1,10 @@
 //! What a broker or a function can fail with.
 
+pub(crate) mod problem;
+
 use crate::destination::DestinationError;
+use crate::error::problem::{Failure, texts};
 use crate::limit::ConfigError;
-use crate::problem::{Failure, texts};
 use crate::stream::StreamName;
 use crate::summary::Summary;
 use crate::words::{ONE_ERROR, cut};

@@ -107,15 +107,13 @@
 mod aws;
 mod backoff;
 mod broker;
-mod budget;
-mod capacity;
 #[cfg(feature = "cli")]
 pub mod cli;
 #[cfg(feature = "environment")]
 pub mod config;
-mod context;
 mod counters;
 pub mod destination;
+mod engine;
 #[cfg(feature = "environment")]
 mod environment;
 mod error;
@@ -128,10 +126,8 @@ mod filter;
 #[cfg(test)]
 mod generated;
 pub mod handler;
-mod handling;
 #[cfg(feature = "json")]
 mod json;
-mod keeping;
 #[cfg(feature = "lambda")]
 pub mod lambda;
 pub mod lease;
@@ -141,24 +137,18 @@ mod metrics;
 mod operator;
 mod panics;
 mod position;
-mod problem;
-mod reading;
 mod record;
 mod run;
 #[cfg(feature = "aws")]
 pub mod sdk;
-mod sharing;
 #[cfg(any(feature = "lambda", feature = "cli"))]
 mod signals;
 mod spans;
 pub mod stream;
 mod subscription;
 mod summary;
-mod suspects;
 pub mod time;
-mod visits;
 mod words;
-mod worker;
 
 // What stands in signatures here, so that nobody has to guess a version.
 pub use async_trait::async_trait;
@@ -173,6 +163,7 @@ pub use destination::{Destination, Discard};
 #[cfg(feature = "environment")]
 pub use environment::Environment;
 pub use error::Error;
+pub use error::problem::{Cause, Failure, Problem};
 #[cfg(feature = "json")]
 pub use filter::{Filter, FilterError};
 #[cfg(feature = "esm")]
@@ -185,7 +176,6 @@ pub use limit::ConfigError;
 pub use metrics::{Metric, StreamMetrics};
 pub use panics::Panicked;
 pub use position::{OnGap, Position};
-pub use problem::{Cause, Failure, Problem};
 #[cfg(any(test, feature = "test-util"))]
 pub use record::Aggregate;
 pub use record::{HashRange, NotAHashRange, NotASequenceNumber, Record, SequenceNumber};

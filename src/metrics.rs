@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 #[cfg(feature = "json")]
 use serde_json::json;
 
-use crate::capacity::CpuSpan;
 use crate::counters::{Counters, counted};
+use crate::engine::capacity::CpuSpan;
 #[cfg(feature = "json")]
 use crate::time::Timestamp;
 

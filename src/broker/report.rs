@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::counters::Counters;
+use crate::engine::coordinator::StreamReport;
 use crate::error::Error;
+use crate::error::problem::Failure;
 use crate::lease::OwnerId;
-use crate::problem::Failure;
 use crate::run::Run;
-use crate::sharing::StreamReport;
 use crate::summary::{Outcome, Reason, ShardSummary, Summary};
 
 /// The summary of a run over these streams.

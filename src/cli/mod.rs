@@ -5,11 +5,13 @@
 mod args;
 mod check;
 mod commands;
+mod dispatch;
 mod redrive;
 mod session;
 mod status;
 mod text;
 mod timeline;
+mod top;
 mod watch;
 
 use std::io::{Write, stdout};
@@ -18,8 +20,7 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 
-use self::args::{Arguments, Command, GlobalArguments, StreamCommand};
-use self::session::Session;
+use self::top::{Arguments, Command};
 use crate::operator::{Exit, ToolError};
 
 /// Runs the tool with the arguments of this process, and returns its exit code.
@@ -58,10 +59,10 @@ fn run(arguments: Arguments) -> Result<(), ToolError> {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime = runtime
                 .map_err(|error| ToolError::new(Exit::Failed, format!("cannot start: {error}")))?;
-            runtime.block_on(on_stream(&arguments.global, command))
+            runtime.block_on(dispatch::on_stream(&arguments.global, command))
         }
         Command::Timeline(options) => {
-            timeline::run(args::timeline_streams(&arguments.global)?, options)
+            timeline::run(top::timeline_streams(&arguments.global)?, options)
         }
         Command::Completions { shell } => {
             // It would panic on a closed pipe.
@@ -76,28 +77,5 @@ fn run(arguments: Arguments) -> Result<(), ToolError> {
             std::fs::create_dir_all(&directory)?;
             Ok(clap_mangen::generate_to(Arguments::command(), directory)?)
         }
-    }
-}
-
-async fn on_stream(global: &GlobalArguments, command: StreamCommand) -> Result<(), ToolError> {
-    let handler = match &command {
-        StreamCommand::Redrive(arguments) => &arguments.handler,
-        StreamCommand::Check { handler, .. } => handler,
-        _ => &None,
-    };
-    let session = &Session::open(global, handler).await?;
-    match command {
-        StreamCommand::Status(arguments) => watch::status(session, &arguments).await,
-        StreamCommand::Pause { wait, timeout } => {
-            commands::pause(session, wait.then_some(timeout)).await
-        }
-        StreamCommand::Resume { force } => commands::resume(session, force).await,
-        StreamCommand::Reset(arguments) => commands::reset(session, arguments).await,
-        StreamCommand::Release(arguments) => commands::release(session, arguments).await,
-        StreamCommand::Parked { release } => commands::parked(session, release).await,
-        StreamCommand::Redrive(arguments) => redrive::run(session, global, arguments).await,
-        StreamCommand::Import(arguments) => commands::import(session, arguments).await,
-        StreamCommand::Clean { apply } => commands::clean(session, apply).await,
-        StreamCommand::Check { on_failure, .. } => check::run(session, on_failure).await,
     }
 }

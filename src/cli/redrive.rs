@@ -5,9 +5,10 @@ use std::path::Path;
 
 use tokio_util::sync::CancellationToken;
 
-use super::args::{GlobalArguments, RedriveArguments};
+use super::args::RedriveArguments;
 use super::session::Session;
 use super::text::{count, progress, say, say_table};
+use super::top::GlobalArguments;
 use crate::config::HandlerSetting;
 use crate::handler::JsonlOutput;
 use crate::operator::redrive::{Redrive, StoredBatch, Worklist};

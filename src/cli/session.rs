@@ -8,8 +8,8 @@ use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_smithy_types::retry::RetryConfig;
 use aws_smithy_types::timeout::TimeoutConfig;
 
-use super::args::GlobalArguments;
 use super::text::progress;
+use super::top::GlobalArguments;
 use crate::config::{FunctionConfig, HandlerSetting};
 use crate::destination::{DestinationArn, OnFailure};
 use crate::environment::credentials::with_credentials;

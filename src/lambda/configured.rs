@@ -4,8 +4,8 @@ use std::future::ready;
 
 use super::{Function, serve_function};
 use crate::broker::handlers::runtime_with_one_thread;
-use crate::capacity::MB_PER_VCPU;
 use crate::config::FunctionConfig;
+use crate::engine::capacity::MB_PER_VCPU;
 use crate::environment::Environment;
 use crate::error::Error;
 

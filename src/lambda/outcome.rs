@@ -4,7 +4,7 @@ use lambda_runtime::Diagnostic;
 use serde_json::Value;
 
 use crate::error::Error;
-use crate::problem::Problem;
+use crate::error::problem::Problem;
 use crate::summary::{Outcome, ShardSummary, Summary};
 use crate::words::{ONE_NAME, WHOLE_ERROR, cut, cut_in_json, in_json};
 
@@ -125,7 +125,7 @@ fn size(value: &impl serde::Serialize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::problem::Cause;
+    use crate::error::problem::Cause;
     use crate::summary::Reason;
 
     fn shard(index: usize, outcome: Outcome, error: Option<&str>) -> ShardSummary {

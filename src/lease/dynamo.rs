@@ -32,7 +32,7 @@ use self::offset::ServerOffset;
 use super::load::load_edit;
 use super::{Attributes, Change, Condition, LeaseKey, LeaseStore, Row, StoreError, Update};
 use crate::aws::{DateSeen, DateWatch, Keys, SdkFailure, no_retries, region_text, timeouts};
-use crate::capacity::Capacity;
+use crate::engine::capacity::Capacity;
 use crate::time::{Moment, SharedClock, SystemClock, Timestamp};
 
 /// The time that a call may take. One attempt each: whoever holds a lease tries again by itself.

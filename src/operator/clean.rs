@@ -6,8 +6,8 @@ use tokio::time::sleep;
 
 use super::survey::Survey;
 use super::{Operator, ToolError};
+use crate::engine::coordinator::lineage::Rows;
 use crate::lease::{LeaseKey, Row};
-use crate::sharing::lineage::Rows;
 
 /// A listing may lag behind by seconds: two that lie further apart confirm each other.
 pub(super) const BETWEEN_LISTINGS: Duration = Duration::from_secs(6);

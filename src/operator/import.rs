@@ -12,11 +12,11 @@ use super::seek::Lookup;
 use super::survey::Survey;
 use super::table::TableItem;
 use super::{Exit, Operator, SHARDS_AT_ONCE, ToolError, retry};
+use crate::engine::coordinator::lineage::Rows;
 use crate::lease::Partial;
 use crate::position::Position;
 use crate::record::SequenceNumber;
 use crate::record::kpl::{self, Unpacked};
-use crate::sharing::lineage::Rows;
 use crate::stream::Shard;
 use crate::time::Timestamp;
 

@@ -10,8 +10,8 @@ use super::edits::{Place, reposition};
 use super::paused::PauseState;
 use super::survey::Survey;
 use super::{Exit, Operator, SHARDS_AT_ONCE, ToolError};
+use crate::engine::coordinator::lineage::Rows;
 use crate::lease::{OwnerId, Partial, Row, Update};
-use crate::sharing::lineage::Rows;
 use crate::stream::Shard;
 use crate::stream::tip::MOMENT;
 

@@ -20,8 +20,8 @@ use self::queue::FailureQueue;
 use super::survey::Survey;
 use super::{Exit, Operator, ToolError, in_region};
 use crate::destination::{DestinationArn, Service};
+use crate::engine::processor::call::{Called, call};
 use crate::handler::{AnyHandler, Batch};
-use crate::handling::call::{Called, call};
 use crate::record::kpl::{self, Unpacked};
 use crate::record::{Record, SequenceNumber};
 

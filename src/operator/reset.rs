@@ -6,9 +6,9 @@ use super::edits::Place;
 use super::moves::Move;
 use super::survey::Survey;
 use super::{Exit, Operator, ToolError};
+use crate::engine::coordinator::lineage::Rows;
 use crate::position::Position;
 use crate::record::SequenceNumber;
-use crate::sharing::lineage::Rows;
 use crate::stream::tip::MOMENT;
 use crate::time::Timestamp;
 

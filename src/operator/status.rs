@@ -5,8 +5,8 @@ use serde::Serialize;
 use super::Operator;
 use super::paused::PauseState;
 use super::survey::Survey;
+use crate::engine::coordinator::lineage::Rows;
 use crate::lease::Row;
-use crate::sharing::lineage::Rows;
 use crate::stream::Shard;
 use crate::time::Timestamp;
 

@@ -6,10 +6,10 @@ use tokio::time::Instant;
 
 use super::paused::PauseState;
 use super::{Exit, Operator, ToolError, retry};
+use crate::engine::coordinator::lineage::{LEAST_RETENTION, Lineage, Marks, Rows};
+use crate::engine::coordinator::opening::{known, same_stream};
 use crate::lease::load::owner_cpu_percent;
 use crate::lease::{self, LeaseKey, Row, StoreError, StoreErrorKind, StreamRow};
-use crate::sharing::lineage::{LEAST_RETENTION, Lineage, Marks, Rows};
-use crate::sharing::opening::{known, same_stream};
 use crate::stream::{Shard, StreamDescription};
 use crate::time::Timestamp;
 

@@ -11,7 +11,7 @@ use super::pages::Consumer;
 use super::polling::Polling;
 use super::polling::pace::Pace;
 use super::{KinesisApi, Shard, SourceError, StreamDescription, StreamName};
-use crate::capacity::Ticks;
+use crate::engine::capacity::Ticks;
 
 /// Where a [`Broker`](crate::Broker) reads from.
 ///

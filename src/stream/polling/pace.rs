@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::capacity::Ticks;
+use crate::engine::capacity::Ticks;
 use crate::stream::PageSettings;
 use crate::time::SCHEDULED;
 

@@ -1,0 +1,193 @@
+//! The bound on the bytes that pages hold, over all shards and runs of the process (§read-ahead-in-bounds).
+//!
+//! A reader reserves what it expects and sets the call's `Limit` to match. The reservation grows while the reply
+//! arrives; records that it cannot grow for are discarded and read again. So the bound holds whatever the estimate was.
+//!
+//! A page of a shard whose handler is stuck stays in memory for minutes. Three rules keep the other shards going:
+//!
+//! - A shard may hold only a part of what is *free*, so each stuck shard takes less than the one before. This is the
+//!   dynamic threshold of A. K. Choudhury and E. L. Hahne, "Dynamic Queue Length Thresholds for Shared-Memory Packet
+//!   Switches", 1998.
+//! - A shard that holds nothing may take all that is free for a single record.
+//! - A reserve is divided among the shards that hold nothing, so small records can always be read.
+//!
+//! A shard whose next record is larger than all that waits in a queue. While one waits, no shard reads ahead. The
+//! oldest waiter has priority in alternate turns: memory then adds up for it, and if stuck shards hold what it needs,
+//! the others still get every second turn.
+
+mod estimate;
+pub(crate) mod memory;
+mod page;
+mod reservation;
+mod share;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::oneshot;
+
+use self::estimate::StreamEstimate;
+pub(crate) use self::estimate::{PageCost, PageSize};
+pub(crate) use self::page::PageAllowance;
+pub(crate) use self::reservation::Reservation;
+pub(crate) use self::share::Share;
+use crate::engine::visits::visit;
+
+/// A shard may hold one in this many of the free bytes: 16 stuck shards leave a seventh to the next one.
+const PART: usize = 8;
+
+/// One in this many bytes of the budget is the reserve for shards that hold nothing.
+const RESERVE: usize = 8;
+
+/// The reserve is divided among at least this many shards, so that the first ones do not use it up.
+const FEWEST_SHARES: usize = 16;
+
+/// The bytes that may be held by pages. Only a single record that is larger than the budget exceeds it.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    total: usize,
+    state: Mutex<BudgetState>,
+}
+
+#[derive(Debug, Default)]
+struct BudgetState {
+    used: usize,
+    shares: usize,
+    /// Shards that hold nothing and have no room for one record, by order of arrival.
+    waiters: BTreeMap<u64, Waiter>,
+    /// The same by the bytes that they need.
+    needs: BTreeSet<(usize, u64)>,
+    last_ticket: u64,
+    /// What each stream's pages were like most recently. A shard that is newly opened starts with it.
+    streams: HashMap<Arc<str>, StreamEstimate>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    need: usize,
+    has_priority: bool,
+    /// Empty until it is granted.
+    reservation: Reservation,
+    grant: oneshot::Sender<Reservation>,
+}
+
+impl BudgetState {
+    fn enqueue(&mut self, waiter: Waiter) -> u64 {
+        self.last_ticket += 1;
+        self.needs.insert((waiter.need, self.last_ticket));
+        self.waiters.insert(self.last_ticket, waiter);
+        self.last_ticket
+    }
+
+    fn dequeue(&mut self, ticket: u64) -> Option<Waiter> {
+        let waiter = self.waiters.remove(&ticket)?;
+        self.needs.remove(&(waiter.need, ticket));
+        Some(waiter)
+    }
+}
+
+/// A page that needs room.
+#[derive(Clone, Copy, Debug)]
+struct RoomRequest {
+    /// What is reserved for the page so far.
+    reserved: usize,
+    /// What its shard holds apart from that.
+    held: usize,
+    /// Whether the room is for one record only.
+    is_single: bool,
+}
+
+impl Budget {
+    /// A budget of `bytes`.
+    pub(crate) fn new(bytes: usize) -> Arc<Self> {
+        Arc::new(Self { total: bytes.max(1), state: Mutex::default() })
+    }
+
+    /// The share of one shard of this stream, whose records have at most `largest` bytes, if that is known.
+    pub(crate) fn share(self: &Arc<Self>, stream: &str, largest: Option<usize>) -> Share {
+        self.state().shares += 1;
+        Share::new(self, stream.into(), largest)
+    }
+
+    /// By what factor the budget would have to grow to serve every waiter now; `None` if nobody waits.
+    pub(crate) fn shortfall(&self) -> Option<f64> {
+        let state = self.state();
+        let needed: usize = state.needs.iter().map(|(need, _)| need).sum();
+        (needed > 0).then(|| (state.used + needed) as f64 / self.pool() as f64)
+    }
+
+    fn state(&self) -> MutexGuard<'_, BudgetState> {
+        // Nothing panics while it holds the lock.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The budget without its reserve.
+    fn pool(&self) -> usize {
+        self.total - self.total / RESERVE
+    }
+
+    /// The most bytes that a page may take now.
+    fn room(&self, state: &BudgetState, page: RoomRequest) -> usize {
+        let oldest = state.waiters.first_key_value().map(|(_, waiter)| waiter);
+        match oldest {
+            Some(_) if page.held > 0 => 0,
+            Some(waiter) if waiter.has_priority => self.reserve(state, page),
+            _ => self.room_without_waiters(state, page),
+        }
+    }
+
+    fn room_without_waiters(&self, state: &BudgetState, page: RoomRequest) -> usize {
+        visit();
+        let others = state.used - page.reserved;
+        let free = self.pool().saturating_sub(others);
+        match page {
+            RoomRequest { held: 1.., .. } => (free / PART).saturating_sub(page.held),
+            // No record is too large for ever: it gets through when only small pages are held.
+            RoomRequest { is_single: true, .. } if others <= self.total / RESERVE => usize::MAX,
+            RoomRequest { is_single: true, .. } => free.max(self.reserve(state, page)),
+            RoomRequest { .. } => (free / PART).max(self.reserve(state, page)),
+        }
+    }
+
+    /// One shard's part of the reserve.
+    fn reserve(&self, state: &BudgetState, page: RoomRequest) -> usize {
+        let part = self.total / RESERVE / state.shares.max(FEWEST_SHARES);
+        part.min(self.total.saturating_sub(state.used - page.reserved))
+    }
+
+    /// The waiter that can be served now: the oldest, or else the one that needs least.
+    fn next_waiter(&self, state: &BudgetState) -> Option<u64> {
+        let record = RoomRequest { reserved: 0, held: 0, is_single: true };
+        let (ticket, oldest) = state.waiters.first_key_value()?;
+        if oldest.need <= self.room_without_waiters(state, record) {
+            return Some(*ticket);
+        }
+        let (least, ticket) = state.needs.first()?;
+        (*least <= self.room(state, record)).then_some(*ticket)
+    }
+
+    /// Serves the waiters that there is room for, and releases the lock.
+    fn serve(&self, mut state: MutexGuard<'_, BudgetState>) {
+        let mut served = Vec::new();
+        while let Some(ticket) = self.next_waiter(&state)
+            && let Some(mut waiter) = state.dequeue(ticket)
+        {
+            waiter.reservation.resize(&mut state, waiter.need);
+            served.push(waiter);
+        }
+        // A grant that nobody waits for any more is dropped, which takes the lock.
+        drop(state);
+        for Waiter { reservation, grant, .. } in served {
+            let _ = grant.send(reservation);
+        }
+    }
+
+    /// Bytes that are held or reserved.
+    #[cfg(test)]
+    pub(crate) fn used(&self) -> usize {
+        self.state().used
+    }
+}
+
+#[cfg(test)]
+mod tests;

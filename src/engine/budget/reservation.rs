@@ -1,0 +1,121 @@
+//! Bytes of the budget that one shard holds.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::Notify;
+
+use super::{Budget, BudgetState, RoomRequest};
+use crate::engine::capacity::Permit;
+
+/// What all reservations of one shard have in common.
+#[derive(Debug)]
+pub(super) struct Holder {
+    pub(super) budget: Arc<Budget>,
+    /// The sum of the reservations. It changes only under the budget's lock.
+    held: AtomicUsize,
+    /// Notified when that sum falls.
+    pub(super) released: Notify,
+}
+
+impl Holder {
+    pub(super) fn new(budget: &Arc<Budget>) -> Arc<Self> {
+        Arc::new(Self { budget: budget.clone(), held: 0.into(), released: Notify::new() })
+    }
+
+    pub(super) fn held(&self) -> usize {
+        self.held.load(Ordering::Relaxed)
+    }
+
+    /// A reservation of no bytes yet.
+    pub(super) fn reservation(self: &Arc<Self>) -> Reservation {
+        Reservation { holder: self.clone(), bytes: 0, permit: None }
+    }
+}
+
+/// Reserved bytes, which are released when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    holder: Arc<Holder>,
+    bytes: usize,
+    permit: Option<Arc<Permit>>,
+}
+
+impl Reservation {
+    /// The most bytes that this could grow to now, for one record or for several.
+    pub(super) fn room(&self, is_single: bool) -> usize {
+        self.room_in(&self.holder.budget.state(), is_single)
+    }
+
+    /// Grows towards `most` bytes without waiting. Returns `false`, and stays as it is, if not even `least` fit.
+    pub(super) fn try_grow(&mut self, least: usize, most: usize, is_single: bool) -> bool {
+        let holder = self.holder.clone();
+        let mut state = holder.budget.state();
+        let room = self.room_in(&state, is_single);
+        if room >= least {
+            self.resize(&mut state, room.min(most).max(self.bytes));
+        }
+        room >= least
+    }
+
+    fn room_in(&self, state: &BudgetState, is_single: bool) -> usize {
+        let held = self.holder.held() - self.bytes;
+        let request = RoomRequest { reserved: self.bytes, held, is_single };
+        self.holder.budget.room(state, request).max(self.bytes)
+    }
+
+    pub(super) fn resize(&mut self, state: &mut BudgetState, bytes: usize) {
+        state.used = state.used - self.bytes + bytes;
+        self.holder.held.store(self.holder.held() - self.bytes + bytes, Ordering::Relaxed);
+        self.bytes = bytes;
+    }
+
+    /// Sets the size to what the records take. Returns how many more bytes the shard may hold.
+    pub(crate) fn settle(&mut self, bytes: usize) -> usize {
+        let (holder, before) = (self.holder.clone(), self.bytes);
+        let mut state = holder.budget.state();
+        self.resize(&mut state, bytes);
+        let next = RoomRequest { reserved: 0, held: holder.held(), is_single: false };
+        let left = holder.budget.room_without_waiters(&state, next);
+        if bytes < before {
+            holder.budget.serve(state);
+            holder.released.notify_waiters();
+        }
+        left
+    }
+
+    /// Keeps `permit` until this reservation and all that are split from it are dropped.
+    pub(crate) fn attach(&mut self, permit: Option<Permit>) {
+        self.permit = permit.map(Arc::new);
+    }
+
+    /// Splits off up to `bytes`, for a lane that holds that much of the page.
+    pub(crate) fn split(&mut self, bytes: usize) -> Self {
+        let bytes = bytes.min(self.bytes);
+        self.bytes -= bytes;
+        Self { holder: self.holder.clone(), bytes, permit: self.permit.clone() }
+    }
+
+    /// Another reservation of the same shard, of no bytes yet.
+    pub(crate) fn empty(&self) -> Self {
+        self.holder.reservation()
+    }
+
+    /// One of no budget that matters.
+    #[cfg(test)]
+    pub(crate) fn nothing() -> Self {
+        Holder::new(&Budget::new(1)).reservation()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            self.settle(0);
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Warns, once per run, when CPU or memory is what limits it.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::advice::{self, MOST_MEMORY_MB};
+use super::{Capacity, CpuSpan, Quota};
+
+/// A limit is reported when two periods of this length in a row show it: the start of a run is always busy.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// What limits a run, and the memory in MB that would be enough.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Bottleneck {
+    Cpu { percent: u64, needed_mb: u32 },
+    Memory { needed_mb: u32 },
+}
+
+impl Capacity {
+    /// Watches a run, and never returns. `shortfall` says by what factor the read-ahead budget is too small, if it is.
+    pub(crate) async fn monitor(&self, shortfall: impl Fn() -> Option<f64>) -> Infallible {
+        if let Some(quota) = &self.0 {
+            warn(quota.memory_mb, quota.lasting_bottleneck(shortfall).await);
+        }
+        pending().await
+    }
+}
+
+impl Quota {
+    async fn lasting_bottleneck(&self, shortfall: impl Fn() -> Option<f64>) -> Bottleneck {
+        let (mut cpu, mut was_limited) = (CpuSpan::start(&self.cpu), false);
+        loop {
+            sleep(PERIOD).await;
+            match self.bottleneck(cpu.lap().unwrap_or(0), shortfall()) {
+                Some(bottleneck) if was_limited => return bottleneck,
+                found => was_limited = found.is_some(),
+            }
+        }
+    }
+
+    fn bottleneck(&self, percent: u64, shortfall: Option<f64>) -> Option<Bottleneck> {
+        let demand = std::mem::take(&mut *self.demand());
+        if advice::is_cpu_limited(percent) {
+            let overload = demand.overload(PERIOD);
+            let needed_mb = advice::memory_for_cpu(self.memory_mb, percent, overload);
+            return Some(Bottleneck::Cpu { percent, needed_mb });
+        }
+        let needed_mb = advice::memory_for_pages(self.memory_mb, shortfall?);
+        Some(Bottleneck::Memory { needed_mb })
+    }
+}
+
+fn warn(memory_mb: u32, bottleneck: Bottleneck) {
+    match bottleneck {
+        Bottleneck::Cpu { percent, needed_mb } => {
+            let remedy = match needed_mb.div_ceil(MOST_MEMORY_MB) {
+                ..=1 => format!("raise MemorySize to {needed_mb} MB"),
+                runs => format!(
+                    "raise MemorySize to {MOST_MEMORY_MB} MB, and spread the shards over {runs} runs with \
+                     LEASEHOLD_MAX_SHARDS"
+                ),
+            };
+            tracing::warn!(
+                event = "cpu_limit",
+                cpu_percent = percent,
+                memory_mb,
+                needed_mb,
+                "CPU is the limit: this run uses {percent} % of what {memory_mb} MB give it, so records \
+                 are read late; {remedy}"
+            );
+        }
+        Bottleneck::Memory { needed_mb } => tracing::warn!(
+            event = "memory_limit",
+            memory_mb,
+            needed_mb,
+            "memory is the limit: shards are waiting for room for their next record; raise MemorySize \
+             from {memory_mb} to {needed_mb} MB, or check for stalled handlers"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+    use crate::engine::capacity::MB_PER_VCPU;
+
+    /// What limits a 128 MB function that uses `percent` of its quota for the first `busy_secs`.
+    async fn bottleneck(
+        percent: u32,
+        busy_secs: u64,
+        shortfall: Option<f64>,
+    ) -> Option<Bottleneck> {
+        let began = Instant::now();
+        let busy = move || began.elapsed().min(Duration::from_secs(busy_secs));
+        let used = move || busy() * percent * 128 / (100 * MB_PER_VCPU);
+        let quota = Capacity::measured_by(128, Box::new(used)).0.unwrap();
+        timeout(10 * PERIOD, quota.lasting_bottleneck(|| shortfall)).await.ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_lasting_limit_is_reported() {
+        let cpu = Bottleneck::Cpu { percent: 100, needed_mb: 192 };
+        assert_eq!(bottleneck(100, 900, None).await, Some(cpu));
+        assert_eq!(bottleneck(100, 900, Some(3.0)).await, Some(cpu), "memory waits for the CPU");
+        let memory = Bottleneck::Memory { needed_mb: 448 };
+        assert_eq!(bottleneck(20, 900, Some(3.0)).await, Some(memory));
+        assert_eq!(bottleneck(100, 12, None).await, None, "a busy start");
+        assert_eq!(bottleneck(70, 900, None).await, None);
+        assert_eq!(bottleneck(500, 900, None).await, None, "no quota is enforced");
+    }
+}

@@ -1,0 +1,447 @@
+use std::num::NonZeroUsize;
+
+use futures_util::FutureExt;
+use tokio::sync::mpsc::error::SendError;
+
+use super::*;
+use crate::engine::budget::Budget;
+use crate::engine::processor::lanes;
+use crate::engine::processor::lanes::{Inlet, Lanes};
+use crate::handler::Count;
+use crate::record::kpl::{self, Unpacked};
+use crate::record::{Aggregate, SequenceNumber};
+use crate::run::Run;
+
+/// What a reader tells, and whether there is a page to wait for behind it.
+enum Input {
+    Page(Records, bool),
+    Coming(bool),
+    NoRoom,
+}
+
+struct Sender(Inlet);
+
+impl Sender {
+    fn send(&self, input: Input) -> Result<(), SendError<Records>> {
+        let Inlet { pages, ahead, .. } = &self.0;
+        match input {
+            Input::Page(page, more_coming) => {
+                let coming = more_coming && !page.entries.is_empty();
+                pages.send(page)?;
+                ahead.send_replace(Ahead { coming, room: usize::MAX, waits: false });
+            }
+            Input::Coming(coming) => ahead.send_modify(|ahead| ahead.coming = coming),
+            Input::NoRoom => {
+                ahead.send_replace(Ahead { coming: false, room: 0, waits: false });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn lane() -> (Sender, Lane) {
+    let (inlet, lane) = lanes::lane(0, 1);
+    (Sender(inlet), lane)
+}
+
+fn page(from: u64, count: u64) -> Input {
+    Input::Page(records(from, count), false)
+}
+
+fn records(from: u64, count: u64) -> Records {
+    let item = |index: u64| Item {
+        mark: Mark { index, last: true },
+        record: record(index),
+        what: Disposition::Handle,
+    };
+    let entries = (from..from + count).map(item).map(Entry::Item).collect();
+    Records::new(entries, Some(0))
+}
+
+fn record(index: u64) -> Record {
+    Record {
+        sequence: SequenceNumber::parse(&index.to_string()).unwrap(),
+        sub_sequence: None,
+        partition_key: None,
+        data: Default::default(),
+        arrived_at: None,
+    }
+}
+
+fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
+    Batcher {
+        lane,
+        waiting: VecDeque::new(),
+        batch: Items::default(),
+        payload: PayloadSize::default(),
+        memory: BatchMemory::default(),
+        since: None,
+        behind_ms: None,
+        size,
+        window: Duration::from_secs(window),
+        flush_at: None,
+        longest: None,
+        filter: None,
+        handler: Arc::new(Count),
+        counters: Arc::default(),
+    }
+}
+
+fn lengths(ready: Option<Ready>) -> Option<usize> {
+    ready.map(|ready| match ready {
+        Ready::Batch(items) => items.len(),
+        Ready::Passed(items) => panic!("{items:?}"),
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_window_a_page_is_cut_and_its_rest_goes_at_once() {
+    let (sender, lane) = lane();
+    let mut batcher = batcher(lane, 4, 0);
+    sender.send(page(0, 10)).unwrap();
+    for expected in [4, 4, 2] {
+        assert_eq!(lengths(batcher.next().await), Some(expected));
+    }
+    drop(sender);
+    assert!(batcher.next().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_cannot_be_handled_is_a_batch_of_its_own() {
+    let (sender, lane) = lane();
+    let mut batcher = batcher(lane, 4, 300);
+    let mut page = records(0, 5);
+    if let Some(Entry::Item(item)) = page.entries.get_mut(2) {
+        item.what = Disposition::Broken("it is torn".into());
+    }
+    sender.send(Input::Page(page, false)).unwrap();
+    let began = Instant::now();
+    for (expected, broken) in [(2, false), (1, true), (2, false)] {
+        let Some(Ready::Batch(items)) = batcher.next().await else { panic!() };
+        let is_broken = matches!(items, Items::Broken { .. });
+        assert_eq!((items.len(), is_broken), (expected, broken));
+        let waited = if items.len() == 2 && batcher.waiting.is_empty() { 300 } else { 0 };
+        assert_eq!(began.elapsed(), Duration::from_secs(waited), "only the last waits");
+    }
+}
+
+/// An aggregate of one user record for each of these keys.
+fn aggregate(index: u64, keys: &[&str]) -> Entry {
+    let packed = |packed: Aggregate, key: &&str| packed.user(key, "1");
+    let data = keys.iter().fold(Aggregate::default(), packed).seal();
+    let Unpacked::Users(users) = kpl::open(&Record { data, ..record(index) }) else { panic!() };
+    Entry::Aggregate { index, users }
+}
+
+fn single(index: u64, key: Option<&str>, what: Disposition) -> Entry {
+    let record = Record { partition_key: key.map(str::to_owned), ..record(index) };
+    Entry::Item(Item { mark: Mark { index, last: true }, record, what })
+}
+
+/// The numbers of what comes, batch by batch, in brackets where it is broken and in round ones where
+/// it is passed.
+async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
+    let (sender, Lane { pages, ahead, .. }) = lane();
+    (batcher.lane.pages, batcher.lane.ahead) = (pages, ahead);
+    sender.send(Input::Page(Records::new(entries, Some(0)), false)).unwrap();
+    drop(sender);
+    let mut all = Vec::new();
+    let numbers = |marks: &[Mark]| {
+        let numbers: Vec<_> = marks.iter().map(|mark| mark.index.to_string()).collect();
+        numbers.join(" ")
+    };
+    // Counted in turns: a batcher that spins keeps the paused clock from reaching any timeout.
+    let mut overdue = std::pin::pin!(async {
+        for _ in 0..1_000 {
+            tokio::task::yield_now().await;
+        }
+    });
+    while let Some(ready) = tokio::select! {
+        ready = batcher.next() => ready,
+        () = &mut overdue => panic!("the batches do not end: {all:?}"),
+    } {
+        all.push(match ready {
+            Ready::Batch(Items::Good { marks, .. }) => numbers(&marks),
+            Ready::Batch(Items::Broken { mark, .. }) => format!("[{}]", mark.index),
+            Ready::Passed(items) => {
+                let marks: Vec<_> = items.iter().map(|item| item.mark).collect();
+                format!("({})", numbers(&marks))
+            }
+        });
+    }
+    all
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_cannot_be_handled_takes_nothing_along_that_stands_before_it() {
+    let broken = |index, key| single(index, key, Disposition::Broken("it is torn".into()));
+    let all = || {
+        vec![
+            aggregate(0, &["a", "b", "c"]),
+            broken(3, None),
+            broken(4, None),
+            single(5, None, Disposition::Handle),
+            aggregate(6, &["a"]),
+            single(7, None, Disposition::Pass),
+            broken(8, None),
+            aggregate(9, &["d"]),
+        ]
+    };
+    for (size, expected) in [
+        (10, &["0 1 2", "[3]", "[4]", "(7)", "5 6", "[8]", "9"][..]),
+        (2, &["0 1", "2", "[3]", "[4]", "5 6", "(7)", "[8]", "9"]),
+    ] {
+        assert_eq!(batches_of(batcher(lane().1, size, 0), all()).await, expected, "{size}");
+    }
+
+    // With several lanes each looks through what others have of an aggregate.
+    let keyed = |number| Lane { number, of: 2, ..lane().1 };
+    let item = |key: &str| Item {
+        mark: Mark { index: 0, last: true },
+        record: Record { partition_key: Some(key.to_owned()), ..record(0) },
+        what: Disposition::Handle,
+    };
+    let keys: Vec<String> = (0..9).map(|n| format!("k{n}")).collect();
+    for number in 0..2 {
+        let (mine, others): (Vec<&str>, Vec<&str>) =
+            keys.iter().map(String::as_str).partition(|key| keyed(number).takes(&item(key)));
+        let (mine, other) = (mine[0], others[0]);
+        let entries = vec![
+            aggregate(0, &[mine, other, mine, other]),
+            aggregate(4, &[other, other]),
+            broken(6, Some(mine)),
+            single(7, Some(mine), Disposition::Handle),
+        ];
+        let batches_of = batches_of(batcher(keyed(number), 10, 0), entries).await;
+        assert_eq!(batches_of, ["0 2", "[6]", "7"], "lane {number}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_the_filter_leaves_out_does_not_bring_a_broken_one_into_a_batch() {
+    let filter = Filter::parse(r#"{"Filters":[{"Pattern":"{\"partitionKey\":[\"a\"]}"}]}"#);
+    let mut batcher = batcher(lane().1, 10, 0);
+    batcher.filter = Some(Arc::new(filter.unwrap()));
+    let broken = single(4, Some("b"), Disposition::Broken("it is torn".into()));
+    let entries = vec![aggregate(0, &["a", "b", "a", "b"]), broken, aggregate(5, &["a"])];
+    assert_eq!(batches_of(batcher, entries).await, ["(1 3)", "0 2", "[4]", "5"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_is_not_full_waits_for_the_window() {
+    let (sender, lane) = lane();
+    let mut batcher = batcher(lane, 10, 5);
+    sender.send(page(0, 3)).unwrap();
+    sender.send(page(3, 3)).unwrap();
+    let began = Instant::now();
+    assert_eq!(lengths(batcher.next().await), Some(6));
+    assert_eq!(began.elapsed(), Duration::from_secs(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_waits_from_when_it_was_read_however_long_the_lane_was_busy() {
+    let (sender, lane) = lane();
+    let mut batcher = batcher(lane, 10, 5);
+    let began = Instant::now();
+    sender.send(page(0, 3)).unwrap();
+    tokio::time::advance(Duration::from_secs(4)).await;
+    sender.send(page(3, 3)).unwrap();
+    assert_eq!(lengths(batcher.next().await), Some(6));
+    assert_eq!(began.elapsed(), Duration::from_secs(5));
+}
+
+/// The length of the next batch, if it is there at once.
+fn at_once(batcher: &mut Batcher) -> Option<Option<usize>> {
+    batcher.next().now_or_never().map(lengths)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_waits_for_the_page_that_is_being_fetched_and_no_longer() {
+    let (sender, lane) = lane();
+    let mut batcher = batcher(lane, 10, 0);
+    sender.send(Input::Page(records(0, 3), true)).unwrap();
+    assert_eq!(at_once(&mut batcher), None, "it is on its way");
+    sender.send(Input::Page(records(3, 9), true)).unwrap();
+    assert_eq!(at_once(&mut batcher), Some(Some(10)));
+    assert_eq!(at_once(&mut batcher), None, "two are left");
+    sender.send(Input::Coming(false)).unwrap();
+    assert_eq!(at_once(&mut batcher), Some(Some(2)), "the reader waits");
+
+    sender.send(page(12, 1)).unwrap();
+    sender.send(Input::Coming(true)).unwrap();
+    assert_eq!(at_once(&mut batcher), None);
+    sender.send(Input::Page(records(13, 0), true)).unwrap();
+    assert_eq!(at_once(&mut batcher), Some(Some(1)), "it had nothing for this lane");
+
+    for (flush_at, expected) in [(400, 400), (2_000, 1_000)] {
+        batcher.flush_at = Some(Instant::now() + Duration::from_millis(flush_at));
+        sender.send(Input::Page(records(14, 1), true)).unwrap();
+        let began = Instant::now();
+        assert_eq!(lengths(batcher.next().await), Some(1));
+        assert_eq!(began.elapsed().as_millis(), expected, "the run is about to stop, or a moment");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_takes_in_what_has_been_read_already() {
+    let (sender, lane) = lane();
+    let mut batcher = batcher(lane, 10, 0);
+    sender.send(page(0, 3)).unwrap();
+    sender.send(page(3, 3)).unwrap();
+    assert_eq!(at_once(&mut batcher), Some(Some(6)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_the_reader_ends_the_wait() {
+    let (sender, lane) = lane();
+    let mut batcher = batcher(lane, 10, 300);
+    sender.send(page(0, 3)).unwrap();
+    drop(sender);
+    assert_eq!(lengths(batcher.next().await), Some(3));
+    assert_eq!(lengths(batcher.next().await), None);
+}
+
+/// The settings of a run that lasts so long.
+fn run(time: Duration) -> RunSettings {
+    let run = Run::lasting(time);
+    RunSettings::new(&run, run.ends().as_ref())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_goes_early_enough_for_a_call() {
+    let (secs, millis) = (Duration::from_secs, Duration::from_millis);
+    for (time, call, expected) in [
+        (secs(75), Some(secs(30)), millis(42_500)),
+        (secs(75), None, secs(35)),
+        (secs(75), Some(millis(10)), secs(69)),
+        (secs(3), None, millis(900)),
+        (secs(3), Some(secs(1)), millis(1_400)),
+        (secs(3), Some(secs(1 << 40)), Duration::ZERO),
+    ] {
+        let now = Instant::now();
+        let flush_at = run(time).flush_at(call).unwrap();
+        assert_eq!(flush_at.saturating_duration_since(now), expected, "{time:?} {call:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn how_long_a_call_needs_is_learnt_from_the_longest_of_late() {
+    let secs = Duration::from_secs;
+    let mut batcher = batcher(lane().1, 10, 300);
+    let (run, now) = (run(secs(100)), Instant::now());
+    assert!(batcher.fits(Some(secs(1))), "nothing is known");
+    for (call, flush_at) in [(secs(5), 87_500), (secs(20), 57_500), (secs(5), 62_500)] {
+        batcher.took(call, &run);
+        assert_eq!(batcher.flush_at, Some(now + Duration::from_millis(flush_at)));
+    }
+    assert!(batcher.fits(Some(secs(18))) && batcher.fits(None));
+    assert!(!batcher.fits(Some(secs(17))), "it would be cut off");
+    (0..30).for_each(|_| batcher.took(secs(5), &run));
+    assert!(batcher.fits(Some(secs(5))), "that was a hiccup");
+    batcher.window = Duration::ZERO;
+    assert!(batcher.fits(Some(secs(4))), "it has waited for nothing");
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_a_window_a_batch_is_no_larger_than_an_event() {
+    let (sender, lane) = lane();
+    let mut batcher = batcher(lane, 10_000, 300);
+    let large = |index| Record { data: vec![0; 1_000_000].into(), ..record(index) };
+    let all: Vec<_> = (0..6).map(large).collect();
+    let plain = Entry::Plain { index: 0, records: all.into_iter() };
+    sender.send(Input::Page(Records::new(vec![plain], Some(0)), false)).unwrap();
+    assert_eq!(at_once(&mut batcher), Some(Some(4)));
+    assert_eq!(at_once(&mut batcher), None, "two are left");
+    sender.send(Input::NoRoom).unwrap();
+    assert_eq!(at_once(&mut batcher), Some(Some(2)), "the reader waits for their memory");
+
+    let huge = Record { data: vec![0; 9_000_000].into(), ..record(6) };
+    let item =
+        Item { mark: Mark { index: 6, last: true }, record: huge, what: Disposition::Handle };
+    sender.send(Input::Page(Records::new(vec![Entry::Item(item)], Some(0)), false)).unwrap();
+    sender.send(page(7, 1)).unwrap();
+    assert_eq!(at_once(&mut batcher), Some(Some(1)), "it is too large, and alone");
+}
+
+/// §read-ahead-in-bounds: what is held is what is there.
+#[tokio::test(start_paused = true)]
+async fn a_batch_holds_the_memory_of_what_is_in_it() {
+    let filter =
+        Filter::parse(r#"{"Filters":[{"Pattern":"{\"partitionKey\":[\"a\"]}"}]}"#).unwrap();
+    let one = |index: u64| {
+        let key = if index.is_multiple_of(10) { "a" } else { "b" };
+        let data = vec![0; 1_000].into();
+        Record { partition_key: Some(key.to_owned()), data, ..record(index) }
+    };
+    let size = one(0).size();
+    for (filter, expected) in [(None, 100 * size), (Some(Arc::new(filter)), 10 * size)] {
+        let budget = Budget::new(1 << 30);
+        let mut reservation = budget.share("orders", None).nothing();
+        reservation.settle(100 * size);
+        let (lanes, mut ends) = Lanes::new(NonZeroUsize::MIN);
+        let all: Vec<_> = (0..100).map(one).collect();
+        let plain = Entry::Plain { index: 0, records: all.into_iter() };
+        lanes.send(vec![plain], Some(0), false, usize::MAX, reservation);
+        let mut batcher = batcher(ends.remove(0), 100, 300);
+        batcher.filter = filter;
+        while let Some(ready) = batcher.next().now_or_never() {
+            if let Ready::Batch(_) = ready.expect("the lane is open") {
+                break;
+            }
+        }
+        assert_eq!(budget.used(), expected);
+        drop(batcher);
+        assert_eq!(budget.used(), 0);
+    }
+}
+
+/// §read-ahead-in-bounds: of an aggregate, whose records are slices of it.
+#[tokio::test(start_paused = true)]
+async fn what_a_filter_keeps_of_an_aggregate_does_not_hold_the_rest() {
+    let filter = Filter::parse(r#"{"Filters":[{"Pattern":"{\"partitionKey\":[\"a\"]}"}]}"#);
+    let (sender, lane) = lane();
+    let mut batcher = batcher(lane, 100, 0);
+    batcher.filter = Some(Arc::new(filter.unwrap()));
+    let page = Records::new(vec![aggregate(0, &["b", "a", "b"])], Some(0));
+    sender.send(Input::Page(page, false)).unwrap();
+    assert!(matches!(batcher.next().await, Some(Ready::Passed(items)) if items.len() == 2));
+    let Some(Ready::Batch(Items::Good { mut records, .. })) = batcher.next().await else {
+        panic!()
+    };
+    let data = records.remove(0).data.try_into_mut().expect("nobody else has it");
+    assert_eq!((data.capacity(), records.len()), (1, 0), "its own byte");
+}
+
+/// A lane that has always something to take in looks at the clock all the same.
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_is_due_does_not_wait_for_the_end_of_what_is_there() {
+    for window in [0, 5] {
+        let (sender, lane) = lane();
+        let mut batcher = batcher(lane, 10, window);
+        sender.send(Input::Page(records(0, 1), true)).unwrap();
+        assert_eq!(at_once(&mut batcher), None, "more is coming");
+        tokio::time::advance(Duration::from_secs(window.max(1))).await;
+        (1..4).for_each(|n| sender.send(Input::Page(records(n, 1), true)).unwrap());
+        assert_eq!(at_once(&mut batcher), Some(Some(1)), "{window}");
+        drop(sender);
+        assert_eq!(at_once(&mut batcher), Some(Some(3)), "what was read is taken in: {window}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn others_have_the_thread_while_a_lane_looks_through_what_is_not_its_own() {
+    let users = [0x1A, 4, 0x08, 0, 0x1A, 0].repeat(200 * LOOKS);
+    let data = Aggregate::seal_message(&[&[0x0A, 1, b'k'][..], &users].concat());
+    let Unpacked::Users(users) = kpl::open(&Record { data, ..record(0) }) else { panic!() };
+    let other = single(0, Some("k"), Disposition::Handle);
+    let Entry::Item(item) = &other else { panic!() };
+    let lanes = (0..2).map(|number| Lane { number, of: 2, ..lane().1 });
+    let others_lane = lanes.into_iter().find(|lane| !lane.takes(item)).unwrap();
+    let (sender, Lane { pages, ahead, .. }) = lane();
+    let mut batcher = batcher(Lane { pages, ahead, ..others_lane }, 100, 0);
+    let page = Records::new(vec![Entry::Aggregate { index: 0, users }], Some(0));
+    sender.send(Input::Page(page, false)).unwrap();
+    drop(sender);
+    assert_eq!(at_once(&mut batcher), None, "it is not through");
+    assert_eq!(lengths(batcher.next().await), None);
+}

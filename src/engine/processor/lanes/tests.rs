@@ -1,0 +1,134 @@
+use std::collections::BTreeSet;
+
+use futures_util::FutureExt;
+
+use super::*;
+use crate::engine::budget::PageCost;
+use crate::handler::{Batch, Handled, Handler, HandlerError};
+use crate::record::{SequenceNumber, kpl};
+use crate::stream::bound::PageBytes;
+
+/// The lanes of ten records with the partition key that this makes of their number.
+async fn lanes_of(key: impl Fn(u64) -> Option<String>) -> Vec<BTreeSet<u64>> {
+    let record = |n: u64| Record {
+        sequence: SequenceNumber::parse(&n.to_string()).unwrap(),
+        sub_sequence: None,
+        partition_key: key(n),
+        data: Default::default(),
+        arrived_at: None,
+    };
+    let records: Vec<_> = (0..10).map(record).collect();
+    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(3).unwrap());
+    let plain = Entry::Plain { index: 0, records: records.into_iter() };
+    lanes.send(vec![plain], None, false, 0, Reservation::nothing());
+    let taken = |lane: &mut Lane| {
+        let entries = lane.pages.try_recv().map(|records| records.entries).unwrap_or_default();
+        let index = |entry| match entry {
+            Entry::Item(item) => item.mark.index,
+            other => panic!("{other:?}"),
+        };
+        entries.into_iter().map(index).collect()
+    };
+    ends.iter_mut().map(taken).collect()
+}
+
+#[tokio::test]
+async fn records_of_one_key_share_a_lane() {
+    let lanes = lanes_of(|n| Some(format!("key {}", n % 2))).await;
+    for odd in 0..2 {
+        let mine: BTreeSet<u64> = (0..10).filter(|n| n % 2 == odd).collect();
+        assert!(lanes.iter().any(|lane| lane.is_superset(&mine)), "{lanes:?}");
+    }
+}
+
+/// A page of one record each, for two lanes.
+fn both() -> Vec<Entry> {
+    let item = |index| {
+        let record = Record {
+            sequence: SequenceNumber::parse("1").unwrap(),
+            sub_sequence: None,
+            partition_key: None,
+            data: Default::default(),
+            arrived_at: None,
+        };
+        Entry::Item(Item { mark: Mark { index, last: true }, record, what: Disposition::Handle })
+    };
+    vec![item(0), item(1)]
+}
+
+#[tokio::test]
+async fn a_page_is_wanted_when_a_lane_has_taken_all_in_however_far_another_is_behind() {
+    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(2).unwrap());
+    let is_wanted = || lanes.wanted().now_or_never().is_some();
+    for _ in 0..100 {
+        assert!(is_wanted());
+        lanes.send(both(), None, true, 0, Reservation::nothing());
+        assert!(!is_wanted(), "one is read ahead");
+        drop(ends[0].pages.try_recv().unwrap());
+    }
+    lanes.send(both(), None, true, 0, Reservation::nothing());
+    let mut wanted = Box::pin(lanes.wanted());
+    assert!((&mut wanted).now_or_never().is_none());
+    drop(ends);
+    wanted.now_or_never().expect("nobody is behind any more");
+}
+
+#[tokio::test]
+async fn a_lane_that_is_stuck_is_sent_nothing_but_its_parts() {
+    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(2).unwrap());
+    for _ in 0..100 {
+        lanes.send(both().split_off(1), None, true, 0, Reservation::nothing());
+        lanes.coming(false);
+        lanes.no_room();
+        drop(ends[1].pages.try_recv().unwrap());
+    }
+    assert_eq!(ends[0].pages.len(), 0);
+}
+
+#[test]
+fn each_lane_takes_memory_for_a_call_of_its_own() {
+    struct Copies;
+    impl Handler for Copies {
+        async fn handle(&self, _: Batch) -> Result<Handled, HandlerError> {
+            Ok(Handled::All)
+        }
+        fn memory(&self, bytes: usize) -> usize {
+            bytes.min(60)
+        }
+    }
+    for (count, expected) in [(1, 160), (2, 200), (10, 200), (100, 200)] {
+        let (lanes, _) = Lanes::new(NonZeroUsize::new(count).unwrap());
+        let cost = PageCost { handler: Arc::new(Copies), lanes: lanes.used(), batch_size: 100 };
+        assert_eq!(cost.of(PageBytes { total: 100, largest: 1 }), expected, "{count} lanes");
+    }
+}
+
+/// What is accounted for once is there once, however many lanes look at it.
+#[tokio::test]
+async fn an_aggregate_is_shared_by_the_lanes() {
+    let message = [&[0x0A, 0].repeat(1 << 16)[..], &[0x1A, 4, 0x08, 0, 0x1A, 0]].concat();
+    let record = Record {
+        sequence: SequenceNumber::parse("1").unwrap(),
+        sub_sequence: None,
+        partition_key: Some("key".to_owned()),
+        data: crate::Aggregate::seal_message(&message),
+        arrived_at: None,
+    };
+    let kpl::Unpacked::Users(users) = kpl::open(&record) else { panic!("no aggregate") };
+    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(10).unwrap());
+    let entry = Entry::Aggregate { index: 0, users: users.clone() };
+    assert!(entry.size() > message.len() + message.len() / 8, "the keys are accounted for");
+    lanes.send(vec![entry], None, false, 0, Reservation::nothing());
+    for lane in &mut ends {
+        let Ok(Records { entries, .. }) = lane.pages.try_recv() else { panic!("no records") };
+        let [Entry::Aggregate { users: other, .. }] = &entries[..] else { panic!("{entries:?}") };
+        assert!(users.shares_all_with(other));
+    }
+}
+
+/// §key-may-be-absent: they have no order to keep.
+#[tokio::test]
+async fn records_without_a_key_go_round() {
+    let lanes = lanes_of(|_| None).await;
+    assert_eq!(lanes, [[0, 3, 6, 9].into(), [1, 4, 7].into(), [2, 5, 8].into()]);
+}

@@ -1,0 +1,116 @@
+//! What is done with the records of a page before they are handled: those that are done or not wanted are dropped,
+//! aggregates are opened (§aggregates-opened), and what is left is numbered. Pure.
+
+use crate::engine::processor::item::{Disposition, Item};
+use crate::engine::processor::lanes::Entry;
+use crate::engine::reader::until::Until;
+use crate::engine::renewal::watermark::Mark;
+use crate::lease::Partial;
+use crate::record::kpl::{self, Unpacked, Users};
+use crate::record::{HashRange, Record, SequenceNumber};
+use crate::time::Timestamp;
+
+/// Makes entries of records.
+#[derive(Debug)]
+pub(super) struct Sieve {
+    /// What arrived before this is not wanted.
+    pub(super) not_before: Option<Timestamp>,
+    /// The end of the read, if it has one.
+    pub(super) until: Option<Until>,
+    pub(super) opens_aggregates: bool,
+    /// What earlier runs have done of an aggregate behind the checkpoint.
+    pub(super) partial: Option<Partial>,
+    /// Which records the shard takes, if the listing told.
+    pub(super) hash_range: Option<HashRange>,
+    /// The number of the next item.
+    pub(super) next: u64,
+}
+
+/// What is to be handled of a page.
+#[derive(Debug, Default)]
+pub(super) struct Sifted {
+    pub(super) entries: Vec<Entry>,
+    /// When the first of its records arrived.
+    pub(super) begins_at: Option<Timestamp>,
+    /// The number of the item in front of which a record is left out for its arrival time.
+    pub(super) left_out: Option<u64>,
+    /// How many user records are of other shards, by their keys: of an aggregate from before a reshard.
+    pub(super) outside: u64,
+}
+
+impl Sieve {
+    /// Sifts a page, of which all that is at or before `after` is done.
+    pub(super) fn sift(
+        &mut self,
+        mut records: Vec<Record>,
+        after: Option<&SequenceNumber>,
+    ) -> Sifted {
+        self.drop_unwanted(&mut records, after);
+        let begins_at = records.first().and_then(|first| first.arrived_at);
+        let mut sifted = Sifted { begins_at, ..Sifted::default() };
+        let behind = self.until.as_mut().and_then(|until| until.cut(&mut records));
+        self.number(records, &mut sifted);
+        if let Some(behind) = behind {
+            sifted.left_out = Some(self.next);
+            self.number(behind, &mut sifted);
+        }
+        sifted
+    }
+
+    /// Whether there is a record that was left out.
+    pub(super) fn leaves_out(&self) -> bool {
+        self.until.is_some_and(|until| until.has_left_out())
+    }
+
+    /// Drops what is at or before the position, and what arrived before the time asked for, whatever the
+    /// service sends (§behind-the-checkpoint).
+    fn drop_unwanted(&self, records: &mut Vec<Record>, after: Option<&SequenceNumber>) {
+        let is_old = |record: &Record| {
+            after.is_some_and(|after| record.sequence <= *after)
+                || self.not_before.is_some_and(|time| record.arrived_at.is_some_and(|at| at < time))
+        };
+        // Records are in order, and nearly always all of them are wanted.
+        if records.first().is_some_and(is_old) || self.not_before.is_some() {
+            records.retain(|record| !is_old(record));
+        }
+    }
+
+    /// Numbers records, and opens aggregates.
+    fn number(&mut self, records: Vec<Record>, sifted: &mut Sifted) {
+        if !(self.opens_aggregates && records.iter().any(kpl::may_be_aggregate)) {
+            let index = self.next;
+            self.next += records.len() as u64;
+            let plain = Entry::Plain { index, records: records.into_iter() };
+            sifted.entries.extend((plain.len() > 0).then_some(plain));
+            return;
+        }
+        sifted.entries.reserve(records.len());
+        for record in records {
+            let partial = self.partial.as_ref().filter(|of| of.sequence == record.sequence);
+            let done = partial.map_or(0, |partial| partial.done);
+            let opened = kpl::open(&record);
+            let mark = Mark { index: self.next, last: true };
+            let item = |what| Entry::Item(Item { mark, record, what });
+            let entry = match opened {
+                Unpacked::Plain => item(Disposition::Handle),
+                Unpacked::Broken(malformed) => {
+                    item(Disposition::Broken(malformed.to_string().into()))
+                }
+                Unpacked::Users(mut users) => {
+                    users.pass_to(done);
+                    sifted.outside += self.outside(&users);
+                    match users.len() {
+                        0 => item(Disposition::Pass),
+                        _ => Entry::Aggregate { index: self.next, users },
+                    }
+                }
+            };
+            self.next += entry.len();
+            sifted.entries.push(entry);
+        }
+    }
+
+    fn outside(&self, users: &Users) -> u64 {
+        self.hash_range.as_ref().map_or(0, |range| users.outside(range))
+    }
+}

@@ -1,0 +1,321 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::engine::processor::item::{Disposition, Item};
+
+fn record(sequence: u64, sub_sequence: Option<u64>) -> Record {
+    Record {
+        sequence: SequenceNumber::parse(&sequence.to_string()).unwrap(),
+        sub_sequence,
+        partition_key: None,
+        data: Default::default(),
+        arrived_at: Some(Timestamp::from_secs(sequence.cast_signed())),
+    }
+}
+
+/// Records 1, 2, … of so many user records each (0: a plain one), as items.
+fn items(aggregates: &[u64]) -> Vec<Item> {
+    let mut items = Vec::new();
+    for (sequence, users) in (1..).zip(aggregates) {
+        let subs: Vec<_> = match users {
+            0 => vec![None],
+            users => (0..*users).map(Some).collect(),
+        };
+        for (n, sub) in subs.iter().enumerate() {
+            let mark = Mark { index: items.len() as u64, last: n + 1 == subs.len() };
+            items.push(Item { mark, record: record(sequence, *sub), what: Disposition::Handle });
+        }
+    }
+    items
+}
+
+fn done(watermark: &mut Watermark, items: &[Item]) {
+    watermark.done(items.iter().map(|item| (item.mark, &item.record)));
+}
+
+fn checkpoint(watermark: &Watermark) -> Option<String> {
+    watermark.standing().checkpoint.map(|checkpoint| checkpoint.to_string())
+}
+
+fn partial(watermark: &Watermark) -> Option<(String, u64)> {
+    let partial = watermark.standing().progress.unwrap().partial;
+    partial.map(|partial| (partial.sequence.to_string(), partial.done))
+}
+
+fn tries(tries: u32) -> Attempts {
+    Attempts { tries, ..Attempts::default() }
+}
+
+fn reached(index: u64, secs: i64, empty: bool) -> Reached {
+    let at = Timestamp::from_secs(secs);
+    Reached { index, bookmark: Some(secs.to_string()), at, read_to: empty.then_some(at) }
+}
+
+fn resume(watermark: &Watermark) -> Option<(String, Option<i64>)> {
+    let resume = watermark.standing().progress.unwrap().resume?;
+    let empty_at = resume.empty_at.map(|at| at.as_millis() / 1000);
+    Some((resume.iterator.unwrap().iterator, empty_at))
+}
+
+/// What is read otherwise than by iterators may have none to leave.
+#[test]
+fn how_far_a_shard_is_read_is_told_without_a_bookmark_too() {
+    let mut watermark = Watermark::default();
+    watermark.reached(Reached { bookmark: None, ..reached(0, 7, true) });
+    let resume = watermark.standing().progress.unwrap().resume.unwrap();
+    let at = Some(Timestamp::from_secs(7));
+    assert_eq!((resume.iterator, resume.empty_at, resume.told_at), (None, at, at));
+}
+
+#[test]
+fn the_checkpoint_passes_an_aggregate_only_when_all_of_it_is_done() {
+    // §inside-an-aggregate
+    let items = items(&[0, 3, 0]);
+    let mut mark = Watermark::default();
+    done(&mut mark, &items[..1]);
+    assert_eq!((checkpoint(&mark), partial(&mark)), (Some("1".into()), None));
+    done(&mut mark, &items[1..3]);
+    assert_eq!((checkpoint(&mark), partial(&mark)), (Some("1".into()), Some(("2".into(), 2))));
+    done(&mut mark, &items[3..]);
+    assert_eq!((checkpoint(&mark), partial(&mark)), (Some("3".into()), None));
+}
+
+/// §ends-at-a-time: what is left out is read by a later run; what is done behind it holds no memory.
+#[test]
+fn the_mark_stays_before_a_record_that_was_left_out() {
+    let items = items(&[0, 0, 2, 0]);
+    for order in [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0], [2, 0, 4, 3, 1]] {
+        let mut mark = Watermark::default();
+        mark.reached(reached(1, 10, false));
+        mark.leave_out(2);
+        mark.leave_out(3);
+        for n in order {
+            mark.tried(2, tries(1));
+            done(&mut mark, &items[n..=n]);
+        }
+        assert_eq!((checkpoint(&mark), partial(&mark)), (Some("2".into()), None), "{order:?}");
+        assert_eq!(mark.standing().progress.unwrap().attempts, None, "of what was left out");
+        assert_eq!((mark.next, mark.above.len()), (5, 0), "all are done with");
+    }
+    let mut mark = Watermark::default();
+    mark.leave_out(2);
+    done(&mut mark, &items);
+    assert_eq!(checkpoint(&mark), Some("2".into()), "all in one batch");
+}
+
+#[test]
+fn tries_belong_to_what_follows_the_mark() {
+    let items = items(&[0, 0, 0]);
+    let progress = Progress { attempts: Some(tries(2)), ..Progress::default() };
+    let mut mark = Watermark::opened(None, progress, BTreeSet::new());
+    assert_eq!(mark.attempts(0).tries, 2, "of an earlier run");
+    mark.tried(2, tries(1));
+    assert_eq!(mark.standing().progress.unwrap().attempts.unwrap().tries, 2);
+    done(&mut mark, &items[..1]);
+    assert_eq!(mark.standing().progress.unwrap().attempts, None);
+    done(&mut mark, &items[1..2]);
+    assert_eq!(mark.standing().progress.unwrap().attempts.unwrap().tries, 1);
+}
+
+/// A filter may leave out millions behind a record that waits.
+#[test]
+fn what_is_done_above_the_mark_takes_little_however_much_it_is() {
+    let items = items(&[0; 1_000]);
+    let mut mark = Watermark::default();
+    for n in (1..1_000).step_by(2).chain((2..1_000).step_by(2).rev()) {
+        done(&mut mark, &items[n..=n]);
+    }
+    assert_eq!((mark.next, mark.above.len(), mark.ahead.len()), (0, 1, 1));
+    done(&mut mark, &items[..1]);
+    assert_eq!(checkpoint(&mark), Some("1000".into()));
+}
+
+/// §any-bytes: where the keys of small user records alternate between two lanes, and one of them is stuck, none
+/// of what the other has done touches another.
+#[test]
+fn a_user_record_that_is_done_above_the_mark_takes_two_numbers() {
+    let items = items(&[2_000, 0, 2_000]);
+    let mut mark = Watermark::default();
+    for n in (1..items.len()).step_by(2) {
+        done(&mut mark, &items[n..=n]);
+    }
+    assert_eq!(mark.above.len(), items.len() / 2);
+    assert!(mark.ahead.len() <= 4, "one for each aggregate, and its end: {}", mark.ahead.len());
+    for n in (0..items.len()).step_by(2) {
+        let next = n as u64 + 2;
+        done(&mut mark, &items[n..=n]);
+        let expected = match next {
+            ..2_000 => (None, Some(("1".into(), next))),
+            2_000 => (Some("1".into()), None),
+            2_001..4_001 => (Some("2".into()), Some(("3".into(), next - 2_001))),
+            _ => (Some("3".into()), None),
+        };
+        assert_eq!((checkpoint(&mark), partial(&mark)), expected, "{next}");
+    }
+}
+
+#[test]
+fn that_a_run_had_no_time_for_what_follows_the_mark_is_told_until_it_rises() {
+    let attempts = |mark: &Watermark| mark.standing().progress.unwrap().attempts;
+    let [first, second, third] = [10, 20, 30].map(Timestamp::from_secs);
+    let mut mark = Watermark::default();
+    assert_eq!([mark.leave(first), mark.leave(second)], [first; 2], "two lanes of one run");
+    let progress = Progress { attempts: attempts(&mark), ..Progress::default() };
+    let mut mark = Watermark::opened(None, progress, BTreeSet::new());
+    assert_eq!(mark.attempts(0), Attempts::default(), "no try was made");
+    mark.tried(0, tries(1));
+    assert_eq!(mark.leave(third), first);
+    assert_eq!(attempts(&mark), Some(Attempts { left_at: Some(first), ..tries(1) }));
+    done(&mut mark, &items(&[0]));
+    assert_eq!(attempts(&mark), None);
+    assert_eq!(mark.leave(third), third);
+}
+
+#[test]
+fn since_when_the_first_record_waits_is_told_until_the_checkpoint_passes_it() {
+    // §gap-is-counted
+    let waits = |mark: &Watermark| mark.standing().progress.unwrap().resume?.waits_since;
+    let [begun, arrived] = [10, 20].map(Timestamp::from_secs);
+    let begins = Resume { waits_since: Some(begun), ..Resume::default() };
+    let progress = Progress { resume: Some(begins), ..Progress::default() };
+    let mut mark = Watermark::opened(None, progress, BTreeSet::new());
+    mark.reached(reached(0, 11, false));
+    assert_eq!(waits(&mark), Some(begun), "nothing was read, and there may be more");
+    mark.reached(reached(0, 9, true));
+    assert_eq!(waits(&mark), Some(begun), "it was read up to a time before that");
+    mark.begins_with(0, arrived);
+    let items = items(&[2, 0]);
+    done(&mut mark, &items[..1]);
+    assert_eq!(waits(&mark), Some(arrived), "inside an aggregate");
+    done(&mut mark, &items[1..2]);
+    assert_eq!(waits(&mark), None);
+
+    let mut mark = Watermark::default();
+    mark.begins_with(0, begun);
+    mark.reached(reached(0, 11, true));
+    assert_eq!(
+        (waits(&mark), resume(&mark)),
+        (None, Some(("11".into(), Some(11)))),
+        "nothing waits"
+    );
+}
+
+/// §no-reply-alone
+#[test]
+fn a_record_that_comes_shows_that_the_shard_was_not_at_its_end() {
+    let items = items(&[0, 0]);
+    let state = |mark: &Watermark| {
+        let resume = mark.standing().progress.unwrap().resume.unwrap();
+        (resume.empty_at.is_some(), resume.waits_since.is_some())
+    };
+    for is_done_first in [true, false] {
+        let mut mark = Watermark::default();
+        mark.reached(reached(1, 10, true));
+        if is_done_first {
+            done(&mut mark, &items[..1]);
+            assert_eq!(state(&mark), (true, false));
+        }
+        mark.begins_with(1, Timestamp::from_secs(2));
+        if !is_done_first {
+            done(&mut mark, &items[..1]);
+        }
+        // Whoever reads the row takes the earlier of the two times.
+        assert_eq!(state(&mark), (is_done_first, is_done_first));
+    }
+}
+
+#[test]
+fn since_when_a_record_waits_that_was_left_out_is_that_of_the_first() {
+    let mut mark = Watermark::default();
+    for secs in [10, 20] {
+        mark.begins_with(0, Timestamp::from_secs(secs));
+        mark.leave_out(0);
+    }
+    let resume = mark.standing().progress.unwrap().resume.unwrap();
+    assert_eq!(resume.waits_since, Some(Timestamp::from_secs(10)));
+}
+
+#[test]
+fn what_was_told_is_void_where_records_are_lost() {
+    // §gap-is-counted
+    let partial = Partial { sequence: SequenceNumber::parse("2").unwrap(), done: 2 };
+    let attempts = Attempts { left_at: Some(Timestamp::from_secs(1)), ..tries(2) };
+    let progress = Progress { partial: Some(partial), attempts: Some(attempts), resume: None };
+    let mut mark = Watermark::opened(None, progress.clone(), BTreeSet::new());
+    mark.lack(0);
+    assert_eq!((mark.attempts(0), mark.standing().progress), (tries(0), Some(Progress::default())));
+    let mut mark = Watermark::opened(None, progress.clone(), BTreeSet::new());
+    mark.lack(1);
+    assert_eq!(mark.standing().progress, Some(progress), "the gap is behind them");
+}
+
+#[test]
+fn an_iterator_is_stored_only_where_everything_before_it_is_done() {
+    // §resume
+    let items = items(&[0, 0]);
+    let mut mark = Watermark::default();
+    mark.reached(reached(0, 10, true));
+    assert_eq!(resume(&mark), Some(("10".into(), Some(10))));
+    mark.reached(reached(0, 11, false));
+    assert_eq!(resume(&mark), Some(("11".into(), Some(10))), "behind, but still nothing read");
+    mark.reached(reached(2, 12, false));
+    assert_eq!(resume(&mark), Some(("11".into(), Some(10))), "nothing of the page is done");
+    done(&mut mark, &items[..1]);
+    assert_eq!(resume(&mark), None);
+    done(&mut mark, &items[1..]);
+    assert_eq!(resume(&mark), Some(("12".into(), None)));
+    mark.finish();
+    assert_eq!(resume(&mark), None);
+}
+
+#[test]
+fn a_key_stays_parked_until_the_row_no_longer_has_it() {
+    let keys = |text: &str| text.chars().map(String::from).collect::<BTreeSet<_>>();
+    let mut mark = Watermark::opened(None, Progress::default(), keys("a"));
+    assert!(mark.park(keys("b"), 2) && !mark.park(keys("c"), 2));
+    let written = mark.standing().parked.unwrap();
+    assert_eq!(written, keys("ab"));
+    assert!(mark.park(keys("c"), 9), "while that was written");
+    mark.row_parks(&written, &keys("b"));
+    assert_eq!(*mark.parked(), keys("bc"), "somebody released a");
+}
+
+proptest! {
+    /// §nothing-skipped: whatever the order in which items are done, the mark never falls and never passes
+    /// one that is not.
+    #[test]
+    fn never_falls_and_never_passes_what_is_not_done(
+        aggregates in prop::collection::vec(0..4u64, 1..20),
+        seed: u64,
+        end: bool,
+    ) {
+        let items = items(&aggregates);
+        let mut order: Vec<usize> = (0..items.len()).collect();
+        fastrand::Rng::with_seed(seed).shuffle(&mut order);
+        let mut mark = Watermark::default();
+        let mut is_done = vec![false; items.len()];
+        for &n in &order {
+            done(&mut mark, &items[n..=n]);
+            is_done[n] = true;
+            let prefix = is_done.iter().take_while(|done| **done).count();
+            let whole = items[..prefix].iter().rev().find(|item| item.mark.last);
+            prop_assert_eq!(
+                checkpoint(&mark),
+                whole.map(|item| item.record.sequence.to_string())
+            );
+            let top = items[..prefix].last().filter(|item| !item.mark.last);
+            prop_assert_eq!(
+                partial(&mark),
+                top.map(|item| {
+                    (item.record.sequence.to_string(), item.record.sub_sequence.unwrap() + 1)
+                })
+            );
+        }
+        prop_assert!(mark.above.is_empty());
+        if end {
+            mark.finish();
+            done(&mut mark, &items);
+            prop_assert_eq!(checkpoint(&mark), Some("SHARD_END".into()));
+        }
+    }
+}
