@@ -3,6 +3,12 @@
 //! The crate's logic never reads the time from `std::time`. It uses a [`Clock`], which a test can move, or tokio's
 //! [`Instant`], which a test can pause.
 
+mod parse;
+
+pub use parse::InvalidTime;
+#[cfg(feature = "cli")]
+pub(crate) use parse::parse_relative;
+
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;

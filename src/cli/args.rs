@@ -1,13 +1,14 @@
 //! The commands that work on the lease table, and their options. The doc comments here are the help texts.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 
-use crate::config::value::position;
 use crate::destination::DestinationArn;
 use crate::position::Position;
 use crate::record::SequenceNumber;
+use crate::time::{Clock, InvalidTime, SystemClock, parse_relative};
 
 // The commands that call AWS.
 #[derive(Debug, Subcommand)]
@@ -55,7 +56,7 @@ pub(super) enum StreamCommand {
         #[arg(long)]
         handler: Option<String>,
         /// The destination of given-up batches (default: LEASEHOLD_ON_FAILURE)
-        #[arg(long, value_name = "ARN")]
+        #[arg(long, value_name = "ARN", value_parser = trimmed::<DestinationArn>)]
         on_failure: Option<DestinationArn>,
     },
 }
@@ -79,17 +80,17 @@ pub(super) struct StatusArguments {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("position").required(true)))]
 pub(super) struct ResetArguments {
-    /// trim_horizon, latest, or a time such as 2026-01-31T12:00:00Z
-    #[arg(long, group = "position", value_name = "POSITION", value_parser = position)]
+    /// trim_horizon, latest, or a time such as 2026-01-31T12:00:00Z or "2h ago"
+    #[arg(long, group = "position", value_name = "POSITION", allow_hyphen_values = true, value_parser = position)]
     pub(super) to: Option<Position>,
     /// Start with this record
-    #[arg(long, group = "position", value_name = "SEQUENCE", requires = "shard")]
+    #[arg(long, group = "position", value_name = "SEQUENCE", requires = "shard", value_parser = trimmed::<SequenceNumber>)]
     pub(super) at: Option<SequenceNumber>,
     /// Start after this record
-    #[arg(long, group = "position", value_name = "SEQUENCE", requires = "shard")]
+    #[arg(long, group = "position", value_name = "SEQUENCE", requires = "shard", value_parser = trimmed::<SequenceNumber>)]
     pub(super) after: Option<SequenceNumber>,
-    /// A shard's id or number; may be repeated (default: all shards)
-    #[arg(long, value_parser = shard)]
+    /// A shard's id or number; may be repeated, or a list such as 0,1 (default: all shards)
+    #[arg(long, value_delimiter = ',', value_parser = shard)]
     pub(super) shard: Vec<String>,
     /// Write the new positions
     #[arg(long)]
@@ -112,16 +113,16 @@ pub(super) struct ReleaseArguments {
 #[derive(Debug, Args)]
 pub(super) struct RedriveArguments {
     /// The SQS queue or S3 bucket (default: LEASEHOLD_ON_FAILURE)
-    #[arg(long, value_name = "ARN")]
+    #[arg(long, value_name = "ARN", value_parser = trimmed::<DestinationArn>)]
     pub(super) from: Option<DestinationArn>,
     /// lambda:NAME or jsonl:PATH, a regular file (default: LEASEHOLD_HANDLER)
     #[arg(long)]
     pub(super) handler: Option<String>,
-    /// A shard's id or number; may be repeated (default: all shards)
-    #[arg(long, value_parser = shard)]
+    /// A shard's id or number; may be repeated, or a list such as 0,1 (default: all shards)
+    #[arg(long, value_delimiter = ',', value_parser = shard)]
     pub(super) shard: Vec<String>,
     /// Leave the batch with this id where it is; may be repeated
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = trimmed::<String>)]
     pub(super) skip: Vec<String>,
     /// Handle the batches, and delete each when it is done
     #[arg(long)]
@@ -131,10 +132,10 @@ pub(super) struct RedriveArguments {
 #[derive(Debug, Args)]
 pub(super) struct ImportArguments {
     /// The KCL's lease table, which is named after the application by default
-    #[arg(long, value_name = "TABLE")]
+    #[arg(long, value_name = "TABLE", value_parser = trimmed::<String>)]
     pub(super) from: String,
     /// Where shards without a checkpoint start: trim_horizon, latest, or a time
-    #[arg(long, value_name = "POSITION", value_parser = position)]
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = position)]
     pub(super) start_at: Option<Position>,
     /// Replace positions that shards already have
     #[arg(long)]
@@ -144,7 +145,20 @@ pub(super) struct ImportArguments {
     pub(super) apply: bool,
 }
 
-fn shard(text: &str) -> Result<String, &'static str> {
+/// Parses a value without the spaces around it.
+pub(super) fn trimmed<T: FromStr>(text: &str) -> Result<T, T::Err> {
+    text.trim().parse()
+}
+
+/// Parses `latest`, `trim_horizon`, or a time, which may be relative to now.
+pub(super) fn position(text: &str) -> Result<Position, InvalidTime> {
+    Position::parse_with(text, |time| parse_relative(time, SystemClock.wall()))
+        .map_err(|error| error.or_keywords("latest, trim_horizon, an age (2h ago) or "))
+}
+
+/// Parses a shard's id or number into its id.
+pub(super) fn shard(text: &str) -> Result<String, &'static str> {
+    let text = text.trim();
     let number: Result<u64, _> = text.strip_prefix("shardId-").unwrap_or(text).parse();
     number
         .map(|number| format!("shardId-{number:012}"))
@@ -152,6 +166,6 @@ fn shard(text: &str) -> Result<String, &'static str> {
 }
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {
-    let seconds = text.parse().ok().filter(|seconds| (1..=86_400).contains(seconds));
+    let seconds = text.trim().parse().ok().filter(|seconds| (1..=86_400).contains(seconds));
     seconds.map(Duration::from_secs).ok_or("give 1 to 86400 seconds")
 }

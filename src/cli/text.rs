@@ -1,19 +1,76 @@
 //! Lines, tables and short forms for a terminal.
 
-use std::io::{Write, stderr, stdout};
+use std::io::{IsTerminal, Write, stderr, stdin, stdout};
+use std::sync::LazyLock;
+use std::time::Duration;
 
 use console::{Alignment, measure_text_width, pad_str, style};
+use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
-use crate::operator::ToolError;
+use crate::operator::{Exit, ToolError};
+
+/// The progress displays on standard error. They are hidden while a line is printed.
+static DISPLAYS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
+
+/// Shows on a terminal that an operation is under way, until it is dropped. Prints nothing elsewhere.
+pub(super) struct ProgressDisplay(ProgressBar);
+
+impl ProgressDisplay {
+    /// Starts a spinner with `message` and the elapsed time.
+    pub(super) fn start(message: impl AsRef<str>) -> Self {
+        let style = ProgressStyle::with_template("{spinner} {elapsed:>3} {wide_msg}");
+        let style = style.unwrap_or_else(|_| ProgressStyle::default_spinner());
+        let display = Self(DISPLAYS.add(ProgressBar::new_spinner().with_style(style)));
+        display.set(message);
+        if !display.0.is_hidden() {
+            display.0.enable_steady_tick(Duration::from_millis(100));
+        }
+        display
+    }
+
+    /// Replaces the message, for example with a new count.
+    pub(super) fn set(&self, message: impl AsRef<str>) {
+        self.0.set_message(printable(message.as_ref()));
+    }
+}
+
+impl Drop for ProgressDisplay {
+    fn drop(&mut self) {
+        self.0.finish_and_clear();
+        DISPLAYS.remove(&self.0);
+    }
+}
+
+/// Awaits `work` with a [`ProgressDisplay`].
+pub(super) async fn with_progress<T>(message: impl AsRef<str>, work: impl Future<Output = T>) -> T {
+    let _display = ProgressDisplay::start(message);
+    work.await
+}
+
+/// Asks a yes-or-no question on a terminal, and fails unless the answer is yes. A script is not asked, and continues.
+pub(super) fn confirm(question: &str) -> Result<(), ToolError> {
+    if !(stdin().is_terminal() && stderr().is_terminal()) {
+        return Ok(());
+    }
+    let mut answer = String::new();
+    let asked = DISPLAYS.suspend(|| {
+        write!(stderr(), "{} [y/N] ", printable(question))?;
+        stdin().read_line(&mut answer)
+    });
+    if asked.is_ok() && matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes") {
+        return Ok(());
+    }
+    Err(ToolError::new(Exit::Refused, "not confirmed; nothing was changed"))
+}
 
 /// Prints a line of a command's result.
 pub(super) fn say(line: impl AsRef<str>) -> Result<(), ToolError> {
-    Ok(writeln!(stdout(), "{}", printable(line.as_ref()))?)
+    Ok(DISPLAYS.suspend(|| writeln!(stdout(), "{}", printable(line.as_ref())))?)
 }
 
 /// Prints a line to standard error. No work stops half-way because nobody reads that.
 pub(super) fn progress(line: impl AsRef<str>) {
-    let _ = writeln!(stderr(), "{}", printable(line.as_ref()));
+    let _ = DISPLAYS.suspend(|| writeln!(stderr(), "{}", printable(line.as_ref())));
 }
 
 /// Whether a character controls a terminal, or reverses the text that follows.
@@ -33,6 +90,14 @@ pub(super) fn printable(text: &str) -> String {
     let shown =
         |c: char| if is_control(c) { c.escape_default().to_string() } else { c.to_string() };
     text.chars().map(shown).collect()
+}
+
+/// A payload as one line of [`printable`] text. Bytes that are not UTF-8 appear as `\xNN`.
+pub(super) fn printable_bytes(bytes: &[u8]) -> String {
+    let shown = |chunk: std::str::Utf8Chunk<'_>| {
+        format!("{}{}", printable(chunk.valid()), chunk.invalid().escape_ascii())
+    };
+    bytes.utf8_chunks().map(shown).collect()
 }
 
 /// Aligns cells, which may be styled, below a header. A column without any content is left out.
