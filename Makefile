@@ -61,10 +61,9 @@ invoke: cargo-lambda ## Start one run of it (in a third terminal); EVENT=events/
 
 ##### Check it
 
-# One build serves all checks: any other set of packages or features would build the AWS SDK again.
+# Plain `cargo test` resolves to the same features. Any other set would build the AWS SDK again.
 EVERYTHING := --locked --workspace --all-features
-TESTED := RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/rustc-for-tests"
-TEST := $(TESTED) $(CARGO) test $(EVERYTHING)
+TEST = $(CARGO) test $(EVERYTHING)
 
 .PHONY: test
 test: tools unit lint api-check compatibility template dependencies features ## All that CI runs; the first build takes some minutes
@@ -81,24 +80,28 @@ COMPUTING := $(filter-out $(WAITING),$(SUITES))
 .PHONY: unit waiting-tests computing-tests doc-tests
 unit: waiting-tests computing-tests doc-tests ## The tests and doc tests alone
 
+# The second command runs the tests that plain `cargo test` ignores because they need Python or Node.
 waiting-tests: tools built
-	$(TEST) --no-fail-fast $(WAITING:%=--test %)
+	$(TEST) --no-fail-fast $(WAITING:%=--test %); status=$$?; \
+		names=$$(tools/tests-needing-tools) && $(TEST) --no-fail-fast --tests -- --ignored $$names && exit $$status
 
-computing-tests: tools built
+computing-tests: built
 	nice env $(TEST) --no-fail-fast --lib --example store-sqlite $(COMPUTING:%=--test %)
 
 doc-tests: built
 	nice env $(TEST) --no-fail-fast --doc
 
 .PHONY: only
-only: tools ## Some of the tests (TESTS="--test broker reshards")
+only: tools ## Some of the tests (TESTS="--test broker reshards"; add "-- --include-ignored" for those that need Python)
 	$(TEST) $(TESTS)
 
+CLIPPY = $(CARGO) clippy $(EVERYTHING) --all-targets -- --deny warnings
+
 .PHONY: lint
-lint: built rustdoc lint-scripts foreign-urls ## Formatting, clippy, rustdoc and the Python and TypeScript linters, warnings denied
+lint: rustdoc lint-scripts foreign-urls ## Formatting, clippy, rustdoc and the Python and TypeScript linters, warnings denied
 	$(CARGO) fmt --all --check
 	python3 tools/mutants.py --list >/dev/null
-	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/clippy-as-rustc" nice $(CARGO) build $(EVERYTHING) --all-targets
+	$(CLIPPY)
 
 LINTERS := $(TARGET)/tools/linters
 
@@ -117,12 +120,20 @@ foreign-urls: ## Check that nothing links to the GitHub or registry name `leaseh
 	@git grep --untracked -nIiE '(github(usercontent)?\.com[/:]|docs\.rs/(crate/)?|crates\.io/crates/)leasehold([^a-z0-9_-]|$$)'; \
 		test $$? -eq 1 || { echo "This project owns no public URL: use a relative link, or a path in the checkout."; exit 1; }
 
-.PHONY: rustdoc
-rustdoc: built
-	RUSTDOC="$(CURDIR)/tools/rustdoc-as-doctest" DOCUMENT_INTO="$(TARGET)/doc" nice env $(TEST) --doc
+# The pages, and the JSON that the API checks read. A stable rustdoc writes JSON only with RUSTC_BOOTSTRAP, which
+# makes cargo rebuild dependencies: hence a target directory of its own.
+DOCS := $(TARGET)/api/doc
+CARGO_DOC = RUSTC_BOOTSTRAP=leasehold,leasehold_world $(CARGO) doc $(EVERYTHING) --lib --no-deps --target-dir $(TARGET)/api
+define DOCUMENT
+RUSTDOCFLAGS="--deny warnings" $(CARGO_DOC)
+RUSTDOCFLAGS="-Z unstable-options --output-format json" $(CARGO_DOC)
+endef
 
-# `test-util` alone is a plain broker. `make lint` tries other single features, but with dependencies that have all of
-# theirs: to check those again takes minutes, which the weekly workflow spends.
+.PHONY: rustdoc
+rustdoc:
+	$(DOCUMENT)
+
+# `test-util` alone is a plain broker. The other features take minutes each, so the weekly workflow checks them.
 FEATURES ?= test-util
 
 .PHONY: features
@@ -133,14 +144,14 @@ features: lint ## Clippy with one feature at a time, and its own dependencies (F
 
 .PHONY: api
 api: rustdoc ## List the public API in docs/api.txt
-	python3 tools/api.py "$(TARGET)/doc"
+	python3 tools/api.py "$(DOCS)"
 
 .PHONY: api-check
 api-check: rustdoc ## Check that docs/api.txt lists the public API as it is
-	python3 tools/api.py "$(TARGET)/doc" --check
+	python3 tools/api.py "$(DOCS)" --check
 
 COMPATIBILITY := $(OFFLINE) SHARD_PROCESSOR=$(TARGET)/debug/shard-processor PYTHONPATH=tests/deploy:tools python
-API_COMPATIBILITY := python3 tools/api_compatibility.py "$(TARGET)/doc/leasehold.json"
+API_COMPATIBILITY := python3 tools/api_compatibility.py "$(DOCS)/leasehold.json"
 
 # Settings and lease rows are checked by tests/edges/compatibility.rs, which `unit` runs.
 .PHONY: compatibility
@@ -200,9 +211,12 @@ bench: ## Measure, and print the table of budgets
 memory: ## Measure the peak memory with 16 shards, pages of 10 MiB and 128 MB (MEMORY="-- lambda": those scenes)
 	MALLOC_MMAP_THRESHOLD_=1048576 MALLOC_TRIM_THRESHOLD_=8388608 $(CARGO) bench --locked --all-features --bench memory $(MEMORY)
 
+# Shares the tests' dependencies, and optimises only this crate.
+DEV_BENCH = $(CARGO) bench $(EVERYTHING) --profile dev --config profile.dev.package.leasehold.opt-level=2
+
 .PHONY: costs
 costs: ## Count what a run costs for each shard, of few and of many (2 min; Debian's package valgrind; COSTS="-- open")
-	$(TESTED) $(CARGO) bench $(EVERYTHING) --profile dev --bench costs $(COSTS)
+	$(DEV_BENCH) --bench costs $(COSTS)
 
 .PHONY: measure
 measure: ## Measure take-over, fairness and 1,000 shards on real processes (some 10 minutes), and print what they must be
@@ -257,7 +271,7 @@ upgrade: tools $(OLD_RELEASED) released ## Let the function of an earlier releas
 .PHONY: compare
 compare: $(OLD_RELEASED) released ## Measure this release against an earlier one (OLD=its tag; BENCH="-- RECORDS PAIRS")
 	OLD_PROCESSOR=$(OLD_RELEASED) SHARD_PROCESSOR=$(RELEASED) \
-		$(TESTED) $(CARGO) bench $(EVERYTHING) --profile dev --bench read $(BENCH)
+		$(DEV_BENCH) --bench read $(BENCH)
 
 # Pinned, and built beside everything else that is built. On a stable compiler there are no sanitizers: the parser has
 # no unsafe code of its own, and the target counts what it allocates.
@@ -275,7 +289,7 @@ fuzz: $(CARGO_FUZZ) ## Feed the parser of KPL aggregates with FUZZ_RUNS (10 mill
 
 .PHONY: mutants
 mutants: tools ## Break the lease protocol in the ways listed in tests/mutants, and expect a test to fail (MUTANTS=model for some)
-	$(TESTED) python tools/mutants.py $(MUTANTS)
+	python tools/mutants.py $(MUTANTS)
 
 CARGO_MUTANTS_VERSION := 27.1.0
 CARGO_MUTANTS_ROOT := $(TARGET)/tools/cargo-mutants-$(CARGO_MUTANTS_VERSION)
@@ -291,7 +305,7 @@ cargo-mutants: tools $(CARGO_MUTANTS) ## Mutation-test some files (FILES=src/eng
 	$(if $(FILES)$(SINCE),,$(error give FILES=src/engine/budget.rs or SINCE=main: the whole crate would take days))
 	mkdir -p out
 	$(if $(SINCE),git diff --merge-base $(SINCE) -- src >out/mutants.diff)
-	$(TESTED) $(CARGO_MUTANTS) mutants --in-place $(FILES:%=--file '%') $(if $(SINCE),--in-diff out/mutants.diff) \
+	$(CARGO_MUTANTS) mutants --in-place $(FILES:%=--file '%') $(if $(SINCE),--in-diff out/mutants.diff) \
 		$(addprefix --cargo-arg=,$(or $(TESTS),--lib --test=broker --test=model --test=simulation))
 
 .PHONY: clocks
@@ -307,8 +321,8 @@ interop: built ## Share a lease table with a service built on ruststream-kinesis
 
 .PHONY: examples
 examples: tools ## Run the examples against local stand-ins, and show what they print (EXAMPLE=python for one)
-	$(TESTED) $(CARGO) build $(EVERYTHING) --example rust-handler --example esm-handler --example service
-	$(TEST) --test process examples::$(EXAMPLE) -- --show-output
+	$(CARGO) build $(EVERYTHING) --example rust-handler --example esm-handler --example service
+	$(TEST) --test process examples::$(EXAMPLE) -- --show-output --include-ignored $(if $(filter Linux,$(shell uname)),,--skip python)
 
 .PHONY: new-project
 new-project: cargo-lambda ## Make a project with cargo lambda new, then test, watch and deploy it locally (builds the AWS SDK once more)
@@ -362,7 +376,7 @@ SMOKE = python -m smoke --endpoint $(ENDPOINT) $(if $(filter 1,$(YES)),--yes) $(
 smoke-aws: tools ## Deploy to your AWS account, check docs/assumptions.md, delete all (asks first; ENDPOINT=local needs no account)
 ifeq ($(ENDPOINT),local)
 smoke-aws: $(MOTO_EXTRAS)/installed
-	$(TESTED) $(CARGO) build $(EVERYTHING) --bin shard-processor --example local
+	$(CARGO) build $(EVERYTHING) --bin shard-processor --example local
 	PYTHONPATH=tools:$(MOTO_EXTRAS) $(SMOKE) --binary $(TARGET)/debug/shard-processor --stand-ins $(TARGET)/debug/examples/local
 else
 smoke-aws: $(if $(DELETE),,build)

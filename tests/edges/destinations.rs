@@ -105,6 +105,7 @@ fn configured(arn: &str) -> AnyDestination {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_queue_gets_one_document_with_the_records_in_it() {
     let queue = crate::services::queue("one-document").await;
     let of_an_aggregate = Record { sub_sequence: Some(4), ..record(8, b"\xff\x00".to_vec()) };
@@ -122,6 +123,7 @@ async fn a_queue_gets_one_document_with_the_records_in_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_large_batch_becomes_several_messages_that_every_queue_takes() {
     let queue = crate::services::queue("several-messages").await;
     let batch = failed(records(9, 60_000));
@@ -133,6 +135,7 @@ async fn a_large_batch_becomes_several_messages_that_every_queue_takes() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_queue_that_takes_more_gets_more() {
     let queue = crate::services::queue("large-messages").await;
     let batch = failed(records(9, 60_000));
@@ -144,6 +147,7 @@ async fn a_queue_that_takes_more_gets_more() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_record_that_no_message_holds_is_named_without_its_payload() {
     let queue = crate::services::queue("too-large").await;
     let topic = crate::services::topic("too-large-topic", &queue).await;
@@ -160,6 +164,7 @@ async fn a_record_that_no_message_holds_is_named_without_its_payload() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_fifo_queue_keeps_a_shard_in_order_and_what_is_sent_again_once() {
     let queue = crate::services::queue("in-order.fifo").await;
     let batch = failed(records(9, 60_000));
@@ -177,6 +182,7 @@ async fn a_fifo_queue_keeps_a_shard_in_order_and_what_is_sent_again_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_topic_tells_its_subscribers() {
     let queue = crate::services::queue("subscriber").await;
     let topic = crate::services::topic("told", &queue).await;
@@ -188,6 +194,7 @@ async fn a_topic_tells_its_subscribers() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_fifo_topic_keeps_a_shard_in_order_and_what_is_published_again_once() {
     let queue = crate::services::queue("subscriber.fifo").await;
     let topic = crate::services::topic("told.fifo", &queue).await;
@@ -199,6 +206,7 @@ async fn a_fifo_topic_keeps_a_shard_in_order_and_what_is_published_again_once() 
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_bucket_holds_a_batch_under_its_place_and_time_once() {
     let bucket = crate::services::bucket("one-object").await;
     let of_an_aggregate = Record { sub_sequence: Some(4), ..record(8, b"\xff\x00".to_vec()) };
@@ -216,6 +224,7 @@ async fn a_bucket_holds_a_batch_under_its_place_and_time_once() {
 
 /// None of them has a namespace, and each gives the same record up, in the same second.
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn applications_with_one_destination_do_not_lose_each_others_batches() {
     let queue = crate::services::queue("common.fifo").await;
     let subscriber = crate::services::queue("common-subscriber.fifo").await;
@@ -234,6 +243,7 @@ async fn applications_with_one_destination_do_not_lose_each_others_batches() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_bucket_holds_the_largest_record_that_kinesis_takes() {
     let bucket = crate::services::bucket("largest-record").await;
     let batch = failed(vec![
@@ -248,6 +258,7 @@ async fn a_bucket_holds_the_largest_record_that_kinesis_takes() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn what_is_missing_is_told_with_its_name_and_what_to_do() {
     let batch = failed(records(1, 10));
     for (arn, noun) in
@@ -265,6 +276,7 @@ async fn what_is_missing_is_told_with_its_name_and_what_to_do() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_service_that_is_down_may_come_back() {
     let batch = failed(records(1, 10));
     let nobody = aws().into_builder().endpoint_url("http://127.0.0.1:9").build();
@@ -280,6 +292,7 @@ async fn a_service_that_is_down_may_come_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn discard_asks_nobody() {
     let nobody = aws().into_builder().endpoint_url("http://127.0.0.1:9").build();
     let discard = from_setting(&OnFailure::Discard, &nobody).unwrap();

@@ -88,6 +88,8 @@ async fn esm_handler() {
 
 /// §same-event, with Powertools under AWS's own runtime client for Python.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn python_powertools() {
     let python = Function::builder(format!("{ROOT}/.venv/bin/python"))
         .args(["-m", "awslambdaric", "app.handler"])

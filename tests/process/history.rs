@@ -159,6 +159,7 @@ async fn the_history_of_a_stream_is_complete_and_in_order_with_the_service_in_pr
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs kinesis-local (Node): make test"]
 async fn the_history_of_a_stream_is_complete_and_in_order_with_kinesis_local() {
     history(&KinesisLocal::start().await.kinesis).await;
 }

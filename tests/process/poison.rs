@@ -81,6 +81,7 @@ impl Scene {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_poison_record_blocks_its_shard_just_before_it() {
     let scene = Scene::new(13).await;
     let function = scene.function(&[("LEASEHOLD_BATCH_SIZE", "1")]).spawn().await;
@@ -93,6 +94,7 @@ async fn a_poison_record_blocks_its_shard_just_before_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn it_is_given_up_after_its_tries_whoever_is_killed_between_them() {
     let scene = Scene::new(13).await;
     let queue = crate::services::queue("poison").await;
@@ -132,6 +134,7 @@ async fn it_is_given_up_after_its_tries_whoever_is_killed_between_them() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn with_the_queue_missing_it_is_not_passed() {
     let scene = Scene::new(13).await;
     let settings = [
@@ -148,6 +151,7 @@ async fn with_the_queue_missing_it_is_not_passed() {
 /// As AWS's own document of this case has it: three retries, of the failing record alone; the group that
 /// it failed in is no try of it.
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn the_document_says_what_the_function_answered() {
     let world = World::start().await;
     world.kinesis.create_stream(STREAM, 1).await;

@@ -108,16 +108,19 @@ async fn thawed_in_the_middle_of_a_call(goes: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 async fn thawed_in_a_call_with_its_successor_at_work_a_run_does_nothing_more() {
     thawed_in_the_middle_of_a_call(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 async fn thawed_in_a_call_with_its_successor_gone_a_run_does_nothing_more() {
     thawed_in_the_middle_of_a_call(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 async fn thawed_at_full_speed_at_most_one_call_straddles() {
     const BATCH: usize = 10;
     let world = crate::real::world(1).await;

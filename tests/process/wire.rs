@@ -102,6 +102,7 @@ async fn count_idle_runs(count: u64) -> bool {
 /// §every-call-ends: a host that was frozen wakes with connections that are open, for all that it knows.
 /// None is answered, and none is closed. Between two invocations, and in the middle of one.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 async fn connections_that_died_in_a_freeze_cost_no_record_and_no_run() {
     let world = crate::real::world(16).await;
     let folder = tempfile::tempdir().expect("a folder");

@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::client;
 use crate::kinesis::Kinesis;
+use crate::moto::require_ignored_test;
 use crate::output::Output;
 use crate::wait::PATIENCE;
 
@@ -34,8 +35,9 @@ impl KinesisLocal {
     /// Starts one.
     ///
     /// # Panics
-    /// If it is not installed, or does not come up.
+    /// If it is not installed or does not come up, or the calling test is not marked `#[ignore]`.
     pub async fn start() -> Self {
+        require_ignored_test("kinesis-local (Node)");
         let folder = folder();
         let mut printed = String::new();
         for _ in 0..TRIES {

@@ -32,10 +32,10 @@ pub struct Moto {
 }
 
 impl Moto {
-    /// The one server of this process, started by whoever asks first. It takes some seconds.
+    /// The one server of this process, started on first use. That takes some seconds.
     ///
     /// # Panics
-    /// If it cannot be started: the text says what to do.
+    /// As [`start`](Self::start) does.
     pub fn shared() -> &'static Self {
         static SHARED: OnceLock<Moto> = OnceLock::new();
         SHARED.get_or_init(Self::start)
@@ -44,8 +44,9 @@ impl Moto {
     /// Starts one.
     ///
     /// # Panics
-    /// If it cannot be started: the text says what to do.
+    /// If moto cannot be started, or the calling test is not marked `#[ignore]`.
     pub fn start() -> Self {
+        require_ignored_test("moto (Python)");
         let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.venv/bin/python");
         assert!(
             python.exists(),
@@ -66,7 +67,7 @@ impl Moto {
         let moto = Self { url: url.unwrap_or_default(), process };
         assert!(
             moto.url.starts_with("http://"),
-            "moto did not start within {PATIENCE:?} (see above): run `tools/bootstrap` to install it anew"
+            "moto did not start within {PATIENCE:?} (see above): run `tools/bootstrap` to install it again"
         );
         moto
     }
@@ -75,6 +76,16 @@ impl Moto {
     pub fn url(&self) -> &str {
         &self.url
     }
+}
+
+/// Keeps plain `cargo test` independent of Python and Node: a test that uses `tool` without being marked `#[ignore]`
+/// fails everywhere, not only where the tool is missing.
+pub(crate) fn require_ignored_test(tool: &str) {
+    assert!(
+        std::env::args().any(|argument| argument == "--ignored" || argument == "--include-ignored"),
+        "plain `cargo test` must pass with Rust alone: mark this test \
+         #[ignore = \"needs {tool}: make test\"], and run it with `-- --include-ignored`"
+    );
 }
 
 impl Drop for Moto {

@@ -78,6 +78,7 @@ async fn an_invocation_goes_to_the_function_and_comes_back() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 async fn a_process_is_frozen_thawed_and_killed() {
     let binary =
         script("sleeper", "echo ready $AWS_LAMBDA_FUNCTION_NAME $EXTRA >&2\nexec sleep 60");

@@ -90,7 +90,6 @@ async fn all_succeed(calls: impl IntoIterator<Item = JoinHandle<Result<usize, Bo
 
 /// The kernel's view of the connection from `local`: which of its timers runs, and for how many
 /// hundredths of a second yet (`tr` and `tm->when` of `/proc/net/tcp`).
-#[cfg(target_os = "linux")]
 fn timer(local: std::net::SocketAddr) -> (u8, u64) {
     let port = format!(":{:04X}", local.port());
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
@@ -102,8 +101,8 @@ fn timer(local: std::net::SocketAddr) -> (u8, u64) {
 }
 
 /// A NAT gateway forgets what is silent for 350 s: the socket itself must say something by then.
-#[cfg(target_os = "linux")]
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 async fn a_connection_that_waits_for_a_late_answer_is_kept_alive_by_the_kernel() {
     /// "another timer": of those, only the keep-alive runs on a quiet connection.
     const ANOTHER: u8 = 2;

@@ -189,8 +189,8 @@ mod tests {
         assert_eq!((appended, sink.lines.len()), (Appended::NotNow, 0));
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: writes to /dev/null")]
     fn memory_is_bounded() {
         let mut sink = Sink::new(JsonlOutput::File("/dev/null".into()));
         let mut large = plain(1);

@@ -256,8 +256,8 @@ async fn an_output_that_cannot_be_written_to_is_no_try() {
     }
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /dev/full")]
 async fn a_full_disk_fails_the_batch() {
     let full = Jsonl::new(JsonlOutput::File("/dev/full".into()));
     let batch = batch([plain(1)]);

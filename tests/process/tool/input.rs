@@ -73,6 +73,7 @@ async fn s3() -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn options_win_over_the_environment() {
     let world = world(1).await;
     let keys = tempfile::NamedTempFile::new().unwrap();
@@ -141,6 +142,7 @@ async fn a_profile_that_signs_in_is_told_how_to_export_its_keys() {
 
 /// §check-changes-nothing
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn check_makes_every_call_of_the_function_and_names_all_that_are_denied() {
     let world = world(1).await;
     let calls = || {

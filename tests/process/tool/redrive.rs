@@ -100,6 +100,7 @@ async fn stops_at_a_failure_and_goes_on_there(arn: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_queue_and_a_bucket_are_redriven_in_order_up_to_a_failure() {
     let (queue, bucket) = (queue("redriven").await, bucket("redriven").await);
     tokio::join!(
@@ -110,6 +111,7 @@ async fn a_queue_and_a_bucket_are_redriven_in_order_up_to_a_failure() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_fifo_queue_is_redriven_parents_first_and_not_while_messages_are_hidden() {
     let (world, queue) = (world(1).await, queue("redriven.fifo").await);
     let batches: Vec<_> =
@@ -126,6 +128,7 @@ async fn a_fifo_queue_is_redriven_parents_first_and_not_while_messages_are_hidde
 
 /// As after a redrive that was killed.
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn nothing_overtakes_a_hidden_message() {
     let (world, queue) = (world(1).await, queue("hidden").await);
     let tool =
@@ -136,6 +139,7 @@ async fn nothing_overtakes_a_hidden_message() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_record_that_did_not_fit_into_its_message_comes_from_the_stream() {
     let (world, queue, data) = (world(1).await, queue("oversized").await, vec![0; 300_000]);
     let aggregate = Aggregate::default().user("small", "a").user("large", data.clone()).seal();
@@ -217,6 +221,7 @@ async fn a_failure_also_says_if_messages_stay_hidden() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn a_mistyped_skip_handles_nothing() {
     let (world, bucket) = (world(1).await, bucket("mistyped").await);
     let tool = given_up(&world, &bucket.arn, &[failed(&world, 0, &[1])]).await;
@@ -239,6 +244,7 @@ async fn an_archived_object_can_be_skipped() {
 
 /// Standard output is a pipe here.
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn records_are_not_moved_into_a_pipe_or_a_device() {
     let (world, bucket) = (world(1).await, bucket("piped").await);
     let tool = given_up(&world, &bucket.arn, &[failed(&world, 0, &[1])]).await;
@@ -282,13 +288,15 @@ async fn signalled(
 }
 
 #[tokio::test]
+#[ignore = "needs moto (Python): make test"]
 async fn sigterm_finishes_the_batch_and_gives_the_rest_back() {
     assert_eq!(signalled("terminated", "--", &["TERM"]).await, (Some(1), 1, 1));
 }
 
 /// When a terminal closes, both the shell and the kernel may send one.
-#[cfg(target_os = "linux")]
 #[tokio::test]
+#[cfg_attr(target_os = "linux", ignore = "needs moto (Python): make test")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: GNU env")]
 async fn sighup_does_the_same_even_if_it_comes_twice() {
     assert_eq!(
         signalled("hung-up", "--default-signal=HUP", &["HUP", "HUP"]).await,
@@ -296,8 +304,9 @@ async fn sighup_does_the_same_even_if_it_comes_twice() {
     );
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test]
+#[cfg_attr(target_os = "linux", ignore = "needs moto (Python): make test")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: GNU env")]
 async fn sighup_stays_ignored_under_nohup() {
     assert_eq!(signalled("nohup", "--ignore-signal=HUP", &["HUP"]).await, (Some(0), 2, 0));
 }
