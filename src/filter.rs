@@ -13,6 +13,9 @@ mod leaf;
 mod matcher;
 mod parse;
 mod pattern;
+mod verdict;
+mod warnings;
+mod wildcard;
 
 use std::cell::LazyCell;
 
@@ -22,6 +25,7 @@ use self::pattern::{Child, Node, Rule, matches_one};
 use crate::record::{Record, kpl};
 
 pub use self::error::FilterError;
+pub(crate) use self::verdict::FilterVerdict;
 
 /// Selects the records that a handler receives, using the filter patterns of Lambda's event source mapping (ESM).
 ///
@@ -51,14 +55,19 @@ pub use self::error::FilterError;
 /// | `"buy"`, `""`, `300`, `true`, `null` | exactly this value; `""` is not `null` |
 /// | `{"prefix": "us-"}`, `{"suffix": ".png"}` | a string with this prefix or suffix |
 /// | `{"equals-ignore-case": "alice"}` | this string, ignoring case |
+/// | `{"prefix": {"equals-ignore-case": "us-"}}`, and so for `suffix` | this prefix or suffix, ignoring case |
+/// | `{"wildcard": "dir/*.png"}` | a string in which `*` is any text; a backslash escapes `*` and itself |
+/// | `{"cidr": "10.0.0.0/24"}` | an IPv4 or IPv6 address in this network |
 /// | `{"anything-but": "buy"}`, `{"anything-but": [1, 2]}` | any value except these |
+/// | `{"anything-but": {"prefix": ["us-", "eu-"]}}` | any value that these do not match; also with `suffix`, `wildcard` and `equals-ignore-case` |
 /// | `{"numeric": [">", 0, "<=", 5]}` | numbers: `=`, `<`, `<=`, `>`, `>=`, or a range |
 /// | `{"exists": true}`, `{"exists": false}` | any value; no value |
 /// | `"$or": [{…}, {…}]` beside fields | if any of these objects matches |
 ///
 /// Rules apply only to leaf values, so `{"exists": false}` matches a field that holds an object. An array matches if
 /// any of its elements does; the fields of one pattern object must all match within the same element. If an object has
-/// duplicate field names, the last one counts.
+/// duplicate field names, the last one counts. A dot in a name stands for nesting, in patterns and payloads alike:
+/// `{"a.b": …}` is the same as `{"a": {"b": …}}`.
 ///
 /// Only the fields that a pattern names are examined. Others are skipped and may hold anything: numbers of any size,
 /// nesting of any depth, or invalid Unicode. In a named field, a string with an unpaired surrogate (`"\ud83d"`, as in a
@@ -66,8 +75,8 @@ pub use self::error::FilterError;
 ///
 /// # Fields
 ///
-/// - `data`: the payload as JSON. A payload that is not JSON matches no pattern that names `data`. A list instead of an
-///   object, for plain-text payloads, is rejected, as it is by the ESM.
+/// - `data`: the payload as JSON. A payload that is not one JSON value (gzip, JSON lines) matches no pattern that
+///   names `data`. A list instead of an object, for plain-text payloads, is rejected, as it is by the ESM.
 /// - `partitionKey` (`null` if the record has none), `sequenceNumber`, `approximateArrivalTimestamp` (seconds),
 ///   `kinesisSchemaVersion`, `eventName`, `eventSource` and `eventVersion`, as in the ESM's event. A pattern that names
 ///   only these does not read the payload.
@@ -81,8 +90,12 @@ pub use self::error::FilterError;
 ///
 /// Numbers of any size are compared by value, so 300, 300.0 and 3e2 are equal. EventBridge's published matcher does the
 /// same, although AWS's page says that numbers are compared as strings. EventBridge operators that the page does not
-/// list for Lambda (`wildcard`, `cidr`, `anything-but` around `prefix`) are rejected. The number of patterns is
-/// unlimited.
+/// list for Lambda (`wildcard`, `cidr` and the nested forms) are accepted.
+///
+/// # Limits
+///
+/// A filter has at most 256 KiB, 128 levels of nesting, and 1,000 alternatives once every `$or` is expanded. For a given
+/// filter, matching time is linear in the size of the payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     alternatives: Vec<Alternative>,
@@ -154,17 +167,28 @@ impl Filter {
     ///
     /// The payload is read only if a pattern that could still match refers to it.
     pub fn keeps(&self, record: &Record) -> bool {
+        self.verdict(record) == FilterVerdict::Matched
+    }
+
+    /// Like [`Filter::keeps`], but distinguishes payloads that a pattern could not examine.
+    pub(crate) fn verdict(&self, record: &Record) -> FilterVerdict {
         if kpl::is_aggregate(record) {
-            return true;
+            return FilterVerdict::Matched;
         }
-        let data = LazyCell::new(|| self.payloads.look_at(&record.data).ok());
-        self.alternatives.iter().any(|alternative| {
+        let data = LazyCell::new(|| self.payloads.look_at(&record.data));
+        let mut verdict = FilterVerdict::NotMatched;
+        for alternative in &self.alternatives {
             let mut metadata = alternative.metadata.iter();
-            metadata.all(|(field, rules)| matches_one(rules, field.of(record)))
-                && alternative
-                    .data
-                    .is_none_or(|asked| data.as_ref().is_some_and(|data| data.of(asked)))
-        })
+            if !metadata.all(|(field, rules)| matches_one(rules, field.of(record))) {
+                continue;
+            }
+            match alternative.data.map(|asked| data.as_ref().map(|data| data.of(asked))) {
+                None | Some(Ok(true)) => return FilterVerdict::Matched,
+                Some(Ok(false)) => {}
+                Some(Err(_)) => verdict = FilterVerdict::Unreadable,
+            }
+        }
+        verdict
     }
 }
 
@@ -184,9 +208,17 @@ impl Metadata {
             Self::ArrivedAt => record.arrived_at.map_or(Leaf::Null, |at| {
                 Leaf::Number(Number::Real(at.as_millis() as f64 / 1000.0))
             }),
-            Self::SchemaVersion | Self::EventVersion => "1.0".into(),
-            Self::EventName => "aws:kinesis:record".into(),
-            Self::EventSource => "aws:kinesis".into(),
+            _ => self.constant().map_or(Leaf::Null, Leaf::from),
+        }
+    }
+
+    /// The field's value, if it is the same for every record.
+    fn constant(self) -> Option<&'static str> {
+        match self {
+            Self::PartitionKey | Self::SequenceNumber | Self::ArrivedAt => None,
+            Self::SchemaVersion | Self::EventVersion => Some("1.0"),
+            Self::EventName => Some("aws:kinesis:record"),
+            Self::EventSource => Some("aws:kinesis"),
         }
     }
 }

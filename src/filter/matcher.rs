@@ -5,6 +5,8 @@
 //! the rest is skipped. An object's verdicts are known at its end, and an array has those of its elements:
 //! so nothing is kept of a payload but the verdicts, whose number is that of the checks.
 
+mod dotted;
+
 use std::cmp::Ordering;
 
 use super::leaf::Leaf;
@@ -113,14 +115,18 @@ impl Matcher {
         }
     }
 
+    /// The verdicts before anything of a payload is seen.
+    fn empty_verdicts(&self) -> Verdicts<'_> {
+        let checks = self.places.iter().flat_map(|place| &place.checks);
+        Verdicts { matcher: self, verdicts: checks.map(Check::of_nothing).collect() }
+    }
+
     /// Walks over a payload.
     ///
     /// # Errors
     /// If it is no JSON.
     pub(super) fn look_at(&self, payload: &[u8]) -> Result<Verdicts<'_>, NotJson> {
-        let checks = self.places.iter().flat_map(|place| &place.checks);
-        let verdicts = checks.map(Check::of_nothing).collect();
-        let mut verdicts = Verdicts { matcher: self, verdicts };
+        let mut verdicts = self.empty_verdicts();
         let mut reader = JsonReader::new(payload);
         let mut place = PAYLOAD;
         while let Some(token) = reader.next()? {
@@ -131,6 +137,9 @@ impl Matcher {
                             place = member;
                             // Of two members of one name the last one counts.
                             verdicts.forget(place);
+                        }
+                        None if name.may_contain(b'.') && self.resolve(place, name).is_some() => {
+                            return self.look_at_dotted(payload);
                         }
                         None => drop(reader.skip()?),
                     }

@@ -1,13 +1,24 @@
-//! In place of filters, where they are not built in: there is none.
+//! Stands in for filters in a build without the feature `json`.
 
+mod verdict;
+
+pub(crate) use self::verdict::FilterVerdict;
 use crate::record::Record;
 
-/// Nobody has one.
+/// Has no values, so no subscription has a filter.
 #[derive(Debug)]
 pub(crate) enum Filter {}
 
 impl Filter {
     pub(crate) fn keeps(&self, _: &Record) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn verdict(&self, _: &Record) -> FilterVerdict {
+        match *self {}
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<String> {
         match *self {}
     }
 }

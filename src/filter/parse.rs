@@ -9,18 +9,30 @@ use serde_json::{Map, Value};
 use super::error::FilterError;
 use super::leaf::Number;
 use super::pattern::{Child, Comparison, Node, Rule, in_lower_case};
+use super::wildcard::Wildcard;
 use super::{DATA, METADATA};
 
 /// The most alternatives that a filter may come to: EventBridge's limit for `$or`.
 const MOST_ALTERNATIVES: usize = 1000;
+
+/// The longest filter, in bytes.
+const MOST_BYTES: usize = 256 * 1024;
+
+/// The deepest nesting of a pattern, counting each part of a dotted name. JSON itself is read to the same depth.
+const MOST_LEVELS: usize = 128;
 
 /// How much of a value is shown.
 const SHOWN: usize = 40;
 
 const OR: &str = "$or";
 
-const OPERATORS: [&str; 6] =
-    ["prefix", "suffix", "equals-ignore-case", "anything-but", "numeric", "exists"];
+const IGNORE_CASE: &str = "equals-ignore-case";
+
+/// The operators that cannot be field names in `$or`. Released filters may have fields named `wildcard` or `cidr`.
+const RESERVED: [&str; 6] = ["prefix", "suffix", IGNORE_CASE, "anything-but", "numeric", "exists"];
+
+const OPERATORS: &str =
+    "prefix, suffix, equals-ignore-case, wildcard, cidr, anything-but, numeric or exists";
 
 const FORM: &str = "give the FilterCriteria of an event source mapping, \
                     {\"Filters\": [{\"Pattern\": \"{…}\"}]}, or one pattern, as \
@@ -37,6 +49,9 @@ fn wrong<T>(path: &str, problem: impl Into<String>) -> Parsed<T> {
 
 /// Reads a filter into its alternatives.
 pub(super) fn filter(text: &str) -> Parsed<Vec<Node>> {
+    if text.len() > MOST_BYTES {
+        return wrong("", format!("is larger than {} KiB: give fewer patterns", MOST_BYTES / 1024));
+    }
     let root = match json(text) {
         Ok(Value::Object(root)) => root,
         Ok(other) => return wrong("", format!("is {}: {FORM}", shown(&other))),
@@ -83,7 +98,10 @@ enum Scope {
     /// Its fields are those of a record.
     Top,
     /// Its fields are the payload's.
-    Data,
+    Data {
+        /// The number of names on the way to it.
+        depth: usize,
+    },
 }
 
 /// An object of a pattern, as its alternatives.
@@ -97,22 +115,35 @@ fn object(path: &str, object: &Map<String, Value>, place: Scope) -> Parsed<Vec<N
         let choices: Vec<Node> = if name == OR {
             either(path, value, place)?
         } else {
-            let one = |child| {
-                let mut node = Node::new();
-                node.add(name, &child);
-                node
-            };
+            let one = |child| nested(name, child);
             field(path, name, value, place)?.into_iter().map(one).collect()
         };
         limit(path, nodes.len().saturating_mul(choices.len()))?;
-        nodes = product(&nodes, choices);
+        nodes = product(nodes, choices);
     }
     Ok(nodes)
 }
 
+/// An object with `child` under `name`, with one level of nesting for each dot in the name.
+fn nested(name: &str, child: Child) -> Node {
+    let (outer, last) = name.rsplit_once('.').map_or((None, name), |(a, b)| (Some(a), b));
+    let mut node = Node::new();
+    node.add(last, &child);
+    match outer {
+        Some(outer) => nested(outer, Child::Node(node)),
+        None => node,
+    }
+}
+
 /// Every one of these with every one of those.
-fn product(nodes: &[Node], choices: Vec<Node>) -> Vec<Node> {
+fn product(mut nodes: Vec<Node>, choices: Vec<Node>) -> Vec<Node> {
     let choices: Vec<_> = choices.into_iter().map(Node::into_fields).collect();
+    if let [fields] = &choices[..] {
+        for node in &mut nodes {
+            fields.iter().for_each(|(name, child)| node.add(name, child));
+        }
+        return nodes;
+    }
     let both = |node: &Node, fields: &Vec<(String, Child)>| {
         let mut node = node.clone();
         fields.iter().for_each(|(name, child)| node.add(name, child));
@@ -142,7 +173,7 @@ fn either(path: &str, value: &Value, place: Scope) -> Parsed<Vec<Node>> {
         let Some(fields) = value.as_object() else {
             return wrong(path, format!("is {}: give an object of fields", shown(value)));
         };
-        if let Some(operator) = fields.keys().find(|name| OPERATORS.contains(&name.as_str())) {
+        if let Some(operator) = fields.keys().find(|name| RESERVED.contains(&name.as_str())) {
             return wrong(
                 path,
                 format!("has the rule {operator:?}: name the field that it is for"),
@@ -156,8 +187,14 @@ fn either(path: &str, value: &Value, place: Scope) -> Parsed<Vec<Node>> {
 
 /// A field of a pattern, as its alternatives.
 fn field(path: &str, name: &str, value: &Value, place: Scope) -> Parsed<Vec<Child>> {
-    if place == Scope::Top {
-        return top(path, name, value);
+    let above = match place {
+        Scope::Data { depth } => depth,
+        Scope::Top if name.split_once('.').is_some_and(|(first, _)| first == DATA) => 0,
+        Scope::Top => return top(path, name, value),
+    };
+    let depth = above + name.split('.').count();
+    if depth > MOST_LEVELS {
+        return wrong(path, format!("is nested more than {MOST_LEVELS} levels deep: give fewer"));
     }
     if is_misplaced(name, value) {
         return wrong(path, format!("is a rule, not a field: put it in a list, [{{{name:?}: …}}]"));
@@ -165,7 +202,7 @@ fn field(path: &str, name: &str, value: &Value, place: Scope) -> Parsed<Vec<Chil
     match value {
         Value::Array(list) => rules(path, list),
         Value::Object(fields) => {
-            Ok(object(path, fields, Scope::Data)?.into_iter().map(Child::Node).collect())
+            Ok(object(path, fields, Scope::Data { depth })?.into_iter().map(Child::Node).collect())
         }
         other => wrong(path, format!("is {}: {CHILDREN}", shown(other))),
     }
@@ -175,7 +212,10 @@ fn field(path: &str, name: &str, value: &Value, place: Scope) -> Parsed<Vec<Chil
 fn top(path: &str, name: &str, value: &Value) -> Parsed<Vec<Child>> {
     match value {
         Value::Object(fields) if name == DATA => {
-            Ok(object(path, fields, Scope::Data)?.into_iter().map(Child::Node).collect())
+            Ok(object(path, fields, Scope::Data { depth: 1 })?
+                .into_iter()
+                .map(Child::Node)
+                .collect())
         }
         other if name == DATA => wrong(
             path,
@@ -216,7 +256,7 @@ fn is_misplaced(name: &str, value: &Value) -> bool {
     match name {
         "anything-but" | "equals-ignore-case" => true,
         "numeric" => first.is_some_and(|text| comparison(text).is_some()),
-        "prefix" | "suffix" => value.is_string(),
+        "prefix" | "suffix" | "wildcard" | "cidr" => value.is_string(),
         "exists" => value.is_boolean(),
         _ => false,
     }
@@ -249,7 +289,7 @@ fn rule(path: &str, value: &Value) -> Parsed<Option<Rule>> {
         Value::Object(fields) => {
             let mut fields = fields.iter();
             let (Some((operator, value)), None) = (fields.next(), fields.next()) else {
-                return wrong(path, format!("is no rule: give one of {}", OPERATORS.join(", ")));
+                return wrong(path, format!("is not a rule: give one of {OPERATORS}"));
             };
             return operation(&below(path, operator), operator, value);
         }
@@ -259,11 +299,15 @@ fn rule(path: &str, value: &Value) -> Parsed<Option<Rule>> {
 /// `{"operator": value}`
 fn operation(path: &str, operator: &str, value: &Value) -> Parsed<Option<Rule>> {
     Ok(Some(match operator {
-        "prefix" => Rule::Prefix(text(path, value)?.to_owned()),
-        "suffix" => Rule::Suffix(text(path, value)?.to_owned()),
-        "equals-ignore-case" => {
-            Rule::IgnoreCase(in_lower_case(text(path, value)?.chars()).collect())
-        }
+        "prefix" => affix(path, value, Rule::Prefix, Rule::PrefixIgnoreCase)?,
+        "suffix" => affix(path, value, Rule::Suffix, Rule::SuffixIgnoreCase)?,
+        IGNORE_CASE => Rule::IgnoreCase(lower_case_text(path, value)?),
+        "wildcard" => Rule::Wildcard(
+            Wildcard::parse(text(path, value)?).or_else(|problem| wrong(path, problem))?,
+        ),
+        "cidr" => Rule::Cidr(text(path, value)?.parse().or_else(|_| {
+            wrong(path, format!("is {}: give a network, such as 10.0.0.0/24", shown(value)))
+        })?),
         "anything-but" => anything_but(path, value)?,
         "numeric" => Rule::Numeric(numeric(path, value)?),
         "exists" => match value {
@@ -272,30 +316,60 @@ fn operation(path: &str, operator: &str, value: &Value) -> Parsed<Option<Rule>> 
             other => return wrong(path, format!("is {}: give true or false", shown(other))),
         },
         _ => {
-            let known = OPERATORS.join(", ");
-            return wrong(path, format!("is no rule of an event source mapping: give {known}"));
+            return wrong(path, format!("is not a rule: give {OPERATORS}"));
         }
     }))
 }
 
 fn text<'a>(path: &str, value: &'a Value) -> Parsed<&'a str> {
-    let not = || FilterError::new(path, format!("is {}: give a text", shown(value)));
+    let not = || FilterError::new(path, format!("is {}: give a string", shown(value)));
     value.as_str().ok_or_else(not)
 }
 
+fn lower_case_text(path: &str, value: &Value) -> Parsed<String> {
+    Ok(in_lower_case(text(path, value)?.chars()).collect())
+}
+
+/// The name and value of an object's only member.
+fn only_member(value: &Value) -> Option<(&str, &Value)> {
+    let (name, value) = value.as_object().filter(|object| object.len() == 1)?.iter().next()?;
+    Some((name, value))
+}
+
+/// The operand of `prefix` or `suffix`: a string, or `{"equals-ignore-case": "…"}`.
+fn affix(
+    path: &str,
+    value: &Value,
+    exact: fn(String) -> Rule,
+    ignoring_case: fn(String) -> Rule,
+) -> Parsed<Rule> {
+    match only_member(value) {
+        Some((IGNORE_CASE, inner)) => {
+            lower_case_text(&below(path, IGNORE_CASE), inner).map(ignoring_case)
+        }
+        _ => Ok(exact(text(path, value)?.to_owned())),
+    }
+}
+
 fn anything_but(path: &str, value: &Value) -> Parsed<Rule> {
-    let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-    let texts = || values.iter().map(|value| value.as_str().map(str::to_owned)).collect();
-    let numbers = || values.iter().map(|value| value.as_number().map(Number::of)).collect();
-    let found = match values {
-        [] => None,
-        _ => Option::<Vec<_>>::map(texts(), Rule::ButTexts)
-            .or_else(|| Option::<Vec<_>>::map(numbers(), Rule::ButNumbers)),
+    const FORM: &str = "give one or a list of strings, or of numbers, or an object with one of \
+                        prefix, suffix, wildcard and equals-ignore-case";
+    let (operator, operand) = match only_member(value) {
+        Some((name @ ("prefix" | "suffix" | "wildcard" | IGNORE_CASE), inner)) => {
+            (Some(name), inner)
+        }
+        _ => (None, value),
     };
-    found.ok_or_else(|| {
-        let problem = format!("is {}: give texts, or numbers, one or a list", shown(value));
-        FilterError::new(path, problem)
-    })
+    let values = operand.as_array().map_or(std::slice::from_ref(operand), Vec::as_slice);
+    let is_uniform = values.iter().all(Value::is_string) || values.iter().all(Value::is_number);
+    if values.is_empty() || !is_uniform {
+        return wrong(path, format!("is {}: {FORM}", shown(value)));
+    }
+    let excluded = values.iter().map(|value| match operator {
+        Some(operator) => operation(&below(path, operator), operator, value),
+        None => rule(path, value),
+    });
+    excluded.filter_map(Result::transpose).collect::<Parsed<_>>().map(Rule::AnythingBut)
 }
 
 fn comparison(text: &str) -> Option<Comparison> {

@@ -1,8 +1,12 @@
-//! Patterns without "or", and how their rules match. No I/O, no allocation.
+//! Patterns without "or", and how their rules match.
 
 use std::cmp::Ordering;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
 
 use super::leaf::{Leaf, Number};
+use super::wildcard::Wildcard;
 use crate::json::Text;
 
 /// An object of a pattern: all of its fields must match.
@@ -35,8 +39,14 @@ pub(super) enum Rule {
     Suffix(String),
     /// In lower case.
     IgnoreCase(String),
-    ButTexts(Vec<String>),
-    ButNumbers(Vec<Number>),
+    /// In lower case.
+    PrefixIgnoreCase(String),
+    /// In lower case.
+    SuffixIgnoreCase(String),
+    Wildcard(Wildcard),
+    Cidr(IpNet),
+    /// Any value that none of these rules matches.
+    AnythingBut(Vec<Rule>),
     Numeric(Vec<(Comparison, Number)>),
     Exists,
 }
@@ -116,15 +126,33 @@ impl Rule {
             Self::Prefix(prefix) => text(&|text| text.starts_with(prefix)),
             Self::Suffix(suffix) => text(&|text| text.ends_with(suffix)),
             Self::IgnoreCase(lower) => text(&|text| in_lower_case(text.chars()).eq(lower.chars())),
-            Self::ButTexts(texts) => !text(&|text| texts.iter().any(|other| text.equals(other))),
-            Self::ButNumbers(numbers) => {
-                !leaf.number().is_some_and(|number| numbers.contains(&number))
-            }
+            Self::PrefixIgnoreCase(lower) => text(&|text| {
+                let mut chars = in_lower_case(text.chars());
+                lower.chars().all(|char| chars.next() == Some(char))
+            }),
+            Self::SuffixIgnoreCase(lower) => text(&|text| {
+                let text = text.decoded();
+                let mut chars = text.chars().flat_map(char::to_lowercase);
+                lower.chars().rev().all(|char| chars.next_back() == Some(char))
+            }),
+            Self::Wildcard(wildcard) => text(&|text| wildcard.matches(&text.decoded())),
+            Self::Cidr(network) => text(&|text| {
+                text.decoded().parse().is_ok_and(|address: IpAddr| network.contains(&address))
+            }),
+            Self::AnythingBut(rules) => !matches_one(rules, leaf),
             Self::Numeric(bounds) => leaf.number().is_some_and(|number| {
                 bounds.iter().all(|(comparison, bound)| comparison.holds(number.cmp(bound)))
             }),
             Self::Exists => true,
         }
+    }
+
+    pub(super) fn can_match_text(&self) -> bool {
+        !matches!(self, Self::Null | Self::Bool(_) | Self::Number(_) | Self::Numeric(_))
+    }
+
+    pub(super) fn can_match_number(&self) -> bool {
+        matches!(self, Self::Number(_) | Self::Numeric(_) | Self::AnythingBut(_) | Self::Exists)
     }
 }
 

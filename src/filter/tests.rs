@@ -1,5 +1,6 @@
 //! Row by row what patterns match and what is refused (§filtered-is-done).
 
+mod eventbridge;
 mod properties;
 mod reference;
 mod strange;
@@ -208,8 +209,6 @@ fn nested_objects_and_arrays_match_if_one_element_does() {
         ),
         // The payload itself may be an array.
         (r#"{"n": [1]}"#, &[r#"[{"n": 2}, {"n": 1}]"#], &["[1]", "1", r#"[{"n": 2}]"#]),
-        // Names are names, whatever is in them.
-        (r#"{"a.b": [1]}"#, &[r#"{"a.b": 1}"#], &[r#"{"a": {"b": 1}}"#]),
         (
             r#"{"$or": [{"a": [1]}, {"$or": [{"b": [2]}, {"c": [3]}], "d": [4]}]}"#,
             &[r#"{"a": 1}"#, r#"{"b": 2, "d": 4}"#, r#"{"c": 3, "d": 4}"#],
@@ -331,28 +330,30 @@ fn what_is_wrong_is_named_by_its_place() {
         (r#"{"data": {"a": [[1]]}}"#, "data.a[0]", "side by side"),
         (r#"{"data": {"a": [1, {}]}}"#, "data.a[1]", "give one of prefix"),
         (r#"{"data": {"a": [{"prefix": "x", "suffix": "y"}]}}"#, "data.a[0]", "give one of"),
-        (r#"{"data": {"a": [{"prefix": 1}]}}"#, "data.a[0].prefix", "is 1: give a text"),
+        (r#"{"data": {"a": [{"prefix": 1}]}}"#, "data.a[0].prefix", "is 1: give a string"),
         (
-            r#"{"data": {"a": [{"prefix": {"equals-ignore-case": "x"}}]}}"#,
-            "data.a[0].prefix",
-            "give a text",
+            r#"{"data": {"a": [{"prefix": {"equals-ignore-case": 1}}]}}"#,
+            "data.a[0].prefix.equals-ignore-case",
+            "give a string",
         ),
-        (r#"{"data": {"a": [{"suffix": null}]}}"#, "data.a[0].suffix", "give a text"),
+        (r#"{"data": {"a": [{"suffix": null}]}}"#, "data.a[0].suffix", "give a string"),
         (
             r#"{"data": {"a": [{"equals-ignore-case": ["x"]}]}}"#,
             "data.a[0].equals-ignore-case",
-            "give a text",
+            "give a string",
         ),
-        (r#"{"data": {"a": [{"wildcard": "*x"}]}}"#, "data.a[0].wildcard", "is no rule"),
-        (r#"{"data": {"a": [{"Prefix": "x"}]}}"#, "data.a[0].Prefix", "is no rule"),
+        (r#"{"data": {"a": [{"wildcard": "**x"}]}}"#, "data.a[0].wildcard", "two * in a row"),
+        (r#"{"data": {"a": [{"wildcard": "\\x"}]}}"#, "data.a[0].wildcard", "invalid escape"),
+        (r#"{"data": {"a": [{"cidr": "10.0.0.1"}]}}"#, "data.a[0].cidr", "give a network"),
+        (r#"{"data": {"a": [{"Prefix": "x"}]}}"#, "data.a[0].Prefix", "is not a rule"),
         (r#"{"data": {"a": [{"exists": "true"}]}}"#, "data.a[0].exists", "true or false"),
-        (r#"{"data": {"a": [{"anything-but": []}]}}"#, "data.a[0].anything-but", "give texts"),
-        (r#"{"data": {"a": [{"anything-but": [1, "x"]}]}}"#, "data.a[0].anything-but", "texts"),
-        (r#"{"data": {"a": [{"anything-but": null}]}}"#, "data.a[0].anything-but", "texts"),
+        (r#"{"data": {"a": [{"anything-but": []}]}}"#, "data.a[0].anything-but", "strings"),
+        (r#"{"data": {"a": [{"anything-but": [1, "x"]}]}}"#, "data.a[0].anything-but", "strings"),
+        (r#"{"data": {"a": [{"anything-but": null}]}}"#, "data.a[0].anything-but", "strings"),
         (
-            r#"{"data": {"a": [{"anything-but": {"prefix": "x"}}]}}"#,
+            r#"{"data": {"a": [{"anything-but": {"exists": true}}]}}"#,
             "data.a[0].anything-but",
-            "texts",
+            "strings",
         ),
         (r#"{"data": {"a": [{"numeric": ["!=", 1]}]}}"#, "data.a[0].numeric", "give one of ="),
         (r#"{"data": {"a": [{"numeric": []}]}}"#, "data.a[0].numeric", "give one of ="),

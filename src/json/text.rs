@@ -1,5 +1,6 @@
 //! Texts as they stand in JSON, escapes and all.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::str::Chars;
 
@@ -33,6 +34,11 @@ impl<'a> RawText<'a> {
         Some(Text { source, has_escapes: self.has_escapes })
     }
 
+    /// Whether it contains this ASCII character, or an escape that could stand for it.
+    pub(crate) fn may_contain(self, byte: u8) -> bool {
+        self.has_escapes || self.bytes.contains(&byte)
+    }
+
     /// How it stands to `other` in the order of characters; `None` if it is no text.
     pub(crate) fn cmp(self, other: &str) -> Option<Ordering> {
         if self.has_escapes {
@@ -52,6 +58,11 @@ impl<'a> Text<'a> {
             true => None,
             false => rest.next(),
         })
+    }
+
+    /// The text without escapes. It is copied only if it has any.
+    pub(crate) fn decoded(self) -> Cow<'a, str> {
+        if self.has_escapes { self.chars().collect() } else { self.source.into() }
     }
 
     pub(crate) fn equals(self, other: &str) -> bool {

@@ -156,7 +156,12 @@ fn every_format_and_any_order_give_the_same_picture() {
         let (spans, fields) = ([&line], json!({ "message": line["message"] }));
         json!({ "timestamp": line["timestamp"], "target": line["target"], "fields": fields, "spans": spans })
     };
+    let with_event = |line: Value| {
+        let event = if line["message"] == "taken" { "lease_acquired" } else { "lease_ended" };
+        with(line, json!({ "event": event, "message": "any wording" }))
+    };
     let texts = [
+        lines(story().map(with_event)),
         lines(story().iter().rev().chain(&story())),
         lines(story().map(nested)),
         format!("{:#}", json!({ "events": events })),

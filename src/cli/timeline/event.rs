@@ -94,8 +94,10 @@ fn field<'a>(entry: &'a Value, name: &str) -> &'a Value {
 fn line(entry: &Value) -> Option<LogEvent> {
     // A handler's lines have an invocation and a shard too, and may say anything.
     let is_ours = entry["target"].as_str()?.starts_with("leasehold::");
-    let kind = match field(entry, "message").as_str().filter(|_| is_ours) {
-        Some("taken") => {
+    // Earlier releases have no `event`, and are recognised by their messages.
+    let name = field(entry, "event").as_str().or_else(|| field(entry, "message").as_str());
+    let kind = match name.filter(|_| is_ours) {
+        Some("lease_acquired" | "taken") => {
             let expired_ms = millis(field(entry, "expired_ms")).unwrap_or(0);
             EventKind::Taken {
                 lane: lane(entry)?,
@@ -103,7 +105,7 @@ fn line(entry: &Value) -> Option<LogEvent> {
                 lag_ms: millis(field(entry, "lag_ms")),
             }
         }
-        Some("ended") => EventKind::Ended(result(entry, "lag_ms")?),
+        Some("lease_ended" | "ended") => EventKind::Ended(result(entry, "lag_ms")?),
         _ => EventKind::Alive,
     };
     Some(LogEvent { at: time(&entry["timestamp"])?, kind, run: text(field(entry, "invocation"))? })

@@ -93,6 +93,28 @@ fn on_data(fields: &Value) -> String {
     json!({ "data": fields }).to_string()
 }
 
+/// Moves some members of nested objects up, under dotted names.
+fn flattened(value: Value, rng: &mut fastrand::Rng) -> Value {
+    match value {
+        Value::Array(all) => all.into_iter().map(|value| flattened(value, rng)).collect(),
+        Value::Object(members) => {
+            let mut outer = serde_json::Map::new();
+            for (name, value) in members {
+                let mut value = flattened(value, rng);
+                if let Value::Object(inner) = &mut value {
+                    let moved: Vec<_> = inner.keys().filter(|_| rng.bool()).cloned().collect();
+                    for key in moved {
+                        outer.insert(format!("{name}.{key}"), inner.remove(&key).unwrap());
+                    }
+                }
+                outer.insert(name, value);
+            }
+            outer.into()
+        }
+        leaf => leaf,
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
@@ -135,6 +157,16 @@ proptest! {
         prop_assert_eq!(kept, expected, "{}", payload);
         let both = criteria(&[&one, &other]);
         prop_assert_eq!(both.keeps(&record(payload)), expected[0] || expected[1]);
+    }
+
+    #[test]
+    fn dotted_names_match_as_the_objects_that_they_stand_for(
+        fields in fields(), value in value(), seed in any::<u64>(),
+    ) {
+        let filter = filter(&on_data(&fields));
+        let expected = filter.keeps(&record(value.to_string()));
+        let dotted = flattened(value, &mut fastrand::Rng::with_seed(seed));
+        prop_assert_eq!(filter.keeps(&record(dotted.to_string())), expected, "{}", dotted);
     }
 
     #[test]

@@ -1,0 +1,45 @@
+//! Finds patterns that are valid but can never match a Kinesis record.
+
+use super::pattern::{Rule, matches_one};
+use super::{Filter, METADATA, Metadata};
+
+impl Filter {
+    /// Describes each field whose rules can never match a Kinesis record, such as `{"eventName": ["INSERT"]}`, and
+    /// suggests a correction. A pattern with such a field skips every record.
+    pub fn warnings(&self) -> Vec<String> {
+        let fields = self.alternatives.iter().flat_map(|alternative| &alternative.metadata);
+        let impossible: Vec<_> = fields
+            .filter(|(field, rules)| !field.can_match(rules))
+            .map(|(field, _)| field)
+            .collect();
+        let named = METADATA.iter().filter(|(_, field)| impossible.contains(&field));
+        named.map(|(name, field)| warning(name, *field)).collect()
+    }
+}
+
+impl Metadata {
+    fn can_match(self, rules: &[Rule]) -> bool {
+        match self {
+            Self::PartitionKey => {
+                rules.iter().any(|rule| rule.can_match_text() || *rule == Rule::Null)
+            }
+            Self::SequenceNumber => rules.iter().any(Rule::can_match_text),
+            Self::ArrivedAt => {
+                rules.iter().any(|rule| rule.can_match_number() || *rule == Rule::Null)
+            }
+            _ => self.constant().is_some_and(|value| matches_one(rules, value.into())),
+        }
+    }
+}
+
+fn warning(name: &str, field: Metadata) -> String {
+    let actual = match field.constant() {
+        Some(value) => format!("{value:?}"),
+        None if field == Metadata::ArrivedAt => "a number of seconds".to_owned(),
+        None => "a string, so its values need quotes".to_owned(),
+    };
+    format!(
+        "a filter pattern on {name} can never match, because the {name} of a Kinesis record is always {actual}; \
+         to match a field of the payload, write {{\"data\": {{\"{name}\": […]}}}}"
+    )
+}
