@@ -1,3 +1,5 @@
+import { join } from "node:path";
+
 import { CfnResource, NestedStack, Token } from "aws-cdk-lib";
 import { Asset } from "aws-cdk-lib/aws-s3-assets";
 import { CfnFunction } from "aws-cdk-lib/aws-sam";
@@ -7,10 +9,10 @@ import { Construct } from "constructs";
 import { LeaseholdOutput, LeaseholdParameters } from "./parameters";
 
 export interface LeaseholdProps extends LeaseholdParameters {
-  /** Path of leasehold's template.yaml. */
-  readonly templateFile: string;
-  /** Path of the function, built for arm64: a zip file, or a directory that holds `bootstrap`. */
-  readonly code: string;
+  /** Path of leasehold's template.yaml. By default, the one in the package. */
+  readonly templateFile?: string;
+  /** Path of the function, built for arm64: a zip file, or a directory that holds `bootstrap`. By default, the package's. */
+  readonly code?: string;
 }
 
 /**
@@ -28,7 +30,7 @@ export class Leasehold extends Construct {
     super(scope, id);
     const stack = new NestedStack(this, "Stack");
     this.nested = stack.nestedStackResource!; // Only a top-level stack has none.
-    this.template = new CfnInclude(stack, "Template", { templateFile });
+    this.template = new CfnInclude(stack, "Template", { templateFile: templateFile ?? join(__dirname, "../template.yaml") });
 
     for (const [key, value] of Object.entries(settings)) {
       if (value === undefined) continue;
@@ -37,7 +39,7 @@ export class Leasehold extends Construct {
       stack.setParameter(name, Token.isUnresolved(value) ? Token.asString(value) : String(value));
     }
 
-    const asset = new Asset(stack, "Code", { path: code });
+    const asset = new Asset(stack, "Code", { path: code ?? join(__dirname, "../function.zip") });
     const reader = this.template.getResource("Function") as CfnFunction;
     reader.codeUri = { bucket: asset.s3BucketName, key: asset.s3ObjectKey };
 

@@ -25,7 +25,7 @@ resource "aws_dynamodb_table" "lease_table" {
 resource "aws_lambda_function" "function" {
   function_name                  = "${var.name}-Function"
   description                    = "Reads Kinesis for the stack ${var.name}"
-  filename                       = var.package
+  filename                       = local.package
   handler                        = "bootstrap"
   runtime                        = "provided.al2023"
   architectures                  = ["arm64"]
@@ -33,7 +33,7 @@ resource "aws_lambda_function" "function" {
   memory_size                    = var.memory_size
   reserved_concurrent_executions = local.has_reserved_concurrency ? var.reserved_concurrency : null
   role                           = aws_iam_role.function_role.arn
-  source_code_hash               = filebase64sha256(var.package)
+  source_code_hash               = filebase64sha256(local.package)
   tags                           = var.tags
   depends_on                     = [aws_iam_role_policy.function_role]
 

@@ -23,9 +23,10 @@ variable "name" {
 }
 
 variable "package" {
-  description = "Path of the function's zip file, built for arm64."
+  description = "Path of the function's zip file, built for arm64. By default, function.zip in the module's folder."
   type        = string
   nullable    = false
+  default     = ""
 }
 
 variable "deletion_protection" {
@@ -50,4 +51,5 @@ locals {
   account   = data.aws_caller_identity.current.account_id
   partition = data.aws_partition.current.partition
   region    = data.aws_region.current.region
+  package   = var.package != "" ? var.package : "${path.module}/function.zip"
 }

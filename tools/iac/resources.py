@@ -49,7 +49,7 @@ def table(_name, it):
 
 def function(name, it):
     rename(it, code_uri="filename", tracing="tracing_config")
-    it.update(filename=Code("var.package"), source_code_hash=Code("filebase64sha256(var.package)"),
+    it.update(filename=Code("local.package"), source_code_hash=Code("filebase64sha256(local.package)"),
               tracing_config=Block(mode=it["tracing_config"]))
     invoking = Block(function_name=Code(f"aws_lambda_function.{name}.function_name"), **it.pop("event_invoke_config"))
     del invoking["destination_config"]["on_failure"]["type"]  # SAM's own; the ARN says the same.

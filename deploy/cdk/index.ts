@@ -1,0 +1,2 @@
+export * from "./leasehold";
+export type { LeaseholdOutput, LeaseholdParameters } from "./parameters";
