@@ -1,11 +1,13 @@
 //! The commands that work on the lease table, and their options. The doc comments here are the help texts.
 
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 
 use crate::destination::DestinationArn;
+use crate::operator::redrive::RedriveSource;
 use crate::position::Position;
 use crate::record::SequenceNumber;
 use crate::time::{Clock, InvalidTime, SystemClock, parse_relative};
@@ -32,6 +34,12 @@ pub(super) enum StreamCommand {
     },
     /// Move the position of shards, to replay or to skip (dry run by default)
     Reset(ResetArguments),
+    /// Save the positions of all shards as JSON, for `reset --restore`
+    Positions {
+        /// Write to this new file instead of standard output
+        #[arg(long, short, value_name = "FILE")]
+        output: Option<PathBuf>,
+    },
     /// Take a shard's lease from its owner
     Release(ReleaseArguments),
     /// List the parked partition keys, or release one
@@ -40,7 +48,7 @@ pub(super) enum StreamCommand {
         #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
         release: Option<String>,
     },
-    /// Hand given-up records to the handler again, in order (dry run by default)
+    /// List or export given-up records, or hand them to the handler again (dry run by default)
     Redrive(RedriveArguments),
     /// Take over the checkpoints of a KCL application (dry run by default)
     Import(ImportArguments),
@@ -58,12 +66,15 @@ pub(super) enum StreamCommand {
         /// The destination of given-up batches (default: LEASEHOLD_ON_FAILURE)
         #[arg(long, value_name = "ARN", value_parser = trimmed::<DestinationArn>)]
         on_failure: Option<DestinationArn>,
+        /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
+        #[arg(long, value_name = "ACCOUNT", value_parser = account)]
+        bucket_owner: Option<String>,
     },
 }
 
 #[derive(Debug, Args)]
 pub(super) struct StatusArguments {
-    /// Keep redrawing
+    /// Keep redrawing; q quits
     #[arg(long, short)]
     pub(super) watch: bool,
     /// The time between redraws
@@ -83,18 +94,27 @@ pub(super) struct ResetArguments {
     /// trim_horizon, latest, or a time such as 2026-01-31T12:00:00Z or "2h ago"
     #[arg(long, group = "position", value_name = "POSITION", allow_hyphen_values = true, value_parser = position)]
     pub(super) to: Option<Position>,
-    /// Start with this record
-    #[arg(long, group = "position", value_name = "SEQUENCE", requires = "shard", value_parser = trimmed::<SequenceNumber>)]
-    pub(super) at: Option<SequenceNumber>,
+    /// Start with this record, or with user record SUB of a KPL aggregate, counted from 0
+    #[arg(long, group = "position", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
+    pub(super) at: Option<(SequenceNumber, Option<u64>)>,
     /// Start after this record
-    #[arg(long, group = "position", value_name = "SEQUENCE", requires = "shard", value_parser = trimmed::<SequenceNumber>)]
-    pub(super) after: Option<SequenceNumber>,
+    #[arg(long, group = "position", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
+    pub(super) after: Option<(SequenceNumber, Option<u64>)>,
+    /// Return all shards to the positions that `leasehold positions` saved
+    #[arg(long, group = "position", value_name = "FILE", conflicts_with = "shard")]
+    pub(super) restore: Option<PathBuf>,
+    /// Leave shards in place that would skip unhandled records
+    #[arg(long)]
+    pub(super) rewind_only: bool,
     /// A shard's id or number; may be repeated, or a list such as 0,1 (default: all shards)
     #[arg(long, value_delimiter = ',', value_parser = shard)]
     pub(super) shard: Vec<String>,
     /// Write the new positions
     #[arg(long)]
     pub(super) apply: bool,
+    /// Do not ask before skipping records
+    #[arg(long, short)]
+    pub(super) yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -112,9 +132,12 @@ pub(super) struct ReleaseArguments {
 
 #[derive(Debug, Args)]
 pub(super) struct RedriveArguments {
-    /// The SQS queue or S3 bucket (default: LEASEHOLD_ON_FAILURE)
-    #[arg(long, value_name = "ARN", value_parser = trimmed::<DestinationArn>)]
-    pub(super) from: Option<DestinationArn>,
+    /// The SQS queue, the S3 bucket, or a file from skip or --export (default: LEASEHOLD_ON_FAILURE)
+    #[arg(long, value_name = "ARN|FILE", value_parser = source)]
+    pub(super) from: Option<RedriveSource>,
+    /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
+    #[arg(long, value_name = "ACCOUNT", value_parser = account)]
+    pub(super) bucket_owner: Option<String>,
     /// lambda:NAME or jsonl:PATH, a regular file (default: LEASEHOLD_HANDLER)
     #[arg(long)]
     pub(super) handler: Option<String>,
@@ -124,7 +147,16 @@ pub(super) struct RedriveArguments {
     /// Leave the batch with this id where it is; may be repeated
     #[arg(long, value_name = "ID", value_parser = trimmed::<String>)]
     pub(super) skip: Vec<String>,
-    /// Handle the batches, and delete each when it is done
+    /// The most records in one call of the handler (default: LEASEHOLD_BATCH_SIZE, or 100)
+    #[arg(long, value_name = "RECORDS", value_parser = records)]
+    pub(super) batch_size: Option<usize>,
+    /// Print the records too, and delete nothing
+    #[arg(long, conflicts_with_all = ["apply", "export"])]
+    pub(super) records: bool,
+    /// Copy the batches to this new file, and delete nothing
+    #[arg(long, value_name = "FILE", conflicts_with = "apply")]
+    pub(super) export: Option<PathBuf>,
+    /// Handle the batches, and delete each from its queue or bucket when it is done
     #[arg(long)]
     pub(super) apply: bool,
 }
@@ -143,6 +175,9 @@ pub(super) struct ImportArguments {
     /// Write the new positions
     #[arg(long)]
     pub(super) apply: bool,
+    /// Do not ask before skipping records
+    #[arg(long, short)]
+    pub(super) yes: bool,
 }
 
 /// Parses a value without the spaces around it.
@@ -163,6 +198,34 @@ pub(super) fn shard(text: &str) -> Result<String, &'static str> {
     number
         .map(|number| format!("shardId-{number:012}"))
         .map_err(|_| "give a shard's id or its number")
+}
+
+fn record(text: &str) -> Result<(SequenceNumber, Option<u64>), String> {
+    let mut parts = text.trim().splitn(2, '.');
+    let sequence = SequenceNumber::parse(parts.next().unwrap_or_default());
+    let user = parts.next().map(str::parse).transpose();
+    let user =
+        user.map_err(|_| "after the dot, give the number of a user record, counted from 0")?;
+    Ok((sequence.map_err(|error| error.to_string())?, user))
+}
+
+fn source(text: &str) -> Result<RedriveSource, String> {
+    match trimmed::<DestinationArn>(text) {
+        Ok(arn) => Ok(RedriveSource::Destination(arn)),
+        Err(_) if Path::new(text.trim()).exists() => Ok(RedriveSource::File(text.trim().into())),
+        Err(error) => Err(format!("there is no such file, and {error}")),
+    }
+}
+
+fn account(text: &str) -> Result<String, &'static str> {
+    let text = text.trim();
+    let is_account = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
+    is_account.then(|| text.to_owned()).ok_or("give an AWS account id of 12 digits")
+}
+
+fn records(text: &str) -> Result<usize, &'static str> {
+    let records = text.trim().parse().ok().filter(|records| (1..=10_000).contains(records));
+    records.ok_or("give 1 to 10000 records")
 }
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {

@@ -1,7 +1,9 @@
 //! `check`: a line for each call, and an error that names what is missing.
 
+use std::time::Duration;
+
 use super::session::Session;
-use super::text::{say, say_table};
+use super::text::{say, say_table, warn};
 use crate::config::HandlerSetting;
 use crate::destination::{DestinationArn, Service};
 use crate::operator::check::{self, Access, Probe};
@@ -10,6 +12,7 @@ use crate::operator::{Exit, ToolError};
 pub(super) async fn run(
     session: &Session,
     destination: Option<DestinationArn>,
+    bucket_owner: Option<String>,
 ) -> Result<(), ToolError> {
     let mut probes = Vec::new();
     for operator in &session.operators {
@@ -23,10 +26,13 @@ pub(super) async fn run(
         // Only in a bucket does each stream have a place of its own.
         let streams = if arn.service() == Service::S3 { usize::MAX } else { 1 };
         for operator in session.operators.iter().take(streams) {
-            probes.push(check::destination(&session.aws, arn, &operator.stream_key()).await);
+            let owner = session.bucket_owner(bucket_owner.clone());
+            probes
+                .push(check::destination(&session.aws, (arn, owner), &operator.stream_key()).await);
         }
     }
     say_table(["RESULT", "ACTION", "ON", "DETAIL"], probes.iter().map(row))?;
+    check_settings(session).await;
     let failed = probes.iter().filter_map(|probe| match &probe.access {
         Access::Failed(error) => Some((probe, error)),
         _ => None,
@@ -41,6 +47,35 @@ pub(super) async fn run(
         Some((_, error)) => Err(error.clone()),
         None => say("No call was denied to the credentials that this tool runs with."),
     }
+}
+
+/// Warns about settings that are valid but harmful. The exit code stays that of the permissions.
+async fn check_settings(session: &Session) {
+    let filter = session.setting("LEASEHOLD_FILTER").filter;
+    filter.iter().flat_map(|filter| filter.warnings()).for_each(warn);
+    if let HandlerSetting::Lambda(function) = &session.handler {
+        match check::target_timeout(&session.aws, function).await {
+            Ok(actual) => timeout_warning(session.target_timeout, actual).iter().for_each(warn),
+            Err(error) => warn(format!(
+                "LEASEHOLD_TARGET_TIMEOUT_MS was not compared with the timeout of {function} ({error}); run \
+                 check with your own credentials for that, because the function's role must not read it"
+            )),
+        }
+    }
+}
+
+fn timeout_warning(setting: Option<Duration>, actual: Duration) -> Option<String> {
+    let problem = match setting {
+        Some(setting) if setting >= actual => return None,
+        Some(setting) => format!("only {} ms", setting.as_millis()),
+        None => "not set".to_owned(),
+    };
+    Some(format!(
+        "the target's timeout is {} s, but LEASEHOLD_TARGET_TIMEOUT_MS is {problem}, so a record can be in two calls \
+         at once after a hand-over: set it to {} (the stack's TargetTimeoutMs)",
+        actual.as_secs(),
+        actual.as_millis()
+    ))
 }
 
 fn row(probe: &Probe) -> [String; 4] {

@@ -1,114 +1,63 @@
 //! The commands that edit the table: what each asks of `operator`, and what it prints.
 
+pub(super) mod records;
+pub(super) mod reposition;
+mod settings;
+
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use super::args::{ImportArguments, ReleaseArguments, ResetArguments};
+use super::args::ReleaseArguments;
 use super::session::Session;
-use super::text::{count, progress, say, say_table};
-use crate::operator::edits::Place;
-use crate::operator::moves::Move;
+use super::text::{count, dry_run, plan, progress, report, say, say_table, with_progress};
 use crate::operator::paused::PauseState;
-use crate::operator::reset::ResetTo;
 use crate::operator::survey::Survey;
-use crate::operator::{Exit, Operator, ToolError};
+use crate::operator::{Operator, ToolError};
 
-/// A survey before an edit. With a mistyped namespace that would succeed, on rows that nobody reads.
+/// A survey before an edit.
 async fn survey(operator: &Operator) -> Result<Survey, ToolError> {
     let survey = operator.survey().await?;
-    if survey.opened_at.is_none() {
-        let (key, table) = (operator.stream_key(), operator.store.name());
-        say(format!(
-            "note: no run has read {key} with {table} yet; if one should have, check --table and --namespace"
-        ))?;
-    }
+    note_if_unread(operator, &survey)?;
     Ok(survey)
+}
+
+/// With a mistyped namespace an edit would succeed, on rows that nobody reads.
+fn note_if_unread(operator: &Operator, survey: &Survey) -> Result<(), ToolError> {
+    if survey.opened_at.is_none() { plan(format!("note: {}", unread(operator))) } else { Ok(()) }
+}
+
+fn unread(operator: &Operator) -> String {
+    let (key, table) = (operator.stream_key(), operator.store.name());
+    format!(
+        "no run has read {key} with {table} yet; if one should have, check --table and --namespace"
+    )
 }
 
 pub(super) async fn pause(session: &Session, wait: Option<Duration>) -> Result<(), ToolError> {
     try_join_all(session.operators.iter().map(survey)).await?;
     for operator in &session.operators {
         operator.pause().await?;
-        say(format!("Paused {}.", operator.stream_key()))?;
+        report(format!("Paused {}.", operator.stream_key()));
     }
     let Some(timeout) = wait else { return Ok(()) };
     let released =
         try_join_all(session.operators.iter().map(|operator| operator.wait_for_release(timeout)));
-    released.await?;
-    say("No shard is held.")
+    with_progress("Waiting for the runs to release their shards", released).await?;
+    report("No shard is held.");
+    Ok(())
 }
 
 pub(super) async fn resume(session: &Session, force: bool) -> Result<(), ToolError> {
     let surveys = try_join_all(session.operators.iter().map(survey)).await?;
     for (operator, survey) in session.operators.iter().zip(surveys) {
         operator.resume(force).await?;
-        say(match survey.pause {
+        report(match survey.pause {
             PauseState::Running => format!("{} was not paused.", operator.stream_key()),
             _ => format!("Resumed {}: the next run reads it.", operator.stream_key()),
-        })?;
+        });
     }
     Ok(())
-}
-
-pub(super) async fn reset(session: &Session, arguments: ResetArguments) -> Result<(), ToolError> {
-    let ResetArguments { to, at, after, shard, apply } = arguments;
-    let to = to.map(ResetTo::Position).or(at.map(ResetTo::At)).or(after.map(ResetTo::After));
-    let to = to.ok_or_else(|| ToolError::new(Exit::Usage, "give --to, --at or --after"))?;
-    let operator = session.operator()?;
-    let survey = survey(operator).await?;
-    let moves = operator.plan_reset(&survey, &shard, &to).await?;
-    reposition(operator, &survey, &moves, apply).await
-}
-
-pub(super) async fn import(session: &Session, arguments: ImportArguments) -> Result<(), ToolError> {
-    let ImportArguments { from, start_at, overwrite, apply } = arguments;
-    let operator = session.operator()?;
-    let items = session.table(&from).scan(None).await?;
-    let survey = operator.survey().await?;
-    let plan = operator.plan_import(&survey, (&from, &items), start_at).await?;
-    plan.notes.iter().try_for_each(say)?;
-    plan.malformed.iter().try_for_each(|row| say(format!("cannot import {row}")))?;
-    reposition(operator, &survey, &plan.moves(&survey, overwrite)?, apply).await
-}
-
-/// Prints the plan, with the old positions in full: they are what undoes it.
-async fn reposition(
-    operator: &Operator,
-    survey: &Survey,
-    moves: &[Move],
-    apply: bool,
-) -> Result<(), ToolError> {
-    for Move { shard, from, to, notes, .. } in moves {
-        say(format!("{shard}  old: {}", from.as_ref().map_or("no position".to_owned(), place)))?;
-        let indent = " ".repeat(shard.len());
-        say(format!("{indent}  new: {}", place(to)))?;
-        notes.iter().try_for_each(|note| say(format!("{indent}       ({note})")))?;
-    }
-    survey.allows(moves)?;
-    let (shards, key) = (count(moves.len(), "shard"), operator.stream_key());
-    if !apply {
-        return say(format!("Dry run: add --apply to move {shards} of {key}."));
-    }
-    if survey.needs_pause(moves) {
-        say(
-            "The stream is paused while the rows are written. If this is interrupted, run it again.",
-        )?;
-    }
-    say(match operator.apply(survey, moves).await? {
-        PauseState::Running => format!("Moved {shards} of {key}."),
-        _ => format!("Moved {shards} of {key}, which is paused until `leasehold resume`."),
-    })
-}
-
-fn place(place: &Place) -> String {
-    match place {
-        _ if *place == Place::HORIZON => "from the oldest record".to_owned(),
-        Place::From(time) => format!("from {time}"),
-        Place::After(sequence, None) => format!("after {sequence}"),
-        Place::After(sequence, Some(time)) => format!("after {sequence} ({time})"),
-        Place::End { .. } => "finished".to_owned(),
-    }
 }
 
 pub(super) async fn release(
@@ -119,7 +68,8 @@ pub(super) async fn release(
     let operator = session.operator()?;
     let force = force.then(|| grace.or(session.target_timeout).unwrap_or_default());
     let Some(seized) = operator.seize(&survey(operator).await?, &shard, force).await? else {
-        return say(format!("{shard} has no owner."));
+        report(format!("{shard} has no owner; nothing was changed."));
+        return Ok(());
     };
     let owner = seized.from.clone();
     if force.is_some() {
@@ -128,8 +78,9 @@ pub(super) async fn release(
             seized.wait.as_secs()
         ));
     }
-    operator.free(seized).await?;
-    say(format!("Released {shard} from {owner}."))
+    with_progress(format!("Releasing {shard}"), operator.free(seized)).await?;
+    report(format!("Released {shard} from {owner}."));
+    Ok(())
 }
 
 pub(super) async fn parked(session: &Session, release: Option<String>) -> Result<(), ToolError> {
@@ -137,7 +88,8 @@ pub(super) async fn parked(session: &Session, release: Option<String>) -> Result
     let survey = survey(operator).await?;
     if let Some(key) = release {
         let shards = operator.unpark(&survey, &key).await?;
-        return say(format!("Released {key:?} in {}.", shards.join(", ")));
+        report(format!("Released {key:?} in {}.", shards.join(", ")));
+        return Ok(());
     }
     let parked = survey.parked();
     if parked.is_empty() {
@@ -152,23 +104,27 @@ pub(super) async fn parked(session: &Session, release: Option<String>) -> Result
 pub(super) async fn clean(session: &Session, apply: bool) -> Result<(), ToolError> {
     let (operator, table) = (session.operator()?, session.table(&session.lease_table));
     let survey = survey(operator).await?;
+    let keys = with_progress("Scanning the lease table", table.lease_keys()).await?;
+    let leftovers = with_progress("Listing the shards again", operator.plan_clean(&survey, &keys));
     let mut rows = 0;
-    for leftover in operator.plan_clean(&survey, &table.lease_keys().await?).await? {
+    for leftover in leftovers.await? {
         let key = &leftover.key;
-        match leftover.kept {
-            Some(why) => say(format!("keep    {key}: {why}"))?,
+        let line = match leftover.kept {
+            Some(why) => format!("keep    {key}: {why}"),
             None if apply && !table.delete_finished(key).await? => {
-                say(format!("keep    {key}: it was just reset"))?
+                format!("keep    {key}: it was just reset")
             }
             None => {
                 rows += 1;
-                say(format!("delete  {key}"))?;
+                format!("delete  {key}")
             }
-        }
+        };
+        if apply { report(line) } else { plan(line)? }
     }
-    say(match rows {
-        0 => "Nothing to delete.".to_owned(),
-        _ if apply => format!("Deleted {}.", count(rows, "row")),
-        _ => format!("Dry run: add --apply to delete {}.", count(rows, "row")),
-    })
+    match rows {
+        0 => report("Nothing to delete."),
+        _ if apply => report(format!("Deleted {}.", count(rows, "row"))),
+        _ => dry_run(format!("delete {}", count(rows, "row")))?,
+    }
+    Ok(())
 }

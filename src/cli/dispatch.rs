@@ -1,6 +1,7 @@
 //! Runs a command that works on the lease table.
 
 use super::args::StreamCommand;
+use super::commands::reposition;
 use super::session::Session;
 use super::top::GlobalArguments;
 use super::{check, commands, redrive, watch};
@@ -22,12 +23,15 @@ pub(super) async fn on_stream(
             commands::pause(session, wait.then_some(timeout)).await
         }
         StreamCommand::Resume { force } => commands::resume(session, force).await,
-        StreamCommand::Reset(arguments) => commands::reset(session, arguments).await,
+        StreamCommand::Reset(arguments) => reposition::reset(session, arguments).await,
+        StreamCommand::Positions { output } => reposition::positions(session, output).await,
         StreamCommand::Release(arguments) => commands::release(session, arguments).await,
         StreamCommand::Parked { release } => commands::parked(session, release).await,
         StreamCommand::Redrive(arguments) => redrive::run(session, global, arguments).await,
-        StreamCommand::Import(arguments) => commands::import(session, arguments).await,
+        StreamCommand::Import(arguments) => reposition::import(session, arguments).await,
         StreamCommand::Clean { apply } => commands::clean(session, apply).await,
-        StreamCommand::Check { on_failure, .. } => check::run(session, on_failure).await,
+        StreamCommand::Check { on_failure, bucket_owner, .. } => {
+            check::run(session, on_failure, bucket_owner).await
+        }
     }
 }

@@ -6,12 +6,17 @@ use std::path::Path;
 use tokio_util::sync::CancellationToken;
 
 use super::args::RedriveArguments;
+use super::commands::records::record_line;
 use super::session::Session;
-use super::text::{count, progress, say, say_table};
+use super::text::{
+    ProgressDisplay, count, dry_run, plan, progress, report, say_table, unapplied, warn,
+    with_progress,
+};
 use super::top::GlobalArguments;
 use crate::config::HandlerSetting;
 use crate::handler::JsonlOutput;
-use crate::operator::redrive::{Redrive, StoredBatch, Worklist};
+use crate::operator::files::{NewFile, create_private, is_same_file};
+use crate::operator::redrive::{Redrive, RedriveSource, StoredBatch, Worklist};
 use crate::operator::{Exit, ToolError};
 use crate::signals::Signals;
 
@@ -20,29 +25,37 @@ pub(super) async fn run(
     global: &GlobalArguments,
     arguments: RedriveArguments,
 ) -> Result<(), ToolError> {
-    let RedriveArguments { from, shard, skip, apply, handler } = arguments;
+    let RedriveArguments { from, bucket_owner, shard, skip, apply, export, .. } = arguments;
     let operator = session.operator()?;
-    let Some(from) = from.as_ref().or(session.destination.as_ref()) else {
-        return Err(ToolError::new(
-            Exit::Usage,
-            "no queue or bucket is given: use --from, --function or LEASEHOLD_ON_FAILURE",
-        ));
+    let Some(from) = from.or_else(|| session.destination.clone().map(RedriveSource::Destination))
+    else {
+        let text =
+            "no queue, bucket or file is given: use --from, --function or LEASEHOLD_ON_FAILURE";
+        return Err(ToolError::new(Exit::Usage, text));
     };
-    let is_inherited = global.function.is_some() && handler.is_none();
+    let is_inherited = global.function.is_some() && arguments.handler.is_none();
     if apply && is_inherited && matches!(session.handler, HandlerSetting::Jsonl(_)) {
         let text = "the function's jsonl: output is not on this machine: say with --handler where the records go";
         return Err(ToolError::new(Exit::Usage, text));
     }
-    let file = if apply { output_file(&session.handler)? } else { None };
-    let mut redrive =
-        operator.redrive(&operator.survey().await?, (&session.aws, from), shard, skip)?;
+    let file = if apply { output_file(&session.handler, &from)? } else { None };
+    let copy = export.as_deref().map(NewFile::create).transpose()?;
+    let source = (&session.aws, &from, session.bucket_owner(bucket_owner));
+    let mut redrive = operator.redrive(&operator.survey().await?, source, shard, skip)?;
     stop_on_signal(redrive.list.stop.clone()).map_err(|error| {
         ToolError::new(Exit::Failed, format!("cannot listen for signals: {error}"))
     })?;
-    let result = match redrive.collect().await {
-        Ok(()) if apply => handle(&mut redrive, session, file).await,
-        Ok(()) => list(&redrive.list, from.is_fifo()),
-        failed => failed,
+    let target = export.as_ref().map_or_else(|| target(&session.handler), |to| format!("{to:?}"));
+    progress(format!("Redrive of {}: from {from} to {target}", operator.stream_key()));
+    let result = match (with_progress("Collecting the batches", redrive.collect()).await, copy) {
+        (Err(error), _) => Err(error),
+        (Ok(()), Some(copy)) => self::export(&mut redrive, &from, copy).await,
+        (Ok(()), None) if apply => {
+            let setting = || session.setting("LEASEHOLD_BATCH_SIZE").batch_size;
+            let batch_size = arguments.batch_size.unwrap_or_else(setting);
+            handle(&mut redrive, (session, &from), file, batch_size).await
+        }
+        (Ok(()), None) => list(&mut redrive, &from, arguments.records).await,
     };
     match (result, redrive.close().await) {
         (Err(error), Err(hidden)) if !error.message.is_empty() => Err(error.and(hidden)),
@@ -50,13 +63,29 @@ pub(super) async fn run(
     }
 }
 
+fn target(handler: &HandlerSetting) -> String {
+    match handler {
+        HandlerSetting::Lambda(function) => format!("lambda:{function}"),
+        HandlerSetting::Jsonl(JsonlOutput::File(path)) => format!("jsonl:{}", path.display()),
+        _ => "no handler (--apply needs --handler)".to_owned(),
+    }
+}
+
 /// The file that a handler writes to, if any. A handler that may not keep the records is refused: a pipe accepts
 /// them before its reader has done anything with them.
-fn output_file(handler: &HandlerSetting) -> Result<Option<&Path>, ToolError> {
+fn output_file<'a>(
+    handler: &'a HandlerSetting,
+    from: &RedriveSource,
+) -> Result<Option<&'a Path>, ToolError> {
     // The handler creates a file that is missing, or says why it cannot.
     let is_regular = |path: &Path| path.metadata().map_or(true, |found| found.is_file());
+    let is_input = |path| matches!(from, RedriveSource::File(input) if is_same_file(input, path));
     match handler {
         HandlerSetting::Lambda(_) => Ok(None),
+        HandlerSetting::Jsonl(JsonlOutput::File(path)) if is_input(path) => Err(ToolError::new(
+            Exit::Usage,
+            format!("{path:?} is the file to redrive: give the handler another path"),
+        )),
         HandlerSetting::Jsonl(JsonlOutput::File(path)) if is_regular(path) => Ok(Some(path)),
         HandlerSetting::Jsonl(_) | HandlerSetting::Count => Err(ToolError::new(
             Exit::Usage,
@@ -73,7 +102,7 @@ fn stop_on_signal(stop: CancellationToken) -> io::Result<()> {
     let mut signals = Signals::listen()?;
     tokio::spawn(async move {
         let name = signals.next().await.name;
-        progress(format!("{name}: stopping after the batch at hand; repeat it to quit at once."));
+        progress(format!("{name}: stopping after the current batch; repeat it to quit at once."));
         stop.cancel();
         signals.next().await.exit()
     });
@@ -101,37 +130,80 @@ fn stop_on_hangup(stop: CancellationToken) -> io::Result<()> {
 
 async fn handle(
     redrive: &mut Redrive<'_>,
-    session: &Session,
+    (session, from): (&Session, &RedriveSource),
     file: Option<&Path>,
+    batch_size: usize,
 ) -> Result<(), ToolError> {
+    file.into_iter().for_each(create_private);
     let handler = session.handler.build(session.target_timeout, &session.aws);
+    let display = ProgressDisplay::start("Handling the first batch");
     let (mut batches, mut records) = (0, 0);
-    while let Some(batch) = redrive.step(&handler, file).await? {
+    while let Some(batch) = redrive.step((&handler, batch_size), file).await? {
         (batches, records) = (batches + 1, records + batch.records);
-        progress(format!(
-            "{}  {} from {}",
-            batch.shard,
-            count(batch.records, "record"),
-            batch.sequence
-        ));
+        let handled = count(batch.records, "record");
+        progress(format!("{}  {handled} from {}", batch.shard, batch.sequence));
+        display.set(format!("{batches} of {} batches", batches + redrive.list.batches.len()));
     }
-    progress(format!("Handled and deleted {}.", totals(batches, records, &redrive.list)));
+    let totals = totals(batches, records, &redrive.list);
+    progress(match from {
+        RedriveSource::Destination(_) => format!("Handled and deleted {totals}."),
+        RedriveSource::File(_) => format!("Handled {totals}. The file is unchanged."),
+    });
     Ok(())
 }
 
-fn list(list: &Worklist, is_fifo: bool) -> Result<(), ToolError> {
+async fn list(
+    redrive: &mut Redrive<'_>,
+    from: &RedriveSource,
+    with_records: bool,
+) -> Result<(), ToolError> {
+    let batches = redrive.list.batches.clone();
     let row = |batch: &StoredBatch| {
         [batch.shard.clone(), batch.records.to_string(), batch.reason.clone(), batch.id.clone()]
     };
-    say_table(["SHARD", "RECORDS", "REASON", "ID"], list.batches.iter().map(row))?;
-    if is_fifo {
-        say("note: a FIFO queue shows only the first batches of each shard; --apply handles all")?;
+    say_table(["SHARD", "RECORDS", "REASON", "ID"], batches.iter().map(row)).map_err(unapplied)?;
+    for batch in batches.iter().filter(|_| with_records) {
+        plan("")?;
+        plan(format!("Batch {} of {}:", batch.id, batch.shard))?;
+        redrive.records(batch).await?.iter().map(record_line).try_for_each(plan)?;
     }
-    let records = list.batches.iter().map(|batch| batch.records).sum();
-    say(format!(
-        "Dry run: add --apply to handle and delete {}.",
-        totals(list.batches.len(), records, list)
-    ))
+    if is_fifo(from) {
+        plan("note: a FIFO queue shows only the first batches of each shard; --apply handles all")?;
+    }
+    let action =
+        if matches!(from, RedriveSource::File(_)) { "handle" } else { "handle and delete" };
+    dry_run(format!("{action} {}", totals_of_all(&redrive.list)))
+}
+
+async fn export(
+    redrive: &mut Redrive<'_>,
+    from: &RedriveSource,
+    mut file: NewFile,
+) -> Result<(), ToolError> {
+    let (batches, display) = (redrive.list.batches.clone(), ProgressDisplay::start("Exporting"));
+    for (done, batch) in batches.iter().enumerate() {
+        display.set(format!("{done} of {} batches", batches.len()));
+        let line = redrive.export(batch).await.map_err(|error| {
+            error.and(format!("no file was written; --skip {} leaves that batch out", batch.id))
+        });
+        file.write_line(&line?)?;
+    }
+    file.finish()?;
+    if is_fifo(from) {
+        warn(
+            "a FIFO queue shows only the first batches of each shard, so the file may lack later ones",
+        );
+    }
+    report(format!("Exported {}. Nothing was deleted.", totals_of_all(&redrive.list)));
+    Ok(())
+}
+
+fn is_fifo(from: &RedriveSource) -> bool {
+    matches!(from, RedriveSource::Destination(arn) if arn.is_fifo())
+}
+
+fn totals_of_all(list: &Worklist) -> String {
+    totals(list.batches.len(), list.batches.iter().map(|batch| batch.records).sum(), list)
 }
 
 fn totals(batches: usize, records: usize, list: &Worklist) -> String {

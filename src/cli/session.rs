@@ -33,6 +33,8 @@ pub(super) struct Session {
     pub(super) handler: HandlerSetting,
     pub(super) target_timeout: Option<Duration>,
     pub(super) destination: Option<DestinationArn>,
+    /// The variables of the function, or else of this process.
+    pub(super) variables: HashMap<String, String>,
 }
 
 impl Session {
@@ -40,15 +42,20 @@ impl Session {
         global: &GlobalArguments,
         handler: &Option<String>,
     ) -> Result<Self, ToolError> {
-        let ((settings, lease_table), aws) = match &global.function {
+        let ((settings, lease_table), aws, variables) = match &global.function {
             Some(function) => {
                 let aws = connect(global).await?;
                 let variables = variables_of(&aws, function).await?;
-                (settings(global, handler, |name| variables.get(name).cloned())?, aws)
+                (settings(global, handler, |name| variables.get(name).cloned())?, aws, variables)
             }
             None => (
                 settings(global, handler, |name| std::env::var(name).ok())?,
                 connect(global).await?,
+                std::env::vars_os()
+                    .filter_map(|(name, value)| {
+                        name.into_string().ok().zip(value.into_string().ok())
+                    })
+                    .collect(),
             ),
         };
         let FunctionConfig { config, handler, target_timeout } = settings;
@@ -72,6 +79,7 @@ impl Session {
             handler,
             target_timeout,
             destination,
+            variables,
         })
     }
 

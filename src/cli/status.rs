@@ -3,12 +3,18 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use console::{Style, style};
+use console::{Style, measure_text_width, style};
 
 use super::text::{count, printable, short_shard, span, table};
 use crate::lease::{LEASE_DURATION, LeaseKey};
 use crate::operator::status::{ShardState, ShardStatus, StreamStatus};
 use crate::time::Timestamp;
+
+const HEADER: [&str; 8] = ["SHARD", "STATE", "OWNER", "LEASE", "CHECKPOINT", "AGE", "LAG", "NOTE"];
+const LAG_COLUMN: usize = 6;
+
+/// The order in which a narrow screen loses columns: CHECKPOINT, AGE, OWNER, LEASE.
+const DROPPED_FIRST: [usize; 4] = [4, 5, 2, 3];
 
 /// From this many columns on, the bars are twice as long.
 const WIDE: usize = 110;
@@ -50,13 +56,25 @@ pub(super) fn render(stream: &StreamStatus, screen: Screen) -> Vec<String> {
         hidden = shards.split_off(room.saturating_sub(1)).len();
     }
     let bars = if screen.columns >= WIDE { 10 } else { 5 };
-    let rows: Vec<_> = shards.iter().map(|shard| row(shard, bars)).collect();
-    lines.extend(table(
-        ["SHARD", "STATE", "OWNER", "LEASE", "CHECKPOINT", "AGE", "LAG", "NOTE"],
-        &rows,
-    ));
+    let mut rows: Vec<_> = shards.iter().map(|shard| row(shard, bars)).collect();
+    make_room_for_lag(&mut rows, screen.columns);
+    lines.extend(table(HEADER, &rows));
     lines.extend((hidden > 0).then(|| style(format!("… and {hidden} more")).dim().to_string()));
     lines
+}
+
+/// Empties the least useful columns, which [`table`] then leaves out, until LAG fits on the screen.
+fn make_room_for_lag(rows: &mut [[String; 8]], columns: usize) {
+    for dropped in DROPPED_FIRST {
+        let width = |column: usize| {
+            let content = rows.iter().map(|row| measure_text_width(&row[column])).max();
+            content.filter(|width| *width > 0).map_or(0, |it| it.max(HEADER[column].len()) + 2)
+        };
+        if (0..=LAG_COLUMN).map(width).sum::<usize>() <= columns {
+            return;
+        }
+        rows.iter_mut().for_each(|row| row[dropped].clear());
+    }
 }
 
 fn heading(stream: &StreamStatus) -> Vec<String> {
@@ -248,5 +266,11 @@ SHARD  STATE   OWNER     LEASE      CHECKPOINT  AGE    LAG          NOTE
 … and 997 more";
         assert_eq!(console::strip_ansi_codes(&drawn(8)), expected);
         assert!(drawn(0).contains("and 1000 more"));
+
+        for columns in [30, 40, 60] {
+            let lines = render(&stream, Screen { columns, lines: 8, all: false });
+            let visible = console::truncate_str(&lines[5], columns, "…");
+            assert!(visible.contains("2h00m"), "{columns}: {visible}");
+        }
     }
 }

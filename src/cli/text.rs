@@ -68,6 +68,40 @@ pub(super) fn say(line: impl AsRef<str>) -> Result<(), ToolError> {
     Ok(DISPLAYS.suspend(|| writeln!(stdout(), "{}", printable(line.as_ref())))?)
 }
 
+/// Prints a line before a command changes anything. If that fails, the error says that nothing was changed.
+pub(super) fn plan(line: impl AsRef<str>) -> Result<(), ToolError> {
+    say(line).map_err(unapplied)
+}
+
+/// Extends an error of standard output, which is silent for a closed pipe, by saying that nothing was changed.
+pub(super) fn unapplied(error: ToolError) -> ToolError {
+    let closed = || ToolError::new(Exit::Failed, "standard output was closed");
+    let error = if error.message.is_empty() { closed() } else { error };
+    error.and("nothing was changed")
+}
+
+/// Ends a plan that is not applied. Standard error says so too, unless standard output is a terminal.
+pub(super) fn dry_run(action: impl AsRef<str>) -> Result<(), ToolError> {
+    plan(format!("Dry run: add --apply to {}.", action.as_ref()))?;
+    if !stdout().is_terminal() {
+        progress("note: nothing was changed, because --apply was not given");
+    }
+    Ok(())
+}
+
+/// Prints what a command has done: to standard error, if standard output fails.
+pub(super) fn report(line: impl AsRef<str>) {
+    if say(&line).is_err() {
+        progress(line);
+    }
+}
+
+/// Prints a warning to standard error.
+pub(super) fn warn(line: impl AsRef<str>) {
+    let label = style("warning:").for_stderr().yellow().bold();
+    let _ = DISPLAYS.suspend(|| writeln!(stderr(), "{label} {}", printable(line.as_ref())));
+}
+
 /// Prints a line to standard error. No work stops half-way because nobody reads that.
 pub(super) fn progress(line: impl AsRef<str>) {
     let _ = DISPLAYS.suspend(|| writeln!(stderr(), "{}", printable(line.as_ref())));

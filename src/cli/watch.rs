@@ -1,10 +1,11 @@
 //! `status`, once or again and again: when to ask, and how a frame reaches the screen.
 
-use std::io::{Write, stdout};
+use std::io::{IsTerminal, Write, stdin, stdout};
 use std::time::Duration;
 
-use console::{Term, style, truncate_str};
+use console::{Key, Term, style, truncate_str};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::args::StatusArguments;
 use super::session::Session;
@@ -21,12 +22,42 @@ pub(super) async fn status(
     session: &Session,
     arguments: &StatusArguments,
 ) -> Result<(), ToolError> {
-    let (mut surveys, mut listed) = (look(session, &[]).await?, Instant::now());
+    let surveys = look(session, &[]).await?;
     let terminal = Term::stdout();
     let redraws = arguments.watch && !arguments.json && terminal.is_term();
     if redraws {
         terminal.clear_screen()?;
     }
+    let reads_keys = redraws && stdin().is_terminal();
+    let quit = if reads_keys { quit_on_key() } else { CancellationToken::new() };
+    let frames = show(session, arguments, surveys, (redraws, reads_keys));
+    quit.run_until_cancelled(frames).await.unwrap_or(Ok(()))
+}
+
+/// Cancels the token when `q` is pressed. The terminal is in raw mode while the thread waits for a key, and is restored
+/// before `q` or Ctrl-C take effect.
+fn quit_on_key() -> CancellationToken {
+    let quit = CancellationToken::new();
+    let pressed = quit.clone();
+    std::thread::spawn(move || {
+        let terminal = Term::stdout();
+        while let Ok(key) = terminal.read_key() {
+            if matches!(key, Key::Char('q' | 'Q')) {
+                return pressed.cancel();
+            }
+        }
+    });
+    quit
+}
+
+/// While keys are read, no error of a service ends this: that would leave the terminal in raw mode.
+async fn show(
+    session: &Session,
+    arguments: &StatusArguments,
+    mut surveys: Vec<Survey>,
+    (redraws, reads_keys): (bool, bool),
+) -> Result<(), ToolError> {
+    let (terminal, mut listed) = (Term::stdout(), Instant::now());
     let mut trouble: Option<ToolError> = None;
     loop {
         let streams = session.operators.iter().zip(&surveys);
@@ -44,7 +75,7 @@ pub(super) async fn status(
         match look(session, if lists { &[] } else { &surveys }).await {
             Ok(fresh) if lists => (surveys, listed) = (fresh, Instant::now()),
             Ok(fresh) => surveys = fresh,
-            Err(error) if error.is_transient => trouble = Some(error),
+            Err(error) if error.is_transient || reads_keys => trouble = Some(error),
             Err(error) => return Err(error),
         }
     }
@@ -82,8 +113,7 @@ fn print(
     Ok(())
 }
 
-/// Draws over the last frame in one write, without flicker. The terminal's modes stay as they are, so that nothing
-/// has to be restored, however the tool ends.
+/// Draws over the last frame in one write, without flicker.
 fn redraw(
     terminal: &Term,
     streams: &[StreamStatus],

@@ -1,6 +1,7 @@
 //! Each call that the function makes, in a form that has no effect (§check-changes-nothing).
 
 use std::error::Error;
+use std::time::Duration;
 
 use aws_config::SdkConfig;
 use aws_sdk_lambda::types::InvocationType;
@@ -8,7 +9,8 @@ use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
 use aws_smithy_runtime_api::client::result::SdkError;
 use aws_smithy_types::error::metadata::ProvideErrorMetadata;
 
-use super::{Operator, ToolError, in_region, object_prefix, retry};
+use super::{Exit, Operator, ToolError, in_region, object_prefix, retry};
+use crate::aws::SdkFailure;
 use crate::destination::{DestinationArn, Service, url_of};
 use crate::handler::FunctionName;
 use crate::lease::{Change, Condition, Edit, LeaseKey, Test};
@@ -114,8 +116,26 @@ pub(crate) async fn target(aws: &SdkConfig, function: &str) -> Probe {
     Probe::of_call("lambda:InvokeFunction", &format!("function {function}"), sent)
 }
 
+/// The timeout of the target function. Only an operator may ask for it: the reply also holds the target's variables.
+pub(crate) async fn target_timeout(aws: &SdkConfig, function: &str) -> Result<Duration, ToolError> {
+    let aws = in_region(aws, FunctionName::parse(function).and_then(|name| name.region()));
+    let request = aws_sdk_lambda::Client::new(&aws).get_function_configuration();
+    let reply = request.function_name(function).send().await.map_err(|error| {
+        let failure = SdkFailure::of(&error);
+        ToolError::new(Exit::Failed, format!("lambda:GetFunctionConfiguration failed: {failure}"))
+    })?;
+    let seconds = reply.timeout.and_then(|seconds| u64::try_from(seconds).ok());
+    seconds
+        .map(Duration::from_secs)
+        .ok_or_else(|| ToolError::new(Exit::Failed, "Lambda did not report it"))
+}
+
 /// None of the three services has a dry run, so each gets a request that it cannot carry out.
-pub(crate) async fn destination(aws: &SdkConfig, arn: &DestinationArn, stream: &LeaseKey) -> Probe {
+pub(crate) async fn destination(
+    aws: &SdkConfig,
+    (arn, bucket_owner): (&DestinationArn, Option<String>),
+    stream: &LeaseKey,
+) -> Probe {
     let aws = in_region(aws, arn.region());
     match arn.service() {
         Service::Sqs => {
@@ -135,6 +155,7 @@ pub(crate) async fn destination(aws: &SdkConfig, arn: &DestinationArn, stream: &
             let request = aws_sdk_s3::Client::new(&aws).upload_part().bucket(arn.name());
             // A policy may be limited to the prefix, as that of the template is.
             let key = object_prefix(stream) + "check";
+            let request = request.set_expected_bucket_owner(bucket_owner);
             let sent = request.key(key).upload_id("none").part_number(1).send().await;
             Probe::of_call("s3:PutObject", arn.as_str(), sent)
         }

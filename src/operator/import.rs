@@ -1,6 +1,7 @@
 //! The plan of an import: a position for every listed shard, right after the KCL's (§import-is-exact).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -13,12 +14,15 @@ use super::survey::Survey;
 use super::table::TableItem;
 use super::{Exit, Operator, SHARDS_AT_ONCE, ToolError, retry};
 use crate::engine::coordinator::lineage::Rows;
-use crate::lease::Partial;
 use crate::position::Position;
 use crate::record::SequenceNumber;
-use crate::record::kpl::{self, Unpacked};
 use crate::stream::Shard;
 use crate::time::Timestamp;
+
+/// The KCL's default `failoverTimeMillis`, within which a worker renews each lease about three times, and how often its
+/// table is read in that time.
+const KCL_FAILOVER: Duration = Duration::from_secs(10);
+const KCL_SCANS: u32 = 4;
 
 /// A shard's new position, or why the KCL's table gives it none.
 type Imported = Result<Move, String>;
@@ -34,6 +38,19 @@ pub(crate) struct ImportPlan {
 }
 
 impl ImportPlan {
+    /// The warning for shards that would start at the present time.
+    pub(crate) fn latest_warning(&self, survey: &Survey) -> Option<String> {
+        let latest = Place::From(survey.latest());
+        let (at_latest, all) =
+            (self.moves.iter().filter(|planned| planned.to == latest).count(), self.moves.len());
+        (at_latest > 0).then(|| {
+            format!(
+                "{at_latest} of {all} shards have no checkpoint and start at LATEST, which SKIPS all their records \
+                 since the KCL stopped: give --start-at with a time before it stopped"
+            )
+        })
+    }
+
     /// The moves, if all of them can be made.
     pub(crate) fn moves(
         mut self,
@@ -171,27 +188,43 @@ impl Operator {
         sequence: &SequenceNumber,
         user: u64,
     ) -> Result<Imported, ToolError> {
-        let after =
-            |arrived_at| Move::new(survey, shard, Place::After(sequence.clone(), arrived_at));
         let record = match self.look_up(shard, sequence).await? {
             Lookup::Found(record) => record,
             Lookup::Absent => {
-                return Ok(Ok(after(None).note("that record is no longer in the stream")));
+                let after = Move::new(survey, shard, Place::After(sequence.clone(), None));
+                return Ok(Ok(after.note("that record is no longer in the stream")));
             }
             Lookup::Rejected(error) => {
                 return Ok(Err(format!("checkpoint is not of this shard: {error}")));
             }
         };
-        let done = user.saturating_add(1);
-        Ok(Ok(match kpl::open(&record) {
-            Unpacked::Users(users) if done < users.len() as u64 => {
-                let before = Move::new(survey, shard, self.before(shard, &record).await?);
-                let partial = Some(Partial { sequence: sequence.clone(), done });
-                Move { partial, ..before }
-                    .note(format!("and after {done} of the next {} user records", users.len()))
+        self.move_into((survey, shard), &record, user.saturating_add(1)).await.map(Ok)
+    }
+
+    /// Whether a KCL worker still renews this stream's leases. A stopped worker's name stays in its rows, so only a
+    /// later `scan` can tell.
+    pub(crate) async fn is_kcl_running(
+        &self,
+        survey: &Survey,
+        items: &[TableItem],
+        scan: impl AsyncFn() -> Result<Vec<TableItem>, ToolError>,
+    ) -> Result<bool, ToolError> {
+        let owned = |items: &[TableItem]| {
+            let leases = KclTable::read(items, self.stream.name(), survey).leases.into_iter();
+            let owned = leases.filter(|(_, lease)| lease.has_owner);
+            owned.map(|(shard, lease)| (shard, lease.counter)).collect::<BTreeMap<_, _>>()
+        };
+        let first = owned(items);
+        if first.is_empty() {
+            return Ok(false);
+        }
+        for _ in 0..KCL_SCANS {
+            tokio::time::sleep(KCL_FAILOVER / KCL_SCANS).await;
+            if owned(&scan().await?) != first {
+                return Ok(true);
             }
-            _ => after(record.arrived_at),
-        }))
+        }
+        Ok(false)
     }
 }
 
@@ -235,12 +268,6 @@ fn notes(survey: &Survey, table: &KclTable) -> Vec<String> {
         let state =
             if lease.checkpoint == KclCheckpoint::ShardEnd { "finished" } else { "UNFINISHED" };
         notes.push(format!("skipped: {shard}, which is {state} and no longer in the stream"));
-    }
-    if table.leases.values().any(|lease| lease.has_owner) {
-        notes.push(
-            "note: leases name an owner; if the KCL application still runs, stop it first"
-                .to_owned(),
-        );
     }
     notes
 }

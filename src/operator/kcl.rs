@@ -26,6 +26,8 @@ pub(super) struct KclLease {
     pub(super) parents: Vec<String>,
     pub(super) owner_switches: u64,
     pub(super) has_owner: bool,
+    /// `leaseCounter`, which changes with every renewal.
+    pub(super) counter: Option<u64>,
 }
 
 /// What a table holds for one stream.
@@ -133,6 +135,7 @@ fn lease(item: &TableItem) -> Result<KclLease, String> {
         checkpoint,
         parents: parents.map_err(|_| "parentShardId is not a string set")?.unwrap_or_default(),
         owner_switches: count(item, "ownerSwitchesSinceCheckpoint")?,
+        counter: count(item, "leaseCounter").ok(),
         has_owner: item.get("leaseOwner").is_some_and(|owner| owner.is_s()),
     })
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!   survey ──▶ status                        the listing and the rows, as plain data
 //!      │
-//!      ├─────▶ reset, import (kcl) ──▶ moves ──┐  plan first, then write behind a pause
+//!      ├─────▶ reset, import, snapshot ─ moves ┐  plan, assess the effect, write during a pause
 //!      ├─────▶ leases: release, unpark ────────┼─▶ edits (pure) ──▶ one conditional write a row
 //!      ├─────▶ pause ──────────────────────────┘
 //!      └─────▶ clean, redrive                    check: the function's calls, without their effects
@@ -11,19 +11,24 @@
 //!
 //! Nothing here prints, or knows of arguments: `cli` does.
 
+mod backlog;
 pub(crate) mod check;
 pub(crate) mod clean;
 pub(crate) mod edits;
+pub(crate) mod effect;
 mod error;
+pub(crate) mod files;
 pub(crate) mod import;
 mod kcl;
 pub(crate) mod leases;
 pub(crate) mod moves;
 mod pause;
 pub(crate) mod paused;
+mod recreated;
 pub(crate) mod redrive;
 pub(crate) mod reset;
 mod seek;
+pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod survey;
 pub(crate) mod table;

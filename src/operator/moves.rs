@@ -70,7 +70,7 @@ impl Survey {
     /// read its children meanwhile; a pause makes it forget. An interrupted edit is completed behind its pause.
     pub(crate) fn needs_pause(&self, moves: &[Move]) -> bool {
         let reopens = moves.iter().any(|planned| self.is_finished(&planned.shard));
-        moves.len() > 1 || reopens || self.pause.is_editing()
+        moves.len() > 1 || reopens || self.pause.is_editing() || self.recreated.is_some()
     }
 }
 
@@ -101,14 +101,10 @@ impl Operator {
         })?;
         let fresh = self.quiesce(survey, &shards(moves), RELEASED_WITHIN).await;
         // After the rows were read: whatever a later command writes makes the conditions of this one fail.
-        if !self.is_editor(&editor).await.map_err(unfinished)? {
-            let text = format!(
-                "somebody else has resumed stream {} or begun to edit it; no position was changed by this \
-                 command: see `leasehold status`",
-                survey.key
-            );
-            return Err(ToolError::new(Exit::Refused, text));
-        }
+        self.require_editor(survey, &editor).await.map_err(|error| match error.exit {
+            Exit::Refused => error,
+            _ => unfinished(error),
+        })?;
         match fresh {
             Ok(fresh) => self.write_all(&fresh, moves).await.map_err(unfinished)?,
             Err(error) if was_interrupted => return Err(unfinished(error)),
@@ -124,7 +120,7 @@ impl Operator {
         self.end_edit(&editor, end).await.map_err(unfinished)
     }
 
-    async fn write_all(&self, survey: &Survey, moves: &[Move]) -> Result<(), ToolError> {
+    pub(super) async fn write_all(&self, survey: &Survey, moves: &[Move]) -> Result<(), ToolError> {
         // Finished shards first: a child's old row may be the only evidence that its parent is finished.
         let (finished, others): (Vec<_>, Vec<_>) =
             moves.iter().partition(|planned| survey.is_finished(&planned.shard));

@@ -7,13 +7,37 @@ use tokio::time::{Instant, sleep};
 use super::paused::{BY, Pause, PauseState, split};
 use super::survey::Survey;
 use super::{Exit, Operator, TRIES, ToolError, retry};
-use crate::lease::{Change, Condition, Edit, OwnerId, PAUSED, StreamRow, Test, Update, Value};
+use crate::lease::protocol::next;
+use crate::lease::{
+    Attributes, Change, Condition, Edit, OwnerId, PAUSED, StreamRow, Test, Update, Value,
+};
 
 /// Every run notices a pause within 5 s; a take that it had sent by then has landed a second later.
 const NOTICED: Duration = Duration::from_secs(6);
 
 /// How often the rows are read while owners finish.
 const POLL: Duration = Duration::from_millis(500);
+
+const COUNTER: &str = "lease_counter";
+
+/// The condition that `paused` is still as in `row`, and the counter to write with it.
+///
+/// A store cannot compare a boolean from a console. Every command that replaces one therefore compares and raises a
+/// counter instead, so that only the first succeeds.
+pub(super) fn compare_and_swap(row: &Attributes) -> (Condition, Edit<u64>) {
+    let unchanged = |name| {
+        let test = row.get(name).map_or(Test::Absent(name), |value| Test::Is(name, value.clone()));
+        Condition::All(vec![test])
+    };
+    let counter = match row.get(COUNTER) {
+        Some(Value::Number(counter)) => u64::try_from(*counter).ok(),
+        _ => None,
+    };
+    match row.get(PAUSED) {
+        Some(Value::Other(_)) => (unchanged(COUNTER), Edit::Set(next(counter))),
+        _ => (unchanged(PAUSED), Edit::Leave),
+    }
+}
 
 impl Operator {
     pub(crate) async fn pause(&self) -> Result<(), ToolError> {
@@ -60,9 +84,21 @@ impl Operator {
         Ok(was_editing)
     }
 
-    /// Whether the pause is still that of this edit.
-    pub(super) async fn is_editor(&self, editor: &OwnerId) -> Result<bool, ToolError> {
-        Ok(split(self.own_row().await?.1.as_ref()).1.as_ref() == Some(editor))
+    /// Fails unless the pause is still that of this edit.
+    pub(super) async fn require_editor(
+        &self,
+        survey: &Survey,
+        editor: &OwnerId,
+    ) -> Result<(), ToolError> {
+        if split(self.own_row().await?.1.get(PAUSED)).1.as_ref() == Some(editor) {
+            return Ok(());
+        }
+        let text = format!(
+            "somebody else has resumed stream {} or begun to edit it; no position was changed by this command: see \
+             `leasehold status`",
+            survey.key
+        );
+        Err(ToolError::new(Exit::Refused, text))
     }
 
     /// Changes the pause if it is still that of this edit, and returns its state.
@@ -113,17 +149,13 @@ impl Operator {
         let key = self.stream_key();
         for _ in 0..TRIES {
             let (row, stored) = self.own_row().await?;
-            let before = (PauseState::of(&row, stored.as_ref()), split(stored.as_ref()).1);
+            let paused = stored.get(PAUSED);
+            let before = (PauseState::of(&row, paused), split(paused).1);
             let (after, by) = next(before.clone());
             if after == before.0 && by == before.1 {
                 return Ok(after);
             }
-            let condition = match stored {
-                None => Condition::All(vec![Test::Absent(PAUSED)]),
-                // A boolean from a console cannot be compared through a store.
-                Some(Value::Other(_)) => Condition::Always,
-                Some(value) => Condition::All(vec![Test::Is(PAUSED, value)]),
-            };
+            let (condition, counter) = compare_and_swap(&stored);
             let pause = match (after.text(), by) {
                 (Some(text), Some(by)) if after.is_editing() => {
                     Edit::Set(format!("{text}{BY}{by}"))
@@ -131,7 +163,7 @@ impl Operator {
                 (Some(text), _) => Edit::Set(text.to_owned()),
                 (None, _) => Edit::Remove,
             };
-            let change = Change { pause, ..Change::default() };
+            let change = Change { pause, counter, ..Change::default() };
             if let Update::Applied(_) =
                 retry(|| self.store.update(&key, &condition, &change)).await?
             {
@@ -142,8 +174,8 @@ impl Operator {
         Err(ToolError::new(Exit::Failed, text))
     }
 
-    /// The stream's own row, and `paused` as it is stored.
-    pub(super) async fn own_row(&self) -> Result<(StreamRow, Option<Value>), ToolError> {
+    /// The stream's own row, decoded and as it is stored.
+    pub(super) async fn own_row(&self) -> Result<(StreamRow, Attributes), ToolError> {
         let keys = [self.stream_key()];
         let read = || async { self.store.read(&keys).await?.pop().transpose() };
         let stored = retry(read).await?.flatten();
@@ -155,6 +187,6 @@ impl Operator {
             );
             ToolError::new(Exit::Refused, text)
         })?;
-        Ok((row, stored.and_then(|mut row| row.remove(PAUSED))))
+        Ok((row, stored.unwrap_or_default()))
     }
 }

@@ -2,28 +2,54 @@
 
 mod bucket;
 mod document;
+mod file;
 mod queue;
+mod spool;
 
 use std::collections::{BTreeSet, HashSet};
-use std::fs::File;
-use std::io::ErrorKind;
-use std::path::Path;
+use std::fmt;
+use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use aws_config::SdkConfig;
+use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
 use self::bucket::FailureBucket;
 use self::document::FailureDocument;
 pub(crate) use self::document::StoredBatch;
+use self::file::FailureFile;
 use self::queue::FailureQueue;
+use super::files::sync;
 use super::survey::Survey;
 use super::{Exit, Operator, ToolError, in_region};
-use crate::destination::{DestinationArn, Service};
+use crate::destination::{DestinationArn, FailedBatch, Fit, GivenUp, Service};
 use crate::engine::processor::call::{Called, call};
 use crate::handler::{AnyHandler, Batch};
+use crate::lease::OwnerId;
 use crate::record::kpl::{self, Unpacked};
 use crate::record::{Record, SequenceNumber};
+
+/// The size limit of a failure document in bytes. The largest record, of 10 MiB, takes 14 MB.
+const LARGEST_DOCUMENT: usize = 16 << 20;
+
+type RecordIdentity = (SequenceNumber, Option<u64>, Option<String>, [u8; 32]);
+
+/// Where given-up batches are read from.
+#[derive(Clone, Debug)]
+pub(crate) enum RedriveSource {
+    Destination(DestinationArn),
+    File(PathBuf),
+}
+
+impl fmt::Display for RedriveSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Destination(arn) => write!(f, "{arn}"),
+            Self::File(path) => write!(f, "the file {path:?}"),
+        }
+    }
+}
 
 /// The batches that a redrive is to handle, as far as they were found.
 #[derive(Debug, Default)]
@@ -60,7 +86,7 @@ impl Worklist {
         wanted.is_some_and(|batch| self.batches.insert(batch))
     }
 
-    fn go_on(&self) -> Result<(), ToolError> {
+    fn check_interrupt(&self) -> Result<(), ToolError> {
         let stopped =
             ToolError::new(Exit::Failed, "interrupted: the batches that were not handled are kept");
         if self.stop.is_cancelled() { Err(stopped) } else { Ok(()) }
@@ -97,10 +123,10 @@ pub(crate) struct Redrive<'a> {
     operator: &'a Operator,
     store: Box<dyn FailureStore>,
     pub(crate) list: Worklist,
-    /// The shard at hand, and its records that were handled: a run that dies before its checkpoint leaves a batch
+    /// The current shard, and its records that were handled. A run that crashes before its checkpoint leaves a batch
     /// that the next run gives up again.
     shard: Option<String>,
-    handled: HashSet<(SequenceNumber, Option<u64>)>,
+    handled: HashSet<RecordIdentity>,
 }
 
 impl Operator {
@@ -108,30 +134,57 @@ impl Operator {
     pub(crate) fn redrive(
         &self,
         survey: &Survey,
-        (aws, from): (&SdkConfig, &DestinationArn),
+        (aws, from, bucket_owner): (&SdkConfig, &RedriveSource, Option<String>),
         shards: Vec<String>,
         skip: Vec<String>,
     ) -> Result<Redrive<'_>, ToolError> {
-        let aws = in_region(aws, from.region());
         let wrong = |why| Err(ToolError::new(Exit::Usage, format!("{from} is {why}")));
-        let store: Box<dyn FailureStore> = match from.service() {
-            Service::Sns => {
-                return wrong(
-                    "a topic, which keeps nothing: give a queue that subscribes to it with --from",
-                );
+        let store: Box<dyn FailureStore> = match from {
+            RedriveSource::File(path) => Box::new(FailureFile::new(path.clone())?),
+            RedriveSource::Destination(arn) => {
+                match (arn.service(), in_region(aws, arn.region())) {
+                    (Service::Sns, _) => {
+                        return wrong(
+                            "a topic, which keeps nothing: give a queue that subscribes to it with --from",
+                        );
+                    }
+                    (Service::Sqs, _) if arn.is_fifo() && !skip.is_empty() => {
+                        return wrong(
+                            "a FIFO queue, in which nothing can be skipped: select the other shards with --shard",
+                        );
+                    }
+                    (Service::Sqs, aws) => {
+                        Box::new(FailureQueue::new(&aws, arn, self.store.now())?)
+                    }
+                    (Service::S3, aws) => {
+                        Box::new(FailureBucket::new(&aws, arn, bucket_owner, &self.stream_key()))
+                    }
+                }
             }
-            Service::Sqs if from.is_fifo() && !skip.is_empty() => {
-                return wrong(
-                    "a FIFO queue, in which nothing can be skipped: delete that message, or use --shard",
-                );
-            }
-            Service::Sqs => Box::new(FailureQueue::new(&aws, from, self.store.now())?),
-            Service::S3 => Box::new(FailureBucket::new(&aws, from, &self.stream_key())),
         };
         let (stream_arn, namespace) = (survey.description.arn.clone(), self.namespace.clone());
         let skip = skip.into_iter().collect();
         let list = Worklist { stream_arn, namespace, shards, skip, ..Worklist::default() };
         Ok(Redrive { operator: self, store, list, shard: None, handled: HashSet::new() })
+    }
+
+    /// These records as a batch that the tool gives up.
+    pub(super) fn failed_batch(&self, arn: &str, shard: &str, records: Vec<Record>) -> FailedBatch {
+        FailedBatch {
+            stream: self.stream.clone(),
+            stream_arn: arn.into(),
+            namespace: self.namespace.as_deref().map(Into::into),
+            shard: shard.into(),
+            records: records.into(),
+            reason: GivenUp::RetryAttemptsExhausted,
+            attempts: 0,
+            error: None,
+            invocation: "operator".into(),
+            owner: OwnerId::unique("operator"),
+            function: None,
+            reply: None,
+            at: self.store.now(),
+        }
     }
 }
 
@@ -152,19 +205,20 @@ impl Redrive<'_> {
     /// Handles and deletes the next batch; `None` if there is none. `file` is where the handler writes, if it does.
     pub(crate) async fn step(
         &mut self,
-        handler: &AnyHandler,
+        (handler, batch_size): (&AnyHandler, usize),
         file: Option<&Path>,
     ) -> Result<Option<StoredBatch>, ToolError> {
         if let Some(shard) = self.shard.as_ref().filter(|shard| !self.list.has(shard)) {
             self.store.collect_more(&mut self.list, shard).await?;
         }
         let Some(batch) = self.list.batches.pop_first() else { return Ok(None) };
-        self.list.go_on()?;
+        self.list.check_interrupt()?;
         if self.shard.replace(batch.shard.clone()).as_ref() != Some(&batch.shard) {
             self.handled.clear();
         }
         let (id, shard) = (&batch.id, &batch.shard);
-        let handled = self.handle(&batch, handler).await.and_then(|()| file.map_or(Ok(()), sync));
+        let handled =
+            self.handle(&batch, handler, batch_size).await.and_then(|()| file.map_or(Ok(()), sync));
         handled.map_err(|error| {
             error.and(format!("batch {id} of {shard} and all after it were kept (see --skip)"))
         })?;
@@ -179,55 +233,85 @@ impl Redrive<'_> {
         &mut self,
         stored: &StoredBatch,
         handler: &AnyHandler,
+        batch_size: usize,
     ) -> Result<(), ToolError> {
         let mut records = self.records(stored).await?;
-        records
-            .retain(|record| self.handled.insert((record.sequence.clone(), record.sub_sequence)));
-        if records.is_empty() {
-            return Ok(());
+        records.retain(|record| self.handled.insert(identity(record)));
+        for (index, part) in records.chunks(batch_size).enumerate() {
+            let batch = Batch::of_records(part.to_vec());
+            let batch = batch.stream(self.operator.stream.clone(), &self.list.stream_arn);
+            let batch = batch.shard(&stored.shard).invocation("redrive").build();
+            let (called, done) = call(handler, &batch, &CancellationToken::new()).await;
+            let why = match &called {
+                Called::Done => continue,
+                Called::Failed(failure) => failure.error.text(),
+                Called::NotStarted | Called::Unwanted => "it did not start",
+            };
+            let (done, all) = (index * batch_size + done, records.len());
+            let text = format!("the handler failed after {done} of {all} records: {why}");
+            return Err(ToolError::new(Exit::Failed, text));
         }
-        let batch =
-            Batch::of_records(records).stream(self.operator.stream.clone(), &self.list.stream_arn);
-        let batch = batch.shard(&stored.shard).invocation("redrive").build();
-        let (called, done) = call(handler, &batch, &CancellationToken::new()).await;
-        let why = match &called {
-            Called::Done => return Ok(()),
-            Called::Failed(failure) => failure.error.text(),
-            Called::NotStarted | Called::Unwanted => "it did not start",
-        };
-        let text = format!("the handler failed after {done} of {} records: {why}", batch.len());
-        Err(ToolError::new(Exit::Failed, text))
+        Ok(())
     }
 
-    async fn records(&mut self, stored: &StoredBatch) -> Result<Vec<Record>, ToolError> {
-        let damaged =
-            || ToolError::new(Exit::Failed, "a batch does not hold the records that it names");
-        let document =
-            FailureDocument::parse(&self.store.body(&stored.id).await?).ok_or_else(damaged)?;
+    /// The records of a batch, which stays where it is.
+    pub(crate) async fn records(&mut self, stored: &StoredBatch) -> Result<Vec<Record>, ToolError> {
+        Ok(self.load(stored).await?.1)
+    }
+
+    /// A batch's document as a line for a file, with a record that was too large for its message.
+    pub(crate) async fn export(&mut self, stored: &StoredBatch) -> Result<String, ToolError> {
+        let (document, records) = self.load(stored).await?;
+        if document.has_payload() {
+            return Ok(document.into_line(None));
+        }
+        let batch = self.operator.failed_batch(&self.list.stream_arn, &stored.shard, records);
+        let complete = documents(&batch).next().transpose()?;
+        let complete = complete.and_then(|json| FailureDocument::parse(json.as_bytes()));
+        Ok(document.into_line(Some(complete.ok_or_else(|| damaged(stored))?)))
+    }
+
+    async fn load(
+        &mut self,
+        stored: &StoredBatch,
+    ) -> Result<(FailureDocument, Vec<Record>), ToolError> {
+        self.list.check_interrupt()?;
+        let body = self.store.body(&stored.id).await?;
+        let document = FailureDocument::parse(&body).ok_or_else(|| damaged(stored))?;
         let records = if document.has_payload() {
             document.records()
         } else {
             let record = self.operator.record(&stored.shard, &stored.sequence).await?;
             user_record(record, stored.sub_sequence).map(|record| vec![record])
         };
-        records.filter(|records| records.len() == stored.records).ok_or_else(damaged)
+        let records = records.filter(|records| records.len() == stored.records);
+        Ok((document, records.ok_or_else(|| damaged(stored))?))
     }
 }
 
-/// Forces a file to the disk: it is about to be the only copy.
-fn sync(path: &Path) -> Result<(), ToolError> {
-    let synced = path.canonicalize().and_then(|file| {
-        File::options().append(true).open(&file)?.sync_all()?;
-        // The name of a new file is in its directory, and the handler may create the file with any batch.
-        let Some(directory) = file.parent().filter(|_| cfg!(unix)) else { return Ok(()) };
-        File::open(directory)?.sync_all().or_else(|error| match error.kind() {
-            // Some file systems cannot sync a directory.
-            ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
-            _ => Err(error),
-        })
-    });
-    synced.map_err(|error| {
-        ToolError::new(Exit::Failed, format!("cannot sync {path:?} or its directory: {error}"))
+fn too_large(name: &str) -> ToolError {
+    let text = format!(
+        "{name} is larger than {} MiB, so it is not a failure document of leasehold",
+        LARGEST_DOCUMENT >> 20
+    );
+    ToolError::new(Exit::Usage, text)
+}
+
+fn damaged(stored: &StoredBatch) -> ToolError {
+    let text = format!("batch {} does not hold the records that it names", stored.id);
+    ToolError::new(Exit::Failed, text)
+}
+
+/// What makes two records the same. The numbers alone do not: a document may have been edited or forged.
+fn identity(record: &Record) -> RecordIdentity {
+    let digest = Sha256::digest(&record.data).into();
+    (record.sequence.clone(), record.sub_sequence, record.partition_key.clone(), digest)
+}
+
+/// The failure documents of a batch, each with its records, and small enough for a redrive.
+pub(super) fn documents(batch: &FailedBatch) -> impl Iterator<Item = Result<String, ToolError>> {
+    batch.documents(Fit { aim: LARGEST_DOCUMENT / 2, most: usize::MAX }).map(|document| {
+        document.map(|it| it.json).map_err(|error| ToolError::new(Exit::Failed, error.to_string()))
     })
 }
 

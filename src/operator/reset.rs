@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::edits::Place;
 use super::moves::Move;
+use super::seek::user_count;
 use super::survey::Survey;
 use super::{Exit, Operator, ToolError};
 use crate::engine::coordinator::lineage::Rows;
@@ -18,12 +19,32 @@ pub(crate) enum ResetTo {
     Position(Position),
     At(SequenceNumber),
     After(SequenceNumber),
+    /// At this user record of an aggregate, counted from 0.
+    AtUser(SequenceNumber, u64),
+    AfterUser(SequenceNumber, u64),
 }
 
 impl Survey {
     /// A time after all that had arrived when the stream was described: Kinesis tells its time in whole seconds.
     pub(super) fn latest(&self) -> Timestamp {
         self.stream_time() + MOMENT
+    }
+
+    /// Whether a shard starts at its own position, and not at one that it inherits from its parents.
+    pub(super) fn has_own_position(&self, shard: &str) -> bool {
+        self.row(shard).is_some_and(|row| row.checkpoint.is_some() || row.start_at.is_some())
+    }
+
+    /// Fails if the listing lacks a shard that must still exist, which a move of all shards would miss.
+    pub(super) fn require_complete_listing(&self) -> Result<(), ToolError> {
+        let is_left_out = |id: &&String| !self.shards.contains_key(*id) && self.is_in_stream(id);
+        let Some(shard) = self.rows.keys().find(is_left_out) else { return Ok(()) };
+        let text = format!(
+            "the listing of stream {} leaves out {shard}, which cannot be past retention yet: try again, or \
+             name the shards with --shard",
+            self.key
+        );
+        Err(ToolError::new(Exit::Failed, text))
     }
 
     /// The time that a position stands for, if reading can begin there.
@@ -55,57 +76,75 @@ impl Operator {
         to: &ResetTo,
     ) -> Result<Vec<Move>, ToolError> {
         shards.iter().try_for_each(|shard| survey.shard(shard).map(drop))?;
-        let place = match (to, shards) {
-            (ResetTo::Position(position), _) => Place::From(survey.time_of(*position)?),
-            (ResetTo::At(sequence), [shard]) => {
-                self.before(shard, &self.record(shard, sequence).await?).await?
-            }
-            (ResetTo::After(sequence), [shard]) => {
-                Place::After(sequence.clone(), self.record(shard, sequence).await?.arrived_at)
-            }
-            _ => {
-                let text = "a sequence number belongs to one shard: give --shard exactly once";
-                return Err(ToolError::new(Exit::Usage, text));
-            }
+        let (sequence, user, is_after) = match to {
+            ResetTo::Position(position) => return to_position(survey, shards, *position),
+            ResetTo::At(sequence) => (sequence, None, false),
+            ResetTo::After(sequence) => (sequence, None, true),
+            ResetTo::AtUser(sequence, user) => (sequence, Some(*user), false),
+            ResetTo::AfterUser(sequence, user) => (sequence, Some(*user), true),
         };
-        if shards.is_empty() {
-            return of_all(survey, &place);
+        let [shard] = shards else {
+            let text = "a sequence number belongs to one shard: give --shard exactly once";
+            return Err(ToolError::new(Exit::Usage, text));
+        };
+        let record = self.record(shard, sequence).await?;
+        let users = user_count(&record).unwrap_or(1);
+        let done = match user {
+            Some(user) if user >= users => {
+                let text = format!(
+                    "record {sequence} of {shard} has no user record {user}: it has {users}, numbered from 0"
+                );
+                return Err(ToolError::new(Exit::NotFound, text));
+            }
+            Some(user) => user + u64::from(is_after),
+            None if is_after => u64::MAX,
+            None => 0,
+        };
+        let mut planned = self.move_into((survey, shard), &record, done).await?;
+        if user.is_none() && is_after && users > 1 {
+            planned = planned.note(format!(
+                "that record is an aggregate of {users} user records: --after SEQUENCE.N continues after its \
+                 user record N, counted from 0"
+            ));
         }
-        let shards = shards.iter().map(String::as_str).collect();
-        // What follows a record, or the horizon, includes all of the children anyway.
-        if matches!(to, ResetTo::Position(Position::Latest | Position::AtTimestamp(_))) {
-            refuse_inheritance(survey, &shards)?;
+        let mut moves = of_some(survey, &[shard.as_str()].into(), &planned.to)?;
+        for own in moves.iter_mut().filter(|own| own.shard == *shard) {
+            own.partial = planned.partial.take();
+            own.notes.append(&mut planned.notes);
         }
-        refuse_left_out_generation(survey, &shards)?;
-        of_some(survey, &shards, &place)
+        Ok(moves)
     }
 }
 
-fn of_all(survey: &Survey, place: &Place) -> Result<Vec<Move>, ToolError> {
-    let is_left_out = |id: &&String| !survey.shards.contains_key(*id) && survey.is_in_stream(id);
-    if let Some(shard) = survey.rows.keys().find(is_left_out) {
-        let text = format!(
-            "the listing of stream {} leaves out {shard}, which cannot be past retention yet: try again, or \
-             name the shards with --shard",
-            survey.key
-        );
-        return Err(ToolError::new(Exit::Failed, text));
+fn to_position(
+    survey: &Survey,
+    shards: &[String],
+    position: Position,
+) -> Result<Vec<Move>, ToolError> {
+    let place = Place::From(survey.time_of(position)?);
+    if shards.is_empty() {
+        survey.require_complete_listing()?;
+        return Ok(survey.shards.keys().map(|id| Move::new(survey, id, place.clone())).collect());
     }
-    Ok(survey.shards.keys().map(|shard| Move::new(survey, shard, place.clone())).collect())
+    let shards = shards.iter().map(String::as_str).collect();
+    // The horizon includes all records of the children anyway.
+    if position != Position::TrimHorizon {
+        refuse_inheritance(survey, &shards)?;
+    }
+    refuse_left_out_generation(survey, &shards)?;
+    of_some(survey, &shards, &place)
 }
 
 /// A child without a position would inherit the time, and skip its own records up to it (§children-inherit).
 fn refuse_inheritance(survey: &Survey, shards: &BTreeSet<&str>) -> Result<(), ToolError> {
-    let has_own = |id: &str| {
-        survey.row(id).is_some_and(|row| row.checkpoint.is_some() || row.start_at.is_some())
-    };
     let mut children = shards.iter().flat_map(|shard| survey.children(shard));
-    let Some(child) = children.find(|id| !shards.contains(id) && !has_own(id)) else {
+    let Some(child) = children.find(|id| !shards.contains(id) && !survey.has_own_position(id))
+    else {
         return Ok(());
     };
     let text = format!(
         "{child} of stream {} has no position of its own, and would start at that time as its parent does: \
-         name it with --shard too, or reset it first",
+         name it with --shard too (--rewind-only keeps its unhandled records)",
         survey.key
     );
     Err(ToolError::new(Exit::Refused, text))
@@ -145,7 +184,7 @@ fn of_some(
         } else if matches!(place, Place::After(..)) {
             let text = format!(
                 "the ancestor {ancestor} in stream {} was never read, and a checkpoint below it would make it \
-                 count as finished: reset it first",
+                 count as finished: let a run read it first",
                 survey.key
             );
             return Err(ToolError::new(Exit::Refused, text));

@@ -6,19 +6,23 @@ use async_trait::async_trait;
 use tokio::time::sleep;
 
 use super::edits::Place;
+use super::moves::Move;
+use super::survey::Survey;
 use super::{Exit, Operator, ToolError, retry};
+use crate::lease::Partial;
+use crate::record::kpl::{self, Unpacked};
 use crate::record::{Record, SequenceNumber};
 use crate::stream::tip::{MOMENT, STEP_BACK};
 use crate::stream::{KinesisApi, KinesisSource, SourceError, SourceErrorKind, Start, StreamName};
 
 /// The wait between two pages: of a shard's five calls a second, most are left to its readers.
-const PACE: Duration = Duration::from_millis(500);
+pub(super) const PACE: Duration = Duration::from_millis(500);
 
 /// A search gives up after so many pages. Kinesis may answer hours without records with hundreds of empty ones.
-const MOST_PAGES: usize = 2_000;
+pub(super) const MOST_PAGES: usize = 2_000;
 
 /// The records of a page, where many are passed over.
-const PAGE: u32 = 1_000;
+pub(super) const PAGE: u32 = 1_000;
 
 /// Kinesis, with the one way to open a shard that runs have no use for.
 #[async_trait]
@@ -96,11 +100,32 @@ impl Operator {
         Err(ToolError::new(Exit::NotFound, text))
     }
 
+    /// The move to the position after the first `done` user records of `record`. A plain record counts as one.
+    pub(super) async fn move_into(
+        &self,
+        (survey, shard): (&Survey, &str),
+        record: &Record,
+        done: u64,
+    ) -> Result<Move, ToolError> {
+        let users = user_count(record).unwrap_or(1);
+        if done > 0 && done >= users {
+            let after = Place::After(record.sequence.clone(), record.arrived_at);
+            return Ok(Move::new(survey, shard, after));
+        }
+        let before = Move::new(survey, shard, self.before(shard, record).await?);
+        if done == 0 {
+            return Ok(before);
+        }
+        let partial = Some(Partial { sequence: record.sequence.clone(), done });
+        Ok(Move { partial, ..before }
+            .note(format!("and after {done} of the next {users} user records")))
+    }
+
     /// The position at which this record comes first.
     ///
     /// A checkpoint names the record before, and sequence numbers are not consecutive, so that one is searched for.
     /// If none arrived for as long as arrival times may step back, a time is as exact.
-    pub(super) async fn before(&self, shard: &str, record: &Record) -> Result<Place, ToolError> {
+    async fn before(&self, shard: &str, record: &Record) -> Result<Place, ToolError> {
         let not_found = || self.search_failed(shard, &record.sequence);
         let arrived_at = record.arrived_at.ok_or_else(not_found)?;
         for back in [MOMENT, STEP_BACK] {
@@ -155,5 +180,13 @@ impl Operator {
             self.stream
         );
         ToolError::new(Exit::Failed, text)
+    }
+}
+
+/// The number of user records, if the record is a KPL aggregate.
+pub(super) fn user_count(record: &Record) -> Option<u64> {
+    match kpl::open(record) {
+        Unpacked::Users(users) => Some(users.len() as u64),
+        Unpacked::Plain | Unpacked::Broken(_) => None,
     }
 }

@@ -7,6 +7,7 @@ use super::paused::PauseState;
 use super::survey::Survey;
 use crate::engine::coordinator::lineage::Rows;
 use crate::lease::Row;
+use crate::lease::load::owner_cpu_percent;
 use crate::stream::Shard;
 use crate::time::Timestamp;
 
@@ -108,7 +109,11 @@ fn of_shard(survey: &Survey, shard: &Shard) -> ShardStatus {
         state,
         closed: shard.closed,
         owner: row.owner.as_ref().map(ToString::to_string),
-        owner_cpu_percent: survey.cpu_percent.get(&shard.id).copied().filter(|_| row.is_live(now)),
+        owner_cpu_percent: survey
+            .attributes
+            .get(&shard.id)
+            .and_then(owner_cpu_percent)
+            .filter(|_| row.is_live(now)),
         expires_in_ms: expiry.map(|time| time.as_millis().saturating_sub(now.as_millis())),
         releases_at: row.announcement().and_then(|plan| plan.at),
         claimed_by: row.live_claim(now).map(|claim| claim.by.to_string()),

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 use super::paused::PauseState;
-use super::{Exit, Operator, ToolError, retry};
+use super::{Exit, Operator, ToolError, recreated, retry};
 use crate::engine::coordinator::lineage::{LEAST_RETENTION, Lineage, Marks, Rows};
 use crate::engine::coordinator::opening::{known, same_stream};
-use crate::lease::load::owner_cpu_percent;
-use crate::lease::{self, LeaseKey, Row, StoreError, StoreErrorKind, StreamRow};
+use crate::lease::{
+    self, Attributes, LeaseKey, PAUSED, Row, StoreError, StoreErrorKind, StreamRow,
+};
 use crate::stream::{Shard, StreamDescription};
 use crate::time::Timestamp;
 
@@ -28,12 +29,14 @@ pub(crate) struct Survey {
     pub(super) shards: BTreeMap<String, Shard>,
     /// Of these shards, and of their parents that are no longer listed.
     pub(super) rows: RowsByShard,
-    /// The CPU use that the owners of shards have reported, in percent of their quota.
-    pub(super) cpu_percent: BTreeMap<String, u64>,
+    /// The same rows as stored, for the attributes that [`Row`] lacks.
+    pub(super) attributes: BTreeMap<String, Attributes>,
     /// Listed shards without a row that runs take for finished, as a descendant was begun (§parents-first).
     pub(super) presumed_done: BTreeSet<String>,
     pub(crate) opened_at: Option<Timestamp>,
     pub(crate) pause: PauseState,
+    /// The creation times of the old and the new stream, if the rows belong to a deleted one. They count as absent.
+    pub(crate) recreated: Option<(Timestamp, Timestamp)>,
     /// The table's clock before the rows were read: a lease that had expired by then was not renewed in time.
     pub(super) now: Timestamp,
 }
@@ -41,6 +44,11 @@ pub(crate) struct Survey {
 impl Operator {
     /// Lists the shards and reads their rows.
     pub(crate) async fn survey(&self) -> Result<Survey, ToolError> {
+        self.require_same_stream(self.survey_allowing_recreation().await?)
+    }
+
+    /// Like [`Self::survey`], but also succeeds if the stream was recreated.
+    pub(crate) async fn survey_allowing_recreation(&self) -> Result<Survey, ToolError> {
         let description = retry(|| self.kinesis.describe(&self.stream)).await?;
         let shards = retry(|| self.kinesis.list_shards(&self.stream)).await?;
         self.survey_of(description, shards).await
@@ -48,7 +56,20 @@ impl Operator {
 
     /// Reads the rows again, without a call to Kinesis.
     pub(crate) async fn refresh(&self, survey: &Survey) -> Result<Survey, ToolError> {
-        self.survey_of(survey.description.clone(), survey.shards.values().cloned().collect()).await
+        let listed = survey.shards.values().cloned().collect();
+        let fresh = self.survey_of(survey.description.clone(), listed).await?;
+        if fresh.recreated == survey.recreated {
+            Ok(fresh)
+        } else {
+            self.require_same_stream(fresh)
+        }
+    }
+
+    fn require_same_stream(&self, survey: Survey) -> Result<Survey, ToolError> {
+        match survey.recreated {
+            Some(created) => Err(recreated::refusal(self, created)),
+            None => Ok(survey),
+        }
     }
 
     async fn survey_of(
@@ -57,23 +78,30 @@ impl Operator {
         listed: Vec<Shard>,
     ) -> Result<Survey, ToolError> {
         let key = self.stream_key();
-        let (own, paused) = self.own_row().await?;
+        let (own, own_attributes) = self.own_row().await?;
         let arn = Some(description.arn.clone());
-        let found = StreamRow { arn, created_at: description.created_at, ..StreamRow::default() };
-        same_stream(&self.stream, &key, &known(own.clone()), &known(found))
+        let stored = known(own.clone());
+        let found =
+            known(StreamRow { arn, created_at: description.created_at, ..StreamRow::default() });
+        let recreated = stored.created_at.zip(found.created_at).filter(|(old, new)| old != new);
+        same_stream(&self.stream, &key, &stored, &StreamRow { created_at: None, ..found })
             .map_err(|other| ToolError::new(Exit::Refused, other.text()))?;
         let now = self.store.now();
-        let ids = listed.iter().flat_map(|shard| shard.parents().chain([shard.id.as_str()]));
-        let (rows, cpu_percent) = self.rows_and_load(&ids.collect()).await?;
+        let ids = || listed.iter().flat_map(|shard| shard.parents().chain([shard.id.as_str()]));
+        let (rows, attributes) = match recreated {
+            Some(_) => Default::default(),
+            None => self.rows_and_attributes(&ids().collect()).await?,
+        };
         let mut survey = Survey {
             key,
             description,
             rows,
-            cpu_percent,
+            attributes,
+            recreated,
             shards: listed.iter().map(|shard| (shard.id.clone(), shard.clone())).collect(),
             presumed_done: BTreeSet::new(),
             opened_at: own.opened_at,
-            pause: PauseState::of(&own, paused.as_ref()),
+            pause: PauseState::of(&own, own_attributes.get(PAUSED)),
             now,
         };
         let lineage = Lineage::default().renewed(listed, (Instant::now(), Instant::now()), &survey);
@@ -84,27 +112,26 @@ impl Operator {
 
     /// Reads these shards' rows. One that could not be read fails all (§unknown-is-not-absent).
     pub(super) async fn rows(&self, shards: &BTreeSet<&str>) -> Result<RowsByShard, ToolError> {
-        Ok(self.rows_and_load(shards).await?.0)
+        Ok(self.rows_and_attributes(shards).await?.0)
     }
 
-    async fn rows_and_load(
+    async fn rows_and_attributes(
         &self,
         shards: &BTreeSet<&str>,
-    ) -> Result<(RowsByShard, BTreeMap<String, u64>), ToolError> {
+    ) -> Result<(RowsByShard, BTreeMap<String, Attributes>), ToolError> {
         let keys: Vec<_> = shards.iter().map(|shard| self.shard_key(shard)).collect();
         retry(|| async {
-            let (mut rows, mut load) = (RowsByShard::new(), BTreeMap::new());
+            let (mut rows, mut attributes) = (RowsByShard::new(), BTreeMap::new());
             for ((shard, key), found) in shards.iter().zip(&keys).zip(self.store.read(&keys).await?)
             {
                 let Some(found) = found.transpose() else { continue };
-                let percent = found.as_ref().ok().and_then(owner_cpu_percent);
-                load.extend(percent.map(|percent| ((*shard).to_owned(), percent)));
+                attributes.extend(found.iter().map(|found| ((*shard).to_owned(), found.clone())));
                 match found.and_then(|found| lease::rows::row(&*self.store, key, &found)) {
                     Err(error) if error.kind() != StoreErrorKind::Row => return Err(error),
                     row => rows.insert((*shard).to_owned(), row),
                 };
             }
-            Ok((rows, load))
+            Ok((rows, attributes))
         })
         .await
     }
@@ -118,7 +145,7 @@ impl Rows for Survey {
 
 impl Survey {
     /// Kinesis's clock when the stream was described, in whole seconds.
-    pub(super) fn stream_time(&self) -> Timestamp {
+    pub(crate) fn stream_time(&self) -> Timestamp {
         self.description.server_time.unwrap_or(self.now)
     }
 

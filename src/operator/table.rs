@@ -1,12 +1,13 @@
-//! The two calls to DynamoDB that no run makes, and that a lease store therefore lacks.
+//! The calls to DynamoDB that no run makes, and that a lease store therefore lacks.
 
 use std::collections::HashMap;
 
 use aws_sdk_dynamodb::Client;
 use aws_sdk_dynamodb::types::AttributeValue;
 
-use super::ToolError;
+use super::{Exit, ToolError};
 use crate::lease::{Checkpoint, LeaseKey};
+use crate::time::Timestamp;
 
 /// An item of any table.
 pub(crate) type TableItem = HashMap<String, AttributeValue>;
@@ -34,6 +35,46 @@ impl RawTable {
         Ok(items.iter().filter_map(|item| item.get("lease_key")?.as_s().ok().cloned()).collect())
     }
 
+    /// Deletes a row, unless its lease is live at `now`.
+    pub(super) async fn delete_free(&self, key: &str, now: Timestamp) -> Result<(), ToolError> {
+        let request = self
+            .client
+            .delete_item()
+            .table_name(&self.name)
+            .key("lease_key", AttributeValue::S(key.to_owned()))
+            .condition_expression("attribute_not_exists(lease_expiry) OR lease_expiry < :now")
+            .expression_attribute_values(":now", millis(now));
+        request.send().await.map(drop).map_err(|error| match error.as_service_error() {
+            Some(error) if error.is_conditional_check_failed_exception() => {
+                ToolError::new(Exit::Refused, format!("a run still holds the lease {key}"))
+            }
+            _ => ToolError::of_call("dynamodb:DeleteItem", format!("table {}", self.name), &error),
+        })
+    }
+
+    /// Makes a stream's own row name the stream that was created at `new` instead of `old`. It counts as opened at its
+    /// creation, so that `latest` skips none of its records.
+    pub(super) async fn replace_stream(
+        &self,
+        key: &LeaseKey,
+        (old, new): (Timestamp, Timestamp),
+    ) -> Result<(), ToolError> {
+        let request = self
+            .client
+            .update_item()
+            .table_name(&self.name)
+            .key("lease_key", AttributeValue::S(key.to_string()))
+            // The second half is for a retry after a lost reply.
+            .condition_expression("stream_created_at = :old OR stream_created_at = :new")
+            .update_expression("SET stream_created_at = :new, opened_at = :new REMOVE #retention")
+            .expression_attribute_names("#retention", "retention")
+            .expression_attribute_values(":old", millis(old))
+            .expression_attribute_values(":new", millis(new));
+        request.send().await.map(drop).map_err(|error| {
+            ToolError::of_call("dynamodb:UpdateItem", format!("table {}", self.name), &error)
+        })
+    }
+
     /// Deletes a row if it is still finished, and says whether it is gone.
     pub(crate) async fn delete_finished(&self, key: &LeaseKey) -> Result<bool, ToolError> {
         let request = self
@@ -57,4 +98,8 @@ impl RawTable {
         }
         Err(ToolError::of_call("dynamodb:DeleteItem", format!("table {}", self.name), &error))
     }
+}
+
+fn millis(time: Timestamp) -> AttributeValue {
+    AttributeValue::N(time.as_millis().to_string())
 }

@@ -1,6 +1,8 @@
 //! The operator beside real runs, on a stream and a table in memory and a clock that is paused.
 
+mod effects;
 mod import;
+mod redrive;
 mod reset;
 mod steering;
 

@@ -5,6 +5,7 @@
 mod input;
 mod positions;
 mod redrive;
+mod safeguards;
 
 use std::process::Command;
 
@@ -51,10 +52,13 @@ impl Tool {
         out
     }
 
-    /// Standard output of a command that fails with one line, which has this part.
+    /// Standard output of a command that fails with one line, which has this part. Warnings may precede it.
     async fn fails(&self, line: &str, code: i32, part: &str) -> String {
         let [out, error] = self.run(line, code).await;
-        assert!(error.lines().count() == 1 && error.contains(part), "{line}: {error}");
+        let is_notice =
+            |line: &&str| line.starts_with("warning: ") || line.starts_with("Redrive of ");
+        let failure: Vec<_> = error.split_inclusive('\n').skip_while(is_notice).collect();
+        assert!(failure.len() == 1 && failure[0].contains(part), "{line}: {error}");
         out
     }
 }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use aws_config::SdkConfig;
 use aws_sdk_s3::Client;
 
-use super::{FailureStore, Worklist};
+use super::{FailureStore, LARGEST_DOCUMENT, Worklist, too_large};
 use crate::destination::DestinationArn;
 use crate::lease::LeaseKey;
 use crate::operator::{Exit, ToolError, object_prefix};
@@ -13,11 +13,18 @@ pub(super) struct FailureBucket {
     client: Client,
     arn: DestinationArn,
     prefix: String,
+    /// The account that must own the bucket, whose ARN does not name one.
+    owner: Option<String>,
 }
 
 impl FailureBucket {
-    pub(super) fn new(aws: &SdkConfig, arn: &DestinationArn, stream: &LeaseKey) -> Self {
-        Self { client: Client::new(aws), arn: arn.clone(), prefix: object_prefix(stream) }
+    pub(super) fn new(
+        aws: &SdkConfig,
+        arn: &DestinationArn,
+        owner: Option<String>,
+        stream: &LeaseKey,
+    ) -> Self {
+        Self { client: Client::new(aws), arn: arn.clone(), prefix: object_prefix(stream), owner }
     }
 }
 
@@ -25,12 +32,13 @@ impl FailureBucket {
 impl FailureStore for FailureBucket {
     async fn collect(&mut self, list: &mut Worklist) -> Result<(), ToolError> {
         let request = self.client.list_objects_v2().bucket(self.arn.name()).prefix(&self.prefix);
+        let request = request.set_expected_bucket_owner(self.owner.clone());
         let pages = request.into_paginator().send().try_collect().await;
         let pages =
             pages.map_err(|error| ToolError::of_call("s3:ListBucket", &self.arn, &error))?;
         let objects = pages.into_iter().flat_map(|page| page.contents.unwrap_or_default());
         for key in objects.filter_map(|object| object.key).collect::<Vec<_>>() {
-            list.go_on()?;
+            list.check_interrupt()?;
             // An archived object cannot be read, and must not block all others for good.
             if !list.skips(&key) {
                 let body = self
@@ -45,15 +53,28 @@ impl FailureStore for FailureBucket {
 
     async fn body(&mut self, key: &str) -> Result<Vec<u8>, ToolError> {
         let name = format!("{}/{key}", self.arn);
-        let object = self.client.get_object().bucket(self.arn.name()).key(key).send().await;
-        let object = object.map_err(|error| ToolError::of_call("s3:GetObject", &name, &error))?;
+        let request = self.client.get_object().bucket(self.arn.name()).key(key);
+        let object = request.set_expected_bucket_owner(self.owner.clone()).send().await;
+        let mut object =
+            object.map_err(|error| ToolError::of_call("s3:GetObject", &name, &error))?;
         let broken =
             |error| ToolError::new(Exit::Failed, format!("the download of {name} failed: {error}"));
-        Ok(object.body.collect().await.map_err(broken)?.to_vec())
+        if object.content_length > Some(LARGEST_DOCUMENT as i64) {
+            return Err(too_large(&name));
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) = object.body.try_next().await.map_err(broken)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > LARGEST_DOCUMENT {
+                return Err(too_large(&name));
+            }
+        }
+        Ok(body)
     }
 
     async fn delete(&mut self, key: &str) -> Result<(), ToolError> {
-        let deleted = self.client.delete_object().bucket(self.arn.name()).key(key).send().await;
+        let request = self.client.delete_object().bucket(self.arn.name()).key(key);
+        let deleted = request.set_expected_bucket_owner(self.owner.clone()).send().await;
         deleted.map(drop).map_err(|error| ToolError::of_call("s3:DeleteObject", &self.arn, &error))
     }
 }

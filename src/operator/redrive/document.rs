@@ -62,6 +62,16 @@ impl FailureDocument {
         self.json.get("payload").is_some()
     }
 
+    /// The document on one line. If it has no payload, it gets that of `complete`.
+    pub(super) fn into_line(mut self, complete: Option<Self>) -> String {
+        if let Some(mut complete) = complete {
+            self.json["payload"] = complete.json["payload"].take();
+            let extension = self.json["leasehold"].as_object_mut();
+            extension.and_then(|extension| extension.remove("payloadOmitted"));
+        }
+        self.json.to_string()
+    }
+
     /// `None` if any of them cannot be read.
     pub(super) fn records(&self) -> Option<Vec<Record>> {
         let event: Value = serde_json::from_str(self.json["payload"].as_str()?).ok()?;

@@ -4,8 +4,6 @@
 //! file. A FIFO queue shows the first messages of each shard, and the next ones when those are deleted.
 
 use std::collections::HashMap;
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,6 +14,7 @@ use aws_sdk_sqs::types::{
     QueueAttributeName,
 };
 
+use super::spool::{Spool, Spooled};
 use super::{FailureDocument, FailureStore, Worklist};
 use crate::destination::{DestinationArn, url_of};
 use crate::operator::{Exit, ToolError};
@@ -38,8 +37,8 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(2);
 /// A message that was received and not deleted.
 struct InFlight {
     receipt: String,
-    /// Where its body is in the file, and its length.
-    body: (u64, usize),
+    /// Empty unless it is to be handled.
+    body: Spooled,
 }
 
 pub(super) struct FailureQueue {
@@ -50,14 +49,7 @@ pub(super) struct FailureQueue {
     cutoff: Timestamp,
     /// By id.
     in_flight: HashMap<String, InFlight>,
-    bodies: File,
-}
-
-fn of_file(error: io::Error) -> ToolError {
-    ToolError::new(
-        Exit::Failed,
-        format!("cannot keep the messages in a temporary file (see TMPDIR): {error}"),
-    )
+    bodies: Spool,
 }
 
 impl FailureQueue {
@@ -72,7 +64,7 @@ impl FailureQueue {
             url: url_of(arn),
             cutoff: now + CLOCK_MARGIN,
             in_flight: HashMap::new(),
-            bodies: tempfile::tempfile().map_err(of_file)?,
+            bodies: Spool::new()?,
         })
     }
 
@@ -95,7 +87,7 @@ impl FailureQueue {
     /// In a FIFO queue every batch counts, also a later one or one that has become visible again: it may have taken
     /// the place of the shard that is waited for. That ends, as each blocks its group.
     async fn receive(&mut self, list: &mut Worklist) -> Result<usize, ToolError> {
-        list.go_on()?;
+        list.check_interrupt()?;
         // With it, the retry after a lost reply brings the same messages.
         let attempt = self.arn.is_fifo().then(|| uuid::Uuid::new_v4().to_string());
         let request = self
@@ -113,14 +105,14 @@ impl FailureQueue {
             .map_err(|error| ToolError::of_call("sqs:ReceiveMessage", &self.arn, &error))?;
         let mut new = 0;
         for message in answer.messages() {
-            let is_new = self.keep(message, list).map_err(of_file)?;
+            let is_new = self.keep(message, list)?;
             let batch = || FailureDocument::parse(message.body()?.as_bytes());
             new += usize::from(is_new || (self.arn.is_fifo() && batch().is_some()));
         }
         Ok(new)
     }
 
-    fn keep(&mut self, message: &Message, list: &mut Worklist) -> io::Result<bool> {
+    fn keep(&mut self, message: &Message, list: &mut Worklist) -> Result<bool, ToolError> {
         let Some((id, receipt)) = message.message_id().zip(message.receipt_handle.clone()) else {
             return Ok(false);
         };
@@ -130,8 +122,8 @@ impl FailureQueue {
             return Ok(false);
         }
         let bytes = message.body().unwrap_or_default().as_bytes();
-        let body = (self.bodies.seek(SeekFrom::End(0))?, bytes.len());
-        self.in_flight.insert(id.to_owned(), InFlight { receipt, body });
+        let known = InFlight { receipt, body: Spooled::default() };
+        let known = self.in_flight.entry(id.to_owned()).or_insert(known);
         let sent = message
             .attributes()
             .and_then(|all| all.get(&MessageSystemAttributeName::SentTimestamp)?.parse().ok());
@@ -140,7 +132,7 @@ impl FailureQueue {
             return Ok(false);
         }
         if !list.skips(id) && list.offer(id, bytes) {
-            self.bodies.write_all(bytes)?;
+            known.body = self.bodies.push(bytes)?;
         }
         Ok(true)
     }
@@ -215,11 +207,8 @@ impl FailureStore for FailureQueue {
             );
             return Err(ToolError::new(Exit::Failed, text));
         }
-        let (offset, length) = message.body;
-        let mut body = vec![0; length];
-        self.bodies.seek(SeekFrom::Start(offset)).map_err(of_file)?;
-        self.bodies.read_exact(&mut body).map_err(of_file)?;
-        Ok(body)
+        let body = message.body;
+        self.bodies.get(body)
     }
 
     async fn delete(&mut self, id: &str) -> Result<(), ToolError> {

@@ -193,3 +193,29 @@ async fn one_listing_does_not_prove_that_an_unfinished_shard_is_gone() {
     site.stream.forget(&id(1));
     assert!(site.plan(&items, None).await.unwrap().notes[0].contains("UNFINISHED"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_import_at_latest_warns_and_names_the_option() {
+    let site = Site::new(2);
+    let items = [lease(&id(0), "LATEST", &[]), lease(&id(1), "TRIM_HORIZON", &[])];
+    let survey = site.survey().await;
+    let warning = site.plan(&items, None).await.unwrap().latest_warning(&survey).unwrap();
+    assert!(warning.starts_with("1 of 2 shards") && warning.contains("--start-at"), "{warning}");
+    let plan = site.plan(&items, Some(Position::TrimHorizon)).await.unwrap();
+    assert_eq!(plan.latest_warning(&survey), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kcl_counts_as_running_only_while_it_renews() {
+    let site = Site::new(1);
+    let survey = site.survey().await;
+    let table = |counter: u64| {
+        let owned = [("leaseOwner", S("worker".into())), ("leaseCounter", N(counter.to_string()))];
+        vec![lease(&id(0), "TRIM_HORIZON", &owned)]
+    };
+    for (renewal, expected) in [(secs(9), true), (DAY, false)] {
+        let start = tokio::time::Instant::now();
+        let scan = async || Ok(table(start.elapsed().as_secs() / renewal.as_secs()));
+        assert_eq!(site.operator.is_kcl_running(&survey, &table(0), scan).await, Ok(expected));
+    }
+}

@@ -149,3 +149,13 @@ async fn status_tells_the_states_apart_and_names_the_parents_that_are_waited_for
     );
     assert_fails(site.reset(&[3], HORIZON).await, Exit::Refused, "lease_expiry");
 }
+
+#[test]
+fn only_the_first_command_replaces_a_pause_from_a_console() {
+    let mut row =
+        Attributes::from([("paused".to_owned(), crate::lease::Value::Other("true".into()))]);
+    let (condition, counter) = pause::compare_and_swap(&row);
+    assert!(condition.holds(Some(&row)));
+    Change { pause: Edit::Set("editing".into()), counter, ..Change::default() }.apply(&mut row);
+    assert!(!condition.holds(Some(&row)));
+}

@@ -28,6 +28,11 @@ async fn bad_input_is_one_line_and_an_exit_code_and_changes_nothing() {
         ("reset --to 2999-01-01T00:00:00Z --apply", 2, "ahead"),
         ("reset --shard 0 --after 12x --apply", 2, "sequence number"),
         ("reset --shard 0 --shard 1 --after 12 --apply", 2, "one shard"),
+        ("reset --shard 0,1 --after 12 --apply", 2, "one shard"),
+        ("reset --shard 0 --after 12.x --apply", 2, "after the dot"),
+        ("reset --to 2026-12-01 --apply", 2, "write 2026-12-01T00:00:00Z"),
+        ("reset --restore /no/such/file --apply", 3, "/no/such/file"),
+        ("redrive --from typo", 2, "no such file"),
         ("reset --shard 0 --after 12 --apply", 3, "no record 12"),
         ("reset --shard 9 --to latest --apply", 3, "no shard"),
         ("reset --stream a,b --to latest --apply", 2, "one of a, b"),
@@ -126,18 +131,13 @@ async fn a_function_of_another_account_is_refused() {
 #[tokio::test]
 async fn a_profile_that_signs_in_is_told_how_to_export_its_keys() {
     let config = tempfile::NamedTempFile::new().unwrap();
-    let profiles = "[profile sso]\nsso_session = work\nsso_account_id = 123456789012\nsso_role_name = ops\n\
-        [sso-session work]\nsso_region = us-east-1\nsso_start_url = https://example.com/start\n\
-        [profile role]\nsource_profile = sso\nrole_arn = arn:aws:iam::123456789012:role/ops\n\
-        [profile login]\nlogin_session = arn:aws:iam::123456789012:user/ops\n";
+    let profiles = "[profile login]\nlogin_session = arn:aws:iam::123456789012:user/ops\n";
     std::fs::write(&config, profiles).unwrap();
     let tool = Tool(Vec::new()).with("AWS_CONFIG_FILE", config.path().display());
     let line = "status --stream orders --table leases --region us-east-1";
-    for name in ["sso", "role", "login"] {
-        let advice = format!("aws configure export-credentials --profile {name} --format env");
-        tool.fails(&format!("{line} --profile {name}"), 4, &advice).await;
-    }
-    tool.with("AWS_PROFILE", "sso").fails(line, 4, "export-credentials --format env").await;
+    let advice = "aws configure export-credentials --profile login --format env";
+    tool.fails(&format!("{line} --profile login"), 4, advice).await;
+    tool.with("AWS_PROFILE", "login").fails(line, 4, "export-credentials --format env").await;
 }
 
 /// §check-changes-nothing

@@ -124,7 +124,7 @@ async fn the_function_goes_on_after_the_kcl() {
         assert_eq!(handled(&world).await, all[done + 1..], "{table}");
     }
     let before = world.dynamo.rows(TABLE).await;
-    tool.ok("import --from kcl2 --overwrite").await;
+    tool.ok("import --from kcl3 --overwrite").await;
     put_item("kcl2", row(&[("leaseKey", S("shardId-000000000009".into()))])).await;
     let out = tool.fails("import --from kcl2 --overwrite --apply", 2, "nothing was changed").await;
     assert!(out.contains("shardId-000000000009: checkpoint is missing"), "{out}");

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, OnceLock};
 
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use leasehold::destination::{Destination, FailedBatch, Fit, GivenUp, OnFailure, from_setting};
 use leasehold::time::Timestamp;
 use leasehold::{Aggregate, Record};
@@ -157,6 +157,10 @@ async fn a_record_that_did_not_fit_into_its_message_comes_from_the_stream() {
         &[FailedBatch { records: [large].into(), ..failed(&world, 0, &[]) }],
     )
     .await;
+    let directory = tempfile::tempdir().unwrap();
+    let copy = directory.path().join("copy");
+    tool.ok(&format!("redrive --export {}", copy.display())).await;
+    assert!(copy.metadata().unwrap().len() > 400_000, "an export does not depend on the stream");
     let line: Value = serde_json::from_str(&tool.exported("").await).unwrap();
     assert!(line["partition_key"] == "large" && line["data"].as_str().unwrap().len() == 400_000);
 }
@@ -240,6 +244,68 @@ async fn an_archived_object_can_be_skipped() {
     assert!(
         tool.ok("redrive --from arn:aws:s3:::failed --skip old").await.contains("left alone: 1")
     );
+}
+
+/// The tool for a bucket of account 123456789012 with one object, and the methods of the requests that it got.
+async fn owned_bucket(world: &World, object: String) -> (Tool, Arc<Mutex<Vec<Method>>>) {
+    let methods = Arc::new(Mutex::new(Vec::new()));
+    let seen = methods.clone();
+    let answer = move |method: Method, uri: Uri, headers: HeaderMap| async move {
+        seen.lock().unwrap().push(method);
+        let list = "<ListBucketResult><Contents><Key>one</Key></Contents></ListBucketResult>";
+        match headers.get("x-amz-expected-bucket-owner") {
+            Some(owner) if owner == "123456789012" => {
+                Ok(if uri.path().ends_with("/one") { object } else { list.to_owned() })
+            }
+            _ => Err((StatusCode::FORBIDDEN, "<Error><Code>AccessDenied</Code></Error>")),
+        }
+    };
+    let tool = Tool::of(world)
+        .with("AWS_ENDPOINT_URL_S3", serve(axum::Router::new().fallback(answer)).await)
+        .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed")
+        .with("LEASEHOLD_ON_FAILURE_BUCKET_OWNER", "123456789012");
+    (tool, methods)
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn batches_are_listed_and_exported_in_place_and_a_file_is_redriven() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let (world, directory) = (world(1).await, tempfile::tempdir().unwrap());
+    let hostile = Record { data: b"\x1b[2J\xff".to_vec().into(), ..record(2) };
+    let batch = FailedBatch { records: [record(1), hostile].into(), ..failed(&world, 0, &[]) };
+    let document = batch.documents(Fit::within(10_000)).next().unwrap().unwrap().json;
+    let (tool, methods) = owned_bucket(&world, document).await;
+    let [copy, link, records] =
+        ["copy", "link", "records"].map(|name| directory.path().join(name).display().to_string());
+
+    assert!(tool.ok("redrive --records").await.contains(r"  \u{1b}[2J\xff"));
+    tool.ok(&format!("redrive --export {copy}")).await;
+    tool.fails(&format!("redrive --export {copy}"), 2, "already exists").await;
+    std::fs::hard_link(&copy, &link).unwrap();
+    let redrive = |to| format!("redrive --from {copy} --apply --handler jsonl:{to}");
+    tool.fails(&redrive(&link), 2, "is the file to redrive").await;
+    let [_, notes] = tool.run(&redrive(&records), 0).await;
+    let route = format!("Redrive of orders: from the file {copy:?} to jsonl:{records}\n");
+    assert!(notes.starts_with(&route), "{notes}");
+    assert_eq!(sequences(&std::fs::read_to_string(&records).unwrap()), ["1", "2"]);
+    for file in [&copy, &records] {
+        assert_eq!(std::fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+    assert!(!methods.lock().unwrap().contains(&Method::DELETE));
+
+    tool.exports_nothing("--bucket-owner 210987654321", 4, "s3:ListBucket").await;
+    assert_eq!(sequences(&tool.exported("").await), ["1", "2"]);
+    assert!(methods.lock().unwrap().contains(&Method::DELETE));
+    tool.ok("check").await;
+}
+
+#[tokio::test]
+async fn an_oversized_object_is_refused() {
+    let world = world(1).await;
+    let (tool, _) = owned_bucket(&world, " ".repeat(17 << 20)).await;
+    tool.exports_nothing("", 2, "failed/one is larger than 16 MiB").await;
 }
 
 /// Standard output is a pipe here.

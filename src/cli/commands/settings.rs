@@ -1,0 +1,36 @@
+//! The function's settings that only some commands look at.
+
+use crate::cli::session::Session;
+use crate::cli::text::warn;
+use crate::config::{Config, HandlerSetting};
+use crate::subscription::ReadSettings;
+
+impl Session {
+    /// The read settings with this one variable applied. An invalid value is reported and ignored, because the
+    /// function may be of a later release.
+    pub(in crate::cli) fn setting(&self, name: &str) -> ReadSettings {
+        let Some(value) = self.variables.get(name) else { return ReadSettings::default() };
+        // The other two only make the set valid.
+        let variables = [
+            (name, value.as_str()),
+            ("LEASEHOLD_STREAMS", "any"),
+            ("LEASEHOLD_ON_FAILURE", "discard"),
+        ];
+        let config = Config::from_vars(variables.map(|(name, value)| (name.into(), value.into())));
+        let config = config.inspect_err(|error| warn(format!("ignoring {name}: {error}")));
+        let subscription = config.ok().and_then(|mut config| config.subscriptions.pop());
+        subscription.map(|subscription| subscription.read).unwrap_or_default()
+    }
+
+    /// Whether the function takes KPL aggregates apart.
+    pub(in crate::cli) fn deaggregates(&self) -> bool {
+        let by_default = !matches!(self.handler, HandlerSetting::Lambda(_));
+        self.setting("LEASEHOLD_DEAGGREGATE").deaggregate.unwrap_or(by_default)
+    }
+
+    /// The account that must own the on-failure bucket: the option, or else the function's setting.
+    pub(in crate::cli) fn bucket_owner(&self, option: Option<String>) -> Option<String> {
+        let setting = || self.variables.get("LEASEHOLD_ON_FAILURE_BUCKET_OWNER");
+        option.or_else(|| Some(setting()?.trim().to_owned())).filter(|owner| !owner.is_empty())
+    }
+}

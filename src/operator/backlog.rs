@@ -1,0 +1,115 @@
+//! Reads the records that a shard has yet to handle, without a lease and without moving its position.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::seek::{MOST_PAGES, PACE, PAGE};
+use super::survey::Survey;
+use super::{Exit, Operator, ToolError, retry};
+use crate::engine::coordinator::lineage::Rows;
+use crate::lease::{Checkpoint, Partial, Row};
+use crate::record::Record;
+use crate::record::kpl::{self, Unpacked};
+use crate::stream::{SourceErrorKind, Start};
+use crate::time::Timestamp;
+
+/// How far before a shard was last seen empty its backlog is looked for. Runs allow as much for late records.
+const LATE_RECORDS: Duration = Duration::from_secs(3_600);
+
+impl Survey {
+    /// The time at which a shard without a checkpoint starts; 0 is its oldest record. If no row says so, this is the
+    /// earliest that any `LEASEHOLD_START_AT` could make it.
+    pub(super) fn start_of(&self, shard: &str) -> Timestamp {
+        let own = self.row(shard).and_then(|row| row.start_at.or(row.since));
+        let since = |parent| self.row(parent).and_then(|row| row.since).unwrap_or_default();
+        own.or_else(|| self.shards.get(shard)?.parents().map(since).min()).unwrap_or_default()
+    }
+
+    /// A time after the shard's position before which no record waits, if the shard has been idle for long.
+    pub(super) fn idle_until(&self, shard: &str) -> Option<Timestamp> {
+        let row = self.row(shard)?;
+        let progress = row.progress();
+        let time = progress.resume?.empty_at?.min(self.stream_time()) - LATE_RECORDS;
+        let position = row.passed_at().unwrap_or_else(|| self.start_of(shard));
+        (progress.partial.is_none() && time > position).then_some(time)
+    }
+
+    pub(super) fn partial(&self, shard: &str) -> Option<Partial> {
+        self.row(shard)?.progress().partial
+    }
+}
+
+impl Operator {
+    /// Passes the stream's records after the shard's position to `visit`, until that returns false or none is left.
+    pub(super) async fn visit_backlog(
+        &self,
+        survey: &Survey,
+        shard: &str,
+        mut visit: impl FnMut(Record) -> bool,
+    ) -> Result<(), ToolError> {
+        let after = match survey.row(shard) {
+            _ if survey.is_finished(shard) => return Ok(()),
+            Some(Row { checkpoint: Some(Checkpoint::At(sequence)), .. }) => Some(sequence),
+            _ => None,
+        };
+        let since = survey.start_of(shard);
+        let start = match (survey.idle_until(shard), after) {
+            (Some(time), _) => Start::AtTimestamp(time),
+            (None, Some(sequence)) => Start::AfterSequenceNumber(sequence.clone()),
+            (None, None) if since <= survey.horizon() => Start::TrimHorizon,
+            (None, None) => Start::AtTimestamp(since.min(survey.stream_time())),
+        };
+        let is_waiting = |record: &Record| match after {
+            Some(sequence) => record.sequence > *sequence,
+            None => record.arrived_at.is_none_or(|time| time >= since),
+        };
+        let (mut iterator, mut was_at_end) = (self.open_at(shard, &start).await?, false);
+        for _ in 0..MOST_PAGES {
+            let page = retry(|| self.kinesis.records(&self.stream, &iterator, PAGE)).await?;
+            let is_at_end =
+                page.next.is_none() || (page.records.is_empty() && page.behind_ms == Some(0));
+            let wants_more = page.records.into_iter().filter(is_waiting).all(&mut visit);
+            // One reply alone does not prove the end (§no-reply-alone).
+            if !wants_more || (is_at_end && (was_at_end || page.has_children)) {
+                return Ok(());
+            }
+            (iterator, was_at_end) = (page.next.unwrap_or(iterator), is_at_end);
+            sleep(PACE).await;
+        }
+        let text = format!(
+            "{MOST_PAGES} reads of {shard} of stream {} did not reach its newest record: try again",
+            self.stream
+        );
+        Err(ToolError::new(Exit::Failed, text))
+    }
+
+    /// An iterator at `start`, or at the oldest record if `start` has expired.
+    async fn open_at(&self, shard: &str, start: &Start) -> Result<String, ToolError> {
+        retry(|| async {
+            match self.kinesis.iterator(&self.stream, shard, start).await {
+                Err(error) if error.kind() == SourceErrorKind::Trimmed => {
+                    self.kinesis.iterator(&self.stream, shard, &Start::TrimHorizon).await
+                }
+                opened => opened,
+            }
+        })
+        .await
+    }
+}
+
+/// The user records of an aggregate that `partial` does not show as done, or else the record itself.
+pub(super) fn user_records(
+    record: Record,
+    partial: Option<&Partial>,
+) -> impl Iterator<Item = Record> + use<> {
+    let (users, plain) = match kpl::open(&record) {
+        Unpacked::Users(mut users) => {
+            let partial = partial.filter(|partial| partial.sequence == record.sequence);
+            users.pass_to(partial.map_or(0, |partial| partial.done));
+            (Some(users), None)
+        }
+        Unpacked::Plain | Unpacked::Broken(_) => (None, Some(record)),
+    };
+    users.into_iter().flatten().chain(plain)
+}

@@ -1,0 +1,167 @@
+//! Whether a planned move replays records or skips them, and the plan that only rewinds.
+
+use futures_util::{StreamExt, stream};
+
+use super::backlog::user_records;
+use super::edits::Place;
+use super::moves::Move;
+use super::survey::Survey;
+use super::{Operator, SHARDS_AT_ONCE, ToolError};
+use crate::engine::coordinator::lineage::Rows;
+use crate::lease::Partial;
+use crate::record::Record;
+use crate::stream::tip::STEP_BACK;
+use crate::time::Timestamp;
+
+/// Counting a shard's skipped records stops here, after some seconds of reading.
+const MOST_COUNTED: usize = 10_000;
+
+/// What a move does to the records of its shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum MoveEffect {
+    /// The new position is before the old one.
+    Replays,
+    /// No record lies between the two positions.
+    Keeps,
+    /// This many unhandled user records would never reach the handler; at least as many, if not exact.
+    Skips { records: usize, is_exact: bool },
+    /// The position moves forward, and the stream could not be read to see what it passes.
+    Unknown(ToolError),
+}
+
+impl Move {
+    /// Whether the new position is after this user record.
+    fn passes(&self, record: &Record) -> bool {
+        let is_done_in_aggregate = self.partial.as_ref().is_some_and(|partial| {
+            partial.sequence == record.sequence && record.sub_sequence < Some(partial.done)
+        });
+        is_done_in_aggregate
+            || match &self.to {
+                Place::From(time) => record.arrived_at.is_some_and(|at| at < *time),
+                Place::After(sequence, _) => record.sequence <= *sequence,
+                Place::End { .. } => true,
+            }
+    }
+}
+
+impl Survey {
+    fn moves_back(&self, planned: &Move) -> bool {
+        let Move { shard, from, to, partial, .. } = planned;
+        let done = |partial: Option<&Partial>| partial.map_or(0, |it| it.done);
+        let is_less_done = done(partial.as_ref()) < done(self.partial(shard).as_ref());
+        let passed_at = self.row(shard).and_then(|row| row.passed_at());
+        match (from, to) {
+            (_, Place::End { .. }) => false,
+            (Some(Place::After(old, _)), Place::After(new, _)) => {
+                new < old || (new == old && is_less_done)
+            }
+            (Some(Place::From(old)), Place::From(new)) => new < old || is_less_done,
+            (Some(Place::From(old)), Place::After(_, at)) => at.is_some_and(|at| at < *old),
+            (None, _) if !self.is_finished(shard) => false,
+            (_, Place::From(time)) => passed_at.is_none_or(|at| *time <= at),
+            (_, Place::After(..)) => true,
+        }
+    }
+
+    /// Whether the rows alone prove that the move passes no unhandled record.
+    fn cannot_skip(&self, planned: &Move) -> bool {
+        let is_safe = match (&planned.from, &planned.to) {
+            (_, to) if *to == Place::HORIZON => true,
+            (Some(Place::After(old, _)), Place::After(new, _)) => new <= old,
+            (Some(Place::After(_, at)), Place::From(time)) => Some(*time + STEP_BACK) <= *at,
+            (_, Place::From(time)) => *time <= self.start_of(&planned.shard),
+            _ => false,
+        };
+        self.is_finished(&planned.shard) || (is_safe && planned.partial.is_none())
+    }
+
+    /// The arrival time of the oldest record that these moves could replay.
+    pub(crate) fn oldest_replayed(&self, moves: &[Move]) -> Option<Timestamp> {
+        let oldest = self.horizon().max(self.description.created_at.unwrap_or_default());
+        let time = |planned: &Move| match planned.to {
+            Place::From(time) => Some(time),
+            Place::After(_, at) => at,
+            Place::End { .. } => None,
+        };
+        let replays = |planned: &&Move| planned.from.is_none() || self.moves_back(planned);
+        Some(moves.iter().filter(replays).filter_map(time).min()?.max(oldest))
+    }
+
+    /// Drops the moves that would skip records. Returns the others with their effects, and the dropped shards.
+    ///
+    /// # Errors
+    /// If the effect of a move is unknown.
+    pub(crate) fn rewind_only(
+        &self,
+        planned: Vec<(Move, MoveEffect)>,
+    ) -> Result<(Vec<(Move, MoveEffect)>, Vec<String>), ToolError> {
+        let (mut moves, mut unmoved) = (Vec::<(Move, MoveEffect)>::new(), Vec::new());
+        for (planned, effect) in planned {
+            let shard = planned.shard.clone();
+            match effect {
+                MoveEffect::Unknown(error) => {
+                    return Err(error.and(format!("--rewind-only needs to read {shard}")));
+                }
+                MoveEffect::Skips { .. } if self.would_inherit(&shard, &moves) => {
+                    let stay = Move::new(self, &shard, Place::From(self.start_of(&shard)));
+                    let stay = Move { partial: self.partial(&shard), ..stay };
+                    let note = "keeps its start, instead of inheriting its parent's new one";
+                    moves.push((stay.note(note), MoveEffect::Keeps));
+                }
+                MoveEffect::Skips { .. } => unmoved.push(shard),
+                MoveEffect::Replays | MoveEffect::Keeps => moves.push((planned, effect)),
+            }
+        }
+        Ok((moves, unmoved))
+    }
+
+    /// Whether a shard would start at the new time of a parent, and skip its records before that (§children-inherit).
+    fn would_inherit(&self, shard: &str, moves: &[(Move, MoveEffect)]) -> bool {
+        let is_parent = |planned: &Move| self.children(&planned.shard).any(|child| child == shard);
+        !self.has_own_position(shard) && moves.iter().any(|(planned, _)| is_parent(planned))
+    }
+}
+
+impl Operator {
+    /// Pairs each move with its effect. A shard is read only if its move could skip records.
+    pub(crate) async fn assess(
+        &self,
+        survey: &Survey,
+        moves: Vec<Move>,
+    ) -> Vec<(Move, MoveEffect)> {
+        let assessed = stream::iter(moves).map(|planned| async move {
+            let effect = self.effect(survey, &planned).await;
+            (planned, effect)
+        });
+        assessed.buffered(SHARDS_AT_ONCE).collect().await
+    }
+
+    async fn effect(&self, survey: &Survey, planned: &Move) -> MoveEffect {
+        let is_back = survey.moves_back(planned);
+        let counted = match survey.cannot_skip(planned) {
+            true => Ok(0),
+            false => self.count_skipped(survey, planned).await,
+        };
+        match counted {
+            Ok(0) | Err(_) if is_back => MoveEffect::Replays,
+            Ok(0) => MoveEffect::Keeps,
+            Ok(records) => MoveEffect::Skips { records, is_exact: records < MOST_COUNTED },
+            Err(error) => MoveEffect::Unknown(error),
+        }
+    }
+
+    async fn count_skipped(&self, survey: &Survey, planned: &Move) -> Result<usize, ToolError> {
+        let (partial, mut skipped) = (survey.partial(&planned.shard), 0);
+        let count = |record| {
+            let mut users = user_records(record, partial.as_ref());
+            let passes_all = users.all(|user| {
+                let passes = planned.passes(&user);
+                skipped += usize::from(passes);
+                passes
+            });
+            passes_all && skipped < MOST_COUNTED
+        };
+        self.visit_backlog(survey, &planned.shard, count).await?;
+        Ok(skipped)
+    }
+}

@@ -1,0 +1,55 @@
+//! Recovery after a stream was deleted and recreated under the same name.
+//!
+//! Runs refuse the new stream while its row names the old one (§same-stream). That row is therefore written last: an
+//! interrupted recovery lets no run start, and can be repeated.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::moves::Move;
+use super::paused::PauseState;
+use super::survey::Survey;
+use super::table::RawTable;
+use super::{Exit, Operator, SHARDS_AT_ONCE, ToolError};
+use crate::lease::OwnerId;
+use crate::time::Timestamp;
+
+/// The error of every command but the recovery.
+pub(super) fn refusal(operator: &Operator, (old, new): (Timestamp, Timestamp)) -> ToolError {
+    let text = format!(
+        "stream {} was deleted and recreated at {new}, but its rows in {} belong to the stream created at {old}: run \
+         `leasehold reset --to trim_horizon --apply` to read the new stream from its first record",
+        operator.stream_key(),
+        operator.store.name()
+    );
+    ToolError::new(Exit::Refused, text)
+}
+
+impl Operator {
+    /// Replaces all rows of the deleted stream by these positions. `created` holds both streams' creation times.
+    ///
+    /// Rows of shards that the new stream lacks are deleted too, because a later split would reuse their ids.
+    pub(crate) async fn adopt_recreated(
+        &self,
+        (survey, table): (&Survey, &RawTable),
+        moves: &[Move],
+        created: (Timestamp, Timestamp),
+    ) -> Result<PauseState, ToolError> {
+        // Before the pause, so that a missing permission changes nothing.
+        let keys = table.lease_keys().await?;
+        let editor = OwnerId::unique("");
+        let replace = async {
+            self.begin_edit(&editor).await?;
+            // Runs that opened the old stream may still be alive.
+            self.quiesce(survey, &[], std::time::Duration::ZERO).await?;
+            self.require_editor(survey, &editor).await?;
+            let prefix = self.shard_key("");
+            let rows = keys.iter().filter(|key| key.starts_with(prefix.as_str()));
+            let deletions = stream::iter(rows).map(|key| table.delete_free(key, self.store.now()));
+            deletions.buffered(SHARDS_AT_ONCE).try_collect::<()>().await?;
+            self.write_all(survey, moves).await?;
+            table.replace_stream(&survey.key, created).await?;
+            self.end_edit(&editor, |state| state.editing(false)).await
+        };
+        replace.await.map_err(|error| error.and("run this command again to finish the recovery"))
+    }
+}

@@ -1,0 +1,76 @@
+//! Given-up batches in a file with one failure document per line. The file is only read.
+
+use std::collections::HashMap;
+use std::io::{BufRead, BufReader, Read};
+use std::path::PathBuf;
+
+use async_trait::async_trait;
+
+use super::spool::{Spool, Spooled};
+use super::{FailureDocument, FailureStore, LARGEST_DOCUMENT, Worklist, too_large};
+use crate::operator::files::{open_text, unreadable};
+use crate::operator::{Exit, ToolError};
+
+pub(super) struct FailureFile {
+    path: PathBuf,
+    /// A copy of the selected lines, so that the file may be a pipe or in UTF-16.
+    spool: Spool,
+    /// By id, which is the line number.
+    lines: HashMap<String, Spooled>,
+}
+
+impl FailureFile {
+    pub(super) fn new(path: PathBuf) -> Result<Self, ToolError> {
+        Ok(Self { path, spool: Spool::new()?, lines: HashMap::new() })
+    }
+}
+
+#[async_trait]
+impl FailureStore for FailureFile {
+    async fn collect(&mut self, list: &mut Worklist) -> Result<(), ToolError> {
+        let path = &self.path;
+        let mut reader = BufReader::new(open_text(path)?);
+        for id in (1_u64..).map(|number| number.to_string()) {
+            list.check_interrupt()?;
+            let mut line = Vec::new();
+            let read =
+                reader.by_ref().take(LARGEST_DOCUMENT as u64 + 1).read_until(b'\n', &mut line);
+            match read.map_err(|error| unreadable(path, &error))? {
+                0 => break,
+                length if length > LARGEST_DOCUMENT => {
+                    return Err(too_large(&format!("line {id} of {path:?}")));
+                }
+                _ if line.trim_ascii().is_empty() || list.skips(&id) => {}
+                _ if list.offer(&id, &line) => {
+                    self.lines.insert(id, self.spool.push(&line)?);
+                }
+                _ if FailureDocument::parse(&line).is_some() => {}
+                _ => {
+                    let text = format!(
+                        "line {id} of {path:?} is not a failure document: give a file from `leasehold skip` or \
+                         `redrive --export`, with one document per line, or leave the line out with --skip {id}"
+                    );
+                    return Err(ToolError::new(Exit::Usage, text));
+                }
+            }
+        }
+        if self.lines.is_empty() {
+            let text = format!(
+                "{path:?} has no batch of this stream, namespace and selection ({} others): check --stream, \
+                 --namespace and --shard",
+                list.left
+            );
+            return Err(ToolError::new(Exit::NotFound, text));
+        }
+        Ok(())
+    }
+
+    async fn body(&mut self, id: &str) -> Result<Vec<u8>, ToolError> {
+        let unknown = || ToolError::new(Exit::Failed, format!("{:?} has no line {id}", self.path));
+        self.spool.get(*self.lines.get(id).ok_or_else(unknown)?)
+    }
+
+    async fn delete(&mut self, _id: &str) -> Result<(), ToolError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,148 @@
+//! A stream's positions as a JSON file, and the moves that restore them.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::edits::Place;
+use super::files::{open_text, unreadable};
+use super::moves::Move;
+use super::survey::Survey;
+use super::{Exit, ToolError};
+use crate::lease::{Checkpoint, Partial};
+use crate::time::Timestamp;
+
+const VERSION: u32 = 1;
+
+/// The size limit of a file in MiB: enough for 50,000 shards.
+const LARGEST_MIB: u64 = 16;
+
+/// The positions of all listed shards. Times are epoch milliseconds.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PositionSnapshot {
+    version: u32,
+    /// The key of the stream's row, which includes the namespace.
+    stream: String,
+    stream_arn: String,
+    stream_created_at: Option<Timestamp>,
+    saved_at: Timestamp,
+    shards: BTreeMap<String, SavedPosition>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct SavedPosition {
+    /// A sequence number or `SHARD_END`.
+    checkpoint: Option<String>,
+    checkpoint_at: Option<Timestamp>,
+    /// Where a shard without a checkpoint starts, or the children of a finished one.
+    start_at: Timestamp,
+    /// The next aggregate, and how many of its user records are done.
+    partial: Option<(String, u64)>,
+    /// No record waited before this time.
+    idle_until: Option<Timestamp>,
+}
+
+impl PositionSnapshot {
+    /// # Errors
+    /// If a row is malformed, so that its position is unknown.
+    pub(crate) fn of(survey: &Survey) -> Result<Self, ToolError> {
+        let position = |shard: &String| {
+            let row = survey.editable(shard)?;
+            let end = survey.is_finished(shard).then_some(Checkpoint::ShardEnd);
+            let position = SavedPosition {
+                checkpoint_at: row.passed_at(),
+                checkpoint: end.or(row.checkpoint).map(|checkpoint| checkpoint.to_string()),
+                start_at: survey.start_of(shard),
+                partial: survey.partial(shard).map(|it| (it.sequence.to_string(), it.done)),
+                idle_until: survey.idle_until(shard),
+            };
+            Ok((shard.clone(), position))
+        };
+        Ok(Self {
+            version: VERSION,
+            stream: survey.key.to_string(),
+            stream_arn: survey.description.arn.clone(),
+            stream_created_at: survey.description.created_at,
+            saved_at: survey.now,
+            shards: survey.shards.keys().map(position).collect::<Result<_, ToolError>>()?,
+        })
+    }
+
+    pub(crate) fn load(path: &Path) -> Result<Self, ToolError> {
+        let invalid = |why: String| {
+            let text = format!("{path:?} is not a file from `leasehold positions`: {why}");
+            ToolError::new(Exit::Usage, text)
+        };
+        let (mut json, limit) = (Vec::new(), LARGEST_MIB << 20);
+        let read = open_text(path)?.take(limit + 1).read_to_end(&mut json);
+        if read.map_err(|error| unreadable(path, &error))? as u64 > limit {
+            return Err(invalid(format!("it is larger than {LARGEST_MIB} MiB")));
+        }
+        let snapshot: Self =
+            serde_json::from_slice(&json).map_err(|error| invalid(error.to_string()))?;
+        match snapshot.version {
+            _ if snapshot.shards.is_empty() => Err(invalid("it has no shards".to_owned())),
+            VERSION => Ok(snapshot),
+            version => Err(invalid(format!("it has version {version}; use a newer tool"))),
+        }
+    }
+
+    /// The unfinished shards of the file that the stream no longer lists.
+    pub(crate) fn expired<'a>(&'a self, survey: &'a Survey) -> impl Iterator<Item = &'a String> {
+        let is_expired = |(shard, saved): &(&String, &SavedPosition)| {
+            !survey.shards.contains_key(*shard)
+                && saved.checkpoint.as_deref() != Some(Checkpoint::ShardEnd.as_str())
+        };
+        self.shards.iter().filter(is_expired).map(|(shard, _)| shard)
+    }
+
+    /// A move for every listed shard. One that was created after the snapshot starts at its oldest record.
+    pub(crate) fn moves(&self, survey: &Survey) -> Result<Vec<Move>, ToolError> {
+        let (key, now) = (&survey.key, &survey.description);
+        let is_same = (self.stream.as_str(), &self.stream_arn, self.stream_created_at)
+            == (key.as_str(), &now.arn, now.created_at);
+        if !is_same {
+            let text = format!(
+                "the file has the positions of {} ({}), not of {key} ({}), or the stream was recreated since: check \
+                 --stream and --namespace",
+                self.stream, self.stream_arn, now.arn
+            );
+            return Err(ToolError::new(Exit::Refused, text));
+        }
+        survey.require_complete_listing()?;
+        let restore = |shard: &String| match self.shards.get(shard) {
+            Some(saved) => saved.restore(survey, shard).map_err(|why| {
+                ToolError::new(
+                    Exit::Usage,
+                    format!("the saved position of {shard} is invalid: {why}"),
+                )
+            }),
+            None => Ok(Move::new(survey, shard, Place::HORIZON).note("not in the file")),
+        };
+        survey.shards.keys().map(restore).collect()
+    }
+}
+
+impl SavedPosition {
+    fn restore(&self, survey: &Survey, shard: &str) -> Result<Move, Box<dyn std::error::Error>> {
+        let checkpoint = self.checkpoint.as_deref().map(str::parse).transpose()?;
+        let has_expired = self.checkpoint_at.unwrap_or(self.start_at) < survey.horizon();
+        let place = match (checkpoint, self.idle_until) {
+            (Some(Checkpoint::ShardEnd), _) if !survey.shard(shard)?.closed => {
+                return Err("it is SHARD_END, but the shard is open".into());
+            }
+            (Some(Checkpoint::ShardEnd), _) => Place::End { since: Some(self.start_at) },
+            // A run would report a gap for the old position of an idle shard.
+            (_, Some(time)) if has_expired => Place::From(time),
+            (Some(Checkpoint::At(sequence)), _) => Place::After(sequence, self.checkpoint_at),
+            (None, _) => Place::From(self.start_at),
+        };
+        let partial = match &self.partial {
+            Some((sequence, done)) => Some(Partial { sequence: sequence.parse()?, done: *done }),
+            None => None,
+        };
+        Ok(Move { partial, ..Move::new(survey, shard, place) })
+    }
+}
