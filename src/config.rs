@@ -1,8 +1,8 @@
 //! Settings from environment variables, read once and validated together (§settings-at-once).
 //!
 //! Each setting is declared with its name, its allowed values and its default. Invalid values, unknown names
-//! (`LEASEHOLD_POLL` for `LEASEHOLD_POLL_MS`) and empty values are all reported in one [`ConfigError`]. To use a
-//! default, leave the variable unset.
+//! (`LEASEHOLD_POLL` for `LEASEHOLD_POLL_MS`) and missing values are all reported in one [`ConfigError`]. An empty
+//! variable counts as unset, unless its default could skip records.
 //!
 //! The SDK reads AWS's own variables (`AWS_REGION`, `AWS_ENDPOINT_URL_KINESIS`, …).
 
@@ -14,22 +14,33 @@ mod reader;
 mod reference;
 pub(crate) mod value;
 
+#[allow(deprecated)]
+pub use crate::deprecated::config::{FailureConfig, ReadShare};
 pub use crate::limit::ConfigError;
 #[cfg(feature = "lambda-target")]
 pub use handler::HandlerSetting;
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::reader::EnvReader;
-use self::value::{boolean, filter, on_gap, point_in_time, position, read_share, streams, table};
+use self::value::{
+    account, boolean, filter, on_gap, point_in_time, position, read_share, streams, table,
+};
 use crate::destination::OnFailure;
+use crate::environment::stream_role::StreamRole;
+use crate::filter::Filter;
 use crate::limit::Limit;
+use crate::metrics::Monitoring;
+use crate::position::{OnGap, Position};
 use crate::run::{MARGIN, MAX_SHARDS, RELAY, Run};
+use crate::stream::StreamName;
 use crate::subscription::{
     BATCH_SIZE, BATCHING_WINDOW, MAXIMUM_RECORD_AGE, MAXIMUM_RETRY_ATTEMPTS,
     PARALLELIZATION_FACTOR, POLL, ReadSettings, Subscription, namespace,
 };
+use crate::time::Timestamp;
 
 const RUN: Limit = Limit::millis("RUN_MS", "", 1..=DAY_MS);
 
@@ -77,6 +88,67 @@ pub struct Config {
     pub memory_mb: u32,
     /// The memory of the Lambda function, which decides its CPU quota; `None` outside Lambda.
     pub(crate) function_mb: Option<u32>,
+    /// `LEASEHOLD_ON_FAILURE_BUCKET_OWNER`: see [`Config::on_failure_bucket_owner`].
+    bucket_owner: Option<String>,
+    /// `LEASEHOLD_STREAM_ROLE_ARN` and `LEASEHOLD_STREAM_ROLE_EXTERNAL_ID`: the role that reads the streams.
+    pub(crate) stream_role: Option<StreamRole>,
+    /// `LEASEHOLD_MONITORING`: whether the function publishes CloudWatch metrics.
+    pub(crate) monitoring: Monitoring,
+    /// `LEASEHOLD_REPORT_BATCH_ITEM_FAILURES`: whether `lambda:` and `esm` read a function's reply.
+    pub(crate) reports_batch_item_failures: bool,
+    /// A copy of `LEASEHOLD_STREAMS`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub streams: Vec<StreamName>,
+    /// A copy of `LEASEHOLD_NAMESPACE`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub namespace: Option<String>,
+    /// A copy of `LEASEHOLD_START_AT`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub start_at: Position,
+    /// A copy of `LEASEHOLD_UNTIL`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub until: Option<Timestamp>,
+    /// A copy of `LEASEHOLD_ON_GAP`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub on_gap: OnGap,
+    /// A copy of `LEASEHOLD_MAX_SHARDS`.
+    #[deprecated(note = "use `run`; changing this field has no effect")]
+    pub max_shards: Option<NonZeroUsize>,
+    /// A copy of `LEASEHOLD_RELAY_MS`.
+    #[deprecated(note = "use `run`; changing this field has no effect")]
+    pub relay: Option<Duration>,
+    /// A copy of `LEASEHOLD_MARGIN_MS`.
+    #[deprecated(note = "use `run`; changing this field has no effect")]
+    pub margin: Duration,
+    /// A copy of `LEASEHOLD_STOP_WHEN_CAUGHT_UP`.
+    #[deprecated(note = "use `run`; changing this field has no effect")]
+    pub stop_when_caught_up: bool,
+    /// A copy of `LEASEHOLD_POLL_MS`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub poll: Duration,
+    /// A copy of `LEASEHOLD_READ_SHARE`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    #[allow(deprecated)]
+    pub read_share: ReadShare,
+    /// A copy of `LEASEHOLD_BATCH_SIZE`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub batch_size: usize,
+    /// A copy of `LEASEHOLD_MAXIMUM_BATCHING_WINDOW_IN_SECONDS`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub batching_window: Duration,
+    /// A copy of `LEASEHOLD_FILTER`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub filter: Option<Filter>,
+    /// A copy of `LEASEHOLD_DEAGGREGATE`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub deaggregate: bool,
+    /// A copy of `LEASEHOLD_PARALLELIZATION_FACTOR`.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    pub parallelization_factor: NonZeroUsize,
+    /// A copy of the settings for failed batches.
+    #[deprecated(note = "use `subscriptions`; changing this field has no effect")]
+    #[allow(deprecated)]
+    pub failure: FailureConfig,
 }
 
 /// The settings of the ready-made function.
@@ -116,23 +188,27 @@ impl Config {
         let mut reader = EnvReader::new(vars);
         let config = Self::read(&mut reader);
         for name in ["HANDLER", "TARGET_TIMEOUT_MS"] {
-            reader.refused(name, "this program has a handler of its own; remove the setting");
+            reader.refused(name, "this program has its own handler; remove the setting");
         }
         reader.finish(config)
     }
 
-    /// Reads what every program has; `None` if something required is missing or wrong.
+    /// `LEASEHOLD_ON_FAILURE_BUCKET_OWNER`: the id of the AWS account that must own the on-failure bucket.
+    pub fn on_failure_bucket_owner(&self) -> Option<&str> {
+        self.bucket_owner.as_deref()
+    }
+
+    /// Reads the settings common to all programs; `None` if a required one is missing or invalid.
+    #[allow(deprecated, reason = "it fills in the deprecated fields")]
     fn read(vars: &mut EnvReader) -> Option<Self> {
         let (streams, table) = (vars.required("STREAMS", streams), vars.optional("TABLE", table));
         let (read, on_failure) =
             (read_settings(vars), vars.optional("ON_FAILURE", on_failure::read));
-        let mut run = Run::until_stopped();
-        vars.read_into(&mut run.margin, MARGIN.name, |text| MARGIN.time(text));
-        vars.read_into(&mut run.relay, RELAY.name, |text| RELAY.time(text).map(Some));
-        vars.read_into(&mut run.max_shards, MAX_SHARDS.name, |text| {
-            MAX_SHARDS.number(text).map(Some)
-        });
-        vars.read_into(&mut run.stop_when_caught_up, "STOP_WHEN_CAUGHT_UP", boolean);
+        let run = run_settings(vars);
+        let bucket_owner = vars.optional("ON_FAILURE_BUCKET_OWNER", account);
+        let stream_role = stream_role(vars);
+        let monitoring = monitoring(vars);
+        let reports_batch_item_failures = batch_item_failures(vars);
         let mut run_time = Duration::from_secs(60);
         vars.read_into(&mut run_time, RUN.name, |text| RUN.time(text));
         let memory = vars.other(FUNCTION_MEMORY).and_then(|text| text.parse().ok());
@@ -146,11 +222,80 @@ impl Config {
         for wrong in wrong.into_iter().flatten() {
             vars.refused(wrong.name, &wrong.allowed);
         }
-        let subscriptions =
-            streams?.into_iter().map(|stream| Subscription { stream, read: read.clone() });
-        let subscriptions = subscriptions.collect();
-        Some(Self { subscriptions, run, table, on_failure, run_time, memory_mb, function_mb })
+        let streams = streams?;
+        let subscribe = |stream| Subscription { stream, read: read.clone() };
+        Some(Self {
+            subscriptions: streams.iter().cloned().map(subscribe).collect(),
+            streams,
+            namespace: read.namespace.clone(),
+            start_at: read.start_at,
+            until: read.until,
+            on_gap: read.on_gap,
+            max_shards: run.max_shards,
+            relay: run.relay,
+            margin: run.margin,
+            stop_when_caught_up: run.stop_when_caught_up,
+            poll: read.pages.poll,
+            read_share: ReadShare::new(read.pages.share),
+            batch_size: read.batch_size,
+            batching_window: read.batching_window,
+            filter: read.filter.as_deref().cloned(),
+            deaggregate: read.deaggregate.unwrap_or(true),
+            parallelization_factor: read.lanes,
+            failure: FailureConfig::new(&read, on_failure.clone()),
+            run,
+            table,
+            on_failure,
+            run_time,
+            memory_mb,
+            function_mb,
+            bucket_owner,
+            stream_role,
+            monitoring,
+            reports_batch_item_failures,
+        })
     }
+}
+
+/// The run's settings, except for its deadline.
+fn run_settings(vars: &mut EnvReader) -> Run {
+    let mut run = Run::until_stopped();
+    vars.read_into(&mut run.margin, MARGIN.name, |text| MARGIN.time(text));
+    vars.read_into(&mut run.relay, RELAY.name, |text| RELAY.time(text).map(Some));
+    vars.read_into(&mut run.max_shards, MAX_SHARDS.name, |text| MAX_SHARDS.number(text).map(Some));
+    vars.read_into(&mut run.stop_when_caught_up, "STOP_WHEN_CAUGHT_UP", boolean);
+    run
+}
+
+fn stream_role(vars: &mut EnvReader) -> Option<StreamRole> {
+    const ARN: &str = "STREAM_ROLE_ARN";
+    const EXTERNAL_ID: &str = "STREAM_ROLE_EXTERNAL_ID";
+    let external_id = vars.optional(EXTERNAL_ID, value::external_id);
+    if external_id.is_some() && !vars.is_set(ARN) {
+        vars.refused(EXTERNAL_ID, "set LEASEHOLD_STREAM_ROLE_ARN too, or remove the setting");
+    }
+    vars.optional(ARN, value::role_arn).map(|arn| StreamRole { arn, external_id })
+}
+
+fn monitoring(vars: &mut EnvReader) -> Monitoring {
+    vars.optional("MONITORING", value::monitoring).unwrap_or_default()
+}
+
+fn batch_item_failures(vars: &mut EnvReader) -> bool {
+    vars.optional("REPORT_BATCH_ITEM_FAILURES", boolean).unwrap_or(true)
+}
+
+/// `LEASEHOLD_REPORT_BATCH_ITEM_FAILURES`, for a handler that is created before the settings are read. An invalid value
+/// is reported with those.
+#[cfg(feature = "esm")]
+pub(crate) fn reports_batch_item_failures() -> bool {
+    batch_item_failures(&mut EnvReader::new(environment()))
+}
+
+/// `LEASEHOLD_MONITORING`, even if other settings are invalid.
+#[cfg(feature = "lambda")]
+pub(crate) fn monitoring_from_env() -> Monitoring {
+    monitoring(&mut EnvReader::new(environment()))
 }
 
 /// How the streams are read.
@@ -211,11 +356,16 @@ impl FunctionConfig {
             Some(HandlerSetting::Lambda(_)) | None => {}
             Some(_) => reader.refused(
                 "TARGET_TIMEOUT_MS",
-                "it is the time-out of a function that LEASEHOLD_HANDLER=lambda:NAME invokes, and here \
-                 none is; remove the setting",
+                "it applies only with LEASEHOLD_HANDLER=lambda:NAME; remove the setting",
             ),
         }
         let both = config.zip(handler);
+        #[allow(deprecated, reason = "the deprecated field follows the handler's default")]
+        let both = both.map(|(mut config, handler)| {
+            config.deaggregate &=
+                reader.is_set("DEAGGREGATE") || !matches!(handler, HandlerSetting::Lambda(_));
+            (config, handler)
+        });
         reader.finish(both.map(|(config, handler)| Self { config, handler, target_timeout }))
     }
 }

@@ -1,6 +1,7 @@
 //! From the environment to a broker: settings, credentials and clients, in Lambda or anywhere else.
 
 pub(crate) mod credentials;
+pub(crate) mod stream_role;
 
 use std::sync::Arc;
 
@@ -69,6 +70,7 @@ pub struct Environment {
     config: Config,
     aws: SdkConfig,
     aws_for_handlers: SdkConfig,
+    aws_for_streams: SdkConfig,
     /// One for all brokers: they are in one process.
     memory: Arc<Budget>,
     capacity: Capacity,
@@ -79,7 +81,8 @@ impl Environment {
     /// which must outlive everything built from this environment.
     ///
     /// # Errors
-    /// If a setting is missing, invalid or unknown, or if no region or credentials are found.
+    /// If a setting is missing, invalid or unknown, if no region or credentials are found, or if
+    /// `LEASEHOLD_STREAM_ROLE_ARN` cannot be assumed.
     pub async fn load() -> Result<Self, Error> {
         Self::of(Config::from_env()?).await
     }
@@ -87,13 +90,18 @@ impl Environment {
     /// Resolves a region and credentials as `load` does, but uses the given settings.
     ///
     /// # Errors
-    /// If no region or credentials are found.
+    /// If no region or credentials are found, or if `LEASEHOLD_STREAM_ROLE_ARN` cannot be assumed.
     pub async fn of(config: Config) -> Result<Self, Error> {
-        Ok(Self::with(config, credentials::config().await?))
+        Self::with(config, credentials::config().await?).await
     }
 
-    /// The same with this way to AWS.
-    fn with(config: Config, aws: SdkConfig) -> Self {
+    /// Like [`Environment::of`], with the caller's SDK configuration.
+    pub(crate) async fn with(config: Config, aws: SdkConfig) -> Result<Self, Error> {
+        let aws_for_streams = stream_role::aws_for_streams(&config, &aws).await?;
+        Ok(Self::new(config, aws, aws_for_streams))
+    }
+
+    fn new(config: Config, aws: SdkConfig, aws_for_streams: SdkConfig) -> Self {
         // Calls of handlers and destinations keep keys of their own: where they block all their threads in
         // the middle of a load, nobody else is to wait for it.
         let keys = IdentityCache::lazy().build();
@@ -101,7 +109,7 @@ impl Environment {
         let memory = f64::from(config.memory_mb) * 1024.0 * 1024.0;
         let memory = Budget::new((memory * READ_AHEAD) as usize);
         let capacity = config.function_mb.map(Capacity::of_function).unwrap_or_default();
-        Self { config, aws, aws_for_handlers, memory, capacity }
+        Self { config, aws, aws_for_handlers, aws_for_streams, memory, capacity }
     }
 
     /// The settings.
@@ -120,6 +128,12 @@ impl Environment {
         &self.aws_for_handlers
     }
 
+    /// The SDK configuration for Kinesis clients. It has the credentials of `LEASEHOLD_STREAM_ROLE_ARN` if that is set,
+    /// and is the same as [`Environment::aws`] otherwise.
+    pub fn aws_for_streams(&self) -> &SdkConfig {
+        &self.aws_for_streams
+    }
+
     /// Builds a broker that reads the configured streams with `handler`.
     ///
     /// # Errors
@@ -131,7 +145,7 @@ impl Environment {
     /// Builds a broker that keeps its leases in `store` and has no subscriptions yet: see [`Broker::subscribe`].
     /// Brokers from one environment share a read-ahead budget, unless [`Broker::read_ahead`] gives one its own.
     pub fn broker_on(&self, store: impl LeaseStore) -> Broker {
-        let broker = Broker::new(aws_sdk_kinesis::Client::new(&self.aws), store);
+        let broker = Broker::new(aws_sdk_kinesis::Client::new(&self.aws_for_streams), store);
         broker.within(self.memory.clone()).with_capacity(self.capacity.clone())
     }
 
@@ -139,8 +153,9 @@ impl Environment {
     pub fn store(&self) -> Box<dyn LeaseStore> {
         let Some(table) = &self.config.table else {
             tracing::warn!(
-                "LEASEHOLD_TABLE is not set: leases and checkpoints live in this process and are gone with \
-                 it; only one process can read the stream"
+                event = "lease_table_not_set",
+                "LEASEHOLD_TABLE is not set: leases and checkpoints are kept in memory and are lost when \
+                 this process ends; only one process can read the stream"
             );
             return Box::new(MemoryLeaseStore::new());
         };
@@ -155,7 +170,8 @@ impl Environment {
     pub fn subscriptions(&self) -> Result<Vec<Subscription>, Error> {
         let subscriptions = self.config.subscriptions.clone();
         let Some(setting) = &self.config.on_failure else { return Ok(subscriptions) };
-        let destination = destination::from_setting(setting, &self.aws_for_handlers);
+        let owner = self.config.on_failure_bucket_owner();
+        let destination = destination::from_settings(setting, owner, &self.aws_for_handlers);
         let destination = destination.map_err(Error::Destination)?;
         let with = |subscription: Subscription| subscription.on_failure(destination.clone());
         Ok(subscriptions.into_iter().map(with).collect())
@@ -178,7 +194,8 @@ mod tests {
         pub(crate) fn of_a_test() -> Self {
             let config = Config::from_vars([("LEASEHOLD_STREAMS".to_owned(), "orders".to_owned())]);
             let aws = SdkConfig::builder().behavior_version(BehaviorVersion::latest());
-            Self::with(config.unwrap(), aws.region(Region::from_static("eu-west-1")).build())
+            let aws = aws.region(Region::from_static("eu-west-1")).build();
+            Self::new(config.unwrap(), aws.clone(), aws)
         }
     }
 

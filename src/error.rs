@@ -35,14 +35,14 @@ pub enum Error {
     Config(#[from] ConfigError),
     /// A stream has two subscriptions. A broker allows only one per stream.
     #[error(
-        "the stream {0} has two subscriptions: a broker reads a stream through one; a second broker \
-         with a lease store of its own reads all of it once more"
+        "the stream {0} has two subscriptions, but a broker allows one per stream: to read it twice, use a \
+         second broker with its own lease store"
     )]
     DuplicateSubscription(StreamName),
     /// Two streams have the same name, and would share rows in the lease table.
     #[error(
-        "the streams {:?} and {:?} have one name, and with it the same rows in the lease table: give one of \
-         the subscriptions a namespace of its own (Subscription::namespace)",
+        "the streams {:?} and {:?} have the same name, so they would share rows in the lease table: give one \
+         of the subscriptions its own namespace (Subscription::namespace)",
         .0[0],
         .0[1]
     )]
@@ -56,7 +56,7 @@ pub enum Error {
         reads: Vec<StreamName>,
     },
     /// The run selects none of the broker's streams, which this variant lists.
-    #[error("this run is to read none of the broker's streams ({})", names(.0))]
+    #[error("this run selects none of the broker's streams ({}): name at least one of them", names(.0))]
     NothingToRead(Vec<StreamName>),
     /// The AWS SDK has no region or no credentials.
     #[error("{message}")]

@@ -8,6 +8,8 @@ mod event;
 #[cfg(feature = "lambda-target")]
 mod writer;
 
+#[cfg(feature = "esm")]
+pub(crate) use event::EventId;
 #[cfg(feature = "json")]
 pub(crate) use event::{Base64, EventSource};
 

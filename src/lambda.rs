@@ -33,7 +33,7 @@ use crate::config::{self, Config, ConfigError};
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::handler::{AnyHandler, Handler};
-use crate::metrics::{NO_VALUE, StreamMetrics};
+use crate::metrics::{Monitoring, NO_VALUE, StreamMetrics};
 use crate::signals::Signals;
 use crate::spans;
 use crate::summary::Summary;
@@ -113,7 +113,9 @@ async fn invocations(
 ) -> Result<(), Error> {
     match &*function {
         Ok(function) => function.broker.begin().await,
-        Err(error) => tracing::error!(%error, "every invocation will fail"),
+        Err(error) => {
+            tracing::error!(event = "settings_invalid", %error, "the settings are invalid; every invocation will fail until they are corrected")
+        }
     }
     let stuck = Arc::new(AtomicBool::new(false));
     let (must_end, replied) = (stuck.clone(), ending.clone());
@@ -150,19 +152,23 @@ fn runtime_error(what: &str, source: lambda_runtime::Error) -> Error {
 }
 
 /// CloudWatch finds the metrics in the log (§one-account).
-fn emit(metrics: StreamMetrics) {
-    logs::write(metrics.embedded(SystemClock.wall()));
+fn emit(monitoring: Monitoring, metrics: &StreamMetrics) {
+    logs::write(monitoring.line(metrics, SystemClock.wall()));
 }
 
 /// A run counts itself; this is for an invocation that did not get so far (§every-run-is-counted).
 fn count_failure_without_a_run() {
     let (mut streams, namespace) = config::dimensions();
+    let monitoring = config::monitoring_from_env();
     if streams.is_empty() {
         streams.insert(NO_VALUE.to_owned());
     }
     for stream in streams {
         let namespace = namespace.clone();
-        emit(StreamMetrics { stream, namespace, ..StreamMetrics::default() }.ended(true));
+        emit(
+            monitoring,
+            &StreamMetrics { stream, namespace, ..StreamMetrics::default() }.ended(true),
+        );
     }
 }
 
@@ -174,9 +180,10 @@ impl Function {
     where
         F: Future<Output = Result<Broker, Error>> + Send + 'static,
     {
+        let monitoring = config.monitoring;
         let make = move |env| {
             let made = make_broker(env);
-            async move { Ok(made.await?.observe_here(emit)) }
+            async move { Ok(made.await?.observe_here(move |metrics| emit(monitoring, &metrics))) }
         };
         Self {
             broker: Arc::new(BrokerInit::new(config, make)),
@@ -201,7 +208,12 @@ impl Function {
         let deadline = Timestamp::from_millis(i64::try_from(context.deadline).unwrap_or(i64::MAX));
         let allowance =
             || Allowance::new(deadline, SystemClock.wall(), config.run_time, narrowed.run);
-        let stopped = || InvocationError::new("Stopped", "the process was told to end".to_owned());
+        let stopped = || {
+            InvocationError::new(
+                "Stopped",
+                "the process received a termination signal before the run started".to_owned(),
+            )
+        };
         // What the making takes is no measure of what runs have.
         let usual = allowance().usual;
         let made = stop.run_until_cancelled(self.broker.within(usual)).await;
@@ -213,8 +225,8 @@ impl Function {
         let (broker, allowance) = (broker?, allowance());
         if allowance.is_budget && !self.warned_of_budget.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                %deadline, budget_ms = config.run_time.as_millis() as u64,
-                "the deadline makes no sense here: LEASEHOLD_RUN_MS is used instead"
+                event = "deadline_implausible", %deadline, budget_ms = config.run_time.as_millis() as u64,
+                "the invocation's deadline is in the past or over a day ahead; using LEASEHOLD_RUN_MS instead"
             );
         }
         let run = config.run.clone().for_time(allowance.time).usually(usual);

@@ -112,6 +112,7 @@ pub mod cli;
 #[cfg(feature = "environment")]
 pub mod config;
 mod counters;
+mod deprecated;
 pub mod destination;
 mod engine;
 #[cfg(feature = "environment")]
@@ -147,7 +148,9 @@ mod spans;
 pub mod stream;
 mod subscription;
 mod summary;
+mod sync;
 pub mod time;
+mod vcpu;
 mod words;
 
 // What stands in signatures here, so that nobody has to guess a version.

@@ -1,12 +1,15 @@
 //! The ready-made function: reads the streams that its settings name, and hands the records to the
 //! handler that they name.
 
+mod vcpu;
+
 use std::io::Write;
 use std::process::ExitCode;
 
-/// Lambda gives a function one vCPU for this much memory, and at most so many.
-const MB_PER_VCPU: usize = 1_769;
-const MOST_VCPUS: usize = 6;
+use self::vcpu::MB_PER_VCPU;
+
+/// The most vCPUs that a Lambda function can have.
+const MAX_VCPUS: u32 = 6;
 
 const VERSION: &str = concat!("shard-processor ", env!("CARGO_PKG_VERSION"));
 
@@ -42,9 +45,9 @@ fn serve() -> Result<(), Box<dyn std::error::Error>> {
     // A multi-threaded runtime, so that handlers get threads of their own.
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let memory_mb = std::env::var("AWS_LAMBDA_FUNCTION_MEMORY_SIZE").ok();
-    if let Some(memory_mb) = memory_mb.and_then(|text| text.parse::<usize>().ok()) {
+    if let Some(memory_mb) = memory_mb.and_then(|text| text.parse::<u32>().ok()) {
         // Lambda shows two cores even to a function that has a fraction of one.
-        runtime.worker_threads(memory_mb.div_ceil(MB_PER_VCPU).clamp(1, MOST_VCPUS));
+        runtime.worker_threads(memory_mb.div_ceil(MB_PER_VCPU).clamp(1, MAX_VCPUS) as usize);
     }
     let runtime = runtime.enable_all().build()?;
     let served = runtime.block_on(leasehold::lambda::run_configured());

@@ -19,6 +19,28 @@ const NAMESPACE: &str = "leasehold";
 #[cfg(feature = "json")]
 pub(crate) const NO_VALUE: &str = "-";
 
+/// How the function reports metrics (`LEASEHOLD_MONITORING`).
+#[cfg(feature = "environment")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Monitoring {
+    /// In the embedded metric format, from which CloudWatch creates a billed metric for each value.
+    #[default]
+    Full,
+    /// As plain JSON. Only the metric filters that feed the template's alarms create metrics from it.
+    Lean,
+}
+
+#[cfg(feature = "environment")]
+impl Monitoring {
+    /// Formats a report as one line of the log.
+    pub(crate) fn line(self, metrics: &StreamMetrics, at: Timestamp) -> String {
+        match self {
+            Self::Full => metrics.embedded(at),
+            Self::Lean => metrics.line_with(json!({ "Timestamp": at.as_millis() })),
+        }
+    }
+}
+
 /// One metric of a stream, under its CloudWatch name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -64,6 +86,15 @@ macro_rules! stream_metrics {
                 #[doc = concat!("\n\nIn CloudWatch: `", $label, "`.")]
                 pub $field: $type,
             )*
+            /// A copy of `throttled`.
+            #[deprecated(note = "use `throttled`")]
+            pub throttles: u64,
+            /// A copy of `taken`.
+            #[deprecated(note = "use `taken`")]
+            pub leases_taken: u64,
+            /// A copy of `lost`.
+            #[deprecated(note = "use `lost`")]
+            pub leases_lost: u64,
         }
 
         impl StreamMetrics {
@@ -126,20 +157,20 @@ impl StreamMetrics {
     pub fn embedded(&self, at: Timestamp) -> String {
         let announced = |Metric { name, unit, .. }| json!({ "Name": name, "Unit": unit });
         let metrics: Vec<_> = self.metrics().map(announced).collect();
-        let namespace = self.namespace.as_deref().unwrap_or(NO_VALUE);
-        let dimensions = [("Stream", self.stream.as_str()), ("Namespace", namespace)];
-        let names: Vec<_> = dimensions.iter().map(|(name, _)| name).collect();
-        let mut document = json!({
+        self.line_with(json!({
             "_aws": {
                 "Timestamp": at.as_millis(),
                 "CloudWatchMetrics": [
-                    { "Namespace": NAMESPACE, "Dimensions": [names], "Metrics": metrics },
+                    { "Namespace": NAMESPACE, "Dimensions": [["Stream", "Namespace"]], "Metrics": metrics },
                 ],
             },
-        });
-        for (name, value) in dimensions {
-            document[name] = value.into();
-        }
+        }))
+    }
+
+    /// Adds the dimensions and values to the object `document`, and formats it as one line.
+    fn line_with(&self, mut document: serde_json::Value) -> String {
+        document["Stream"] = self.stream.as_str().into();
+        document["Namespace"] = self.namespace.as_deref().unwrap_or(NO_VALUE).into();
         for Metric { name, value, .. } in self.metrics() {
             document[name] = value.into();
         }
@@ -181,6 +212,7 @@ impl Meter {
             cpu_percent: self.cpu.as_mut().and_then(CpuSpan::lap).filter(|_| has_worked),
             ..self.reported.renewed(&self.counters)
         }
+        .with_deprecated_names()
     }
 
     /// The same when the run is over.
@@ -265,5 +297,21 @@ mod tests {
         assert_eq!(announced["Dimensions"][0][0], "Stream");
         assert_eq!((&document["Stream"], &document["Records"]), (&json!("orders"), &json!(7)));
         assert_eq!(document["_aws"]["Timestamp"], 1_000);
+    }
+
+    #[cfg(feature = "environment")]
+    #[test]
+    fn a_lean_line_has_the_same_values_and_declares_no_metric() {
+        let metrics =
+            StreamMetrics { stream: "orders".to_owned(), lag_ms: Some(5), ..Default::default() };
+        let metrics = metrics.ended(false);
+        let parse = |monitoring: Monitoring| -> serde_json::Map<_, _> {
+            serde_json::from_str(&monitoring.line(&metrics, Timestamp::from_secs(1))).unwrap()
+        };
+        let (mut full, mut lean) = (parse(Monitoring::Full), parse(Monitoring::Lean));
+        assert!(full.remove("_aws").is_some());
+        assert_eq!(lean.remove("Timestamp"), Some(json!(1_000)));
+        assert_eq!(lean, full);
+        assert_eq!((&lean["LagMilliseconds"], &lean["SuccessfulRuns"]), (&json!(5), &json!(1)));
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use aws_credential_types::provider::error::CredentialsError;
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
-use aws_smithy_runtime_api::client::result::{DispatchFailure, SdkError};
+use aws_smithy_runtime_api::client::result::{ConnectorError, DispatchFailure, SdkError};
 use aws_smithy_types::error::metadata::{ErrorMetadata, ProvideErrorMetadata};
 
 use super::errors::{CallKind, Meaning, Reaction, meaning, reaction};
@@ -75,6 +75,7 @@ impl SdkFailure {
         let meaning = match find::<CredentialsError>(error) {
             _ if known => Meaning::Unavailable,
             Some(CredentialsError::ProviderTimedOut(_)) => Meaning::Unavailable,
+            Some(_) if find::<TransientCredentialsError>(error).is_some() => Meaning::Unavailable,
             Some(_) => Meaning::Credentials,
             None if is_protocol_error(error) => Meaning::Unavailable,
             None => Meaning::Setup,
@@ -85,6 +86,26 @@ impl SdkFailure {
     fn silent(meaning: Meaning, error: &(dyn Error + 'static)) -> Self {
         Self { meaning, code: None, message: causes(error) }
     }
+}
+
+/// Marks a credentials provider's failure as temporary, so that the call that needed the credentials is retried.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct TransientCredentialsError(pub(crate) String);
+
+/// Whether a provider failed because its service was unreachable, unavailable or throttled. The SDK hides the status of
+/// such a call, so this looks at the error's causes.
+pub(crate) fn is_transient(error: &CredentialsError) -> bool {
+    let is_lost =
+        |error: &ConnectorError| error.is_io() || error.is_timeout() || error.as_other().is_some();
+    let is_temporary = |reply: &ErrorMetadata| {
+        reply.code().is_none_or(|code| {
+            matches!(meaning(Some(code), "", 400), Meaning::Throttled | Meaning::Unavailable)
+        })
+    };
+    find(error).is_some_and(is_lost)
+        || find(error).is_some_and(is_temporary)
+        || is_protocol_error(error)
 }
 
 /// Whether the HTTP exchange itself failed. The SDK's default client leaves some of these errors unclassified,

@@ -27,7 +27,7 @@ mod pool;
 mod send_time;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aws_smithy_runtime_api::client::connection::{CaptureSmithyConnection, ConnectionMetadata};
@@ -50,6 +50,7 @@ use self::error::SendError;
 pub(crate) use self::error::was_refused;
 use self::pool::{HostPool, Priority, Slot};
 pub(crate) use self::send_time::SendTime;
+use crate::sync::lock;
 use crate::time::SharedClock;
 
 /// How long a connection may be silent during a long call before the kernel sends a probe. Classic load
@@ -222,11 +223,6 @@ fn expose_connection(extensions: &Extensions, slot: &Slot) {
         let metadata = ConnectionMetadata::builder().proxied(is_proxied);
         Some(metadata.poison_fn(move || connection.retire()).build())
     });
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No update under these locks can be left half done by a panic.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

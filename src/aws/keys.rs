@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 use std::error::Error;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aws_config::identity::IdentityCache;
@@ -30,6 +30,7 @@ use tokio::time::{Instant, sleep};
 use super::errors::Meaning;
 use super::failure::SdkFailure;
 use crate::backoff::Backoff;
+use crate::sync::lock;
 
 /// How long a call that is refused for its signature is made again. What is still refused then is
 /// refused for good: keys that were just made take a second or so to be known everywhere.
@@ -113,8 +114,7 @@ impl Keys {
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
-        // Nothing panics under the lock.
-        self.0.current.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.current)
     }
 
     /// Gives up the keys that a call was signed with, unless another call has done that already.
@@ -124,7 +124,7 @@ impl Keys {
             current.refusals += 1;
             current.anew.clear();
             drop(current);
-            tracing::warn!(%failure, "a call is signed anew, with keys that are fetched anew");
+            tracing::warn!(event = "credentials_rejected", %failure, "an AWS call failed because of its credentials or signature; reloading credentials and retrying");
         }
     }
 

@@ -18,6 +18,8 @@ pub(crate) use self::http::{http_client, http_client_for_long_calls};
 pub(crate) use date::{DateSeen, DateWatch};
 pub(crate) use errors::{CallKind, Meaning, Reaction};
 pub(crate) use failure::SdkFailure;
+#[cfg(feature = "environment")]
+pub(crate) use failure::{TransientCredentialsError, is_transient};
 pub(crate) use failure::{causes, without_tokens};
 pub(crate) use keys::Keys;
 

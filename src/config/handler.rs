@@ -10,10 +10,9 @@ use crate::handler::{
 use crate::sdk::http_client_for_long_calls;
 
 /// What the value may be.
-const ALLOWED: &str = "give what is to be done with the records: lambda:NAME-or-ARN invokes that \
-                       function with the event of an event source mapping, jsonl:PATH appends them \
-                       to a file, jsonl:- to standard output, count only counts them (and they are \
-                       done with then)";
+const ALLOWED: &str = "give a handler for the records: lambda:NAME-or-ARN invokes that function with the \
+                       event of an event source mapping, jsonl:PATH appends them to a file, jsonl:- \
+                       writes them to standard output, and count only counts and checkpoints them";
 
 /// The longest name of a function that `Invoke` takes, with an ARN and an alias.
 const LONGEST_FUNCTION: usize = 170;
@@ -22,7 +21,7 @@ const LONGEST_FUNCTION: usize = 170;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HandlerSetting {
-    /// `lambda:NAME-or-ARN`: invokes this function.
+    /// `lambda:NAME-or-ARN`, or a function's ARN alone: invokes this function.
     Lambda(String),
     /// `jsonl:PATH` or `jsonl:-`: appends JSON lines.
     Jsonl(JsonlOutput),
@@ -31,8 +30,19 @@ pub enum HandlerSetting {
 }
 
 impl HandlerSetting {
-    /// The handler that it names. Nothing is called yet.
+    /// Creates the handler, which reads `batchItemFailures` if it invokes a function. Makes no calls.
+    #[cfg(feature = "cli")]
     pub(crate) fn build(&self, target_timeout: Option<Duration>, aws: &SdkConfig) -> AnyHandler {
+        self.build_with(target_timeout, true, aws)
+    }
+
+    /// Creates the handler. Makes no calls.
+    pub(crate) fn build_with(
+        &self,
+        target_timeout: Option<Duration>,
+        reports_batch_item_failures: bool,
+        aws: &SdkConfig,
+    ) -> AnyHandler {
         match self {
             Self::Count => AnyHandler::new(Count),
             Self::Jsonl(output) => AnyHandler::new(Jsonl::new(output.clone())),
@@ -41,7 +51,8 @@ impl HandlerSetting {
                 let config = aws_sdk_lambda::config::Builder::from(aws).http_client(connections);
                 let client = aws_sdk_lambda::Client::from_conf(config.build());
                 let options = LambdaTargetOptions { timeout: target_timeout, ..Default::default() };
-                AnyHandler::new(LambdaTarget::new(&client, function.clone(), options))
+                let target = LambdaTarget::new(&client, function.clone(), options);
+                AnyHandler::new(target.report_batch_item_failures(reports_batch_item_failures))
             }
         }
     }
@@ -53,9 +64,10 @@ pub(super) fn parse(text: &str) -> Result<HandlerSetting, String> {
         Some(("lambda", function)) if is_function(function) => {
             Ok(HandlerSetting::Lambda(function.to_owned()))
         }
+        Some(("arn", _)) if is_function(text) && text.contains(":lambda:") => Ok(HandlerSetting::Lambda(text.to_owned())),
         Some(("lambda", _)) => Err("lambda: takes a function's name or ARN \
                                     (arn:aws:lambda:REGION:ACCOUNT:function:NAME), with an alias or \
-                                    version behind a colon if need be; nothing else can be invoked"
+                                    version after a colon if needed"
             .to_owned()),
         Some(("jsonl", "-")) => Ok(HandlerSetting::Jsonl(JsonlOutput::Stdout)),
         Some(("jsonl", path)) if !path.is_empty() => {

@@ -7,13 +7,17 @@ use crate::limit::ConfigError;
 /// What the name of every setting begins with.
 const PREFIX: &str = "LEASEHOLD_";
 
+/// The settings for which an empty value is an error, because their default could skip records. Any other empty
+/// setting counts as unset.
+const NEVER_EMPTY: [&str; 4] = ["TABLE", "NAMESPACE", "START_AT", "ON_GAP"];
+
 /// How much of a value is shown.
 const SHOWN: usize = 100;
 
 /// An environment that is being read. Names are given to it without the prefix.
 ///
 /// Every method that reads a setting makes its name known: what nobody has asked for by
-/// [`EnvReader::finish`] is no setting.
+/// [`EnvReader::finish`] is not a setting.
 pub(super) struct EnvReader {
     vars: BTreeMap<String, String>,
     known: Vec<&'static str>,
@@ -76,7 +80,7 @@ impl EnvReader {
         name: &'static str,
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Option<T> {
-        if self.value(name).is_some_and(|value| !value.trim().is_empty()) {
+        if self.is_set(name) {
             return self.optional(name, parse);
         }
         if let Err(allowed) = parse("") {
@@ -104,7 +108,8 @@ impl EnvReader {
         if !self.known.contains(&name) {
             self.known.push(name);
         }
-        self.vars.get(&format!("{PREFIX}{name}")).cloned()
+        let value = self.vars.get(&format!("{PREFIX}{name}"))?;
+        (!value.trim().is_empty() || NEVER_EMPTY.contains(&name)).then(|| value.clone())
     }
 
     fn wrong(&mut self, name: &str, value: &str, remedy: &str) {
@@ -127,8 +132,8 @@ impl EnvReader {
             let nearest = nearest(rest, &self.known);
             list |= nearest.is_none();
             self.problems.push(match nearest {
-                Some(near) => format!("{name} is no setting: did you mean {PREFIX}{near}?"),
-                None => format!("{name} is no setting"),
+                Some(near) => format!("{name} is not a setting: did you mean {PREFIX}{near}?"),
+                None => format!("{name} is not a setting"),
             });
         }
         if list {

@@ -44,91 +44,111 @@ const SETTINGS: &[SettingDoc] = &[
         "STREAMS",
         "names or ARNs, separated by commas",
         Required,
-        "The streams to read. Two streams of one name (in two regions, say) need two functions, one of \
-         them with a namespace of its own.",
+        "The streams to read. Two streams with the same name (in two regions, say) need two functions, \
+         one of them with its own namespace.",
     ),
     text(
         "HANDLER",
-        "`lambda:NAME-or-ARN`, `jsonl:PATH`, `jsonl:-`, `count`",
+        "`lambda:NAME-or-ARN`, a function's ARN, `jsonl:PATH`, `jsonl:-`, `count`",
         Required,
-        "What the ready-made function does with records: invoke a function of yours with the event source \
+        "What the ready-made function does with records: invoke your function with the event source \
          mapping's event, append JSON lines to a file or to standard output, or only count them. A \
-         program with a handler of its own refuses this setting.",
+         program with its own handler rejects this setting.",
     ),
     text(
         "TABLE",
         "a name or an ARN",
         Unset,
-        "The lease table. Without it, leases and checkpoints live in the process, and only one process \
+        "The lease table. Without it, leases and checkpoints are kept in memory, and only one process \
          can read.",
     ),
     text(
         "NAMESPACE",
         "a name",
         Unset,
-        "Keeps the rows and the metrics of two applications on one table apart.",
+        "Separates the rows and metrics of applications that share a table.",
+    ),
+    text(
+        "STREAM_ROLE_ARN",
+        "the ARN of an IAM role",
+        Unset,
+        "A role to assume for all Kinesis calls: see \
+         [Streams in another account](#streams-in-another-account).",
+    ),
+    text(
+        "STREAM_ROLE_EXTERNAL_ID",
+        "2 to 1224 characters",
+        Unset,
+        "The external id that this role's trust policy requires.",
     ),
     text(
         "START_AT",
-        "`latest`, `trim_horizon`, an RFC 3339 time",
+        "`latest`, `trim_horizon` (or `earliest`), a [time](#times)",
         Is("latest"),
-        "Where shards without a checkpoint begin. A time more than a minute ahead of the service's clock \
-         is refused.",
+        "Where shards without a checkpoint start. A time more than a minute ahead of the service's clock \
+         is rejected.",
     ),
     text(
         "UNTIL",
-        "an RFC 3339 time",
+        "a [time](#times)",
         Unset,
-        "Where the read ends: see [Replay a window](#replay-a-window). The run then ends with the reason \
-         `finished`, a minute later where arrival times step back.",
+        "Where reading ends: see [Replay a window](#replay-a-window). The run then ends with the reason \
+         `finished`, a minute later if arrival times are out of order.",
     ),
     text(
         "ON_GAP",
         "`continue`, `fail`",
         Is("continue"),
-        "What happens to a shard that nobody read for longer than the stream keeps its records: it goes \
-         on at the oldest record that is left, or fails and stays where it is.",
+        "What happens if a shard's records expired before they were read: it continues at the oldest \
+         remaining record, or fails and keeps its position.",
     ),
     number(
         &RELAY,
         Unset,
-        "Relay instead of balance: a run waits for a release that is announced at most this far ahead. It \
-         must exceed the longest time between two ticks (119 s for a schedule of every minute), or a \
-         hand-over leaves a gap.",
+        "Hand shards over from run to run instead of balancing them: a run waits for a release that is \
+         announced at most this far ahead. It must exceed the longest time between two ticks (119 s for a \
+         schedule of every minute), or a hand-over leaves a gap.",
     ),
-    number(&MAX_SHARDS, Unset, "The most shards of a stream that one run holds."),
-    number(&BATCH_SIZE, Is("100"), "The most records in a batch."),
+    number(&MAX_SHARDS, Unset, "The maximum number of a stream's shards that one run holds."),
+    number(&BATCH_SIZE, Is("100"), "The maximum number of records in a batch."),
     number(
         &BATCHING_WINDOW,
         Is("0"),
-        "How long a batch waits to fill. It goes earlier at 6 MB, when memory is short, and in time for \
-         its call to end within the run.",
+        "How long a batch waits for more records. It is delivered earlier at 6 MB, when memory is short, \
+         or so that its call can end within the run.",
     ),
     text(
         "FILTER",
         "the event source mapping's `FilterCriteria`, or one pattern",
         Unset,
         "Which records are handled, for example `{\"data\": {\"type\": [\"buy\"]}}`. The others count as \
-         done, except KPL aggregates that are not taken apart.",
+         done. KPL aggregates that are not unpacked are always delivered.",
     ),
     text(
         "DEAGGREGATE",
         "`true`, `false`",
         Unset,
-        "Take KPL aggregates apart. Without it they are, except for `lambda:` and `esm`, because the event \
-         source mapping does not do it.",
+        "Unpack KPL aggregates. By default they are unpacked, except for `lambda:` and `esm`, which get \
+         them whole as from the event source mapping.",
     ),
     number(
         &PARALLELIZATION_FACTOR,
         Is("1"),
-        "How many batches of a shard are handled at once. Records of one partition key stay in order.",
+        "How many batches of a shard are handled at once. Records with the same partition key stay in \
+         order.",
+    ),
+    text(
+        "REPORT_BATCH_ITEM_FAILURES",
+        "`true`, `false`",
+        Is("true"),
+        "Read `batchItemFailures` in the [replies](handlers.md#a-function-in-any-language) of `lambda:` \
+         and `esm` handlers. If `false`, every call without an error succeeds.",
     ),
     number(
         &MAXIMUM_RETRY_ATTEMPTS,
         Is("-1"),
-        "Give a batch up after its first try and this many more; `-1` means never. A call that never \
-         reached the function (no permission, throttled, not found) is not a try: its shard waits, and \
-         the run fails.",
+        "Give up a batch after this many retries; `-1` means never. A call that never reached the \
+         function (denied, throttled, not found) does not count as an attempt: its shard waits instead.",
     ),
     number(
         &MAXIMUM_RECORD_AGE,
@@ -139,29 +159,37 @@ const SETTINGS: &[SettingDoc] = &[
         "BISECT_BATCH_ON_FUNCTION_ERROR",
         "`true`, `false`",
         Is("false"),
-        "Halve a failing batch until the record is found. This uses up no tries.",
+        "Split a failing batch in half until the failing record is alone. Splitting uses no retries.",
     ),
     text(
         "PARK_FAILING_KEYS",
         "`true`, `false`",
         Is("false"),
-        "Once a record is given up, later records of its partition key go to the same destination, in \
-         order and unhandled, until `leasehold unpark` releases the key. Other keys go on.",
+        "After a record is given up, send later records with its partition key to the same destination, \
+         in order and unhandled, until you run `leasehold parked --release KEY`. Other keys continue. A \
+         shard parks at most 100 keys, and blocks on the next failing one.",
     ),
     text(
         "ON_FAILURE",
-        "the ARN of an SQS queue, an SNS topic or an S3 bucket, or `discard`",
+        "the ARN of an SQS queue, an SNS topic or an S3 bucket; a queue's URL; `s3://BUCKET`; `discard`",
         Unset,
-        "Where records go that are given up. The limits on retries and on age require it. Each kind of \
-         destination has a crate feature (`sqs`, `sns`, `s3`), on by default.",
+        "Where given-up records go. The limits on retries and on age require it. Each kind of destination \
+         has a Cargo feature (`sqs`, `sns`, `s3`), on by default.",
     ),
-    number(&POLL, Is("1000"), "The wait between reads of a quiet shard."),
+    text(
+        "ON_FAILURE_BUCKET_OWNER",
+        "an AWS account id",
+        Unset,
+        "The account that must own the on-failure bucket (`ExpectedBucketOwner`). Without it, anyone who \
+         creates a bucket with that name can receive the records, and each process logs a warning.",
+    ),
+    number(&POLL, Is("1000"), "The interval between reads of an idle shard."),
     text(
         "READ_SHARE",
         "0.01 to 1",
         Is("1"),
-        "The part of a shard's 5 reads and 2 MiB a second that may be used. Less than 1 leaves the rest \
-         to other consumers.",
+        "The share of a shard's quota (5 reads and 2 MiB per second) to use. A value below 1 leaves the \
+         rest to other consumers.",
     ),
     text(
         "PACE_READS",
@@ -173,32 +201,39 @@ const SETTINGS: &[SettingDoc] = &[
     number(
         &MARGIN,
         Is("5000"),
-        "How long before its deadline a run stops reading (at most a fifth of the run), and the longest \
-         it takes to end after SIGTERM or SIGINT.",
+        "How long before its deadline a run stops reading (at most a fifth of the run). It also limits \
+         the time to shut down after SIGTERM or SIGINT.",
     ),
     number(
         &RUN,
         Is("60000"),
-        "How long a run lasts when the invocation's deadline is implausible, as under `cargo lambda \
-         watch`.",
+        "The length of a run if the invocation's deadline is implausible, as under `cargo lambda watch`.",
     ),
     text(
         "STOP_WHEN_CAUGHT_UP",
         "`true`, `false`",
         Is("false"),
-        "End the run once everything is read that was there when it began.",
+        "End the run once it has read all records that existed when it started.",
     ),
     number(
         &TARGET_TIMEOUT,
         Unset,
-        "The timeout of the function behind `lambda:`. It is not called with less than this left of the \
-         run, nor called again within this time after a lost reply. A batch that waits to fill goes in \
-         time for that, and shards are given back then. Refused with any other handler.",
+        "The timeout of the function that `lambda:` invokes. When a run has less time left than this, it \
+         starts no call and releases its shards; a batch that is waiting for more records is delivered \
+         before then. After a lost reply, the retry waits for this timeout. Rejected with other handlers.",
     ),
     number(
         &MEMORY,
         Unset,
-        "The memory to plan reads with. Without it: the function's memory, or 512 MiB outside Lambda.",
+        "The memory size from which reads are budgeted. Defaults to the function's memory, or to 512 MiB \
+         outside Lambda.",
+    ),
+    text(
+        "MONITORING",
+        "`full`, `lean`",
+        Is("full"),
+        "With `lean`, the function publishes only the metrics that the template's alarms read: see \
+         [Lean monitoring](metrics.md#lean-monitoring).",
     ),
 ];
 

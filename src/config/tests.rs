@@ -2,15 +2,9 @@
 
 use std::path::PathBuf;
 
-use std::num::NonZeroUsize;
-
 use super::*;
 use crate::destination::OnFailure;
-use crate::filter::Filter;
 use crate::handler::JsonlOutput;
-use crate::position::{OnGap, Position};
-use crate::stream::StreamName;
-use crate::time::Timestamp;
 
 const NEEDED: [(&str, &str); 2] = [("STREAMS", "orders"), ("HANDLER", "count")];
 
@@ -57,7 +51,8 @@ fn millis_of(duration: Duration) -> u128 {
 fn what_is_left_out_has_its_default() {
     let FunctionConfig { config, handler, target_timeout } = read(&[]).unwrap();
     assert_eq!((handler, target_timeout), (HandlerSetting::Count, None));
-    let Config { subscriptions, run, table, on_failure, run_time, memory_mb, function_mb } = config;
+    let Config { subscriptions, run, table, on_failure, run_time, memory_mb, function_mb, .. } =
+        config;
     assert_eq!(function_mb, None);
     assert_eq!(subscriptions.len(), 1);
     let orders = Subscription::new(StreamName::parse("orders").unwrap());
@@ -74,20 +69,20 @@ fn streams_are_names_or_arns() {
     let mut streams = config.subscriptions.iter().map(|subscription| &subscription.stream);
     assert_eq!(streams.clone().map(StreamName::name).collect::<Vec<_>>(), ["orders", "clicks"]);
     assert_eq!(streams.next_back().unwrap().arn(), Some(arn));
-    refused("STREAMS", &["a/b", "orders,", "arn:aws:sqs:eu-west-1:1:orders"], "names no stream");
+    refused("STREAMS", &["a/b", "arn:aws:sqs:eu-west-1:1:orders"], "names no stream");
     let both = problem(&[("STREAMS", "a/b,ok,c/d")]);
     assert!(both.contains("\"a/b\"") && both.contains("\"c/d\""), "{both}");
 }
 
 #[test]
 fn a_stream_is_given_once() {
-    refused("STREAMS", &["orders,clicks,orders"], "orders is there twice");
+    refused("STREAMS", &["orders,clicks,orders"], "orders is listed twice");
     let arn = "arn:aws:kinesis:eu-west-1:123456789012:stream/orders";
-    refused("STREAMS", &[&format!("orders,{arn}")], "if they are one stream, give it once");
+    refused("STREAMS", &[&format!("orders,{arn}")], "if they are the same stream, list it once");
     // Of another region: its rows would have the same keys, and each run would refuse it.
     let other = arn.replace("eu-west-1", "us-east-1");
     let both = problem(&[("STREAMS", &format!("{arn},{other}"))]);
-    assert!(both.contains("with a LEASEHOLD_NAMESPACE of its own"), "{both}");
+    assert!(both.contains("with its own LEASEHOLD_NAMESPACE"), "{both}");
 }
 
 #[test]
@@ -118,11 +113,18 @@ fn a_position_is_a_word_or_a_time() {
     for text in ["2026-01-31T12:00:00.5Z", "2026-01-31T14:00:00.500+02:00"] {
         assert_eq!(at(text), time, "{text}");
     }
-    refused(
-        "START_AT",
-        &["earliest", "2026-01-31", "1769860800"],
-        "latest, trim_horizon or a time",
+    assert_eq!(
+        (at("earliest"), at("trim-horizon")),
+        (Position::TrimHorizon, Position::TrimHorizon)
     );
+    for text in ["1769860800500", "2026-01-31 12:00:00.5 UTC"] {
+        assert_eq!(at(text), time, "{text}");
+    }
+    refused("START_AT", &["soon", "7"], "latest, trim_horizon or a time");
+    for name in ["START_AT", "UNTIL"] {
+        refused(name, &["2026-01-31", "2026-01-31 10:00"], "the time zone is missing");
+        refused(name, &["2h ago", "-2h"], "would move with each start");
+    }
 }
 
 #[test]
@@ -131,7 +133,7 @@ fn a_read_may_end_at_a_time() {
     assert_eq!(all.until, Some(Timestamp::from_millis(1_769_860_800_500)));
     assert_eq!(all.on_gap, OnGap::Fail);
     assert_eq!(read_as(&[("ON_GAP", "continue")]).on_gap, OnGap::Continue);
-    refused("UNTIL", &["latest", "2026-01-31", "0"], "give a time (RFC 3339");
+    refused("UNTIL", &["latest", "0"], "give a time (RFC 3339");
     let noon = "2026-01-31T12:00:00Z";
     let (before, after) = ("2026-01-31T11:59:59.999Z", "2026-01-31T12:00:00.001Z");
     assert!(read_as(&[("START_AT", noon), ("UNTIL", after)]).until.is_some());
@@ -310,27 +312,85 @@ fn what_is_required_is_asked_for_with_its_choices() {
 }
 
 #[test]
-fn nothing_is_no_value() {
-    for name in ["TABLE", "NAMESPACE", "START_AT", "MAX_SHARDS", "STOP_WHEN_CAUGHT_UP", "FILTER"] {
+fn an_empty_value_is_unset_unless_the_default_could_skip_records() {
+    for name in ["TABLE", "NAMESPACE", "START_AT", "ON_GAP"] {
         refused(name, &["", " "], "remove the setting");
     }
+    for name in ["FILTER", "UNTIL", "ON_FAILURE", "MAX_SHARDS", "BATCH_SIZE", "TARGET_TIMEOUT_MS"] {
+        for value in ["", " "] {
+            assert_eq!(format!("{:?}", config(&[(name, value)])), format!("{:?}", config(&[])));
+        }
+    }
+    let problem = problem(&[("ON_FAILURE", ""), ("MAXIMUM_RETRY_ATTEMPTS", "5")]);
+    assert!(problem.starts_with("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS="), "{problem}");
+}
+
+#[test]
+fn values_are_accepted_as_people_type_them() {
+    assert_eq!(config(&[("STREAMS", " orders, ")]).subscriptions.len(), 1);
+    refused("STREAMS", &[",", " , "], "give the streams");
+    let function = "arn:aws:lambda:eu-west-1:123456789012:function:orders";
+    let handler = read(&[("HANDLER", function), ("TARGET_TIMEOUT_MS", " 3000 ")]).unwrap().handler;
+    assert_eq!(handler, HandlerSetting::Lambda(function.to_owned()));
+    refused("HANDLER", &["arn:aws:sqs:eu-west-1:123456789012:orders", "arn:a"], "lambda:NAME");
+    for (typed, arn) in [
+        ("s3://failed", "arn:aws:s3:::failed"),
+        (
+            "https://sqs.eu-west-1.amazonaws.com/123456789012/a",
+            "arn:aws:sqs:eu-west-1:123456789012:a",
+        ),
+    ] {
+        let expected = OnFailure::Destination(arn.parse().unwrap());
+        assert_eq!(config(&[("ON_FAILURE", typed)]).on_failure, Some(expected));
+    }
+}
+
+#[test]
+fn the_bucket_owner_is_an_account_id() {
+    assert_eq!(config(&[]).on_failure_bucket_owner(), None);
+    for typed in ["012345678901", "0123-4567-8901"] {
+        let config = config(&[("ON_FAILURE_BUCKET_OWNER", typed)]);
+        assert_eq!(config.on_failure_bucket_owner(), Some("012345678901"));
+    }
+    refused("ON_FAILURE_BUCKET_OWNER", &["12345678901", "me"], "12 digits");
+}
+
+#[test]
+fn the_stream_role_is_a_role_with_an_optional_external_id() {
+    let arn = "arn:aws:iam::123456789012:role/team/reader";
+    let both = config(&[("STREAM_ROLE_ARN", arn), ("STREAM_ROLE_EXTERNAL_ID", "a:b-1")]);
+    let role = both.stream_role.unwrap();
+    assert_eq!((role.arn.as_str(), role.external_id.as_deref()), (arn, Some("a:b-1")));
+    let invalid = ["reader", "arn:aws:iam::123456789012:user/a", "arn:aws:iam::1:role/a"];
+    refused("STREAM_ROLE_ARN", &invalid, "the ARN of an IAM role");
+    refused("STREAM_ROLE_EXTERNAL_ID", &["a", "a b"], "2 to 1224");
+    refused("STREAM_ROLE_EXTERNAL_ID", &["valid"], "set LEASEHOLD_STREAM_ROLE_ARN");
+}
+
+#[test]
+fn monitoring_is_full_or_lean() {
+    assert_eq!(config(&[("MONITORING", "Lean")]).monitoring, Monitoring::Lean);
+    refused("MONITORING", &["off"], "give full or lean");
 }
 
 #[test]
 fn unknown_names_are_told_with_the_nearest() {
     let near = problem(&[("STREAM", "orders")]);
-    assert_eq!(near, "LEASEHOLD_STREAM is no setting: did you mean LEASEHOLD_STREAMS?");
+    assert_eq!(near, "LEASEHOLD_STREAM is not a setting: did you mean LEASEHOLD_STREAMS?");
     let mut other_case = vars(&NEEDED);
     other_case.push(("leasehold_table".to_owned(), "leases".to_owned()));
     let error = FunctionConfig::from_vars(other_case).unwrap_err().to_string();
     assert!(
-        error.contains("leasehold_table is no setting: did you mean LEASEHOLD_TABLE?"),
+        error.contains("leasehold_table is not a setting: did you mean LEASEHOLD_TABLE?"),
         "{error}"
     );
 
     let error = read(&[("COLOUR", "secret"), ("X", "secret")]).unwrap_err();
     let problems: Vec<_> = error.problems().collect();
-    assert_eq!(problems[..2], ["LEASEHOLD_COLOUR is no setting", "LEASEHOLD_X is no setting"]);
+    assert_eq!(
+        problems[..2],
+        ["LEASEHOLD_COLOUR is not a setting", "LEASEHOLD_X is not a setting"]
+    );
     assert_eq!(problems.len(), 3, "the settings are listed once: {problems:?}");
     for name in ["LEASEHOLD_STREAMS", "LEASEHOLD_TARGET_TIMEOUT_MS", "LEASEHOLD_ON_GAP"] {
         assert!(problems[2].contains(name), "{name}: {}", problems[2]);
@@ -375,7 +435,7 @@ fn a_program_with_a_handler_of_its_own_takes_none_from_the_environment() {
     let wrong = [("STREAMS", "orders"), ("HANDLER", "count"), ("TARGET_TIMEOUT_MS", "1")];
     let error = Config::from_vars(vars(&wrong)).unwrap_err();
     assert_eq!(error.problems().count(), 2, "{error}");
-    assert!(error.to_string().contains("a handler of its own"), "{error}");
+    assert!(error.to_string().contains("its own handler"), "{error}");
 }
 
 #[test]

@@ -1,13 +1,11 @@
 //! What values may be. Each function reads one kind of value, or says what it may be.
 
-use aws_smithy_types::DateTime;
-use aws_smithy_types::date_time::Format;
-
 use crate::filter::Filter;
+use crate::metrics::Monitoring;
 use crate::position::{OnGap, Position};
 use crate::stream::{StreamName, is_name};
 use crate::subscription::READ_SHARE;
-use crate::time::Timestamp;
+use crate::time::{InvalidTime, Timestamp};
 
 /// Yes or no.
 pub(super) fn boolean(text: &str) -> Result<bool, String> {
@@ -28,20 +26,13 @@ pub(super) fn read_share(text: &str) -> Result<f64, String> {
     text.parse().map_err(|_| READ_SHARE.to_owned())
 }
 
-/// Where to begin.
-pub(crate) fn position(text: &str) -> Result<Position, String> {
-    match text.to_ascii_lowercase().as_str() {
-        "latest" => Ok(Position::Latest),
-        "trim_horizon" => Ok(Position::TrimHorizon),
-        _ => time(text).map(Position::AtTimestamp).ok_or_else(|| {
-            "give latest, trim_horizon or a time (RFC 3339, as 2026-01-31T12:00:00Z)".to_owned()
-        }),
-    }
+/// Where to start.
+pub(super) fn position(text: &str) -> Result<Position, String> {
+    text.parse().map_err(|error: InvalidTime| error.to_string())
 }
 
-/// A point in time.
 pub(super) fn point_in_time(text: &str) -> Result<Timestamp, String> {
-    time(text).ok_or_else(|| "give a time (RFC 3339, as 2026-01-31T12:00:00Z)".to_owned())
+    text.parse().map_err(|error: InvalidTime| error.to_string())
 }
 
 /// What to do where records were lost.
@@ -53,19 +44,15 @@ pub(super) fn on_gap(text: &str) -> Result<OnGap, String> {
     }
 }
 
-fn time(text: &str) -> Option<Timestamp> {
-    let time = DateTime::from_str(text, Format::DateTimeWithOffset).ok()?;
-    time.to_millis().ok().map(Timestamp::from_millis)
-}
-
 /// Streams, each of them once. Two of one name would have the same rows in the lease table.
 pub(super) fn streams(text: &str) -> Result<Vec<StreamName>, String> {
-    if text.is_empty() {
+    let items: Vec<_> = text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+    if items.is_empty() {
         return Err("give the streams to read: names or ARNs, separated by commas".to_owned());
     }
     let mut streams: Vec<StreamName> = Vec::new();
     let mut problems = Vec::new();
-    for item in text.split(',').map(str::trim) {
+    for item in items {
         match StreamName::parse(item) {
             Ok(stream) => match streams.iter().find(|other| other.name() == stream.name()) {
                 Some(other) => problems.push(same(other, &stream)),
@@ -81,12 +68,12 @@ fn same(one: &StreamName, other: &StreamName) -> String {
     let text = |stream: &StreamName| stream.arn().unwrap_or(stream.name()).to_owned();
     let (one, other) = (text(one), text(other));
     if one == other {
-        format!("{one} is there twice: give each stream once")
+        format!("{one} is listed twice: give each stream once")
     } else {
         format!(
-            "{one} and {other} have one name, and with it the same rows in the lease table: if they are one \
-             stream, give it once; else have another function read one of them, with a LEASEHOLD_NAMESPACE \
-             of its own"
+            "{one} and {other} have the same name, so they would share rows in the lease table: if they are the \
+             same stream, list it once; otherwise read one of them in another function with its own \
+             LEASEHOLD_NAMESPACE"
         )
     }
 }
@@ -100,5 +87,49 @@ pub(super) fn table(text: &str) -> Result<String, String> {
     match name {
         Some(name) if is_name(name, 3..=255) => Ok(text.to_owned()),
         _ => Err("give the lease table's name (3 to 255 of a-z A-Z 0-9 _ . -) or ARN".to_owned()),
+    }
+}
+
+pub(super) fn monitoring(text: &str) -> Result<Monitoring, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "full" => Ok(Monitoring::Full),
+        "lean" => Ok(Monitoring::Lean),
+        _ => Err("give full or lean".to_owned()),
+    }
+}
+
+/// An AWS account id. The console shows it with hyphens.
+pub(super) fn account(text: &str) -> Result<String, String> {
+    let id = Some(text.replace('-', "")).filter(|id| is_account(id));
+    id.ok_or_else(|| "give an AWS account id (12 digits)".to_owned())
+}
+
+fn is_account(text: &str) -> bool {
+    text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// The ARN of an IAM role.
+pub(super) fn role_arn(text: &str) -> Result<String, String> {
+    let is_role = |resource: &str| {
+        let path = resource.strip_prefix("role/").unwrap_or_default();
+        !path.is_empty() && path.bytes().all(|byte| byte.is_ascii_graphic())
+    };
+    match text.splitn(6, ':').collect::<Vec<_>>()[..] {
+        ["arn", partition, "iam", "", account, resource]
+            if partition.starts_with("aws") && is_account(account) && is_role(resource) =>
+        {
+            Ok(text.to_owned())
+        }
+        _ => Err("give the ARN of an IAM role (arn:aws:iam::ACCOUNT:role/NAME)".to_owned()),
+    }
+}
+
+/// An `ExternalId`, as `AssumeRole` accepts it.
+pub(super) fn external_id(text: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_+=,.@:/-".contains(&byte);
+    if (2..=1224).contains(&text.len()) && text.bytes().all(is_allowed) {
+        Ok(text.to_owned())
+    } else {
+        Err("give 2 to 1224 of a-z A-Z 0-9 _ + = , . @ : / -".to_owned())
     }
 }

@@ -60,18 +60,19 @@ pub struct DestinationArn {
 /// The error for a string that is not a destination's ARN.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no destination: give the ARN of an SQS queue (arn:aws:sqs:REGION:ACCOUNT:NAME), an SNS \
+    "{0:?} is not a destination: give the ARN of an SQS queue (arn:aws:sqs:REGION:ACCOUNT:NAME), an SNS \
      topic (arn:aws:sns:REGION:ACCOUNT:NAME) or an S3 bucket (arn:aws:s3:::NAME)"
 )]
 pub struct InvalidDestination(String);
 
 impl DestinationArn {
-    /// Parses an ARN.
+    /// Parses an ARN, a queue's URL or `s3://BUCKET`. Surrounding white space is ignored.
     ///
     /// # Errors
-    /// If `text` is not the ARN of a queue, a topic or a bucket.
+    /// If `text` does not name a queue, a topic or a bucket.
     pub fn parse(text: &str) -> Result<Self, InvalidDestination> {
-        let parts: Vec<&str> = text.split(':').collect();
+        let arn = arn_of_url(text.trim()).unwrap_or_else(|| text.trim().to_owned());
+        let parts: Vec<&str> = arn.split(':').collect();
         let service = match parts[..] {
             ["arn", partition, service, region, account, name] if is_partition(partition) => {
                 service_of(service, region, account, name)
@@ -79,7 +80,7 @@ impl DestinationArn {
             _ => None,
         };
         match service {
-            Some(service) => Ok(Self { service, text: text.into() }),
+            Some(service) => Ok(Self { service, text: arn.into() }),
             None => Err(InvalidDestination(text.to_owned())),
         }
     }
@@ -119,8 +120,9 @@ impl DestinationArn {
     }
 
     #[cfg(feature = "sqs")]
-    pub(super) fn partition(&self) -> &str {
-        self.part(1)
+    pub(super) fn domain(&self) -> &'static str {
+        let known = DOMAINS.iter().find(|(partition, _)| *partition == self.part(1));
+        known.map_or("amazonaws.com", |(_, domain)| domain)
     }
 
     #[cfg(feature = "sqs")]
@@ -155,6 +157,38 @@ impl fmt::Debug for DestinationArn {
 }
 
 const FIFO: &str = ".fifo";
+
+/// The partitions and the domains of their endpoints. GovCloud shares the domain of `aws`.
+const DOMAINS: [(&str, &str); 7] = [
+    ("aws", "amazonaws.com"),
+    ("aws-cn", "amazonaws.com.cn"),
+    ("aws-iso", "c2s.ic.gov"),
+    ("aws-iso-b", "sc2s.sgov.gov"),
+    ("aws-iso-e", "cloud.adc-e.uk"),
+    ("aws-iso-f", "csp.hci.ic.gov"),
+    ("aws-eusc", "amazonaws.eu"),
+];
+
+/// The ARN that `s3://BUCKET` or a queue's URL stands for. Its parts are not validated.
+fn arn_of_url(url: &str) -> Option<String> {
+    let url = url.strip_suffix('/').unwrap_or(url);
+    if let Some(bucket) = url.strip_prefix("s3://") {
+        return Some(format!("arn:aws:s3:::{bucket}"));
+    }
+    let (host, path) = url.strip_prefix("https://")?.split_once('/')?;
+    let (account, name) = path.split_once('/')?;
+    let (partition, endpoint) = DOMAINS.iter().find_map(|(partition, domain)| {
+        Some((*partition, host.strip_suffix(domain)?.strip_suffix('.')?))
+    })?;
+    let region = match endpoint.split_once('.') {
+        // Older SDKs and CLIs print the forms with `queue`.
+        Some(("sqs", region) | (region, "queue")) => region,
+        None if endpoint == "queue" => "us-east-1",
+        _ => return None,
+    };
+    let partition = if region.starts_with("us-gov-") { "aws-us-gov" } else { partition };
+    Some(format!("arn:{partition}:sqs:{region}:{account}:{name}"))
+}
 
 /// The service whose names these are. Lengths and characters are those of CreateQueue, CreateTopic
 /// and "Bucket naming rules".
@@ -240,7 +274,9 @@ mod tests {
             "arn:aws:s3:::Failed",
             "arn:aws:s3:::ab",
             "arn:aws:lambda:eu-west-1:123456789012:function:failed",
-            "https://sqs.eu-west-1.amazonaws.com/123456789012/failed",
+            "https://sqs.eu-west-1.example.com/123456789012/failed",
+            "https://sqs.eu-west-1.amazonaws.com/failed",
+            "s3://failed/prefix",
             &long,
         ] {
             let error = DestinationArn::parse(text).unwrap_err().to_string();
@@ -248,6 +284,34 @@ mod tests {
                 error.contains("arn:aws:sqs:REGION") && error.contains("arn:aws:s3:::NAME"),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn urls_become_arns() {
+        for (text, arn) in [
+            ("s3://failed", "arn:aws:s3:::failed"),
+            (" s3://failed/ ", "arn:aws:s3:::failed"),
+            (" arn:aws:s3:::failed ", "arn:aws:s3:::failed"),
+            (
+                "https://sqs.eu-west-1.amazonaws.com/123456789012/a.fifo",
+                "arn:aws:sqs:eu-west-1:123456789012:a.fifo",
+            ),
+            (
+                "https://sqs.cn-north-1.amazonaws.com.cn/123456789012/a",
+                "arn:aws-cn:sqs:cn-north-1:123456789012:a",
+            ),
+            (
+                "https://sqs.us-gov-west-1.amazonaws.com/123456789012/a",
+                "arn:aws-us-gov:sqs:us-gov-west-1:123456789012:a",
+            ),
+            (
+                "https://eu-west-1.queue.amazonaws.com/123456789012/a",
+                "arn:aws:sqs:eu-west-1:123456789012:a",
+            ),
+            ("https://queue.amazonaws.com/123456789012/a", "arn:aws:sqs:us-east-1:123456789012:a"),
+        ] {
+            assert_eq!(text.parse::<DestinationArn>().unwrap().as_str(), arn);
         }
     }
 }

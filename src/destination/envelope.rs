@@ -12,7 +12,7 @@ use std::ops::Range;
 use serde::{Serialize, Serializer};
 use serde_json::ser::Formatter;
 
-use super::{DestinationError, DestinationErrorKind, FailedBatch};
+use super::{DestinationError, DestinationErrorKind, FailedBatch, GivenUp};
 use crate::esm::{EventSource, base64_len};
 use crate::record::Record;
 use crate::time::Timestamp;
@@ -127,14 +127,17 @@ impl Documents<'_> {
         let sequence = |record: Option<&'a Record>| record.map(|record| record.sequence.as_str());
         let arrived_at =
             |record: Option<&Record>| record.and_then(|record| record.arrived_at).map(Iso);
+        // The ESM's documents for expired records have no response, and count at least one invocation.
+        let has_expired = batch.reason == GivenUp::RecordAgeExceeded;
         Shape {
             request_context: RequestContext {
                 request_id: &batch.invocation,
                 function_arn: function,
                 condition: batch.reason.as_str(),
-                approximate_invoke_count: batch.attempts,
+                approximate_invoke_count: batch.attempts.max(has_expired.into()),
             },
-            response_context: (batch.attempts > 0).then(|| ResponseContext::of(batch)),
+            response_context: (batch.attempts > 0 && !has_expired)
+                .then(|| ResponseContext::of(batch)),
             version: "1.0",
             timestamp: Iso(batch.at),
             info: BatchInfo {

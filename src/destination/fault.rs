@@ -69,21 +69,27 @@ impl DestinationCall<'_> {
         let region = region_text(self.region);
         match failure.meaning {
             Meaning::Throttled => format!("{self} was throttled: {failure}"),
-            Meaning::Unavailable => format!("{self} got no good answer: {failure}"),
-            Meaning::Denied => format!(
-                "{self} is not allowed: give the role {action} on it, and see that the {noun}'s own \
-                 policy does not deny it ({failure})"
-            ),
+            Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
+            Meaning::Denied => {
+                let owner = match self.to.service() {
+                    Service::S3 => " and that LEASEHOLD_ON_FAILURE_BUCKET_OWNER names its owner",
+                    Service::Sqs | Service::Sns => "",
+                };
+                format!(
+                    "{self} is not allowed: give the role {action} on it, and check that the {noun}'s \
+                     policy does not deny it{owner} ({failure})"
+                )
+            }
             Meaning::Key => format!(
                 "{self} cannot use the {noun}'s key: give the role kms:GenerateDataKey and kms:Decrypt \
-                 on it, and see that it is enabled ({failure})"
+                 on it, and check that it is enabled ({failure})"
             ),
             Meaning::Missing => format!(
                 "{self} failed: there is no such {noun} in {region}; create it, or set \
-                 LEASEHOLD_ON_FAILURE to one that is there ({failure})"
+                 LEASEHOLD_ON_FAILURE to one that exists ({failure})"
             ),
             Meaning::Credentials => format!(
-                "{self} found no good AWS credentials: give the function a role, or set AWS_PROFILE \
+                "{self} found no valid AWS credentials: give the function a role, or set AWS_PROFILE \
                  or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; if they are set, renew them and check \
                  this host's clock ({failure})"
             ),
@@ -106,7 +112,7 @@ mod tests {
         use DestinationErrorKind::{Batch, Destination, Throttled, Unavailable};
         let rows = [
             (Meaning::Throttled, Throttled, "throttled"),
-            (Meaning::Unavailable, Unavailable, "no good answer"),
+            (Meaning::Unavailable, Unavailable, "no valid response"),
             (Meaning::Denied, Destination, "give the role sns:Publish"),
             (Meaning::Key, Destination, "kms:GenerateDataKey and kms:Decrypt"),
             (Meaning::Missing, Destination, "set LEASEHOLD_ON_FAILURE"),

@@ -106,6 +106,18 @@ pub fn from_setting(
     setting: &OnFailure,
     aws: &SdkConfig,
 ) -> Result<AnyDestination, DestinationError> {
+    from_settings(setting, None, aws)
+}
+
+/// Like [`from_setting`], with the account that must own the destination if it is a bucket.
+#[cfg(feature = "environment")]
+pub(crate) fn from_settings(
+    setting: &OnFailure,
+    bucket_owner: Option<&str>,
+    aws: &SdkConfig,
+) -> Result<AnyDestination, DestinationError> {
+    #[cfg(not(feature = "s3"))]
+    let _ = bucket_owner;
     let OnFailure::Destination(arn) = setting else { return Ok(AnyDestination::new(Discard)) };
     #[cfg(not(any(feature = "sqs", feature = "sns", feature = "s3")))]
     let _ = aws;
@@ -120,7 +132,8 @@ pub fn from_setting(
         }
         #[cfg(feature = "s3")]
         Service::S3 => {
-            Ok(AnyDestination::new(S3Destination::of(&aws_sdk_s3::Client::new(aws), arn.clone())))
+            let bucket = S3Destination::of(&aws_sdk_s3::Client::new(aws), arn.clone());
+            Ok(AnyDestination::new(bucket.owned_by(bucket_owner)))
         }
         #[allow(unreachable_patterns, reason = "there is an arm for each where all are built in")]
         service => {

@@ -1,6 +1,7 @@
 //! A bucket that takes batches which are given up.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::Region;
@@ -43,6 +44,7 @@ pub struct S3Destination {
     client: Client,
     keys: Keys,
     bucket: DestinationArn,
+    owner: Option<String>,
     room: Arc<Semaphore>,
 }
 
@@ -66,7 +68,37 @@ impl S3Destination {
             .retry_config(no_retries())
             .timeout_config(timeouts(OBJECT_TIMEOUT));
         let room = Arc::new(Semaphore::new(ON_THE_WAY as usize));
-        Self { client: Client::from_conf(config.build()), keys, bucket, room }
+        Self { client: Client::from_conf(config.build()), keys, bucket, owner: None, room }
+    }
+
+    /// Writes only if the bucket belongs to this AWS account, given by its 12-digit id (`ExpectedBucketOwner`).
+    ///
+    /// Bucket names are global, so without this, anyone who creates a bucket with a deleted or mistyped name can receive
+    /// the records. A destination without an owner logs one warning per process.
+    #[must_use]
+    pub fn expected_bucket_owner(mut self, account: impl Into<String>) -> Self {
+        self.owner = Some(account.into());
+        self
+    }
+
+    /// Applies the configured owner, or warns right away that there is none.
+    #[cfg(feature = "environment")]
+    pub(super) fn owned_by(mut self, owner: Option<&str>) -> Self {
+        self.owner = owner.map(str::to_owned);
+        self.warn_if_unowned();
+        self
+    }
+
+    fn warn_if_unowned(&self) {
+        static WARNED: AtomicBool = AtomicBool::new(false);
+        if self.owner.is_none() && !WARNED.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                event = "bucket_owner_not_set",
+                bucket = self.bucket.name(),
+                "given-up records go to this bucket whichever account owns it; set \
+                 LEASEHOLD_ON_FAILURE_BUCKET_OWNER (S3Destination::expected_bucket_owner) to the owner's account id"
+            );
+        }
     }
 
     async fn put_object(
@@ -79,6 +111,7 @@ impl S3Destination {
         let (key, json) = (key(batch, records), Bytes::from(document.json));
         let send = || {
             let call = self.client.put_object().bucket(self.bucket.name()).key(&key);
+            let call = call.set_expected_bucket_owner(self.owner.clone());
             call.content_type("application/json").body(json.clone().into()).send()
         };
         self.keys.signed(send).await.map(drop).map_err(|error| {
@@ -92,6 +125,7 @@ impl S3Destination {
 
 impl Destination for S3Destination {
     async fn put(&self, batch: &FailedBatch) -> Result<(), DestinationError> {
+        self.warn_if_unowned();
         let mut documents = batch.documents(FIT);
         let mut written = 0;
         while written < batch.records.len() {
@@ -210,7 +244,7 @@ mod tests {
             (301, "PermanentRedirect", Destination, "no such bucket in eu-west-1"),
             (400, "KMS.DisabledException", Destination, "kms:GenerateDataKey"),
             (503, "SlowDown", Throttled, "throttled"),
-            (500, "InternalError", Unavailable, "no good answer"),
+            (500, "InternalError", Unavailable, "no valid response"),
         ] {
             let error = refused(status, code).await;
             assert_eq!(error.kind(), kind, "{code}");
@@ -262,5 +296,19 @@ mod tests {
             destination.put(&failed([record(1, "secret")])).await.unwrap();
             assert_eq!(rule.num_calls(), 2, "{code}");
         }
+    }
+
+    #[tokio::test]
+    async fn every_write_names_the_expected_owner() {
+        let accepted = || HttpResponse::new(StatusCode::try_from(200).unwrap(), SdkBody::empty());
+        let rule = mock!(Client::put_object)
+            .match_requests(|request| request.expected_bucket_owner() == Some("123456789012"))
+            .then_http_response(accepted);
+        let destination = S3Destination::new(&client(&rule), BUCKET).unwrap();
+        let destination = destination.expected_bucket_owner("123456789012");
+        destination.put(&failed([record(1, "a")])).await.unwrap();
+        assert_eq!(rule.num_calls(), 1);
+        let denied = refused(403, "AccessDenied").await.to_string();
+        assert!(denied.contains("LEASEHOLD_ON_FAILURE_BUCKET_OWNER"), "{denied}");
     }
 }

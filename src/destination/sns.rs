@@ -130,7 +130,7 @@ mod tests {
             (400, "KMSAccessDenied", Destination, "kms:GenerateDataKey"),
             (429, "Throttled", Throttled, "throttled"),
             (400, "InvalidParameter", Batch, "refused"),
-            (500, "InternalError", Unavailable, "no good answer"),
+            (500, "InternalError", Unavailable, "no valid response"),
         ] {
             let error = refused(status, code).await;
             assert_eq!(error.kind(), kind, "{code}");

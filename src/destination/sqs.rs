@@ -93,15 +93,7 @@ impl Destination for SqsDestination {
 /// A queue's URL. To ask for it would take a permission more (`sqs:GetQueueUrl`), which the ESM does
 /// without too. The host is no more than part of the name here: calls go to the client's endpoint.
 pub(crate) fn url_of(queue: &DestinationArn) -> String {
-    let suffix = match queue.partition() {
-        "aws-cn" => "amazonaws.com.cn",
-        "aws-iso" => "c2s.ic.gov",
-        "aws-iso-b" => "sc2s.sgov.gov",
-        "aws-iso-e" => "cloud.adc-e.uk",
-        "aws-iso-f" => "csp.hci.ic.gov",
-        "aws-eusc" => "amazonaws.eu",
-        _ => "amazonaws.com",
-    };
+    let suffix = queue.domain();
     let region = queue.region().unwrap_or_default();
     format!("https://sqs.{region}.{suffix}/{}/{}", queue.account(), queue.name())
 }
@@ -171,7 +163,7 @@ mod tests {
             (400, "KmsThrottled", "KMS.ThrottlingException", Throttled, "throttled"),
             (400, "RequestThrottled", "RequestThrottled", Throttled, "throttled"),
             (400, "InvalidMessageContents", "InvalidMessageContents", Batch, "refused"),
-            (500, "InternalError", "InternalError", Unavailable, "no good answer"),
+            (500, "InternalError", "InternalError", Unavailable, "no valid response"),
         ] {
             let error = refused(status, code, older).await;
             assert_eq!(error.kind(), kind, "{code}");

@@ -134,7 +134,7 @@ fn chain(
 fn no_region() -> Error {
     let profile = match std::env::var("AWS_PROFILE") {
         Ok(name) if !name.is_empty() => {
-            format!(" (the profile {} is not there, or has no region)", cut(name, ONE_NAME))
+            format!(" (the profile {} does not exist, or has no region)", cut(name, ONE_NAME))
         }
         _ => String::new(),
     };
@@ -150,7 +150,7 @@ fn no_credentials(error: &CredentialsError) -> String {
             "AWS_ACCESS_KEY_ID" => (*name).to_owned(),
             // Where there are no profiles at all, the SDK does not say so.
             "AWS_PROFILE" if is_nowhere => {
-                format!("the profile {} is not there, or has none", cut(value, ONE_NAME))
+                format!("the profile {} does not exist, or has none", cut(value, ONE_NAME))
             }
             _ => format!("{name}={}", cut(value, ONE_NAME)),
         })
@@ -162,6 +162,16 @@ fn no_credentials(error: &CredentialsError) -> String {
          AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE",
         causes(error)
     )
+}
+
+/// Loads credentials from `source` now, and returns a provider that refreshes them on the calling runtime.
+pub(super) async fn refreshing(
+    source: SharedCredentialsProvider,
+) -> Result<SharedCredentialsProvider, CredentialsError> {
+    let provider =
+        Provider::new(Arc::new(SystemClock), move || Box::pin(std::future::ready(source.clone())));
+    provider.try_out().await?;
+    Ok(SharedCredentialsProvider::new(provider))
 }
 
 type MakeProvider = dyn Fn() -> BoxFuture<'static, SharedCredentialsProvider> + Send + Sync;
@@ -231,7 +241,10 @@ impl ProviderCache {
         let CredentialState { chain, load, latest, is_ready } = &mut *state;
         // Of a load that has ended while this call waited, too.
         let is_ready = std::mem::take(is_ready) || self.ended.load(Ordering::Acquire) > seen;
-        if let Some(latest) = latest.as_ref().filter(|_| is_ready) {
+        // Credentials that were loaded at start-up may have expired while the process was frozen.
+        let is_valid =
+            |latest: &&Credentials| ends_at(latest).is_none_or(|end| end > self.clock.wall());
+        if let Some(latest) = latest.as_ref().filter(|_| is_ready).filter(is_valid) {
             return Ok(latest.clone());
         }
         let ended = load.get_or_insert_with(|| {
@@ -406,5 +419,14 @@ mod tests {
         clock.skew(3_590_000);
         provider.credentials().await.unwrap();
         assert_eq!((made.load(Ordering::SeqCst), asked.load(Ordering::SeqCst)), (2, 3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn credentials_that_expired_before_their_first_use_are_loaded_again() {
+        let scene = scene(SECOND, Some(SECOND * 3_600));
+        scene.provider.try_out().await.unwrap();
+        scene.clock.skew(7_200_000);
+        scene.provider.credentials().await.unwrap();
+        assert_eq!(scene.asked.load(Ordering::SeqCst), 2);
     }
 }

@@ -1,5 +1,7 @@
 //! The event's JSON. Payloads are written in it as base64 (RFC 4648, padded).
 
+use std::fmt;
+
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Serialize, Serializer};
@@ -67,7 +69,7 @@ impl<'a> EventSource<'a> {
             },
             event_source: "aws:kinesis",
             event_version: "1.0",
-            event_id: EventId { shard: self.shard, sequence: &record.sequence },
+            event_id: EventId::new(self.shard, record),
             event_name: "aws:kinesis:record",
             invoke_identity_arn: self.identity_arn,
             aws_region: self.region,
@@ -134,14 +136,32 @@ struct Kinesis<'a> {
     arrived_at: Option<f64>,
 }
 
-/// `shard:sequence`
-struct EventId<'a> {
+/// `SHARD:SEQUENCE`, or `SHARD:SEQUENCE:N` for the user records of an aggregate after the first.
+pub(crate) struct EventId<'a> {
     shard: &'a str,
-    sequence: &'a SequenceNumber,
+    record: &'a Record,
+}
+
+impl<'a> EventId<'a> {
+    pub(crate) fn new(shard: &'a str, record: &'a Record) -> Self {
+        Self { shard, record }
+    }
+
+    /// The number that distinguishes a user record's id from its aggregate's, if it needs one.
+    pub(super) fn suffix(record: &Record) -> Option<u64> {
+        record.sub_sequence.filter(|index| *index > 0)
+    }
+}
+
+impl fmt::Display for EventId<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.shard, self.record.sequence)?;
+        Self::suffix(self.record).map_or(Ok(()), |index| write!(f, ":{index}"))
+    }
 }
 
 impl Serialize for EventId<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&format_args!("{}:{}", self.shard, self.sequence))
+        serializer.collect_str(self)
     }
 }

@@ -5,6 +5,7 @@
 
 use serde_json::{to_string, to_writer};
 
+use super::event::EventId;
 use crate::record::Record;
 
 /// Holds the parts that all entries of a shard have in common, as JSON.
@@ -58,6 +59,10 @@ impl EntryWriter {
         to_writer(&mut *out, &record.arrived_at.map(super::event::epoch_seconds))?;
         out.extend_from_slice(self.middle.as_bytes());
         out.extend_from_slice(sequence);
+        if let Some(index) = EventId::suffix(record) {
+            out.push(b':');
+            to_writer(&mut *out, &index)?;
+        }
         out.extend_from_slice(self.end.as_bytes());
         Ok(())
     }
@@ -81,7 +86,7 @@ mod tests {
             let (shard, stream, identity) = (text(&mut rng), text(&mut rng), text(&mut rng));
             let record = Record {
                 sequence: rng.u64(..).into(),
-                sub_sequence: rng.bool().then(|| rng.u64(..)),
+                sub_sequence: rng.bool().then(|| rng.u64(..) >> rng.u32(..64)),
                 partition_key: rng.bool().then(|| text(&mut rng)),
                 data: (0..rng.usize(..200)).map(|_| rng.u8(..)).collect(),
                 arrived_at: rng.bool().then(|| Timestamp::from_millis(rng.i64(0..1 << 42))),

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::destination::FunctionReply;
 use crate::record::Record;
 use crate::stream::StreamName;
+use crate::sync::lock;
 
 /// Records of one shard, in order. Cheap to clone; derefs to a slice of [`Record`].
 #[derive(Clone)]
@@ -32,25 +33,26 @@ struct HandlerProgress {
     reply: Mutex<Option<FunctionReply>>,
 }
 
-/// What a batch is made of.
+/// The contents of a [`Batch`]. To make a batch for a test, prefer [`Batch::of`], which has defaults for all but the
+/// records.
 #[derive(Clone, Debug)]
-pub(crate) struct BatchParts {
+pub struct BatchParts {
     /// The records, in order.
-    pub(crate) records: Vec<Record>,
-    /// The stream that they came from.
-    pub(crate) stream: StreamName,
-    /// The stream's ARN.
-    pub(crate) stream_arn: Arc<str>,
-    /// The shard that they came from.
-    pub(crate) shard: Arc<str>,
-    /// The invocation that reads them.
-    pub(crate) invocation: Arc<str>,
-    /// How far behind the tip the page ended that they came on, in milliseconds; `None`: unknown.
-    pub(crate) behind_ms: Option<u64>,
-    /// When running handlers are cancelled; `None`: never.
-    pub(crate) deadline: Option<Instant>,
-    /// Cancelled when the handler's work is no longer wanted: its future is dropped then.
-    pub(crate) cancelled: CancellationToken,
+    pub records: Vec<Record>,
+    /// See [`Batch::stream`].
+    pub stream: StreamName,
+    /// See [`Batch::stream_arn`].
+    pub stream_arn: Arc<str>,
+    /// See [`Batch::shard`].
+    pub shard: Arc<str>,
+    /// See [`Batch::invocation`].
+    pub invocation: Arc<str>,
+    /// See [`Batch::behind_ms`].
+    pub behind_ms: Option<u64>,
+    /// When running handlers are cancelled; `None` if the run has no deadline.
+    pub deadline: Option<Instant>,
+    /// See [`Batch::cancelled`].
+    pub cancelled: CancellationToken,
 }
 
 impl From<BatchParts> for Batch {
@@ -125,17 +127,17 @@ impl Batch {
 
     /// The handler begins with what is not done.
     pub(crate) fn begins(&self) {
-        *locked(&self.progress.at_work) = Some(Instant::now());
+        *lock(&self.progress.at_work) = Some(Instant::now());
     }
 
     /// The handler waits for its turn, and has begun nothing of what is not done.
     pub(crate) fn waits(&self) {
-        *locked(&self.progress.at_work) = None;
+        *lock(&self.progress.at_work) = None;
     }
 
     /// How long the handler has been at work on what is not done.
     pub(crate) fn at_work(&self) -> Duration {
-        locked(&self.progress.at_work).map_or(Duration::ZERO, |since| since.elapsed())
+        lock(&self.progress.at_work).map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// How many of the first records [`Batch::done_to`] has named.
@@ -145,18 +147,13 @@ impl Batch {
 
     /// What the function last said that the records are handed to; `None`: its reply is not there.
     pub(crate) fn replied(&self, reply: Option<FunctionReply>) {
-        *locked(&self.progress.reply) = reply;
+        *lock(&self.progress.reply) = reply;
     }
 
     /// What [`Batch::replied`] has last told.
     pub(crate) fn reply(&self) -> Option<FunctionReply> {
-        locked(&self.progress.reply).clone()
+        lock(&self.progress.reply).clone()
     }
-}
-
-fn locked<T>(progress: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics while it holds the lock.
-    progress.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<'a> IntoIterator for &'a Batch {

@@ -2,7 +2,7 @@
 
 use std::any::type_name;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, UNIX_EPOCH};
 
 use aws_lambda_events::kinesis::{KinesisEvent, KinesisEventRecord};
@@ -12,9 +12,10 @@ use uuid::Uuid;
 
 use super::meaning::shown_in;
 use super::reply::ReplyReader;
-use super::{Batch, FailureKind, Handled, Handler, HandlerError};
-use crate::esm::{PAYLOAD_LIMIT, size_of};
+use super::{Batch, FailureKind, Handled, Handler, HandlerError, WITHHELD};
+use crate::esm::{EventId, PAYLOAD_LIMIT, size_of};
 use crate::record::Record;
+use crate::sync::lock;
 use crate::time::{Clock, SystemClock, Timestamp};
 
 /// How far ahead the deadline lies in a run that has none: as with a function's time-out of 15 minutes.
@@ -25,14 +26,25 @@ static LAMBDA_CONTEXT: Mutex<Option<Context>> = Mutex::new(None);
 
 /// Notes the invocation that begins, so that handlers learn the function's ARN, configuration and trace id.
 pub(crate) fn set_lambda_context(context: &Context) {
-    *LAMBDA_CONTEXT.lock().unwrap_or_else(PoisonError::into_inner) = Some(context.clone());
+    *lock(&LAMBDA_CONTEXT) = Some(context.clone());
 }
 
 /// The handler that [`esm()`] returns.
 #[derive(Clone, Debug)]
 pub struct Esm<F> {
     function: F,
-    replies: Arc<ReplyReader>,
+    replies: ReplyReader,
+}
+
+impl<F> Esm<F> {
+    /// Sets whether `batchItemFailures` in a reply is read, like the ESM's `ReportBatchItemFailures`. If `false`, every
+    /// call that returns `Ok` succeeds. The default is `LEASEHOLD_REPORT_BATCH_ITEM_FAILURES`, or `true` if that is
+    /// not set.
+    #[must_use]
+    pub fn report_batch_item_failures(mut self, report: bool) -> Self {
+        self.replies.ignores_failures = !report;
+        self
+    }
 }
 
 /// Creates a handler from a function written for Lambda's Kinesis event source mapping (ESM), with version 1 of
@@ -75,7 +87,8 @@ where
     R: Serialize,
     E: Into<Diagnostic> + fmt::Debug,
 {
-    Esm { function, replies: Arc::default() }
+    Esm { function, replies: ReplyReader::default() }
+        .report_batch_item_failures(crate::config::reports_batch_item_failures())
 }
 
 impl<F, Fut, R, E> Handler for Esm<F>
@@ -132,7 +145,7 @@ fn event(batch: &Batch, records: &[Record]) -> KinesisEvent {
 fn entry(batch: &Batch, record: &Record) -> KinesisEventRecord {
     let mut entry = KinesisEventRecord::default();
     entry.aws_region = Some(batch.stream_arn().split(':').nth(3).unwrap_or_default().to_owned());
-    entry.event_id = Some(format!("{}:{}", batch.shard(), record.sequence));
+    entry.event_id = Some(EventId::new(batch.shard(), record).to_string());
     entry.event_name = Some("aws:kinesis:record".to_owned());
     entry.event_source = Some("aws:kinesis".to_owned());
     entry.event_source_arn = Some(batch.stream_arn().to_owned());
@@ -148,7 +161,7 @@ fn entry(batch: &Batch, record: &Record) -> KinesisEventRecord {
 }
 
 fn context(batch: &Batch, now: Timestamp) -> Context {
-    let invocation = LAMBDA_CONTEXT.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let invocation = lock(&LAMBDA_CONTEXT).clone();
     let mut context = invocation.unwrap_or_default();
     context.request_id = Uuid::new_v4().to_string();
     context.deadline = epoch_ms(now + batch.time_left().unwrap_or(WITHOUT_DEADLINE));
@@ -166,7 +179,8 @@ fn reply(
 ) -> Result<Vec<u8>, HandlerError> {
     let reply = result.map_err(|error| {
         let kind = shown_in(&format_args!("{error:?}")).unwrap_or(FailureKind::Failed);
-        HandlerError::of(error.into().error_message, kind)
+        let Diagnostic { error_type, error_message } = error.into();
+        HandlerError::of(error_message, kind).with_summary(format!("{error_type} {WITHHELD}"))
     })?;
     serde_json::to_vec(&reply).map_err(|error| {
         HandlerError::new(format!("the handler's reply cannot be written as JSON: {error}"))

@@ -124,9 +124,9 @@ impl Jsonl {
             }
             if was_abandoned && self.is_abandoned.load(Ordering::Relaxed) {
                 return Err(HandlerError::unavailable(format!(
-                    "an earlier write to {} has not ended: see whether its reader or its file system hangs",
+                    "an earlier write to {} has not finished: check whether its reader or its file system is stuck",
                     self.output
-                )));
+                )).payload_free());
             }
         }
     }
@@ -152,16 +152,17 @@ impl Handler for Jsonl {
             let mut abandon = AbandonOnDrop(Some(&self.is_abandoned));
             let written = (&mut writing).await;
             abandon.0.take();
-            let (back, appended) = written
-                .map_err(|error| HandlerError::new(format!("writing broke off: {error}")))?;
+            let (back, appended) = written.map_err(|error| {
+                HandlerError::new(format!("the task that writes JSON lines ended early: {error}"))
+            })?;
             match appended? {
                 Appended::All => return Ok(Handled::All),
                 Appended::NotNow if Instant::now() >= until => {
                     return Err(HandlerError::throttled(format!(
-                        "{} is locked by another process for more than {} s: see whether that hangs",
+                        "{} is locked by another process for more than {} s: check whether that process is stuck",
                         self.output,
                         LONGEST_WAIT.as_secs()
-                    )));
+                    )).payload_free());
                 }
                 Appended::NotNow => sink = back,
             }

@@ -6,8 +6,8 @@ pub(crate) mod name;
 mod refusal;
 mod request;
 mod sent;
+mod trace;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aws_sdk_lambda::Client;
@@ -24,6 +24,7 @@ use self::name::FunctionName;
 use self::refusal::Refusal;
 use self::request::{REQUEST_LIMIT, fitting, next_request};
 use self::sent::SendWatch;
+use self::trace::WithoutReaderTrace;
 use super::reply::ReplyReader;
 use super::{Batch, Handled, Handler, HandlerError};
 use crate::aws::{Keys, SdkFailure, no_retries, timeouts};
@@ -71,8 +72,11 @@ pub struct LambdaTargetOptions {
 /// **The reply** is interpreted as by the ESM with `ReportBatchItemFailures`:
 /// `{"batchItemFailures":[{"itemIdentifier":"SEQUENCE"}]}` names the failed records. If that key is missing, `null` or
 /// an empty list, all records are done, whatever else the reply contains. An identifier that is empty, missing or not
-/// in the request fails the whole request. The key is case-sensitive, as in the ESM: with different capitalisation all
-/// records are done, and a warning is logged once per run.
+/// in the request fails the whole request, and so does a reply that contains the key but is not valid JSON. The key is
+/// case-sensitive, as in the ESM: with different capitalisation all records are done, and a warning is logged once per
+/// run. See also [`LambdaTarget::report_batch_item_failures`].
+///
+/// **X-Ray**: the trace of the invocation that reads the stream is not passed on, so Lambda samples each call separately.
 ///
 /// **An attempt** is a call that the function may have worked on: a function error, an invalid reply, a timeout, or a
 /// connection lost after the request was sent. A call that Lambda rejects for any reason, or that is never sent, is not
@@ -94,7 +98,7 @@ pub struct LambdaTarget {
     keys: Keys,
     function: String,
     options: LambdaTargetOptions,
-    replies: Arc<ReplyReader>,
+    replies: ReplyReader,
 }
 
 impl LambdaTarget {
@@ -110,6 +114,7 @@ impl LambdaTarget {
             .config()
             .to_builder()
             .identity_cache(keys.clone())
+            .interceptor(WithoutReaderTrace)
             .retry_config(no_retries())
             .timeout_config(timeouts(longest))
             // A connection is quiet for as long as the function works.
@@ -118,7 +123,15 @@ impl LambdaTarget {
             config = config.region(Region::new(region.to_owned()));
         }
         let client = Client::from_conf(config.build());
-        Self { client, keys, function, options, replies: Arc::default() }
+        Self { client, keys, function, options, replies: ReplyReader::default() }
+    }
+
+    /// Sets whether `batchItemFailures` in a reply is read, like the ESM's `ReportBatchItemFailures`; `true` by default.
+    /// If `false`, every call without a function error succeeds, whatever it returns.
+    #[must_use]
+    pub fn report_batch_item_failures(mut self, report: bool) -> Self {
+        self.replies.ignores_failures = !report;
+        self
     }
 
     /// Whether a call may be started with this much time left.

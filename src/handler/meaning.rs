@@ -6,13 +6,13 @@
 //! else it is known that it can be shown, to a user and to a programmer: whoever wraps an error shows it in one
 //! way or the other, and a [`HandlerError`] that is being shown says so.
 
-use std::any::Any;
+use std::any::{Any, type_name};
 use std::cell::Cell;
 use std::error::Error;
 use std::fmt::{self, Display, Write};
 use std::sync::Arc;
 
-use super::{FailureKind, HandlerError};
+use super::{FailureKind, HandlerError, WITHHELD};
 
 /// Makes a handler's error of any: its text is that of the whole, as far as that is kept.
 fn handler_error<E: Display + fmt::Debug + 'static>(error: &E) -> HandlerError {
@@ -20,6 +20,7 @@ fn handler_error<E: Display + fmt::Debug + 'static>(error: &E) -> HandlerError {
     let in_sources = boxed(any).and_then(in_sources);
     let kind = in_sources.or_else(|| shown_in(error)).unwrap_or(FailureKind::Failed);
     HandlerError::of(error.to_string(), kind)
+        .with_summary(format!("{} {WITHHELD}", type_name::<E>()))
 }
 
 /// The error in a box of one of the usual kinds.
@@ -90,10 +91,19 @@ pub(super) fn shown_in<E: Display + fmt::Debug>(error: &E) -> Option<FailureKind
 }
 
 /// What is in a [`HandlerError`], as an error among others.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Eq)]
 pub(super) struct Passed {
     pub(super) text: String,
     pub(super) kind: FailureKind,
+    /// The message without anything that could quote a payload: see [`HandlerError::type_only`].
+    pub(super) summary: Option<Box<str>>,
+}
+
+/// Ignores the summary, so that an error converted by `?` equals one created from its text.
+impl PartialEq for Passed {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.text, self.kind) == (&other.text, other.kind)
+    }
 }
 
 impl Passed {
@@ -108,7 +118,7 @@ impl Passed {
 impl fmt::Debug for Passed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.show();
-        let Self { text, kind } = self;
+        let Self { text, kind, .. } = self;
         f.debug_struct("HandlerError").field("text", text).field("kind", kind).finish()
     }
 }
@@ -307,6 +317,23 @@ mod tests {
         for error in [whole.handle(batch([plain(1)])).await, single.handle(batch([plain(1)])).await]
         {
             assert_eq!(error.unwrap_err().kind(), FailureKind::NotTried);
+        }
+    }
+
+    #[test]
+    fn type_only_keeps_the_kind_and_the_type_but_no_message() {
+        for (error, kept) in [
+            (HandlerError::new("secret"), "the handler failed"),
+            (HandlerError::throttled("secret"), "throttled or unavailable"),
+            (HandlerError::too_large("secret"), "can never be handled"),
+            (failed(std::io::Error::other("secret")), "std::io::error::Error"),
+            (failed(Wrapped(HandlerError::throttled("secret").into())), "Wrapped"),
+        ] {
+            let redacted = error.clone().type_only();
+            assert_eq!(redacted.kind(), error.kind());
+            assert!(redacted.text().contains(kept), "{redacted:?}");
+            assert!(!format!("{redacted:?}").contains("secret"), "{redacted:?}");
+            assert_eq!(redacted.clone().type_only(), redacted);
         }
     }
 }

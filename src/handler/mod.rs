@@ -17,14 +17,13 @@ mod jsonl;
 mod lambda;
 mod meaning;
 #[cfg(any(feature = "lambda-target", feature = "esm"))]
-mod reply;
+pub(crate) mod reply;
 #[cfg(test)]
 pub(crate) mod testing;
 
 pub use any::AnyHandler;
 pub(crate) use any::ErasedHandler;
-pub use batch::Batch;
-pub(crate) use batch::BatchParts;
+pub use batch::{Batch, BatchParts};
 pub use builder::BatchBuilder;
 pub use count::Count;
 pub use each::{Each, each};
@@ -91,12 +90,16 @@ pub(crate) enum FailureKind {
     Hopeless(GivenUp),
 }
 
+/// Stands in for the text that [`HandlerError::type_only`] drops.
+const WITHHELD: &str = "(message withheld)";
+
 impl HandlerError {
     fn of(text: impl Into<String>, kind: FailureKind) -> Self {
-        Self(Passed { text: cut(text, ONE_ERROR), kind })
+        Self(Passed { text: cut(text, ONE_ERROR), kind, summary: None })
     }
 
-    /// Creates an error. The text is truncated to 2 KiB. It is logged, so it must not contain payloads.
+    /// Creates an error. The text is truncated to 2 KiB. It appears in logs and lease rows, so keep sensitive data out
+    /// of it.
     pub fn new(text: impl Into<String>) -> Self {
         Self::of(text, FailureKind::Failed)
     }
@@ -134,6 +137,31 @@ impl HandlerError {
 
     pub(crate) fn kind(&self) -> FailureKind {
         self.0.kind
+    }
+
+    /// Sets the message that [`Self::type_only`] keeps. It must not be able to quote a payload.
+    pub(crate) fn with_summary(self, summary: impl Into<String>) -> Self {
+        Self(Passed { summary: Some(cut(summary, ONE_ERROR).into()), ..self.0 })
+    }
+
+    /// Declares that the message is this crate's own and cannot quote a payload, so that [`Self::type_only`] keeps it.
+    pub(crate) fn payload_free(self) -> Self {
+        let text = self.0.text.clone();
+        self.with_summary(text)
+    }
+
+    /// Drops all text that could quote a payload. The kind of failure stays, and so does the error's type if it is
+    /// known: a Lambda function's `errorType`, or the Rust type that `?` converted.
+    #[cfg_attr(not(test), allow(dead_code, reason = "no setting enables it yet"))]
+    pub(crate) fn type_only(self) -> Self {
+        let what = match self.0.kind {
+            FailureKind::Failed | FailureKind::Partly => "the handler failed",
+            FailureKind::NotTried => "a dependency of the handler is throttled or unavailable",
+            FailureKind::TooMany => "the batch is too large for the handler",
+            FailureKind::Hopeless(_) => "the record can never be handled",
+        };
+        let text = self.0.summary.map_or_else(|| format!("{what} {WITHHELD}"), String::from);
+        Self::of(text, self.0.kind).payload_free()
     }
 }
 

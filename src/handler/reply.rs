@@ -7,26 +7,28 @@ mod once;
 
 use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use self::once::OncePerRun;
 use super::{Batch, HandlerError};
 use crate::json;
 use crate::record::{Record, SequenceNumber};
 
-/// Why a reply fails all that was sent. No text of the function's own is in it.
+/// Why a reply is invalid, which fails the whole request. The messages never quote the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-enum Unclear {
-    /// It is no JSON.
-    #[error("is no JSON: return null, or {{\"batchItemFailures\":[…]}}")]
+enum InvalidReply {
+    #[error(
+        "contains batchItemFailures but is not valid JSON: remove values such as NaN, or return only \
+         {{\"batchItemFailures\":[…]}}"
+    )]
     NotJson,
-    /// `batchItemFailures` is something else.
-    #[error("has batchItemFailures that are no list")]
+    #[error("has a batchItemFailures that is not a list")]
     NotAList,
-    /// An identifier is absent, or is no text, or is empty.
-    #[error("has a batchItemFailures entry without an itemIdentifier (a sequence number, as text)")]
+    #[error(
+        "has a batchItemFailures entry without an itemIdentifier (a sequence number, as a string)"
+    )]
     NoIdentifier,
-    /// An identifier is of no record that was sent.
-    #[error("has an itemIdentifier that is the sequence number of no record in the request")]
+    #[error("has an itemIdentifier that is not the sequence number of a record in the request")]
     UnknownIdentifier,
 }
 
@@ -37,31 +39,49 @@ const IDENTIFIER: &str = "itemIdentifier";
 /// So many characters of an identifier are looked at: no sequence number has more than 129.
 const LONGEST: usize = 200;
 
-/// Reads the replies of one function.
-#[derive(Debug, Default)]
-pub(super) struct ReplyReader {
-    odd_keys: OncePerRun,
+/// Reads the replies of one function. Clones warn once per run between them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReplyReader {
+    /// Whether `ReportBatchItemFailures` is off.
+    pub(crate) ignores_failures: bool,
+    warned: Arc<OncePerRun>,
 }
 
 impl ReplyReader {
-    /// The records that failed, of those of `batch` that `function` was `sent`; none: all of these are done.
-    pub(super) fn failed(
+    /// The records that `function` reports as failed, among those of `batch` that it was `sent`. If there are none,
+    /// all are done.
+    pub(crate) fn failed(
         &self,
         function: &str,
         batch: &Batch,
         sent: &[Record],
         reply: &[u8],
     ) -> Result<Vec<SequenceNumber>, HandlerError> {
-        let BatchResponse { failed, odd_key } = BatchResponse::read(reply, sent).map_err(|problem| {
-            HandlerError::new(format!(
-                "all that was sent counts as failed: the reply of the function {function} {problem}"
-            ))
+        let response = BatchResponse::read(reply, sent);
+        if self.ignores_failures {
+            let has_failures = response.is_ok_and(|response| !response.failed.is_empty());
+            if has_failures && self.warned.is_first(batch.invocation()) {
+                tracing::warn!(
+                    event = "batch_item_failures_ignored",
+                    stream = %batch.stream(), shard = %batch.shard(), function,
+                    "the function reported failed records, but they count as done; set \
+                     LEASEHOLD_REPORT_BATCH_ITEM_FAILURES=true to retry them"
+                );
+            }
+            return Ok(Vec::new());
+        }
+        let BatchResponse { failed, odd_key } = response.map_err(|problem| {
+            let text = format!(
+                "the whole request counts as failed: the reply of the function {function} {problem}"
+            );
+            HandlerError::new(text).payload_free()
         })?;
-        if let Some(key) = odd_key.filter(|_| self.odd_keys.is_first(batch.invocation())) {
+        if let Some(key) = odd_key.filter(|_| self.warned.is_first(batch.invocation())) {
             tracing::warn!(
+                event = "batch_item_failures_misspelled",
                 stream = %batch.stream(), shard = %batch.shard(), function, key,
-                "the function's reply has a key that differs from batchItemFailures only in case: as \
-                 with an event source mapping, all records count as done"
+                "the function's reply has a key that differs from batchItemFailures only in case, so all \
+                 records count as done, as with an event source mapping; correct the key"
             );
         }
         Ok(failed)
@@ -81,15 +101,17 @@ struct BatchResponse {
 impl BatchResponse {
     /// Reads the reply to a request with the records `sent`.
     ///
-    /// A reply without `batchItemFailures` is a success whatever it is, since functions that know
-    /// nothing of partial failure return all sorts of things: a text, a count, the event. Nothing else of
-    /// it is looked at, as long as it is JSON.
-    fn read(reply: &[u8], sent: &[Record]) -> Result<Self, Unclear> {
-        if reply.trim_ascii().is_empty() {
-            return Ok(Self::default());
-        }
-        let Some(failures) = json::member(reply, FAILURES).map_err(|_| Unclear::NotJson)? else {
-            return Ok(Self { odd_key: json::name_like(reply, FAILURES), ..Self::default() });
+    /// A reply without `batchItemFailures` is a success even if it is not JSON, because functions that do not report
+    /// partial failures return all sorts of things. Python's runtime, for example, writes `NaN` and raw bytes.
+    fn read(reply: &[u8], sent: &[Record]) -> Result<Self, InvalidReply> {
+        let failures = match json::member(reply, FAILURES) {
+            Ok(Some(failures)) => failures,
+            Err(_) if reply.windows(FAILURES.len()).any(|part| part == FAILURES.as_bytes()) => {
+                return Err(InvalidReply::NotJson);
+            }
+            Ok(None) | Err(_) => {
+                return Ok(Self { odd_key: json::name_like(reply, FAILURES), ..Self::default() });
+            }
         };
         if failures == b"null" {
             return Ok(Self::default());
@@ -100,10 +122,11 @@ impl BatchResponse {
         });
         let mut seen = HashSet::new();
         let mut failed = Vec::new();
-        for failure in json::elements(failures).ok_or(Unclear::NotAList)? {
-            let failure = failure.map_err(|_| Unclear::NotJson)?;
+        for failure in json::elements(failures).ok_or(InvalidReply::NotAList)? {
+            let failure = failure.map_err(|_| InvalidReply::NotJson)?;
             let identifier = identifier(failure)?;
-            let sequence = *known.get(identifier.as_str()).ok_or(Unclear::UnknownIdentifier)?;
+            let sequence =
+                *known.get(identifier.as_str()).ok_or(InvalidReply::UnknownIdentifier)?;
             if seen.insert(sequence) {
                 failed.push(sequence.clone());
             }
@@ -113,13 +136,13 @@ impl BatchResponse {
 }
 
 /// The sequence number that an entry names.
-fn identifier(failure: &[u8]) -> Result<String, Unclear> {
-    let found = json::member(failure, IDENTIFIER).map_err(|_| Unclear::NotJson)?;
-    let text = found.and_then(json::text).ok_or(Unclear::NoIdentifier)?;
+fn identifier(failure: &[u8]) -> Result<String, InvalidReply> {
+    let found = json::member(failure, IDENTIFIER).map_err(|_| InvalidReply::NotJson)?;
+    let text = found.and_then(json::text).ok_or(InvalidReply::NoIdentifier)?;
     // Half a surrogate pair is in no sequence number.
-    let text = text.text().ok_or(Unclear::UnknownIdentifier)?;
+    let text = text.text().ok_or(InvalidReply::UnknownIdentifier)?;
     let text: String = text.chars().take(LONGEST).collect();
-    if text.is_empty() { Err(Unclear::NoIdentifier) } else { Ok(text) }
+    if text.is_empty() { Err(InvalidReply::NoIdentifier) } else { Ok(text) }
 }
 
 #[cfg(test)]
@@ -127,7 +150,7 @@ mod tests {
     use super::*;
     use crate::handler::testing::plain;
 
-    fn read(reply: &str) -> Result<Vec<String>, Unclear> {
+    fn read(reply: &str) -> Result<Vec<String>, InvalidReply> {
         let sent = [plain(1), plain(2), plain(3)];
         let BatchResponse { failed, odd_key } = BatchResponse::read(reply.as_bytes(), &sent)?;
         assert_eq!(odd_key, None, "{reply}");
@@ -145,6 +168,8 @@ mod tests {
             r#"{"batchItemFailures":[]}"#,
             r#""Successfully processed 3 records.""#,
             "3",
+            "OK",
+            r#"{"mean": NaN}"#,
             "true",
             r#"["batchItemFailures"]"#,
             "\u{feff}{\"batchItemFailures\":[]}",
@@ -168,7 +193,7 @@ mod tests {
             );
             assert_eq!(read(&one), Ok(vec!["2".to_owned()]), "{}", &one[..40]);
             let broken = format!(r#"{{"batchItemFailures":[],"event":{other}"#);
-            assert_eq!(read(&broken), Err(Unclear::NotJson), "{}", &broken[..40]);
+            assert_eq!(read(&broken), Err(InvalidReply::NotJson), "{}", &broken[..40]);
         }
     }
 
@@ -203,20 +228,23 @@ mod tests {
     #[test]
     fn what_is_unclear_fails_everything() {
         for (reply, problem) in [
-            ("OK", Unclear::NotJson),
-            ("{\"batchItemFailures\":[", Unclear::NotJson),
-            (r#"{"batchItemFailures":"2"}"#, Unclear::NotAList),
-            (r#"{"batchItemFailures":{"itemIdentifier":"2"}}"#, Unclear::NotAList),
-            (r#"{"batchItemFailures":[{"itemIdentifier":""}]}"#, Unclear::NoIdentifier),
-            (r#"{"batchItemFailures":[{"itemIdentifier":null}]}"#, Unclear::NoIdentifier),
-            (r#"{"batchItemFailures":[{"itemIdentifier":2}]}"#, Unclear::NoIdentifier),
-            (r#"{"batchItemFailures":[{"sequenceNumber":"2"}]}"#, Unclear::NoIdentifier),
-            (r#"{"batchItemFailures":["2"]}"#, Unclear::NoIdentifier),
-            (r#"{"batchItemFailures":[{"itemIdentifier":"4"}]}"#, Unclear::UnknownIdentifier),
-            (r#"{"batchItemFailures":[{"itemIdentifier":"\ud83d"}]}"#, Unclear::UnknownIdentifier),
+            (r#"{"mean":NaN,"batchItemFailures":[{"itemIdentifier":"2"}]}"#, InvalidReply::NotJson),
+            ("{\"batchItemFailures\":[", InvalidReply::NotJson),
+            (r#"{"batchItemFailures":"2"}"#, InvalidReply::NotAList),
+            (r#"{"batchItemFailures":{"itemIdentifier":"2"}}"#, InvalidReply::NotAList),
+            (r#"{"batchItemFailures":[{"itemIdentifier":""}]}"#, InvalidReply::NoIdentifier),
+            (r#"{"batchItemFailures":[{"itemIdentifier":null}]}"#, InvalidReply::NoIdentifier),
+            (r#"{"batchItemFailures":[{"itemIdentifier":2}]}"#, InvalidReply::NoIdentifier),
+            (r#"{"batchItemFailures":[{"sequenceNumber":"2"}]}"#, InvalidReply::NoIdentifier),
+            (r#"{"batchItemFailures":["2"]}"#, InvalidReply::NoIdentifier),
+            (r#"{"batchItemFailures":[{"itemIdentifier":"4"}]}"#, InvalidReply::UnknownIdentifier),
+            (
+                r#"{"batchItemFailures":[{"itemIdentifier":"\ud83d"}]}"#,
+                InvalidReply::UnknownIdentifier,
+            ),
             (
                 r#"{"batchItemFailures":[{"itemIdentifier":"2"},{"itemIdentifier":"4"}]}"#,
-                Unclear::UnknownIdentifier,
+                InvalidReply::UnknownIdentifier,
             ),
         ] {
             assert_eq!(read(reply), Err(problem), "{reply}");

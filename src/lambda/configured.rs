@@ -5,9 +5,9 @@ use std::future::ready;
 use super::{Function, serve_function};
 use crate::broker::handlers::runtime_with_one_thread;
 use crate::config::FunctionConfig;
-use crate::engine::capacity::MB_PER_VCPU;
 use crate::environment::Environment;
 use crate::error::Error;
+use crate::vcpu::MB_PER_VCPU;
 
 /// Serves the ready-made function, whose handler is set by `LEASEHOLD_HANDLER`: see [`FunctionConfig`]. Returns under
 /// the same conditions as [`run`](super::run).
@@ -19,7 +19,9 @@ pub async fn run_configured() -> Result<(), Error> {
         let FunctionConfig { config, handler, target_timeout } = function;
         let is_small = config.function_mb.is_some_and(|memory_mb| memory_mb <= MB_PER_VCPU);
         let broker = move |env: &Environment| {
-            let broker = env.broker(handler.build(target_timeout, env.aws_for_handlers()))?;
+            let reports = env.config().reports_batch_item_failures;
+            let broker =
+                env.broker(handler.build_with(target_timeout, reports, env.aws_for_handlers()))?;
             Ok(if is_small { broker.handlers_on(runtime_with_one_thread()) } else { broker })
         };
         Function::new(config, move |env| ready(broker(&env)))

@@ -14,6 +14,12 @@ use crate::time::Timestamp;
 /// managed instances); this leaves room for what comes.
 const FURTHEST: Duration = Duration::from_secs(24 * 3600);
 
+/// The largest event: Lambda's own limit for a synchronous invocation.
+const MAX_EVENT_BYTES: usize = 6 * 1024 * 1024;
+
+/// The largest value of a key that is read. Parsed, a value can take many times its size.
+const MAX_VALUE_BYTES: usize = 64 * 1024;
+
 /// The keys of the event that narrow a run (§plausible-deadline). Others are ignored: a schedule's tick has
 /// some of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,34 +31,30 @@ pub(super) struct Narrowed {
 }
 
 impl Narrowed {
-    /// Reads the event: any JSON will do that brings no records. Only the keys that narrow a run are looked
-    /// at, whatever else is in it.
+    /// Reads the keys that narrow a run. Any JSON without records is a valid event, even if it was encoded twice.
     ///
     /// # Errors
-    /// Names each key that has the wrong type. `null` is the same as absent.
+    /// If the event is too large, carries records, or has keys of the wrong type. `null` is the same as absent.
     pub(super) fn from_event(event: &str) -> Result<Self, String> {
+        if event.len() > MAX_EVENT_BYTES {
+            return Err(format!(
+                "the event has {} bytes, and the limit is {MAX_EVENT_BYTES}: send a smaller one, such as {{}}",
+                event.len()
+            ));
+        }
+        let decoded = serde_json::from_str::<String>(event);
+        let event = decoded.as_deref().unwrap_or(event);
         if brings_records(event) {
             return Err(RECORDS_REFUSED.to_owned());
         }
-        let mut problems = Vec::new();
+        let mut keys = EventKeys { event, problems: Vec::new() };
         let narrowed = Self {
-            run: read(
-                event,
-                "run_ms",
-                "a number of milliseconds of at least 1",
-                millis,
-                &mut problems,
-            ),
-            stop_when_caught_up: read(
-                event,
-                "stop_when_caught_up",
-                "true or false",
-                Value::as_bool,
-                &mut problems,
-            ),
-            max_shards: read(event, "max_shards", "a number of at least 1", count, &mut problems),
-            streams: read(event, "streams", "a list of stream names or ARNs", names, &mut problems),
+            run: keys.read("run_ms", "a number of milliseconds of at least 1", millis),
+            stop_when_caught_up: keys.read("stop_when_caught_up", "true or false", Value::as_bool),
+            max_shards: keys.read("max_shards", "a number of at least 1", count),
+            streams: keys.read("streams", "a list of stream names or ARNs", names),
         };
+        let problems = keys.problems;
         if problems.is_empty() {
             Ok(narrowed)
         } else {
@@ -73,10 +75,10 @@ impl Narrowed {
 
 /// What whoever sends records is told. `lambda:NAME` with this function's own name sends them, and so does a
 /// trigger that was added to it.
-const RECORDS_REFUSED: &str = "the event brings records of a Kinesis stream: this function reads its streams \
-                               by itself, handles none that it is sent, and a success would lose them; name \
-                               the function that handles them in LEASEHOLD_HANDLER (lambda:NAME), and remove \
-                               this one's triggers but the schedule";
+const RECORDS_REFUSED: &str = "the event contains Kinesis records, which this function does not process: it reads \
+                               its streams itself; name the function that processes records in \
+                               LEASEHOLD_HANDLER (lambda:NAME), and remove all of this function's triggers \
+                               except the schedule";
 
 /// Whether the event is that of an event source mapping for Kinesis, which `lambda:` sends too, or has a batch
 /// in it that was given up.
@@ -102,23 +104,39 @@ fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
     std::str::from_utf8(value).ok()
 }
 
-fn read<T>(
-    event: &str,
-    key: &str,
-    wanted: &str,
-    convert: impl Fn(&Value) -> Option<T>,
-    problems: &mut Vec<String>,
-) -> Option<T> {
-    let value = member(event, key).filter(|value| *value != "null")?;
-    let converted = serde_json::from_str(value).ok().and_then(|value| convert(&value));
-    if converted.is_none() {
-        let mut given = value.to_owned();
-        if given.chars().count() > 40 {
-            given = given.chars().take(40).chain("…".chars()).collect();
+/// Reads an event's keys, and collects the problems with their values.
+struct EventKeys<'a> {
+    event: &'a str,
+    problems: Vec<String>,
+}
+
+impl EventKeys<'_> {
+    /// Reads `key`, or else its camel-case form. An invalid value under that form is only logged, because the key may
+    /// belong to whatever sent the event.
+    fn read<T>(&mut self, key: &str, wanted: &str, convert: fn(&Value) -> Option<T>) -> Option<T> {
+        let exact = member(self.event, key);
+        let value = exact.or_else(|| {
+            let joined = key.contains('_').then(|| key.replace('_', ""))?;
+            member(self.event, &json::name_like(self.event.as_bytes(), &joined)?)
+        });
+        let value = value.filter(|value| *value != "null")?;
+        let problem = if value.len() > MAX_VALUE_BYTES {
+            format!("{key:?} must be {wanted}, in at most {MAX_VALUE_BYTES} bytes")
+        } else if let Some(valid) = serde_json::from_str(value).ok().as_ref().and_then(convert) {
+            return Some(valid);
+        } else {
+            let given: String = value.chars().take(40).collect();
+            let more = if given.len() < value.len() { "…" } else { "" };
+            format!("{key:?} must be {wanted}, not {given}{more}")
+        };
+        match exact {
+            Some(_) => self.problems.push(problem),
+            None => {
+                tracing::warn!(event = "event_key_ignored", problem, "ignoring a key of the event")
+            }
         }
-        problems.push(format!("{key:?} must be {wanted}, not {given}"));
+        None
     }
-    converted
 }
 
 fn millis(value: &Value) -> Option<Duration> {
@@ -275,5 +293,36 @@ mod tests {
         let narrowed = left(soon, short);
         assert_eq!([narrowed.time, narrowed.usual], [1, 3].map(Duration::from_secs));
         assert_eq!(left(soon, Some(hour)).time, Duration::from_secs(3), "narrowed, never widened");
+    }
+
+    #[test]
+    fn camel_case_and_double_encoding_are_understood() {
+        let twice = json!(json!({"run_ms": 1000}).to_string());
+        for event in [
+            json!({"runMs": 1000}),
+            json!({"RunMs": 1000}),
+            json!({"runMs": 5, "run_ms": 1000}),
+            twice,
+        ] {
+            assert_eq!(read(&event).unwrap().run, Some(Duration::from_secs(1)), "{event}");
+        }
+        let narrowed = read(&json!({"maxShards": 2, "stopWhenCaughtUp": true})).unwrap();
+        assert_eq!(
+            (narrowed.max_shards, narrowed.stop_when_caught_up),
+            (NonZeroUsize::new(2), Some(true))
+        );
+        assert_eq!(read(&json!({"runMs": "soon", "Streams": 7})), Ok(Narrowed::default()));
+        let records = json!({"Records": [{"eventSource": "aws:kinesis"}]}).to_string();
+        assert_eq!(read(&json!(records)), Err(RECORDS_REFUSED.to_owned()));
+    }
+
+    #[test]
+    fn an_event_past_a_limit_is_refused() {
+        let padded = |bytes: usize| format!("{{}}{}", " ".repeat(bytes - 2));
+        assert_eq!(Narrowed::from_event(&padded(MAX_EVENT_BYTES)), Ok(Narrowed::default()));
+        let error = Narrowed::from_event(&padded(MAX_EVENT_BYTES + 1)).unwrap_err();
+        assert!(error.contains("the limit is 6291456"), "{error}");
+        let error = read(&json!({"streams": vec!["orders"; 10_000]})).unwrap_err();
+        assert!(error.contains("\"streams\"") && error.contains("at most 65536 bytes"), "{error}");
     }
 }

@@ -147,7 +147,8 @@ fn shortened(line: &[u8]) -> Vec<u8> {
         }
         if most == 0 {
             // Thousands of fields: nothing of ours, nor of anybody's whom we know.
-            return format!("{{\"message\":\"a line of {} bytes\"}}\n", line.len()).into_bytes();
+            return format!("{{\"message\":\"dropped a log line of {} bytes\"}}\n", line.len())
+                .into_bytes();
         }
         most /= 2;
     }

@@ -32,7 +32,7 @@ const LAST_WORD: Duration = Duration::from_secs(1);
 
 /// What is waited for, one after the other.
 const WAY_TO_AWS: &str = "the AWS SDK's region and credentials";
-const BROKER: &str = "the broker, which lambda::serve was given a function to make";
+const BROKER: &str = "the closure passed to lambda::serve";
 
 /// Makes the function's broker, once the SDK's configuration is there.
 type MakeBroker = dyn Fn(Environment) -> BoxFuture<'static, Result<Broker, Error>> + Send + Sync;
@@ -63,7 +63,7 @@ impl BrokerInit {
         let making = self.clone();
         let begun = async move {
             if let Err(error) = making.broker().await {
-                tracing::error!(%error);
+                tracing::error!(event = "init_failed", %error, "failed to initialise the function; each invocation will retry");
             }
         };
         // It goes on by itself.
@@ -79,8 +79,8 @@ impl BrokerInit {
     pub(super) fn timed_out(&self) -> InvocationError {
         let what = if self.env.initialized() { BROKER } else { WAY_TO_AWS };
         let text = format!(
-            "nothing was read, as the invocation has waited in vain for {what}: see what that waits for, or give \
-             the function a longer timeout; this process ends, and the next invocation begins in another"
+            "nothing was read, because the invocation timed out waiting for {what}: find out why that is slow, or \
+             raise the function's timeout; this process exits, and the next invocation starts a new one"
         );
         InvocationError::new("Timeout", text)
     }
@@ -94,12 +94,12 @@ impl BrokerInit {
         let found = self.env.get_or_try_init(|| Environment::of(self.config.clone()));
         let env = warn_if_slow(WAY_TO_AWS, found).await?.clone();
         let make = self.make.clone();
-        let making = catch_panic("what makes the broker", async move { make(env).await });
+        let making = catch_panic(BROKER, async move { make(env).await });
         // On a task of its own, as it may block its thread, and who tells of that needs the clock.
         let _awake = Awake::keep(Handle::current());
         let making = AbortOnDropHandle::new(tokio::spawn(making.in_current_span()));
         let made = warn_if_slow(BROKER, making).await;
-        let made = made.map_err(|error| Panicked::ended("what makes the broker", &error));
+        let made = made.map_err(|error| Panicked::ended(BROKER, &error));
         made.flatten().map_err(Error::other).flatten()
     }
 }
@@ -107,7 +107,10 @@ impl BrokerInit {
 /// Waits for `what`, and says so where that takes long.
 async fn warn_if_slow<T>(what: &str, coming: impl Future<Output = T>) -> T {
     let waits = successors(Some(LATE), |wait| Some(*wait * 2));
-    with_reminders(coming, waits, |_| tracing::warn!("still waiting for {what}")).await
+    with_reminders(coming, waits, |_| {
+        tracing::warn!(event = "init_slow", "initialisation is still waiting for {what}")
+    })
+    .await
 }
 
 #[cfg(test)]

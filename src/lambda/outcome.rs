@@ -51,7 +51,12 @@ impl From<Error> for InvocationError {
 
 impl From<InvocationError> for Diagnostic {
     fn from(failure: InvocationError) -> Self {
-        tracing::error!(kind = failure.kind, error = failure.text, "the invocation failed");
+        tracing::error!(
+            event = "invocation_failed",
+            kind = failure.kind,
+            error = failure.text,
+            "the invocation failed"
+        );
         Self { error_type: failure.kind.to_owned(), error_message: failure.text }
     }
 }
@@ -63,7 +68,7 @@ pub(super) fn report(
 ) -> Result<Value, InvocationError> {
     let json = serde_json::to_value(truncated(summary))
         .map_err(|error| InvocationError::new("Summary", error.to_string()))?;
-    tracing::info!(summary = %json, "the run is over");
+    tracing::info!(event = "run_ended", summary = %json, "the run is over");
     match failures {
         None => Ok(json),
         Some(text) => Err(InvocationError::new("Failed", text).with_summary(&json)),

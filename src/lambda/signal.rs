@@ -60,7 +60,11 @@ pub(super) async fn until_signal<E>(
         result = &mut serving => return result,
         signal = signals.next() => signal,
     };
-    tracing::info!(signal = signal.name, "told to end");
+    tracing::info!(
+        event = "shutdown_requested",
+        signal = signal.name,
+        "the process was told to end; releasing shards and shutting down"
+    );
     ending.stop.cancel();
     tokio::select! {
         biased;

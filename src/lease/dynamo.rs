@@ -10,7 +10,7 @@ mod expression;
 mod fault;
 mod offset;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -33,6 +33,7 @@ use super::load::load_edit;
 use super::{Attributes, Change, Condition, LeaseKey, LeaseStore, Row, StoreError, Update};
 use crate::aws::{DateSeen, DateWatch, Keys, SdkFailure, no_retries, region_text, timeouts};
 use crate::engine::capacity::Capacity;
+use crate::sync::lock;
 use crate::time::{Moment, SharedClock, SystemClock, Timestamp};
 
 /// The time that a call may take. One attempt each: whoever holds a lease tries again by itself.
@@ -252,11 +253,6 @@ fn watched(
     let with =
         |timeout| Client::from_conf(config.clone().timeout_config(timeouts(timeout)).build());
     TableClients { first: with(FIRST_CALL_TIMEOUT), usual: with(CALL_TIMEOUT) }
-}
-
-fn lock(offset: &Mutex<ServerOffset>) -> MutexGuard<'_, ServerOffset> {
-    // Nothing panics under the lock, and a bound that was not taken in would do no harm.
-    offset.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The wait before keys are asked for again, random so that many readers do not do it at once.

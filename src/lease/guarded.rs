@@ -1,6 +1,6 @@
 //! A store that never panics, in front of one that may.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -10,6 +10,7 @@ use super::Update;
 use super::{Attributes, Change, Condition, LeaseKey, LeaseStore, StoreError, StoreErrorKind};
 use crate::panics::{Panicked, catch_panic, catch_panic_sync};
 use crate::stream::StreamName;
+use crate::sync::lock;
 use crate::time::Timestamp;
 
 /// A clock that has not panicked for this long is one again. By then the work on the stream has ended, and may
@@ -53,11 +54,6 @@ impl Guarded {
     ) -> Result<T, StoreError> {
         catch_panic(self.name.as_str(), call).await.map_err(panicked).flatten()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics while it holds the lock.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn panicked(panicked: Panicked) -> StoreError {

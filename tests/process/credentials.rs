@@ -112,7 +112,7 @@ async fn what_is_wrong_with_credentials_is_named_down_to_the_cause() {
     let config = process(folder.path(), "echo no such user >&2; exit 3");
     let missing = || without_keys(&world).env("AWS_PROFILE", "nowhere");
     let line = refusal(missing()).await;
-    assert!(line.contains("the profile nowhere is not there"), "{line}");
+    assert!(line.contains("the profile nowhere does not exist"), "{line}");
     let line = refusal(missing().env("AWS_CONFIG_FILE", config.as_str())).await;
     assert!(line.contains("`nowhere` was not defined"), "{line}");
 

@@ -119,7 +119,7 @@ async fn a_deadline_of_0_or_in_1970_gives_way_to_the_configured_budget_and_says_
         read_in_short_runs(&function, invocation, records).await;
     }
     assert_unowned(&world).await;
-    assert_eq!(function.output().matches("LEASEHOLD_RUN_MS is used instead").count(), 1);
+    assert_eq!(function.output().matches("deadline_implausible").count(), 1);
 }
 
 #[tokio::test]

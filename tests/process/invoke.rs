@@ -88,9 +88,13 @@ async fn a_function_that_cannot_be_invoked_loses_nothing_and_fails_the_run() {
         (403, "NewException", &["lambda:InvokeFunction on arn:aws:lambda:", arn]),
         (404, "ResourceNotFoundException", &["there is no function billing:live"]),
         (429, "TooManyRequestsException", &["billing:live is throttled"]),
-        (502, "SubnetIPAddressLimitReachedException", &["billing:live", "as it stands"]),
-        (400, "NewException", &["billing:live", "as it stands"]),
-        (503, "NewException", &["billing:live", "just now"]),
+        (
+            502,
+            "SubnetIPAddressLimitReachedException",
+            &["billing:live", "cannot be started by Lambda"],
+        ),
+        (400, "NewException", &["billing:live", "cannot be started by Lambda"]),
+        (503, "NewException", &["billing:live", "temporarily unavailable"]),
     ] {
         scene.answer(move |_| Reply::refused(status, code, "told"));
         let error = run(&function, 2).await.unwrap_err();
@@ -143,7 +147,7 @@ async fn a_key_in_another_case_is_warned_of_once_a_run() {
         let summary = run(&function, 10).await.unwrap();
         assert_eq!(summary["records"], RECORDS, "all of them count as done");
         let output = function.output();
-        assert_eq!(output.matches("differs from batchItemFailures").count(), runs, "{output}");
+        assert_eq!(output.matches("batch_item_failures_misspelled").count(), runs, "{output}");
         assert!(scene.target.calls() as usize >= runs * RECORDS / 2);
         let mut producer = Producer::new(scene.world.kinesis.client(), STREAM).keys(3);
         producer.put(RECORDS as u64).await;
@@ -165,4 +169,44 @@ async fn aggregates_reach_a_function_whole_and_the_other_handlers_in_parts() {
         let function = scene.function(&scene.target.url(), &settings).await;
         assert_eq!(run(&function, 60).await.unwrap()["records"], RECORDS + records, "{setting:?}");
     }
+}
+
+#[tokio::test]
+async fn a_reply_that_is_not_json_is_a_success_unless_it_mentions_failures() {
+    let scene = Scene::new().await;
+    for (namespace, reply) in [("nan", r#"{"mean": NaN}"#), ("bytes", "OK")] {
+        scene.answer(move |_| Reply::raw(reply));
+        let settings = [("LEASEHOLD_NAMESPACE", namespace)];
+        let function = scene.function(&scene.target.url(), &settings).await;
+        assert_eq!(run(&function, 10).await.unwrap()["records"], RECORDS, "{reply}");
+    }
+    scene
+        .answer(|_| Reply::raw(r#"{"mean": NaN, "batchItemFailures": [{"itemIdentifier": "1"}]}"#));
+    let function = scene.function(&scene.target.url(), &DISCARDING[..2]).await;
+    let summary = run(&function, 10).await.unwrap();
+    assert_eq!((&summary["records"], &summary["given_up"]), (&json!(0), &json!(RECORDS)));
+}
+
+#[tokio::test]
+async fn without_report_batch_item_failures_a_reported_failure_is_done_and_warned_of() {
+    let scene = Scene::new().await;
+    let target = Target::start(|event| {
+        Reply::failed_items(&[event["Records"][0]["kinesis"]["sequenceNumber"].as_str().unwrap()])
+    })
+    .await;
+    let settings =
+        [("LEASEHOLD_REPORT_BATCH_ITEM_FAILURES", "false"), ("LEASEHOLD_BATCH_SIZE", "2")];
+    let function = scene.function(&target.url(), &settings).await;
+    assert_eq!(run(&function, 10).await.unwrap()["records"], RECORDS);
+    assert_eq!(function.output().matches("batch_item_failures_ignored").count(), 1);
+}
+
+#[tokio::test]
+async fn the_readers_trace_is_not_passed_to_the_target() {
+    let scene = Scene::new().await;
+    // The SDK adds the header only inside Lambda, which it detects by this variable.
+    let settings = [("AWS_LAMBDA_FUNCTION_NAME", "reader")];
+    let function = scene.function(&scene.target.url(), &settings).await;
+    assert_eq!(run(&function, 10).await.unwrap()["records"], RECORDS);
+    assert_eq!(scene.target.traced_calls(), 0);
 }

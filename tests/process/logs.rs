@@ -73,3 +73,43 @@ async fn a_log_of_fatal_errors_alone_tells_errors() {
     function.invoke(Invocation::default()).await.unwrap_err();
     assert!(function.output().contains("LEASEHOLD_STREAMS is missing"), "{}", function.output());
 }
+
+/// The function's log after two runs with these settings.
+async fn log_of_two_runs(settings: &[(&str, &str)]) -> Vec<Value> {
+    let world = crate::real::world(1).await;
+    let function = world
+        .function(BINARY, STREAM, TABLE)
+        .env("LEASEHOLD_HANDLER", "count")
+        .env("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true");
+    let function = function.envs(settings.iter().copied()).spawn().await;
+    for _ in 0..2 {
+        function.invoke(Invocation::default().within(secs(60))).await.expect("a run");
+    }
+    function.terminate();
+    function.wait().await;
+    function.stderr().lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
+#[tokio::test]
+async fn a_bucket_without_an_expected_owner_is_warned_of_once() {
+    for (owner, warnings) in [("", 1), ("123456789012", 0)] {
+        let settings =
+            [("LEASEHOLD_ON_FAILURE", "s3://failed"), ("LEASEHOLD_ON_FAILURE_BUCKET_OWNER", owner)];
+        let log = log_of_two_runs(&settings).await;
+        let count = |event: &str| log.iter().filter(|line| line["event"] == event).count();
+        assert_eq!((count("bucket_owner_not_set"), count("run_ended")), (warnings, 2), "{log:?}");
+    }
+}
+
+#[tokio::test]
+async fn lean_monitoring_logs_the_values_for_the_alarms_and_publishes_no_metric() {
+    let log = log_of_two_runs(&[("LEASEHOLD_MONITORING", "lean")]).await;
+    assert_eq!(log.iter().filter(|line| line["SuccessfulRuns"] == 1).count(), 2, "{log:?}");
+    assert!(log.iter().all(|line| line.get("_aws").is_none()), "{log:?}");
+
+    let misconfigured = Function::builder(BINARY).envs(leasehold_world::client::env());
+    let function = misconfigured.env("LEASEHOLD_MONITORING", "lean").spawn().await;
+    function.invoke(Invocation::default()).await.unwrap_err();
+    assert!(function.printed(r#""FailedRuns":1"#).await);
+    assert!(!function.output().contains("_aws"), "{}", function.output());
+}

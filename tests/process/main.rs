@@ -13,6 +13,7 @@ mod odd_rows;
 mod order;
 mod poison;
 mod signals;
+mod stream_role;
 mod thaw;
 mod ticks;
 #[cfg(feature = "cli")]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::{DefaultBodyLimit, Path, State};
-use axum::http::{Response, StatusCode};
+use axum::http::{HeaderMap, Response, StatusCode};
 use axum::routing::post;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -25,13 +25,19 @@ pub struct Reply {
     status: u16,
     header: Option<(&'static str, String)>,
     version: &'static str,
-    body: Value,
+    body: String,
     after: Duration,
 }
 
 impl Reply {
     /// The function returned this.
     pub fn ok(body: Value) -> Self {
+        Self::raw(&body.to_string())
+    }
+
+    /// The function returned this text, which need not be JSON.
+    pub fn raw(body: &str) -> Self {
+        let body = body.to_owned();
         Self { status: 200, header: None, version: "$LATEST", body, after: Duration::ZERO }
     }
 
@@ -84,7 +90,7 @@ impl Reply {
         if let Some((name, value)) = self.header {
             response = response.header(name, value);
         }
-        response.body(Body::from(self.body.to_string())).expect("a reply")
+        response.body(Body::from(self.body)).expect("a reply")
     }
 }
 
@@ -107,6 +113,7 @@ struct Shared {
 #[derive(Default)]
 struct Calls {
     count: u64,
+    traced: u64,
     running: u64,
     most_running: u64,
     largest: usize,
@@ -139,6 +146,11 @@ impl Target {
     /// How many calls arrived.
     pub fn calls(&self) -> u64 {
         self.shared.calls(|calls| calls.count)
+    }
+
+    /// How many calls arrived with an X-Ray trace header.
+    pub fn traced_calls(&self) -> u64 {
+        self.shared.calls(|calls| calls.traced)
     }
 
     /// How many calls run now.
@@ -194,10 +206,12 @@ impl Shared {
 async fn invoke(
     State(shared): State<Arc<Shared>>,
     Path(name): Path<String>,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Response<Body> {
     shared.calls(|calls| {
         calls.count += 1;
+        calls.traced += u64::from(headers.contains_key("x-amzn-trace-id"));
         calls.largest = calls.largest.max(body.len());
     });
     shared.changed.send_replace(());

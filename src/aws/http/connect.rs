@@ -21,7 +21,7 @@ use super::buffered::buffered;
 use super::error::{ConnectError, SendError};
 use super::http1::{self, Http1Driver, Http1Sender, RequestTarget};
 use super::http2::{self, Http2Driver, Http2Sender};
-use super::lock;
+use crate::sync::lock;
 
 type TlsConfig = Result<Arc<ClientConfig>, rustls::Error>;
 
@@ -32,11 +32,12 @@ static SYSTEM_TLS: LazyLock<TlsConfig> = LazyLock::new(|| {
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
         tracing::warn!(
+            event = "root_certificates_missing",
             errors = ?found.errors,
             "found no root certificates; install the system's CA bundle or set SSL_CERT_FILE"
         );
     } else if !found.errors.is_empty() {
-        tracing::warn!(errors = ?found.errors, "failed to load some root certificates");
+        tracing::warn!(event = "root_certificates_unreadable", errors = ?found.errors, "failed to load some root certificates");
     }
     tls_config(roots)
 });
@@ -169,7 +170,13 @@ fn log_protocol(origin: &Uri, driver: &Driver) {
         // h2 reports "no limit" as the largest number.
         Driver::Http2(_) => ("HTTP/2", Some(driver.stream_limit()).filter(|&n| n < usize::MAX)),
     };
-    tracing::info!(host, protocol, max_streams, "negotiated HTTP protocol");
+    tracing::info!(
+        event = "http_protocol_negotiated",
+        host,
+        protocol,
+        max_streams,
+        "negotiated HTTP protocol"
+    );
 }
 
 /// The handle through which requests are sent on a connection.

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
 use super::connect::Transport;
-use super::lock;
+use crate::sync::lock;
 
 /// As much as rustls accepts in one write.
 const WRITE_SIZE: usize = 64 * 1024;

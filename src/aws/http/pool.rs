@@ -15,8 +15,8 @@ use tracing::{Instrument, Span};
 
 use super::connect::{Dialer, Sender};
 use super::error::{ConnectError, SendError};
-use super::lock;
 use super::policy::{AbandonedCall, Distrust, MAX_IDLE, PoolDemand, STALL, fails_waiter};
+use crate::sync::lock;
 use crate::time::{Moment, SharedClock};
 
 pub(super) struct HostPool {

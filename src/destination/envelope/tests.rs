@@ -276,3 +276,14 @@ proptest! {
         prop_assert_eq!(done, records.len());
     }
 }
+
+#[test]
+fn a_document_for_expired_records_has_no_response_and_at_least_one_invocation() {
+    for (attempts, count) in [(0, 1), (3, 3)] {
+        let mut batch = failed([record(1, "a")]);
+        (batch.attempts, batch.reason) = (attempts, GivenUp::RecordAgeExceeded);
+        let document = document(&batch);
+        assert_eq!(document["requestContext"]["approximateInvokeCount"], count);
+        assert_eq!(document.get("responseContext"), None);
+    }
+}

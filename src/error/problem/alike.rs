@@ -59,8 +59,10 @@ impl<'a> Alike<'a> {
         match (&self.first.shard, self.count) {
             // It names the stream itself.
             (None, 1) => problem.to_string(),
-            (None, _) if more == 0 => format!("{names} failed alike: {problem}"),
-            (None, _) => format!("{names} and {more} more streams failed alike: {problem}"),
+            (None, _) if more == 0 => format!("{names} failed with the same error: {problem}"),
+            (None, _) => {
+                format!("{names} and {more} more streams failed with the same error: {problem}")
+            }
             (Some(_), _) if more == 0 => format!("{names} failed: {problem}"),
             (Some(_), _) => format!("{names} and {more} more shards failed: {problem}"),
         }
@@ -198,8 +200,10 @@ mod tests {
             names.iter().zip(&errors).map(|(n, e)| (n.as_str(), None, e.as_str())).collect();
         assert_eq!(
             texts_of(&failed),
-            ["stream-000, stream-001, stream-002 and 97 more streams failed alike: stream \
-              stream-000 does not exist"]
+            [
+                "stream-000, stream-001, stream-002 and 97 more streams failed with the same error: stream \
+              stream-000 does not exist"
+            ]
         );
     }
 

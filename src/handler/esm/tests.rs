@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
+use std::sync::Arc;
 
 use aws_lambda_events::streams::KinesisEventResponse;
 use lambda_runtime::Error;
@@ -128,5 +129,30 @@ async fn no_further_call_begins_once_the_lease_is_lost() {
         };
         let handled = lost.run_until_cancelled(handler.handle(batch.clone())).await;
         assert_eq!((handled, batch.done()), (None, 1), "esm: {is_esm}");
+    }
+}
+
+#[tokio::test]
+async fn a_reply_is_ignored_without_report_batch_item_failures() {
+    for identifiers in [&["2"][..], &["unknown"]] {
+        let handler = esm(move |_| ready(Ok::<_, Error>(failures(identifiers))));
+        let handler = handler.report_batch_item_failures(false);
+        assert_eq!(handler.handle(batch([1, 2].map(plain))).await, Ok(Handled::All));
+    }
+    let failing = esm(|_| ready(Err::<(), _>(std::io::Error::other("secret"))));
+    let error = failing.report_batch_item_failures(false).handle(batch([plain(1)])).await;
+    let error = error.unwrap_err().type_only();
+    assert!(error.text().ends_with("io::error::Error (message withheld)"), "{error:?}");
+}
+
+#[test]
+fn user_records_of_an_aggregate_have_distinct_event_ids() {
+    let user = |index| Record { sub_sequence: Some(index), ..plain(7) };
+    let batch = batch([plain(6), user(0), user(1), user(12)]);
+    let sent = serde_json::to_vec(&EventSource::new(SHARD, STREAM_ARN, "").event(&batch)).unwrap();
+    let expected = ["6", "7", "7:1", "7:12"].map(|id| format!("{SHARD}:{id}"));
+    for event in [event(&batch, &batch), serde_json::from_slice(&sent).unwrap()] {
+        let ids: Vec<_> = event.records.into_iter().filter_map(|entry| entry.event_id).collect();
+        assert_eq!(ids, expected);
     }
 }

@@ -97,7 +97,10 @@ impl Sink {
         for (index, record) in batch.iter().enumerate().skip(done) {
             let line = RecordLine::new(batch, record, at);
             serde_json::to_writer(&mut self.lines, &line).map_err(|error| {
-                HandlerError::new(format!("record {} makes no JSON: {error}", record.sequence))
+                HandlerError::new(format!(
+                    "record {} cannot be written as JSON: {error}",
+                    record.sequence
+                ))
             })?;
             self.lines.push(b'\n');
             let is_last = index + 1 == batch.len();
@@ -134,8 +137,9 @@ impl Sink {
             self.lines.shrink_to(KEPT);
             return Ok(Some(written));
         }
-        let problem = "is deleted each time that it is made: give it a name that nothing else has";
-        Err(HandlerError::unavailable(format!("{} {problem}", self.output)))
+        let problem =
+            "is deleted every time it is created: choose a path that no other process uses";
+        Err(HandlerError::unavailable(format!("{} {problem}", self.output)).payload_free())
     }
 }
 
@@ -163,12 +167,12 @@ fn problem(output: &JsonlOutput, what: &str, error: &io::Error) -> HandlerError 
         }
         ErrorKind::IsADirectory => "name a file",
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => {
-            "make room for it"
+            "free up disk space"
         }
         ErrorKind::BrokenPipe => "its reader is gone: start it again",
-        _ => "see whether it can be written to",
+        _ => "check that it is writable",
     };
-    HandlerError::unavailable(format!("{output} cannot {what} ({error}): {remedy}"))
+    HandlerError::unavailable(format!("{output} cannot {what} ({error}): {remedy}")).payload_free()
 }
 
 #[cfg(test)]

@@ -263,7 +263,7 @@ async fn a_full_disk_fails_the_batch() {
     let batch = batch([plain(1)]);
     let error = full.handle(batch.clone()).await.unwrap_err().text().to_owned();
     assert!(error.contains("/dev/full cannot be appended to (No space left"), "{error}");
-    assert!(error.contains("make room for it"), "{error}");
+    assert!(error.contains("free up disk space"), "{error}");
     assert_eq!(batch.done(), 0);
 }
 

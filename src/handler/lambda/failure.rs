@@ -1,11 +1,11 @@
-//! What went wrong with a call, in words: who, what, and what to do. No payload is in it.
+//! The messages for failed invocations. A function's own error message is included, and may quote a payload.
 
 use std::time::Duration;
 
 use super::refusal::Refusal;
 use super::request::Unfit;
 use crate::aws::{Meaning, SdkFailure, region_text};
-use crate::handler::HandlerError;
+use crate::handler::{HandlerError, WITHHELD};
 use crate::json;
 
 /// How much of a function's own words is shown.
@@ -44,20 +44,19 @@ pub(super) fn refused(function: Named<'_>, refusal: Refusal, failure: &SdkFailur
              quota, or hold fewer shards"
         ),
         Refusal::Moment => format!(
-            "the function {name} in {region} cannot be invoked just now, and was not started"
+            "the function {name} in {region} is temporarily unavailable, and was not started"
         ),
         Refusal::Target => format!(
-            "the function {name} in {region} cannot be invoked as it stands: see its state, its \
+            "the function {name} in {region} cannot be started by Lambda: check its state, its \
              configuration and its own role"
         ),
         Refusal::Batch => {
-            format!("a request to the function {name} is larger than Lambda takes")
+            format!("a request to the function {name} is larger than Lambda accepts")
         }
     };
-    let text = with_cause(&text, failure);
     match refusal {
-        Refusal::Batch => HandlerError::too_many(text),
-        _ => HandlerError::unavailable(text),
+        Refusal::Batch => with_cause(HandlerError::too_many, &text, failure),
+        _ => with_cause(HandlerError::unavailable, &text, failure),
     }
 }
 
@@ -70,9 +69,9 @@ pub(super) fn unsent(function: Named<'_>, failure: &SdkFailure) -> HandlerError 
             let region = region_text(region);
             let text = format!(
                 "Lambda in {region} could not be reached, and the function {name} was not invoked: \
-                 check the region, its endpoint (AWS_ENDPOINT_URL_LAMBDA) and the way there"
+                 check the region, its endpoint (AWS_ENDPOINT_URL_LAMBDA) and the network path"
             );
-            HandlerError::unavailable(with_cause(&text, failure))
+            with_cause(HandlerError::unavailable, &text, failure)
         }
     }
 }
@@ -86,20 +85,25 @@ pub(super) fn unanswered(
 ) -> HandlerError {
     let what_to_do = match timeout {
         Some(_) => "",
-        None => {
-            ", beside the next try: set LEASEHOLD_TARGET_TIMEOUT_MS, and that waits for its end"
-        }
+        None => " during the retry; set LEASEHOLD_TARGET_TIMEOUT_MS to make the retry wait",
     };
     let text = format!(
-        "there is no reply of the function {}: it may have run, and may be running still{what_to_do}",
+        "there was no reply from the function {}: it may have run, and may still be running{what_to_do}",
         function.name
     );
-    HandlerError::new(with_cause(&text, failure))
+    with_cause(HandlerError::new, &text, failure)
 }
 
-/// A text with what was said behind it.
-fn with_cause(text: &str, failure: &SdkFailure) -> String {
-    format!("{text} ({})", excerpt(&failure.to_string()))
+/// Creates an error from `text` and its cause. The summary has only the cause's code, because Lambda's message may
+/// quote the request.
+fn with_cause(
+    create: fn(String) -> HandlerError,
+    text: &str,
+    failure: &SdkFailure,
+) -> HandlerError {
+    let code = failure.code.as_ref().map(|code| format!(" ({code})")).unwrap_or_default();
+    create(format!("{text} ({})", excerpt(&failure.to_string())))
+        .with_summary(format!("{text}{code}"))
 }
 
 /// The function was invoked and failed. `payload` is what it says of its error.
@@ -109,13 +113,17 @@ pub(super) fn failed(
     request_id: Option<&str>,
     payload: &[u8],
 ) -> HandlerError {
-    let error = match (said(payload, "errorType"), said(payload, "errorMessage")) {
+    let error_type = said(payload, "errorType");
+    let summary = error_type.clone().unwrap_or_else(|| excerpt(kind));
+    let error = match (error_type, said(payload, "errorMessage")) {
         (Some(name), Some(message)) => format!("{name}: {message}"),
         (Some(text), None) | (None, Some(text)) => text,
-        (None, None) => format!("{}, and did not say why", excerpt(kind)),
+        (None, None) => format!("{}, with no error message", excerpt(kind)),
     };
     let request = request_id.map(|id| format!(" (its request {id})")).unwrap_or_default();
-    HandlerError::new(format!("the function {function} failed{request}: {error}"))
+    let what = format!("the function {function} failed{request}");
+    HandlerError::new(format!("{what}: {error}"))
+        .with_summary(format!("{what}: {summary} {WITHHELD}"))
 }
 
 /// The beginning of a text in what a function says of its error. The rest of that is passed over, whatever it
@@ -131,15 +139,16 @@ fn said(payload: &[u8], key: &str) -> Option<String> {
 
 /// There is nothing that could be sent.
 pub(super) fn unfit(function: &str, unfit: &Unfit) -> HandlerError {
-    match unfit {
+    let error = match unfit {
         Unfit::TooLarge { sequence, data, request, limit } => HandlerError::too_large(format!(
             "record {sequence} is too large for the function {function}: its {data} bytes make a \
-             request of {request}, and Lambda takes {limit}; no retry will change that"
+             request of {request}, and Lambda accepts {limit}; no retry will change that"
         )),
         Unfit::Json(error) => {
             HandlerError::new(format!("a request to {function} cannot be written as JSON: {error}"))
         }
-    }
+    };
+    error.payload_free()
 }
 
 /// The beginning of a text, in one line.
@@ -175,9 +184,9 @@ mod tests {
             (Refusal::Permission, "lambda:InvokeFunction on arn:aws", FailureKind::NotTried),
             (Refusal::Throttled, "reserved concurrency", FailureKind::NotTried),
             (Refusal::Credentials, "valid credentials", FailureKind::NotTried),
-            (Refusal::Moment, "in eu-west-1 cannot be invoked just now", FailureKind::NotTried),
+            (Refusal::Moment, "in eu-west-1 is temporarily unavailable", FailureKind::NotTried),
             (Refusal::Target, "its configuration", FailureKind::NotTried),
-            (Refusal::Batch, "larger than Lambda takes", FailureKind::TooMany),
+            (Refusal::Batch, "larger than Lambda accepts", FailureKind::TooMany),
         ] {
             let error = refused(NAMED, refusal, &failure_of(Meaning::Unknown));
             assert_eq!(error.kind(), kind, "{refusal:?}");
@@ -200,7 +209,7 @@ mod tests {
             assert!(error.text().contains(part), "{error:?}");
             let error = unanswered(NAMED, None, &failure);
             assert_eq!(error.kind(), FailureKind::Failed);
-            assert!(error.text().contains("may be running still"), "{error:?}");
+            assert!(error.text().contains("may still be running"), "{error:?}");
         }
     }
 
@@ -233,7 +242,7 @@ mod tests {
     fn an_error_without_words_is_one_all_the_same() {
         for payload in [&b"secret"[..], b"", b"[\"secret\"]", br#"{"errorMessage":{"secret":1}}"#] {
             let text = failed("orders", "Unhandled", None, payload).text().to_owned();
-            assert_eq!(text, "the function orders failed: Unhandled, and did not say why");
+            assert_eq!(text, "the function orders failed: Unhandled, with no error message");
         }
     }
 
@@ -242,5 +251,20 @@ mod tests {
         let payload = format!(r#"{{"errorMessage":"{}"}}"#, "ä".repeat(5_000));
         let text = failed("orders", "Unhandled", None, payload.as_bytes()).text().to_owned();
         assert!(text.chars().count() < 350 && text.ends_with('…'), "{text}");
+    }
+
+    #[test]
+    fn type_only_keeps_the_error_type_and_the_remedy() {
+        let payload = br#"{"errorType":"KeyError","errorMessage":"secret"}"#;
+        assert_eq!(
+            failed("orders", "Unhandled", None, payload).type_only().text(),
+            "the function orders failed: KeyError (message withheld)"
+        );
+        let untyped = failed("orders", "Unhandled", None, br#"{"errorMessage":"secret"}"#);
+        assert!(untyped.type_only().text().ends_with("failed: Unhandled (message withheld)"));
+        let error = refused(NAMED, Refusal::Throttled, &failure_of(Meaning::Throttled)).type_only();
+        assert_eq!(error.kind(), FailureKind::NotTried);
+        assert!(error.text().contains("reserved concurrency"), "{error:?}");
+        assert!(error.text().ends_with("(SomeException)"), "{error:?}");
     }
 }

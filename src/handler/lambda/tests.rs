@@ -176,7 +176,7 @@ async fn an_identifier_of_another_request_fails_this_one() {
     let function = Function::answering(&["null", earlier]);
     let batch = batch(large());
     let error = function.target.handle(batch.clone()).await.unwrap_err().text().to_owned();
-    assert!(error.contains("no record in the request"), "{error}");
+    assert!(error.contains("of a record in the request"), "{error}");
     assert_eq!(batch.done(), 2);
 }
 
@@ -199,10 +199,10 @@ async fn refusals_are_told_once_and_are_no_tries() {
         (refusal(429, "TooManyRequestsException"), "is throttled"),
         (refusal(500, "ServiceException"), "was not started"),
         (refusal(502, "EC2UnexpectedException"), "was not started"),
-        (refusal(502, "EFSIOException"), "as it stands"),
-        (refusal(400, "ModeNotSupportedException"), "as it stands"),
+        (refusal(502, "EFSIOException"), "cannot be started by Lambda"),
+        (refusal(400, "ModeNotSupportedException"), "cannot be started by Lambda"),
         (refusal(409, "ResourceConflictException"), "was not started"),
-        (refusal(400, "NewException"), "as it stands"),
+        (refusal(400, "NewException"), "cannot be started by Lambda"),
         (answer(503, &[], "busy"), "was not started"),
         (answer(504, &[], "<html>"), "was not started"),
         (

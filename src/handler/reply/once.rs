@@ -1,7 +1,9 @@
 //! What is told once a run, by a handler that outlives runs.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use crate::sync::lock;
 
 /// Runs that overlap in one process are few; what is forgotten is told once more.
 const REMEMBERED: usize = 32;
@@ -13,8 +15,7 @@ pub(super) struct OncePerRun(Mutex<VecDeque<String>>);
 impl OncePerRun {
     /// Whether this run has not been told yet. It has then.
     pub(super) fn is_first(&self, run: &str) -> bool {
-        // Nothing panics while it holds the lock.
-        let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runs = lock(&self.0);
         if runs.iter().any(|seen| seen == run) {
             return false;
         }

@@ -50,18 +50,21 @@ impl TableCall<'_> {
             Some(error) => (error.kind(), error.to_string()),
             None => (
                 StoreErrorKind::Throttled,
-                format!("{action} left it out {rounds} times in a row, as it does when throttled"),
+                format!(
+                    "{action} left it unprocessed {rounds} times in a row, probably because the table is throttled"
+                ),
             ),
         };
         let text = format!(
-            "row {key} of table {table} in {region} could not be read, and its shard is left alone: {why}"
+            "row {key} of table {table} in {region} could not be read, and its shard is skipped: {why}"
         );
         StoreError::new(kind, text)
     }
 
     /// The error for a write whose reply does not show the row, and that the row does not show either.
     pub(super) fn unseen(&self) -> StoreError {
-        let text = format!("{self} was answered without the row, which does not show the write");
+        let text =
+            format!("{self} returned no row, so it is unknown whether the write was applied");
         StoreError::new(StoreErrorKind::Unavailable, text)
     }
 
@@ -69,7 +72,7 @@ impl TableCall<'_> {
     pub(super) fn untimely(&self, wrong_by_ms: i64) -> StoreError {
         let text = format!(
             "{self} was not sent: this host was suspended, or its clock was set, and its time was off by \
-             {wrong_by_ms} ms; the write is made anew with the service's time"
+             {wrong_by_ms} ms; the write is retried with the service's time"
         );
         StoreError::new(StoreErrorKind::Untimely, text)
     }
@@ -92,12 +95,12 @@ impl TableCall<'_> {
         let TableCall { action, table, region, .. } = self;
         match failure.meaning {
             Meaning::Throttled => format!("{self} was throttled: {failure}"),
-            Meaning::Unavailable => format!("{self} got no good answer: {failure}"),
+            Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
             Meaning::Denied => format!(
                 "{self} is not allowed: give the role dynamodb:{action} on this table ({failure})"
             ),
             Meaning::Key => format!(
-                "{self} cannot use the table's key: give the role kms:Decrypt on it, and see that \
+                "{self} cannot use the table's key: give the role kms:Decrypt on it, and check that \
                  it is enabled ({failure})"
             ),
             Meaning::Missing => format!(
@@ -148,7 +151,7 @@ mod tests {
     fn each_meaning_has_its_kind_and_says_what_to_do() {
         let rows = [
             (Meaning::Throttled, StoreErrorKind::Throttled, "throttled"),
-            (Meaning::Unavailable, StoreErrorKind::Unavailable, "no good answer"),
+            (Meaning::Unavailable, StoreErrorKind::Unavailable, "no valid response"),
             (Meaning::Denied, StoreErrorKind::Table, "dynamodb:UpdateItem"),
             (Meaning::Key, StoreErrorKind::Table, "kms:Decrypt"),
             (
