@@ -9,6 +9,8 @@ Description: >-
 # leases taken and returns at once. docs/deploy.md explains the choices, docs/operations.md the alarms.
 
 Metadata:
+  # W1033 takes the empty default of SecurityGroupIds for an id. AVpcNeedsSubnetsAndGroups rules that out.
+  cfn-lint: { config: { ignore_checks: [W1033] } }
   AWS::CloudFormation::Interface:
     ParameterGroups:
       - Label: { default: "Required (a stream, and a function or a built-in handler)" }
@@ -18,17 +20,20 @@ Metadata:
       - Label: { default: Batches }
         Parameters: [BatchSize, MaximumBatchingWindowInSeconds, ParallelizationFactor, Filter, Deaggregate]
       - Label: { default: Failures }
-        Parameters: [OnFailure, OnFailureKmsKeyArn, MaximumRetryAttempts, MaximumRecordAgeInSeconds,
-                     BisectBatchOnFunctionError, ParkFailingKeys]
+        Parameters: [OnFailure, OnFailureKmsKeyArn, OnFailureBucketOwner, MaximumRetryAttempts, MaximumRecordAgeInSeconds,
+                     BisectBatchOnFunctionError, ReportBatchItemFailures, ParkFailingKeys]
       - Label: { default: Streams and positions }
-        Parameters: [StreamArn, KmsKeyArn, ExistingLeaseTable, Namespace, Until, OnGap, ReadShare, PollMs]
+        Parameters: [StreamArn, StreamRoleArn, StreamRoleExternalId, KmsKeyArn, ExistingLeaseTable, DeletionProtection,
+                     Namespace, Until, OnGap, ReadShare, PollMs]
       - Label: { default: Runs }
         Parameters: [Schedule, ScheduleState, Timeout, MarginMs, RelayMs, StopWhenCaughtUp, MaxShards, RunsPerTick,
-                     MemorySize, ReservedConcurrency]
+                     CrashRecovery, MemorySize, ReservedConcurrency]
       - Label: { default: Logs and alarms }
-        Parameters: [LogLevel, LogRetention, Tracing, LagAlarm, NoRunAlarm]
-      - Label: { default: Access }
-        Parameters: [TrustedPrincipalArn]
+        Parameters: [Monitoring, NotifyOnRecovery, LogLevel, LogRetention, Tracing, LagAlarm, NoRunAlarm]
+      - Label: { default: Access and network }
+        Parameters: [TrustedPrincipalArn, PermissionsBoundaryArn, ManagedPolicyArns, SubnetIds, SecurityGroupIds]
+      - Label: { default: Deprecated }
+        Parameters: [OnFailureQueueArn]
 
 # `sam deploy --guided` asks in this order. After the first six, the defaults suit a first deployment.
 Parameters:
@@ -49,9 +54,11 @@ Parameters:
     Type: String
     Default: ""
     Description: >-
-      What handles the records where no function of yours does: jsonl:- writes them to the log, count only counts them.
-    AllowedPattern: ^$|^(jsonl:.+|count)$
-    ConstraintDescription: jsonl:-, jsonl:PATH or count; a function is given in TargetFunctionName
+      What handles the records where TargetFunctionName does not: jsonl:- writes them to the log, count only counts them,
+      and own means that the deployed code is your Rust program with its own handler. lambda:ARN invokes a function of
+      another account or region.
+    AllowedPattern: ^$|^(jsonl:.+|count|own|lambda:(arn:aws[a-z-]*:lambda:[a-z0-9-]+:[0-9]{12}:function:)?[\w-]{1,64}(:[\w$-]{1,128})?)$
+    ConstraintDescription: jsonl:-, jsonl:PATH, count, own or lambda:NAME-or-ARN
 
   TargetTimeoutMs:
     Type: String
@@ -124,6 +131,14 @@ Parameters:
     Description: ARN of the customer managed KMS key of the queue, topic or bucket in OnFailure, if it has one.
     AllowedPattern: ^$|^arn:aws[a-z-]*:kms:[a-z0-9-]+:[0-9]{12}:key/[a-zA-Z0-9-]+$
     ConstraintDescription: the ARN of a key (not of an alias)
+  OnFailureBucketOwner:
+    Type: String
+    Default: ""
+    Description: >-
+      The account that owns the bucket in OnFailure. Always give it with a bucket: otherwise, if the name is mistyped or
+      the bucket is deleted, anyone who creates a bucket of that name receives the records.
+    AllowedPattern: ^$|^[0-9]{12}$
+    ConstraintDescription: an account id of 12 digits
   MaximumRetryAttempts:
     Type: Number
     Default: -1
@@ -142,6 +157,11 @@ Parameters:
     Default: "false"
     Description: Whether a failed batch is halved until the failing record is found.
     AllowedValues: ["true", "false"]
+  ReportBatchItemFailures:
+    Type: String
+    Default: "true"
+    Description: Whether batchItemFailures in your function's response is honoured. With false, the response is ignored.
+    AllowedValues: ["true", "false"]
   ParkFailingKeys:
     Type: String
     Default: "false"
@@ -156,6 +176,21 @@ Parameters:
       commas. The resource policy of another account's stream must allow this function's role.
     AllowedPattern: ^(arn:aws[a-z-]*:kinesis:[a-z0-9-]+:[0-9]{12}:stream/[a-zA-Z0-9_.-]{1,128}(,(?!$)|$)){0,5}$
     ConstraintDescription: up to five ARNs such as arn:aws:kinesis:eu-west-1:111122223333:stream/orders
+  StreamRoleArn:
+    Type: String
+    Default: ""
+    Description: >-
+      ARN of a role, usually in the streams' account, that the function assumes to read them. The lease table stays in
+      this account.
+    AllowedPattern: ^$|^arn:aws[a-z-]*:iam::[0-9]{12}:role/[a-zA-Z0-9_+=,.@/-]+$
+    ConstraintDescription: the ARN of an IAM role
+  StreamRoleExternalId:
+    Type: String
+    Default: ""
+    Description: The external id that the trust policy of StreamRoleArn requires, if any.
+    AllowedPattern: ^$|^[\w+=,.@:/-]{2,}$
+    MaxLength: 1224
+    ConstraintDescription: 2 to 1224 letters, digits and characters of _+=,.@:/-
   KmsKeyArn:
     Type: String
     Default: ""
@@ -172,6 +207,13 @@ Parameters:
       a stack which was deleted, say. Leave it empty for a new table.
     AllowedPattern: ^$|^[a-zA-Z0-9_.-]{3,255}$
     ConstraintDescription: a table's name has 3 to 255 letters, digits, dots, hyphens and underscores
+  DeletionProtection:
+    Type: String
+    Default: "false"
+    Description: >-
+      Whether DynamoDB refuses to delete the lease table that this stack creates. Turn it on after the first deployment:
+      it also stops the rollback of a failed one.
+    AllowedValues: ["true", "false"]
   Namespace:
     Type: String
     Default: ""
@@ -257,6 +299,13 @@ Parameters:
       Runs that each tick starts, for a stream that needs more runs at once than one schedule gives. With RelayMs=off,
       about RunsPerTick x Timeout / 60 runs share the shards. See "Large streams" in docs/deploy.md.
     AllowedValues: [1, 2, 3, 4]
+  CrashRecovery:
+    Type: String
+    Default: "true"
+    Description: >-
+      Whether a run that crashes, times out or runs out of memory starts a recovery run at once, through EventBridge.
+      Otherwise its shards wait for the next tick.
+    AllowedValues: ["true", "false"]
   MemorySize:
     Type: Number
     Default: 128
@@ -267,12 +316,24 @@ Parameters:
     Type: Number
     Default: 0
     Description: >-
-      Concurrent executions set aside for the function, which is also the most it can run at once. 0 reserves nothing,
-      which is right for a new account with a small quota. A relay needs 5: one that works, and up to four that stand by
-      where ticks come late. Multiply that if the shards need several runs (more than two for each MB of memory).
+      Concurrent executions set aside for the function, which is also the most it can run at once. Leave it at 0 in a new
+      account: with a quota of 10, Lambda refuses any reservation. A relay needs 5: one that works, and up to four around
+      a hand-over. Multiply that if the shards need several runs (more than two for each MB of memory).
     MinValue: 0
     MaxValue: 10000
 
+  Monitoring:
+    Type: String
+    Default: full
+    Description: lean keeps every alarm, and drops the dashboard and the metrics that no alarm reads.
+    AllowedValues: [full, lean]
+  NotifyOnRecovery:
+    Type: String
+    Default: "true"
+    Description: >-
+      Whether AlarmTopicArn is also notified when an alarm turns OK, as pagers need to close an incident. Every alarm does
+      that once after it is created, so choose false for a topic that sends mail.
+    AllowedValues: ["true", "false"]
   LogLevel:
     Type: String
     Default: info
@@ -311,6 +372,37 @@ Parameters:
       can then do all that the function can. Without one, only Lambda may assume the role.
     AllowedPattern: ^$|^arn:aws[a-z-]*:iam::[0-9]{12}:(role|user)/[a-zA-Z0-9_+=,.@/-]+$
     ConstraintDescription: the ARN of one IAM role or user (not of an account or a session)
+  PermissionsBoundaryArn:
+    Type: String
+    Default: ""
+    Description: ARN of a managed policy to set as the permissions boundary of both roles.
+    AllowedPattern: ^$|^arn:aws[a-z-]*:iam::([0-9]{12}|aws):policy/[a-zA-Z0-9_+=,.@/-]+$
+    ConstraintDescription: the ARN of a managed policy
+  ManagedPolicyArns:
+    Type: String
+    Default: ""
+    Description: ARNs of managed policies for the function's role, separated by commas, with what your own handler needs.
+    AllowedPattern: ^(arn:aws[a-z-]*:iam::([0-9]{12}|aws):policy/[a-zA-Z0-9_+=.@/-]+(,(?!$)|$))*$
+    ConstraintDescription: ARNs of managed policies, separated by commas
+  SubnetIds:
+    Type: String
+    Default: ""
+    Description: To run the function in a VPC, its private subnets, separated by commas. They need a route to AWS's APIs.
+    AllowedPattern: ^(subnet-[0-9a-f]+(,(?!$)|$)){0,16}$
+    ConstraintDescription: up to 16 subnet ids, separated by commas
+  SecurityGroupIds:
+    Type: String
+    Default: ""
+    Description: The function's security groups in the VPC of SubnetIds, separated by commas.
+    AllowedPattern: ^(sg-[0-9a-f]+(,(?!$)|$)){0,5}$
+    ConstraintDescription: up to five security group ids, separated by commas
+
+  OnFailureQueueArn:
+    Type: String
+    Default: ""
+    Description: Deprecated. Give the queue's ARN in OnFailure instead.
+    AllowedPattern: ^$|^arn:aws[a-z-]*:sqs:[a-z0-9-]+:[0-9]{12}:[a-zA-Z0-9_-]{1,80}(\.fifo)?$
+    ConstraintDescription: the ARN of a queue
 
 Rules:
   OneHandler:
@@ -319,10 +411,17 @@ Rules:
         AssertDescription: Give TargetFunctionName, or HandlerSetting for a handler of another kind.
       - Assert: !Or [!Equals [!Ref HandlerSetting, ""], !Equals [!Ref TargetFunctionName, ""]]
         AssertDescription: Give TargetFunctionName or HandlerSetting, not both.
-      - Assert: !Or [!Equals [!Ref TargetTimeoutMs, ""], !Not [!Equals [!Ref TargetFunctionName, ""]]]
+  ATimeoutNeedsAFunction:
+    RuleCondition: !Or [!Equals [!Ref HandlerSetting, count], !Equals [!Ref HandlerSetting, "jsonl:-"], !Equals [!Ref HandlerSetting, own]]
+    Assertions:
+      - Assert: !Equals [!Ref TargetTimeoutMs, ""]
         AssertDescription: TargetTimeoutMs is the timeout of the function in TargetFunctionName.
+  OneDestination:
+    Assertions:
+      - Assert: !Or [!Equals [!Ref OnFailure, ""], !Equals [!Ref OnFailureQueueArn, ""]]
+        AssertDescription: OnFailureQueueArn is the old name of OnFailure. Clear it when you give OnFailure.
   NothingIsGivenUpWithoutADestination:
-    RuleCondition: !Equals [!Ref OnFailure, ""]
+    RuleCondition: !And [!Equals [!Ref OnFailure, ""], !Equals [!Ref OnFailureQueueArn, ""]]
     Assertions:
       - Assert: !Equals [!Ref MaximumRetryAttempts, "-1"]
         AssertDescription: MaximumRetryAttempts gives records up. Say in OnFailure where they go.
@@ -335,11 +434,34 @@ Rules:
     Assertions:
       - Assert: !Equals [!Ref OnFailureKmsKeyArn, ""]
         AssertDescription: OnFailureKmsKeyArn is the key of a queue, topic or bucket. Give its ARN in OnFailure.
+      - Assert: !Equals [!Ref OnFailureBucketOwner, ""]
+        AssertDescription: OnFailureBucketOwner is the owner of a bucket. Give its ARN in OnFailure.
+  AnExternalIdNeedsARole:
+    Assertions:
+      - Assert: !Or [!Equals [!Ref StreamRoleExternalId, ""], !Not [!Equals [!Ref StreamRoleArn, ""]]]
+        AssertDescription: StreamRoleExternalId is used to assume a role. Give its ARN in StreamRoleArn.
+  AVpcNeedsSubnetsAndGroups:
+    Assertions:
+      - Assert: !Or [!Equals [!Ref SubnetIds, ""], !Not [!Equals [!Ref SecurityGroupIds, ""]]]
+        AssertDescription: SubnetIds needs SecurityGroupIds.
+      - Assert: !Or [!Equals [!Ref SecurityGroupIds, ""], !Not [!Equals [!Ref SubnetIds, ""]]]
+        AssertDescription: SecurityGroupIds needs SubnetIds.
   MoreRunsNeedAShare:
     RuleCondition: !Not [!Equals [!Ref RunsPerTick, "1"]]
     Assertions:
       - Assert: !Or [!Equals [!Ref RelayMs, "off"], !Not [!Equals [!Ref MaxShards, "0"]]]
         AssertDescription: One run of a relay takes all the shards it can. RunsPerTick above 1 needs MaxShards, or RelayMs=off.
+
+Mappings:
+  NoRunAlarmIn:
+    "300": { Minutes: 5 }
+    "900": { Minutes: 15 }
+    "1800": { Minutes: 30 }
+    "3600": { Minutes: 60 }
+    "7200": { Minutes: 120 }
+    "21600": { Minutes: 360 }
+    "86400": { Minutes: 1440 }
+    "93600": { Minutes: 1560 }
 
 Conditions:
   HasStream2: !Not [!Equals [!Select [1, !Split [",", !Sub "${StreamName},,,,"]], ""]]
@@ -347,9 +469,24 @@ Conditions:
   HasStream4: !Not [!Equals [!Select [3, !Split [",", !Sub "${StreamName},,,,"]], ""]]
   HasStream5: !Not [!Equals [!Select [4, !Split [",", !Sub "${StreamName},,,,"]], ""]]
   HasStreamArn: !Not [!Equals [!Ref StreamArn, ""]]
+  ReadsStream2: !Or
+    - !And [!Not [!Condition HasStreamArn], !Condition HasStream2]
+    - !Not [!Equals [!Select [1, !Split [",", !Sub "${StreamArn},,,,"]], ""]]
+  ReadsStream3: !Or
+    - !And [!Not [!Condition HasStreamArn], !Condition HasStream3]
+    - !Not [!Equals [!Select [2, !Split [",", !Sub "${StreamArn},,,,"]], ""]]
+  ReadsStream4: !Or
+    - !And [!Not [!Condition HasStreamArn], !Condition HasStream4]
+    - !Not [!Equals [!Select [3, !Split [",", !Sub "${StreamArn},,,,"]], ""]]
+  ReadsStream5: !Or
+    - !And [!Not [!Condition HasStreamArn], !Condition HasStream5]
+    - !Not [!Equals [!Select [4, !Split [",", !Sub "${StreamArn},,,,"]], ""]]
+  HasStreamRole: !Not [!Equals [!Ref StreamRoleArn, ""]]
+  HasStreamRoleExternalId: !Not [!Equals [!Ref StreamRoleExternalId, ""]]
   HasKmsKey: !Not [!Equals [!Ref KmsKeyArn, ""]]
   HasNamespace: !Not [!Equals [!Ref Namespace, ""]]
   MakesLeaseTable: !Equals [!Ref ExistingLeaseTable, ""]
+  ProtectsLeaseTable: !Equals [!Ref DeletionProtection, "true"]
   HasTarget: !Not [!Equals [!Ref TargetFunctionName, ""]]
   HasTargetTimeout: !Not [!Equals [!Ref TargetTimeoutMs, ""]]
   HasUntil: !Not [!Equals [!Ref Until, ""]]
@@ -357,24 +494,38 @@ Conditions:
   HasDeaggregate: !Not [!Equals [!Ref Deaggregate, auto]]
   HasOnFailure: !Not [!Equals [!Ref OnFailure, ""]]
   HasOnFailureQueue: !Equals [!Select [2, !Split [":", !Sub "${OnFailure}::"]], sqs]
+  HasOnFailureQueueArn: !Not [!Equals [!Ref OnFailureQueueArn, ""]]
+  SendsToQueue: !Or [!Condition HasOnFailureQueue, !Condition HasOnFailureQueueArn]
   HasOnFailureTopic: !Equals [!Select [2, !Split [":", !Sub "${OnFailure}::"]], sns]
   HasOnFailureBucket: !Equals [!Select [2, !Split [":", !Sub "${OnFailure}::"]], s3]
+  HasBucketOwner: !Not [!Equals [!Ref OnFailureBucketOwner, ""]]
+  IgnoresBatchItemFailures: !Not [!Equals [!Ref ReportBatchItemFailures, "true"]]
   HasOnFailureKey: !Not [!Equals [!Ref OnFailureKmsKeyArn, ""]]
   HasTick2: !Not [!Equals [!Ref RunsPerTick, 1]]
   HasTick3: !Or [!Equals [!Ref RunsPerTick, 3], !Equals [!Ref RunsPerTick, 4]]
   HasTick4: !Equals [!Ref RunsPerTick, 4]
   RunsDaily: !Equals [!Ref NoRunAlarm, 93600]
   HasHandlerSetting: !Not [!Equals [!Ref HandlerSetting, ""]]
+  HasOwnHandler: !Equals [!Ref HandlerSetting, own]
+  HandlerIsFunction: !Equals [!Select [0, !Split [":", !Ref HandlerSetting]], lambda]
+  HandlerIsFunctionArn: !Equals [!Select [1, !Split [":", !Sub "${HandlerSetting}:"]], arn]
   HasRelay: !Not [!Equals [!Ref RelayMs, "off"]]
   HasMaxShards: !Not [!Equals [!Ref MaxShards, 0]]
   StartsInParts: !And [!Condition HasMaxShards, !Condition HasTick2]
   HasReservedConcurrency: !Not [!Equals [!Ref ReservedConcurrency, 0]]
+  RecoversFromCrashes: !Equals [!Ref CrashRecovery, "true"]
+  IsLean: !Not [!Equals [!Ref Monitoring, full]]
+  HasDashboard: !Not [!Condition IsLean]
   HasTracing: !Equals [!Ref Tracing, Active]
   HasAlarmTopic: !Not [!Equals [!Ref AlarmTopicArn, ""]]
   HasTrustedPrincipal: !Not [!Equals [!Ref TrustedPrincipalArn, ""]]
+  HasPermissionsBoundary: !Not [!Equals [!Ref PermissionsBoundaryArn, ""]]
+  HasManagedPolicies: !Not [!Equals [!Ref ManagedPolicyArns, ""]]
+  HasVpc: !Not [!Equals [!Ref SubnetIds, ""]]
+  NotifiesRecovery: !And [!Condition HasAlarmTopic, !Equals [!Ref NotifyOnRecovery, "true"]]
   TicksEachMinute: !Equals [!Ref Schedule, rate(1 minute)]
   # On a sparser schedule, each run takes a gauge's alarm from INSUFFICIENT_DATA to OK, which is no news.
-  NotifiesGaugeRecovery: !And [!Condition HasAlarmTopic, !Condition TicksEachMinute]
+  NotifiesGaugeRecovery: !And [!Condition NotifiesRecovery, !Condition TicksEachMinute]
 
 Resources:
   # The positions. It outlives the stack: without it every shard would start again at `StartAt`. The next stack goes on
@@ -382,7 +533,7 @@ Resources:
   LeaseTable:
     Type: AWS::DynamoDB::Table
     Condition: MakesLeaseTable
-    DeletionPolicy: Retain
+    DeletionPolicy: RetainExceptOnCreate
     UpdateReplacePolicy: Retain
     Metadata:
       checkov:
@@ -391,6 +542,7 @@ Resources:
             comment: The table holds no payloads. For a customer managed key, pass ExistingLeaseTable and KmsKeyArn.
     Properties:
       BillingMode: PAY_PER_REQUEST
+      DeletionProtectionEnabled: !If [ProtectsLeaseTable, true, !Ref AWS::NoValue]
       AttributeDefinitions:
         - { AttributeName: lease_key, AttributeType: S }
       KeySchema:
@@ -413,7 +565,7 @@ Resources:
           - id: CKV_AWS_116
             comment: Failed ticks go to DeadLetters through EventInvokeConfig, which also records the error.
           - id: CKV_AWS_117
-            comment: The function calls only AWS APIs and accepts no connections.
+            comment: The function accepts no connections. SubnetIds puts it into a VPC.
           - id: CKV_AWS_173
             comment: The environment holds no secrets, and Lambda encrypts it with its own key.
     Properties:
@@ -427,6 +579,11 @@ Resources:
       ReservedConcurrentExecutions: !If [HasReservedConcurrency, !Ref ReservedConcurrency, !Ref AWS::NoValue]
       Role: !GetAtt FunctionRole.Arn
       Tracing: !Ref Tracing
+      VpcConfig: !If
+        - HasVpc
+        - SubnetIds: !Split [",", !Ref SubnetIds]
+          SecurityGroupIds: !Split [",", !Ref SecurityGroupIds]
+        - !Ref AWS::NoValue
       # `LogLevel` chooses (RUST_LOG). Lambda would drop what lies below its own level: by default all details, and from
       # WARN on the metrics too, which count as INFO.
       LoggingConfig:
@@ -436,6 +593,8 @@ Resources:
       Environment:
         Variables:
           LEASEHOLD_STREAMS: !If [HasStreamArn, !Ref StreamArn, !Ref StreamName]
+          LEASEHOLD_STREAM_ROLE_ARN: !If [HasStreamRole, !Ref StreamRoleArn, !Ref AWS::NoValue]
+          LEASEHOLD_STREAM_ROLE_EXTERNAL_ID: !If [HasStreamRoleExternalId, !Ref StreamRoleExternalId, !Ref AWS::NoValue]
           LEASEHOLD_TABLE: !If [MakesLeaseTable, !Ref LeaseTable, !Ref ExistingLeaseTable]
           LEASEHOLD_NAMESPACE: !If [HasNamespace, !Ref Namespace, !Ref AWS::NoValue]
           LEASEHOLD_START_AT: !Ref StartAt
@@ -443,22 +602,25 @@ Resources:
           LEASEHOLD_ON_GAP: !Ref OnGap
           LEASEHOLD_READ_SHARE: !Ref ReadShare
           LEASEHOLD_POLL_MS: !Ref PollMs
-          LEASEHOLD_HANDLER: !If [HasHandlerSetting, !Ref HandlerSetting, !Join [":", [lambda, !Ref TargetFunctionName]]]
+          LEASEHOLD_HANDLER: !If [HasOwnHandler, !Ref AWS::NoValue, !If [HasHandlerSetting, !Ref HandlerSetting, !Join [":", [lambda, !Ref TargetFunctionName]]]]
           LEASEHOLD_TARGET_TIMEOUT_MS: !If [HasTargetTimeout, !Ref TargetTimeoutMs, !Ref AWS::NoValue]
           LEASEHOLD_BATCH_SIZE: !Ref BatchSize
           LEASEHOLD_MAXIMUM_BATCHING_WINDOW_IN_SECONDS: !Ref MaximumBatchingWindowInSeconds
           LEASEHOLD_PARALLELIZATION_FACTOR: !Ref ParallelizationFactor
           LEASEHOLD_FILTER: !If [HasFilter, !Ref Filter, !Ref AWS::NoValue]
           LEASEHOLD_DEAGGREGATE: !If [HasDeaggregate, !Ref Deaggregate, !Ref AWS::NoValue]
-          LEASEHOLD_ON_FAILURE: !If [HasOnFailure, !Ref OnFailure, !Ref AWS::NoValue]
+          LEASEHOLD_ON_FAILURE: !If [HasOnFailure, !Ref OnFailure, !If [HasOnFailureQueueArn, !Ref OnFailureQueueArn, !Ref AWS::NoValue]]
+          LEASEHOLD_ON_FAILURE_BUCKET_OWNER: !If [HasBucketOwner, !Ref OnFailureBucketOwner, !Ref AWS::NoValue]
           LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS: !Ref MaximumRetryAttempts
           LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS: !Ref MaximumRecordAgeInSeconds
           LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR: !Ref BisectBatchOnFunctionError
+          LEASEHOLD_REPORT_BATCH_ITEM_FAILURES: !If [IgnoresBatchItemFailures, !Ref ReportBatchItemFailures, !Ref AWS::NoValue]
           LEASEHOLD_PARK_FAILING_KEYS: !Ref ParkFailingKeys
           LEASEHOLD_MARGIN_MS: !Ref MarginMs
           LEASEHOLD_STOP_WHEN_CAUGHT_UP: !Ref StopWhenCaughtUp
           LEASEHOLD_RELAY_MS: !If [HasRelay, !Ref RelayMs, !Ref AWS::NoValue]
           LEASEHOLD_MAX_SHARDS: !If [HasMaxShards, !Ref MaxShards, !Ref AWS::NoValue]
+          LEASEHOLD_MONITORING: !If [IsLean, !Ref Monitoring, !Ref AWS::NoValue]
           RUST_LOG: !Ref LogLevel
           # glibc returns large records to the system at once (by default it keeps them, which doubles the peak),
           # and reuses the memory of pages and requests instead of mapping it each time.
@@ -470,13 +632,16 @@ Resources:
         MaximumEventAgeInSeconds: 60
         DestinationConfig:
           OnFailure:
-            Type: SQS
-            Destination: !GetAtt DeadLetters.Arn
+            # SAM uses Type only for a role that it generates.
+            Type: EventBridge
+            Destination: !If [RecoversFromCrashes, !GetAtt Failures.Arn, !GetAtt DeadLetters.Arn]
 
   FunctionRole:
     Type: AWS::IAM::Role
     Properties:
       Description: What the function may do, and nothing else
+      PermissionsBoundary: !If [HasPermissionsBoundary, !Ref PermissionsBoundaryArn, !Ref AWS::NoValue]
+      ManagedPolicyArns: !If [HasManagedPolicies, !Split [",", !Ref ManagedPolicyArns], !Ref AWS::NoValue]
       AssumeRolePolicyDocument:
         Version: "2012-10-17"
         Statement:
@@ -494,44 +659,54 @@ Resources:
           PolicyDocument:
             Version: "2012-10-17"
             Statement:
-              - Sid: ReadTheStream
-                Effect: Allow
-                Action:
-                  - kinesis:DescribeStreamSummary
-                  - kinesis:ListShards
-                  - kinesis:GetShardIterator
-                  - kinesis:GetRecords
-                Resource: !If
-                  - HasStreamArn
-                  - !Split [",", !Ref StreamArn]
-                  # CloudFormation cannot map names to ARNs without a wildcard, hence five places.
-                  - - !Sub
-                      - arn:${AWS::Partition}:kinesis:${AWS::Region}:${AWS::AccountId}:stream/${Name}
-                      - Name: !Select [0, !Split [",", !Ref StreamName]]
-                    - !If
-                      - HasStream2
-                      - !Sub
+              - !If
+                - HasStreamRole
+                - Sid: AssumeTheStreamRole
+                  Effect: Allow
+                  Action: sts:AssumeRole
+                  Resource: !Ref StreamRoleArn
+                - !Ref AWS::NoValue
+              - !If
+                - HasStreamRole
+                - !Ref AWS::NoValue
+                - Sid: ReadTheStream
+                  Effect: Allow
+                  Action:
+                    - kinesis:DescribeStreamSummary
+                    - kinesis:ListShards
+                    - kinesis:GetShardIterator
+                    - kinesis:GetRecords
+                  Resource: !If
+                    - HasStreamArn
+                    - !Split [",", !Ref StreamArn]
+                    # CloudFormation cannot map names to ARNs without a wildcard, hence five places.
+                    - - !Sub
                         - arn:${AWS::Partition}:kinesis:${AWS::Region}:${AWS::AccountId}:stream/${Name}
-                        - Name: !Select [1, !Split [",", !Sub "${StreamName},,,,"]]
-                      - !Ref AWS::NoValue
-                    - !If
-                      - HasStream3
-                      - !Sub
-                        - arn:${AWS::Partition}:kinesis:${AWS::Region}:${AWS::AccountId}:stream/${Name}
-                        - Name: !Select [2, !Split [",", !Sub "${StreamName},,,,"]]
-                      - !Ref AWS::NoValue
-                    - !If
-                      - HasStream4
-                      - !Sub
-                        - arn:${AWS::Partition}:kinesis:${AWS::Region}:${AWS::AccountId}:stream/${Name}
-                        - Name: !Select [3, !Split [",", !Sub "${StreamName},,,,"]]
-                      - !Ref AWS::NoValue
-                    - !If
-                      - HasStream5
-                      - !Sub
-                        - arn:${AWS::Partition}:kinesis:${AWS::Region}:${AWS::AccountId}:stream/${Name}
-                        - Name: !Select [4, !Split [",", !Sub "${StreamName},,,,"]]
-                      - !Ref AWS::NoValue
+                        - Name: !Select [0, !Split [",", !Ref StreamName]]
+                      - !If
+                        - HasStream2
+                        - !Sub
+                          - arn:${AWS::Partition}:kinesis:${AWS::Region}:${AWS::AccountId}:stream/${Name}
+                          - Name: !Select [1, !Split [",", !Sub "${StreamName},,,,"]]
+                        - !Ref AWS::NoValue
+                      - !If
+                        - HasStream3
+                        - !Sub
+                          - arn:${AWS::Partition}:kinesis:${AWS::Region}:${AWS::AccountId}:stream/${Name}
+                          - Name: !Select [2, !Split [",", !Sub "${StreamName},,,,"]]
+                        - !Ref AWS::NoValue
+                      - !If
+                        - HasStream4
+                        - !Sub
+                          - arn:${AWS::Partition}:kinesis:${AWS::Region}:${AWS::AccountId}:stream/${Name}
+                          - Name: !Select [3, !Split [",", !Sub "${StreamName},,,,"]]
+                        - !Ref AWS::NoValue
+                      - !If
+                        - HasStream5
+                        - !Sub
+                          - arn:${AWS::Partition}:kinesis:${AWS::Region}:${AWS::AccountId}:stream/${Name}
+                          - Name: !Select [4, !Split [",", !Sub "${StreamName},,,,"]]
+                        - !Ref AWS::NoValue
               - Sid: KeepTheLeases
                 Effect: Allow
                 Action:
@@ -542,6 +717,60 @@ Resources:
                   - MakesLeaseTable
                   - !GetAtt LeaseTable.Arn
                   - !Sub arn:${AWS::Partition}:dynamodb:${AWS::Region}:${AWS::AccountId}:table/${ExistingLeaseTable}
+                # Only the rows of this stack's streams and namespace: other stacks may share the table.
+                Condition:
+                  ForAllValues:StringLike:
+                    dynamodb:LeadingKeys: !Split
+                      - ","
+                      - !Join
+                        - ""
+                        - - !Sub
+                            - ${Prefix}${Name},${Prefix}${Name}:*
+                            - Prefix: !If [HasNamespace, !Sub "${Namespace}/", ""]
+                              Name: !If
+                                - HasStreamArn
+                                - !Select [1, !Split ["/", !Select [0, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                - !Select [0, !Split [",", !Sub "${StreamName},,,,"]]
+                          - !If
+                            - ReadsStream2
+                            - !Sub
+                              - ",${Prefix}${Name},${Prefix}${Name}:*"
+                              - Prefix: !If [HasNamespace, !Sub "${Namespace}/", ""]
+                                Name: !If
+                                  - HasStreamArn
+                                  - !Select [1, !Split ["/", !Select [1, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                  - !Select [1, !Split [",", !Sub "${StreamName},,,,"]]
+                            - ""
+                          - !If
+                            - ReadsStream3
+                            - !Sub
+                              - ",${Prefix}${Name},${Prefix}${Name}:*"
+                              - Prefix: !If [HasNamespace, !Sub "${Namespace}/", ""]
+                                Name: !If
+                                  - HasStreamArn
+                                  - !Select [1, !Split ["/", !Select [2, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                  - !Select [2, !Split [",", !Sub "${StreamName},,,,"]]
+                            - ""
+                          - !If
+                            - ReadsStream4
+                            - !Sub
+                              - ",${Prefix}${Name},${Prefix}${Name}:*"
+                              - Prefix: !If [HasNamespace, !Sub "${Namespace}/", ""]
+                                Name: !If
+                                  - HasStreamArn
+                                  - !Select [1, !Split ["/", !Select [3, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                  - !Select [3, !Split [",", !Sub "${StreamName},,,,"]]
+                            - ""
+                          - !If
+                            - ReadsStream5
+                            - !Sub
+                              - ",${Prefix}${Name},${Prefix}${Name}:*"
+                              - Prefix: !If [HasNamespace, !Sub "${Namespace}/", ""]
+                                Name: !If
+                                  - HasStreamArn
+                                  - !Select [1, !Split ["/", !Select [4, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                  - !Select [4, !Split [",", !Sub "${StreamName},,,,"]]
+                            - ""
               # A log group's ARN ends in ":*", for its streams, whose names only Lambda knows.
               - Sid: WriteLogs
                 Effect: Allow
@@ -549,10 +778,20 @@ Resources:
                   - logs:CreateLogStream
                   - logs:PutLogEvents
                 Resource: !GetAtt FunctionLogs.Arn
-              - Sid: SetFailedTicksAside
-                Effect: Allow
-                Action: sqs:SendMessage
-                Resource: !GetAtt DeadLetters.Arn
+              - !If
+                - RecoversFromCrashes
+                - Sid: ReportFailedTicks
+                  Effect: Allow
+                  Action: events:PutEvents
+                  Resource: !GetAtt Failures.Arn
+                - !Ref AWS::NoValue
+              - !If
+                - RecoversFromCrashes
+                - !Ref AWS::NoValue
+                - Sid: SetFailedTicksAside
+                  Effect: Allow
+                  Action: sqs:SendMessage
+                  Resource: !GetAtt DeadLetters.Arn
               - !If
                 - HasTarget
                 - Sid: InvokeTheTarget
@@ -561,11 +800,21 @@ Resources:
                   Resource: !Sub arn:${AWS::Partition}:lambda:${AWS::Region}:${AWS::AccountId}:function:${TargetFunctionName}
                 - !Ref AWS::NoValue
               - !If
-                - HasOnFailureQueue
+                - HandlerIsFunction
+                - Sid: InvokeTheHandler
+                  Effect: Allow
+                  Action: lambda:InvokeFunction
+                  Resource: !Sub
+                    - ${Prefix}${Name}
+                    - Prefix: !If [HandlerIsFunctionArn, "", !Sub "arn:${AWS::Partition}:lambda:${AWS::Region}:${AWS::AccountId}:function:"]
+                      Name: !Select [1, !Split ["|lambda:", !Sub "|${HandlerSetting}|lambda:"]]
+                - !Ref AWS::NoValue
+              - !If
+                - SendsToQueue
                 - Sid: SetFailedBatchesAside
                   Effect: Allow
                   Action: sqs:SendMessage
-                  Resource: !Ref OnFailure
+                  Resource: !If [HasOnFailure, !Ref OnFailure, !Ref OnFailureQueueArn]
                 - !Ref AWS::NoValue
               - !If
                 - HasOnFailureTopic
@@ -574,16 +823,64 @@ Resources:
                   Action: sns:Publish
                   Resource: !Ref OnFailure
                 - !Ref AWS::NoValue
-              # The rest of an object's key names the stream, the shard and the time.
+              # `shardId-` keeps a stream out of the namespace of the same name. `leasehold check` tries the key `check`.
               - !If
                 - HasOnFailureBucket
                 - Sid: StoreFailedBatches
                   Effect: Allow
                   Action: s3:PutObject
-                  Resource: !If
-                    - HasNamespace
-                    - !Sub ${OnFailure}/leasehold/${Namespace}/*
-                    - !Sub ${OnFailure}/leasehold/*
+                  Resource: !Split
+                    - ","
+                    - !Join
+                      - ""
+                      - - !Sub
+                          - ${OnFailure}/leasehold/${Prefix}${Name}/shardId-*,${OnFailure}/leasehold/${Prefix}${Name}/check
+                          - Prefix: !If [HasNamespace, !Sub "${Namespace}/", ""]
+                            Name: !If
+                              - HasStreamArn
+                              - !Select [1, !Split ["/", !Select [0, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                              - !Select [0, !Split [",", !Sub "${StreamName},,,,"]]
+                        - !If
+                          - ReadsStream2
+                          - !Sub
+                            - ",${OnFailure}/leasehold/${Prefix}${Name}/shardId-*,${OnFailure}/leasehold/${Prefix}${Name}/check"
+                            - Prefix: !If [HasNamespace, !Sub "${Namespace}/", ""]
+                              Name: !If
+                                - HasStreamArn
+                                - !Select [1, !Split ["/", !Select [1, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                - !Select [1, !Split [",", !Sub "${StreamName},,,,"]]
+                          - ""
+                        - !If
+                          - ReadsStream3
+                          - !Sub
+                            - ",${OnFailure}/leasehold/${Prefix}${Name}/shardId-*,${OnFailure}/leasehold/${Prefix}${Name}/check"
+                            - Prefix: !If [HasNamespace, !Sub "${Namespace}/", ""]
+                              Name: !If
+                                - HasStreamArn
+                                - !Select [1, !Split ["/", !Select [2, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                - !Select [2, !Split [",", !Sub "${StreamName},,,,"]]
+                          - ""
+                        - !If
+                          - ReadsStream4
+                          - !Sub
+                            - ",${OnFailure}/leasehold/${Prefix}${Name}/shardId-*,${OnFailure}/leasehold/${Prefix}${Name}/check"
+                            - Prefix: !If [HasNamespace, !Sub "${Namespace}/", ""]
+                              Name: !If
+                                - HasStreamArn
+                                - !Select [1, !Split ["/", !Select [3, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                - !Select [3, !Split [",", !Sub "${StreamName},,,,"]]
+                          - ""
+                        - !If
+                          - ReadsStream5
+                          - !Sub
+                            - ",${OnFailure}/leasehold/${Prefix}${Name}/shardId-*,${OnFailure}/leasehold/${Prefix}${Name}/check"
+                            - Prefix: !If [HasNamespace, !Sub "${Namespace}/", ""]
+                              Name: !If
+                                - HasStreamArn
+                                - !Select [1, !Split ["/", !Select [4, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                - !Select [4, !Split [",", !Sub "${StreamName},,,,"]]
+                          - ""
+                  Condition: !If [HasBucketOwner, { StringEquals: { "s3:ResourceAccount": !Ref OnFailureBucketOwner } }, !Ref AWS::NoValue]
                 - !Ref AWS::NoValue
               - !If
                 - HasOnFailureKey
@@ -608,6 +905,22 @@ Resources:
                       kms:ViaService:
                         - kinesis.*.amazonaws.com*
                         - !If [MakesLeaseTable, !Ref AWS::NoValue, dynamodb.*.amazonaws.com*]
+                - !Ref AWS::NoValue
+              # Lambda requires "*" here. Calls by the function's code carry lambda:SourceFunctionArn, and are left out.
+              - !If
+                - HasVpc
+                - Sid: ConnectToTheVpc
+                  Effect: Allow
+                  Action:
+                    - ec2:AssignPrivateIpAddresses
+                    - ec2:CreateNetworkInterface
+                    - ec2:DeleteNetworkInterface
+                    - ec2:DescribeNetworkInterfaces
+                    - ec2:DescribeSubnets
+                    - ec2:UnassignPrivateIpAddresses
+                  Resource: "*"
+                  Condition:
+                    "Null": { "lambda:SourceFunctionArn": "true" }
                 - !Ref AWS::NoValue
               # X-Ray knows no resources for these two.
               - !If
@@ -647,6 +960,77 @@ Resources:
     Properties:
       MessageRetentionPeriod: 1209600
       SqsManagedSseEnabled: true
+
+  # Lambda reports each failed tick here. The bus is the stack's own, so its rules need not name the function, and the
+  # function's role cannot send events to anybody else's rules.
+  Failures:
+    Type: AWS::Events::EventBus
+    Condition: RecoversFromCrashes
+    Properties:
+      Name: !Sub ${AWS::StackName}-Failures
+
+  # The queue gets Lambda's record without the envelope, as if it were the destination.
+  DeadLetterRule:
+    Type: AWS::Events::Rule
+    Condition: RecoversFromCrashes
+    Properties:
+      Description: Sends each failed tick to the dead-letter queue
+      EventBusName: !GetAtt Failures.Name
+      State: ENABLED
+      EventPattern:
+        source: [lambda]
+      Targets:
+        - { Id: DeadLetters, Arn: !GetAtt DeadLetters.Arn, InputPath: $.detail }
+
+  DeadLetterPolicy:
+    Type: AWS::SQS::QueuePolicy
+    Condition: RecoversFromCrashes
+    Properties:
+      Queues: [!Ref DeadLetters]
+      PolicyDocument:
+        Version: "2012-10-17"
+        Statement:
+          - Effect: Allow
+            Principal: { Service: events.amazonaws.com }
+            Action: sqs:SendMessage
+            Resource: !GetAtt DeadLetters.Arn
+            Condition:
+              ArnEquals: { "aws:SourceArn": !GetAtt DeadLetterRule.Arn }
+
+  # Lambda's recursion detection does not cover EventBridge, so the pattern must rule out a loop: it never matches a
+  # recovery run, and Lambda retries no invocation. Each tick therefore leads to at most one recovery run.
+  RecoveryRule:
+    Type: AWS::Events::Rule
+    Condition: RecoversFromCrashes
+    Properties:
+      Description: Starts a recovery run after a crash
+      EventBusName: !GetAtt Failures.Name
+      State: !Ref ScheduleState
+      EventPattern:
+        source: [lambda]
+        detail-type: [Lambda Function Invocation Result - Failure]
+        detail:
+          requestPayload:
+            recover: [{ exists: false }]
+          # A tick that was throttled has no response. An error that the function returns always has a type, and none
+          # of Lambda's. Older reports of a timeout have a message but no type.
+          responsePayload:
+            errorMessage: [{ exists: true }]
+            errorType: [{ prefix: Runtime. }, { prefix: Sandbox. }, { prefix: Extension. }, { exists: false }]
+      Targets:
+        - Id: Function
+          Arn: !GetAtt Function.Arn
+          Input: '{"recover": true}'
+          RetryPolicy: { MaximumRetryAttempts: 0, MaximumEventAgeInSeconds: 60 }
+
+  RecoveryPermission:
+    Type: AWS::Lambda::Permission
+    Condition: RecoversFromCrashes
+    Properties:
+      FunctionName: !Ref Function
+      Action: lambda:InvokeFunction
+      Principal: events.amazonaws.com
+      SourceArn: !GetAtt RecoveryRule.Arn
 
   Tick:
     Type: AWS::Scheduler::Schedule
@@ -709,6 +1093,7 @@ Resources:
     Type: AWS::IAM::Role
     Properties:
       Description: Lets the schedule start the function
+      PermissionsBoundary: !If [HasPermissionsBoundary, !Ref PermissionsBoundaryArn, !Ref AWS::NoValue]
       AssumeRolePolicyDocument:
         Version: "2012-10-17"
         Statement:
@@ -828,9 +1213,9 @@ Resources:
   NoSuccessfulRunAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: >-
-        No run has succeeded for some time. Nobody may be reading the stream. See
-        docs/operations.md#nosuccessfulrunalarm.
+      AlarmDescription: !Sub >-
+        No run has succeeded for some time, so the stream may not be read. Check that the schedule is enabled, then look
+        for ERROR lines in the log group /aws/lambda/${AWS::StackName}.
       Metrics:
         - { Id: successes, Expression: "FILL(runs, 0)", ReturnData: true }
         - Id: runs
@@ -843,8 +1228,12 @@ Resources:
       ComparisonOperator: LessThanThreshold
       Threshold: 1
       TreatMissingData: breaching
+      # A new stack has had no run yet, which is no reason for an alarm.
+      WarmUpConfiguration:
+        WarmUpPeriodDurationInMinutes: !FindInMap [NoRunAlarmIn, !Ref NoRunAlarm, Minutes]
+        OnlyStartEvaluatingAfterWarmUpPeriodEnds: true
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
-      OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   # An hourly job may report a gauge only once. With `missing` that one point decides; with `notBreaching` it never would.
   # But where a tick starts several runs with MaxShards, the first count the shards that the others are about to take.
@@ -852,8 +1241,9 @@ Resources:
   UnreadShardsAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: >-
-        Shards that are ready to be read have had no reader for some minutes. See docs/operations.md#unreadshardsalarm.
+      AlarmDescription: !Sub >-
+        Shards have had no reader for some minutes. Run `leasehold --function ${Function} status` to see why. If they
+        are free, look in the log for failed lease writes, or raise MaxShards.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: UnreadShards
       Statistic: Maximum
@@ -869,9 +1259,10 @@ Resources:
   LagTooHighAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: >-
-        The slowest shard has been too far behind in three of the last five minutes. See
-        docs/operations.md#lagtoohighalarm.
+      AlarmDescription: !Sub >-
+        The slowest shard has been too far behind in three of the last five minutes. Run `leasehold --function
+        ${Function} status` to find it, and look in the log for a failing record or a warning about CPU. If the lag
+        nears the stream's retention, raise the retention first.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: LagMilliseconds
       Statistic: Maximum
@@ -887,9 +1278,9 @@ Resources:
   FailedRunsAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: >-
-        A run ended with an error. Its summary in the log names the shard and the reason. See
-        docs/operations.md#failedrunsalarm.
+      AlarmDescription: !Sub >-
+        A run ended with an error. The ERROR line in the log group /aws/lambda/${AWS::StackName} says what to do. The
+        next run continues at the checkpoints.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: FailedRuns
       Statistic: Sum
@@ -899,16 +1290,17 @@ Resources:
       Threshold: 1
       TreatMissingData: notBreaching
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
-      OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   # A run that is killed reports nothing itself. Lambda reports it at its end but stamps the point with its start, so
   # the window (40 minutes) covers the longest Timeout and the delay of the metric.
   ErrorsAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: >-
-        An invocation failed. Without FailedRunsAlarm, it crashed, timed out or could not start. See
-        docs/operations.md#errorsalarm.
+      AlarmDescription: !Sub >-
+        An invocation failed. Without FailedRunsAlarm, it crashed: find its platform.report line in the log group
+        /aws/lambda/${AWS::StackName}. Raise MemorySize if memory ran out, or MarginMs after a timeout. The alarm takes
+        about 40 minutes to clear.
       Namespace: AWS/Lambda
       MetricName: Errors
       Dimensions: [{ Name: FunctionName, Value: !Ref Function }]
@@ -920,13 +1312,14 @@ Resources:
       Threshold: 1
       TreatMissingData: notBreaching
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
-      OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   GivenUpRecordsAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: >-
-        Records were given up and went to the OnFailure destination. See docs/operations.md#givenuprecordsalarm.
+      AlarmDescription: !Sub >-
+        Records were given up and went to the OnFailure destination, with the reason. Fix the cause, then run `leasehold
+        --function ${Function} redrive` before they expire there.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: GivenUpRecords
       Statistic: Sum
@@ -936,14 +1329,15 @@ Resources:
       Threshold: 1
       TreatMissingData: notBreaching
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
-      OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   EverythingFilteredAlarm:
     Type: AWS::CloudWatch::Alarm
     Condition: HasFilter
     Properties:
-      AlarmDescription: >-
-        For 24 hours in a row, records arrived and Filter matched none. See docs/operations.md#everythingfilteredalarm.
+      AlarmDescription: !Sub >-
+        For 24 hours in a row, records arrived and Filter matched none. Compare the filter with a current record. If it
+        is wrong, correct it and replay with `leasehold --function ${Function} reset`.
       Metrics:
         - { Id: unmatched, Expression: "IF(FILL(handled, 0) > 0, 0, FILL(filtered, 0))", ReturnData: true }
         - Id: handled
@@ -963,13 +1357,15 @@ Resources:
       Threshold: 1
       TreatMissingData: notBreaching
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
-      OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   # After an hour. Another schedule may not report in each period, so there one paused run is enough.
   PausedAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: A stream is paused, and its records keep expiring. See docs/operations.md#pausedalarm.
+      AlarmDescription: !Sub >-
+        A stream is paused, and its records keep expiring. Run `leasehold --function ${Function} status`, and `leasehold
+        --function ${Function} resume` if the pause was forgotten.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: Paused
       Statistic: Maximum
@@ -984,9 +1380,10 @@ Resources:
   GapsAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: >-
-        Records expired from the stream before they were read. The log names both positions. See
-        docs/operations.md#gapsalarm.
+      AlarmDescription: !Sub >-
+        Records expired from the stream before they were read. The WARN line in the log group
+        /aws/lambda/${AWS::StackName} names the shard and both positions. Only the producer can send them again. Raise
+        the stream's retention.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: Gaps
       Statistic: Sum
@@ -996,14 +1393,14 @@ Resources:
       Threshold: 1
       TreatMissingData: notBreaching
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
-      OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   LeasesLostAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: >-
-        A run lost a lease that it held, so some records may have been handled twice. See
-        docs/operations.md#leaseslostalarm.
+      AlarmDescription: !Sub >-
+        A run lost a lease, so some records may have been handled twice. One loss needs no action. If it recurs, look in
+        the log group /aws/lambda/${AWS::StackName} for lease table errors or a shortage of CPU.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: LeasesLost
       Statistic: Sum
@@ -1013,14 +1410,14 @@ Resources:
       Threshold: 1
       TreatMissingData: notBreaching
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
-      OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   StreamThrottlesAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
       AlarmDescription: >-
-        Kinesis or the lease table has been throttling calls for 15 minutes. See
-        docs/operations.md#streamthrottlesalarm.
+        Kinesis or the lease table has been throttling calls for 15 minutes. If the stream has other consumers, lower
+        ReadShare or raise PollMs. Otherwise raise the table's capacity.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: Throttles
       Statistic: Sum
@@ -1030,13 +1427,14 @@ Resources:
       Threshold: 100
       TreatMissingData: notBreaching
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
-      OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   FunctionThrottlesAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: >-
-        Lambda had no concurrency left to start a run. See docs/operations.md#functionthrottlesalarm.
+      AlarmDescription: !Sub >-
+        Lambda had no concurrency left to start a run of ${Function}. Raise ReservedConcurrency if it is set. Otherwise
+        request a higher quota of concurrent executions: a new account may have only 10.
       Namespace: AWS/Lambda
       MetricName: Throttles
       Dimensions: [{ Name: FunctionName, Value: !Ref Function }]
@@ -1047,13 +1445,14 @@ Resources:
       Threshold: 1
       TreatMissingData: notBreaching
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
-      OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   DeadLettersAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: >-
-        Ticks failed or were not delivered. Read the queue, then purge it. See docs/operations.md#deadlettersalarm.
+      AlarmDescription: !Sub >-
+        Ticks failed or were not delivered. They hold no records, so nothing needs to be run again. Read the reasons in
+        the queue ${DeadLetters.QueueName}, then purge it to clear the alarm.
       Namespace: AWS/SQS
       MetricName: ApproximateNumberOfMessagesVisible
       Dimensions: [{ Name: QueueName, Value: !GetAtt DeadLetters.QueueName }]
@@ -1064,10 +1463,11 @@ Resources:
       Threshold: 1
       TreatMissingData: notBreaching
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
-      OKActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
+      OKActions: !If [NotifiesRecovery, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   Dashboard:
     Type: AWS::CloudWatch::Dashboard
+    Condition: HasDashboard
     Properties:
       # All regions of an account share the names of dashboards.
       DashboardName: !Sub ${AWS::StackName}-${AWS::Region}
@@ -1146,12 +1546,27 @@ Outputs:
   FunctionName:
     Description: The function, to invoke by hand or to read the metrics of
     Value: !Ref Function
+  FunctionArn:
+    Description: The function's ARN
+    Value: !GetAtt Function.Arn
+  FunctionRoleName:
+    Description: The name of the function's role, to attach further policies to
+    Value: !Ref FunctionRole
   FunctionRoleArn:
     Description: The function's role, for the policies of streams, destinations and keys in other accounts
     Value: !GetAtt FunctionRole.Arn
   LeaseTableName:
     Description: The lease table; it stays when the stack is deleted, for the ExistingLeaseTable of another
     Value: !If [MakesLeaseTable, !Ref LeaseTable, !Ref ExistingLeaseTable]
+  LeaseTableArn:
+    Description: The lease table's ARN, for the policies of operators
+    Value: !If
+      - MakesLeaseTable
+      - !GetAtt LeaseTable.Arn
+      - !Sub arn:${AWS::Partition}:dynamodb:${AWS::Region}:${AWS::AccountId}:table/${ExistingLeaseTable}
+  DeadLettersArn:
+    Description: The ARN of the queue of failed ticks
+    Value: !GetAtt DeadLetters.Arn
   DeadLettersUrl:
     Description: The queue of ticks that failed or were not delivered
     Value: !Ref DeadLetters
@@ -1159,5 +1574,8 @@ Outputs:
     Description: The function's logs
     Value: !Ref FunctionLogs
   DashboardUrl:
-    Description: Lag, records, leases and runs at a glance
-    Value: !Sub https://${AWS::Region}.console.aws.amazon.com/cloudwatch/home?region=${AWS::Region}#dashboards:name=${Dashboard}
+    Description: Lag, records, leases and runs at a glance; with Monitoring=lean, the list of alarms
+    Value: !If
+      - HasDashboard
+      - !Sub https://${AWS::Region}.console.aws.amazon.com/cloudwatch/home?region=${AWS::Region}#dashboards:name=${Dashboard}
+      - !Sub "https://${AWS::Region}.console.aws.amazon.com/cloudwatch/home?region=${AWS::Region}#alarmsV2:"

@@ -2,7 +2,7 @@
 
 import argparse
 import math
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 
 MONTH = 730 * 3600
 
@@ -20,7 +20,7 @@ PRICES = {
 }
 
 # tests/deploy/test_cost.py compares these, and the defaults of `Stack`, with the template and the code.
-METRICS, ALARM_METRICS = 21, 12
+METRICS, LEAN_METRICS, ALARM_METRICS = 21, 3, 12
 RENEWAL, LOOK, MARGIN = 3, 30, 5
 
 # From the sizing table in docs/capacity.md.
@@ -28,6 +28,12 @@ SHARDS_PER_128_MB = 60
 
 # Seconds between reads of the stream's row, and of a row that another run holds (when the expiry last seen has come).
 PAUSE_LOOK, EXPIRY_LOOK = 4.5, 9
+
+# Seconds between a permanent standby's reads of the rows.
+STANDBY_LOOK = 3
+
+# The KB that Lambda itself logs for an invocation of a function behind a mapping.
+INVOCATION_LOG_KB = 0.3
 
 
 @dataclass(frozen=True)
@@ -40,12 +46,19 @@ class Stack:
     timeout: int = 900
     relay: int = 130
     max_shards: int = 0
+    lean: bool = False
+    standby: bool = False
+    idle: int = 0
 
     def __post_init__(self):
         if min(self.shards, self.every, self.timeout) <= 0 or min(self.memory, self.relay, self.max_shards) < 0:
             raise ValueError("--memory, --relay and --max-shards may be 0; all else must be positive")
         if self.relay and not self.every <= self.relay < self.timeout:
             raise ValueError("a relay needs every <= relay < timeout; for other schedules give --relay 0")
+        if not 0 <= self.idle <= 100:
+            raise ValueError("--idle is a percentage, from 0 to 100")
+        if self.standby and (self.idle or not self.relay):
+            raise ValueError("--standby needs a relay, and excludes --idle")
         least = self.least_memory()
         if 0 < self.memory < least:
             raise ValueError(f"a run needs about {least} MB to poll its shards on time; see docs/capacity.md")
@@ -68,9 +81,24 @@ class Stack:
 
     def usage(self):
         """The units of each item of `PRICES` in a month."""
+        working, silent, share = self.working_usage(), self.idle_usage(), self.idle / 100
+        return {item: units + share * (silent.get(item, units) - units) for item, units in working.items()}
+
+    def idle_usage(self):
+        """What differs in a month of silence with an idle exit: each tick acquires, reads and releases every shard."""
+        ticks = MONTH / self.every
+        return {
+            "Lambda time": ticks * (0.3 + 0.01 * self.shards) * self.memory / 1024,
+            "Table writes": ticks * 2 * self.shards,
+            "Table reads": ticks * (self.shards + 2),
+            "Logs": ticks * (2.5 + 0.9 * self.shards) / 1e6,
+        }
+
+    def working_usage(self):
         alive, turns, joins = self.runs()
         ticks = MONTH / self.every
         looks = ticks + (10 if self.relay else 20) * joins + max(alive - 1, 0) * MONTH * (1 / LOOK + 1 / EXPIRY_LOOK)
+        alive, looks = alive + self.standby, looks + self.standby * MONTH / STANDBY_LOOK
         log_kb = 2.5 * ticks + alive * MONTH / 60 + self.shards * (0.2 * ticks + 0.7 * turns)
         return {
             "Lambda time": (alive * MONTH + 0.3 * ticks) * self.memory / 1024,
@@ -79,9 +107,9 @@ class Stack:
             "Table writes": self.shards * (min(alive, 1) * MONTH / RENEWAL + 2 * turns),
             "Table reads": self.shards * looks + alive * MONTH / PAUSE_LOOK + 2 * ticks,
             "Logs": log_kb / 1e6,
-            "Metrics": METRICS * min(1, 3600 / self.every),
+            "Metrics": (LEAN_METRICS if self.lean else METRICS) * min(1, 3600 / self.every),
             "Alarms": ALARM_METRICS,
-            "Dashboard": 1,
+            "Dashboard": 0 if self.lean else 1,
         }
 
     def bill(self):
@@ -94,6 +122,28 @@ class Stack:
         return sum(self.bill().values())
 
 
+def mapping_bill(shards, invocations, handler_ms):
+    """Dollars a month for a function of 128 MB that a mapping invokes so many times a second for each shard."""
+    count = shards * invocations * MONTH
+    used = {"Lambda requests": count, "Lambda time": count * handler_ms / 1000 * 128 / 1024,
+            "Logs": count * INVOCATION_LOG_KB / 1e6}
+    return sum(units / PRICES[item][1] * PRICES[item][2] for item, units in used.items())
+
+
+def break_even(stack, invocations, handler_ms):
+    """The fewest shards, up to 1,000, at which a handler inside this stack costs less than behind a mapping; or None."""
+    cheaper = (shards for shards in range(1, 1001)
+               if replace(stack, shards=shards, memory=0).total() < mapping_bill(shards, invocations, handler_ms))
+    return next(cheaper, None)
+
+
+def compare(stack, invocations, handler_ms):
+    mapping, shards = mapping_bill(stack.shards, invocations, handler_ms), break_even(stack, invocations, handler_ms)
+    print(f"\n{'Behind a mapping':32}{mapping:9.2f}\n{'leasehold and that function':32}{stack.total() + mapping:9.2f}")
+    print(f"{'leasehold, handler in process':32}{stack.total():9.2f}")
+    print(f"In process is cheaper from {shards} shards." if shards else "In process is not cheaper at any size up to 1,000 shards.")
+
+
 OPTIONS = {
     "shards": "open shards of the stream",
     "memory": "the function's memory in MB, 0 for the least that quiet shards need",
@@ -101,19 +151,31 @@ OPTIONS = {
     "timeout": "the function's timeout in seconds; for a job that ends when caught up, how long it takes",
     "relay": "RelayMs in seconds, 0 for off",
     "max_shards": "MaxShards of a relay, 0 for no limit",
+    "lean": "Monitoring=lean",
+    "standby": "a permanent standby",
+    "idle": "with an idle exit, the percentage of the month in which the stream is silent",
 }
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     for field in fields(Stack):
-        parser.add_argument("--" + field.name.replace("_", "-"), type=int, default=field.default, help=OPTIONS[field.name])
+        kind = {"action": "store_true"} if field.type is bool else {"type": int, "default": field.default}
+        parser.add_argument("--" + field.name.replace("_", "-"), help=OPTIONS[field.name], **kind)
+    parser.add_argument("--invocations", type=float, default=0, help="compare with a mapping that makes so many a second for each shard")
+    parser.add_argument("--handler-ms", type=float, default=10, help="how long each of them takes")
+    given = vars(parser.parse_args())
+    mapping = given.pop("invocations"), given.pop("handler_ms")
+    if not all(0 <= number < math.inf for number in mapping):
+        parser.error("--invocations and --handler-ms must be numbers of at least 0")
     try:
-        stack = Stack(**vars(parser.parse_args()))
+        stack = Stack(**given)
     except ValueError as error:
         parser.error(str(error))
     for item, dollars in [*stack.bill().items(), ("Dollars a month", stack.total())]:
         print(f"{item:16}{dollars:9.2f}")
+    if mapping[0]:
+        compare(stack, *mapping)
 
 
 if __name__ == "__main__":

@@ -3,30 +3,29 @@
 import { App, CfnOutput, Duration, RemovalPolicy, Stack } from "aws-cdk-lib";
 import * as kinesis from "aws-cdk-lib/aws-kinesis";
 import * as lambda from "aws-cdk-lib/aws-lambda";
+import { SqsDlq } from "aws-cdk-lib/aws-lambda-event-sources";
 import * as sqs from "aws-cdk-lib/aws-sqs";
 
-import { Leasehold } from "./leasehold";
+import { LeaseholdEventSource } from "./event-source";
 
 const stack = new Stack(new App(), "Orders");
 const stream = new kinesis.Stream(stack, "Stream", { shardCount: 1, removalPolicy: RemovalPolicy.DESTROY });
 const failed = new sqs.Queue(stack, "Failed", { retentionPeriod: Duration.days(14) });
-const timeout = Duration.seconds(10);
 const handler = new lambda.Function(stack, "Handler", {
   runtime: lambda.Runtime.PYTHON_3_13,
   handler: "index.handler",
   code: lambda.Code.fromInline("def handler(event, context): print(len(event['Records']), 'records')"),
-  timeout,
+  timeout: Duration.seconds(10),
 });
 
-const reader = new Leasehold(stack, "Reader", {
-  templateFile: "../../template.yaml",
-  code: stack.node.getContext("code"),
-  streamName: stream.streamName,
-  targetFunctionName: handler.functionName,
-  targetTimeoutMs: `${timeout.toMilliseconds()}`,
-  onFailure: failed.queueArn,
-  maximumRetryAttempts: 5,
-  bisectBatchOnFunctionError: true,
+const source = new LeaseholdEventSource(stream, {
+  startingPosition: lambda.StartingPosition.LATEST,
+  onFailure: new SqsDlq(failed),
+  retryAttempts: 5,
+  bisectBatchOnError: true,
+  // Only in a checkout: the package holds both files.
+  reader: { templateFile: "../../template.yaml", code: stack.node.getContext("code") },
 });
+handler.addEventSource(source);
 
-new CfnOutput(stack, "Dashboard", { value: reader.output("DashboardUrl") });
+new CfnOutput(stack, "Dashboard", { value: source.reader.output("DashboardUrl") });

@@ -1,2 +1,3 @@
+export * from "./event-source";
 export * from "./leasehold";
 export type { LeaseholdOutput, LeaseholdParameters } from "./parameters";

@@ -11,8 +11,9 @@ export interface LeaseholdParameters {
    */
   readonly targetFunctionName?: string;
   /**
-   * What handles the records where no function of yours does: jsonl:- writes them to the log, count only counts
-   * them.
+   * What handles the records where targetFunctionName does not: jsonl:- writes them to the log, count only counts
+   * them, and own means that the deployed code is your Rust program with its own handler. lambda:ARN invokes a
+   * function of another account or region.
    */
   readonly handlerSetting?: string;
   /**
@@ -66,6 +67,11 @@ export interface LeaseholdParameters {
    */
   readonly onFailureKmsKeyArn?: string;
   /**
+   * The account that owns the bucket in onFailure. Always give it with a bucket: otherwise, if the name is
+   * mistyped or the bucket is deleted, anyone who creates a bucket of that name receives the records.
+   */
+  readonly onFailureBucketOwner?: string;
+  /**
    * How often a failed batch is retried before it goes to onFailure. -1 means no limit.
    * @default -1
    */
@@ -81,6 +87,11 @@ export interface LeaseholdParameters {
    */
   readonly bisectBatchOnFunctionError?: boolean;
   /**
+   * Whether batchItemFailures in your function's response is honoured. With false, the response is ignored.
+   * @default true
+   */
+  readonly reportBatchItemFailures?: boolean;
+  /**
    * Whether, once a record is given up, later records of its partition key follow it to onFailure.
    * @default false
    */
@@ -91,6 +102,15 @@ export interface LeaseholdParameters {
    */
   readonly streamArn?: string;
   /**
+   * ARN of a role, usually in the streams' account, that the function assumes to read them. The lease table stays
+   * in this account.
+   */
+  readonly streamRoleArn?: string;
+  /**
+   * The external id that the trust policy of streamRoleArn requires, if any.
+   */
+  readonly streamRoleExternalId?: string;
+  /**
    * ARNs of the customer managed KMS keys of the streams and of existingLeaseTable, separated by commas. The role
    * may then decrypt with them. Keys that AWS manages need no entry.
    */
@@ -100,6 +120,12 @@ export interface LeaseholdParameters {
    * that of a stack which was deleted, say. Leave it empty for a new table.
    */
   readonly existingLeaseTable?: string;
+  /**
+   * Whether DynamoDB refuses to delete the lease table that this stack creates. Turn it on after the first
+   * deployment: it also stops the rollback of a failed one.
+   * @default false
+   */
+  readonly deletionProtection?: boolean;
   /**
    * Prefix of this application's rows in the lease table. A new namespace starts anew at startAt and leaves the
    * old positions alone.
@@ -171,18 +197,34 @@ export interface LeaseholdParameters {
    */
   readonly runsPerTick?: 1 | 2 | 3 | 4;
   /**
+   * Whether a run that crashes, times out or runs out of memory starts a recovery run at once, through
+   * EventBridge. Otherwise its shards wait for the next tick.
+   * @default true
+   */
+  readonly crashRecovery?: boolean;
+  /**
    * Memory in MB, which decides the CPU share too. A run that needs more logs a warning with the size.
    * @default 128
    */
   readonly memorySize?: number;
   /**
-   * Concurrent executions set aside for the function, which is also the most it can run at once. 0 reserves
-   * nothing, which is right for a new account with a small quota. A relay needs 5: one that works, and up to four
-   * that stand by where ticks come late. Multiply that if the shards need several runs (more than two for each MB
-   * of memory).
+   * Concurrent executions set aside for the function, which is also the most it can run at once. Leave it at 0 in
+   * a new account: with a quota of 10, Lambda refuses any reservation. A relay needs 5: one that works, and up to
+   * four around a hand-over. Multiply that if the shards need several runs (more than two for each MB of memory).
    * @default 0
    */
   readonly reservedConcurrency?: number;
+  /**
+   * lean keeps every alarm, and drops the dashboard and the metrics that no alarm reads.
+   * @default "full"
+   */
+  readonly monitoring?: "full" | "lean";
+  /**
+   * Whether alarmTopicArn is also notified when an alarm turns OK, as pagers need to close an incident. Every
+   * alarm does that once after it is created, so choose false for a topic that sends mail.
+   * @default true
+   */
+  readonly notifyOnRecovery?: boolean;
   /**
    * What the function logs.
    * @default "info"
@@ -215,12 +257,106 @@ export interface LeaseholdParameters {
    * principal can then do all that the function can. Without one, only Lambda may assume the role.
    */
   readonly trustedPrincipalArn?: string;
+  /**
+   * ARN of a managed policy to set as the permissions boundary of both roles.
+   */
+  readonly permissionsBoundaryArn?: string;
+  /**
+   * ARNs of managed policies for the function's role, separated by commas, with what your own handler needs.
+   */
+  readonly managedPolicyArns?: string;
+  /**
+   * To run the function in a VPC, its private subnets, separated by commas. They need a route to AWS's APIs.
+   */
+  readonly subnetIds?: string;
+  /**
+   * The function's security groups in the VPC of subnetIds, separated by commas.
+   */
+  readonly securityGroupIds?: string;
+  /**
+   * @deprecated Give the queue's ARN in onFailure instead.
+   */
+  readonly onFailureQueueArn?: string;
 }
 
 export type LeaseholdOutput =
   | "FunctionName"
+  | "FunctionArn"
+  | "FunctionRoleName"
   | "FunctionRoleArn"
   | "LeaseTableName"
+  | "LeaseTableArn"
+  | "DeadLettersArn"
   | "DeadLettersUrl"
   | "LogGroupName"
   | "DashboardUrl";
+
+/** Parameters that take no fraction. */
+export const WHOLE_NUMBERS: string[] = [
+  "BatchSize",
+  "MaximumBatchingWindowInSeconds",
+  "ParallelizationFactor",
+  "MaximumRetryAttempts",
+  "PollMs",
+  "Timeout",
+  "MarginMs",
+  "MaxShards",
+  "MemorySize",
+  "ReservedConcurrency",
+];
+
+/** The template's Rules: what must hold of the parameters, and the message if it does not. */
+export const RULES: [(p: Record<string, string>) => boolean, string][] = [
+  [
+    (p) => !((p.HandlerSetting === "" && p.TargetFunctionName === "")),
+    "Give targetFunctionName, or handlerSetting for a handler of another kind.",
+  ],
+  [
+    (p) => (p.HandlerSetting === "" || p.TargetFunctionName === ""),
+    "Give targetFunctionName or handlerSetting, not both.",
+  ],
+  [
+    (p) => (!((p.HandlerSetting === "count" || p.HandlerSetting === "jsonl:-" || p.HandlerSetting === "own")) || p.TargetTimeoutMs === ""),
+    "targetTimeoutMs is the timeout of the function in targetFunctionName.",
+  ],
+  [
+    (p) => (p.OnFailure === "" || p.OnFailureQueueArn === ""),
+    "onFailureQueueArn is the old name of onFailure. Clear it when you give onFailure.",
+  ],
+  [
+    (p) => (!((p.OnFailure === "" && p.OnFailureQueueArn === "")) || p.MaximumRetryAttempts === "-1"),
+    "maximumRetryAttempts gives records up. Say in onFailure where they go.",
+  ],
+  [
+    (p) => (!((p.OnFailure === "" && p.OnFailureQueueArn === "")) || p.MaximumRecordAgeInSeconds === "-1"),
+    "maximumRecordAgeInSeconds gives records up. Say in onFailure where they go.",
+  ],
+  [
+    (p) => (!((p.OnFailure === "" && p.OnFailureQueueArn === "")) || p.ParkFailingKeys === "false"),
+    "parkFailingKeys gives records up. Say in onFailure where they go.",
+  ],
+  [
+    (p) => (!((p.OnFailure === "" || p.OnFailure === "discard")) || p.OnFailureKmsKeyArn === ""),
+    "onFailureKmsKeyArn is the key of a queue, topic or bucket. Give its ARN in onFailure.",
+  ],
+  [
+    (p) => (!((p.OnFailure === "" || p.OnFailure === "discard")) || p.OnFailureBucketOwner === ""),
+    "onFailureBucketOwner is the owner of a bucket. Give its ARN in onFailure.",
+  ],
+  [
+    (p) => (p.StreamRoleExternalId === "" || !(p.StreamRoleArn === "")),
+    "streamRoleExternalId is used to assume a role. Give its ARN in streamRoleArn.",
+  ],
+  [
+    (p) => (p.SubnetIds === "" || !(p.SecurityGroupIds === "")),
+    "subnetIds needs securityGroupIds.",
+  ],
+  [
+    (p) => (p.SecurityGroupIds === "" || !(p.SubnetIds === "")),
+    "securityGroupIds needs subnetIds.",
+  ],
+  [
+    (p) => (!(!(p.RunsPerTick === "1")) || (p.RelayMs === "off" || !(p.MaxShards === "0"))),
+    "One run of a relay takes all the shards it can. runsPerTick above 1 needs maxShards, or relayMs=off.",
+  ],
+];

@@ -136,13 +136,13 @@ resource "aws_cloudwatch_log_metric_filter" "filtered_records_metric" {
 
 resource "aws_cloudwatch_metric_alarm" "no_successful_run_alarm" {
   alarm_name          = "${var.name}-NoSuccessfulRunAlarm"
-  alarm_description   = "No run has succeeded for some time. Nobody may be reading the stream. See docs/operations.md#nosuccessfulrunalarm."
+  alarm_description   = "No run has succeeded for some time, so the stream may not be read. Check that the schedule is enabled, then look for ERROR lines in the log group /aws/lambda/${var.name}."
   evaluation_periods  = local.runs_daily ? 26 : 1
   comparison_operator = "LessThanThreshold"
   threshold           = 1
   treat_missing_data  = "breaching"
   alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
-  ok_actions          = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_recovery ? [var.alarm_topic_arn] : null
   tags                = var.tags
 
   metric_query {
@@ -166,7 +166,7 @@ resource "aws_cloudwatch_metric_alarm" "no_successful_run_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "unread_shards_alarm" {
   alarm_name          = "${var.name}-UnreadShardsAlarm"
-  alarm_description   = "Shards that are ready to be read have had no reader for some minutes. See docs/operations.md#unreadshardsalarm."
+  alarm_description   = "Shards have had no reader for some minutes. Run `leasehold --function ${aws_lambda_function.function.function_name} status` to see why. If they are free, look in the log for failed lease writes, or raise MaxShards."
   namespace           = "leasehold/${var.name}"
   metric_name         = "UnreadShards"
   statistic           = "Maximum"
@@ -183,7 +183,7 @@ resource "aws_cloudwatch_metric_alarm" "unread_shards_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "lag_too_high_alarm" {
   alarm_name          = "${var.name}-LagTooHighAlarm"
-  alarm_description   = "The slowest shard has been too far behind in three of the last five minutes. See docs/operations.md#lagtoohighalarm."
+  alarm_description   = "The slowest shard has been too far behind in three of the last five minutes. Run `leasehold --function ${aws_lambda_function.function.function_name} status` to find it, and look in the log for a failing record or a warning about CPU. If the lag nears the stream's retention, raise the retention first."
   namespace           = "leasehold/${var.name}"
   metric_name         = "LagMilliseconds"
   statistic           = "Maximum"
@@ -200,7 +200,7 @@ resource "aws_cloudwatch_metric_alarm" "lag_too_high_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "failed_runs_alarm" {
   alarm_name          = "${var.name}-FailedRunsAlarm"
-  alarm_description   = "A run ended with an error. Its summary in the log names the shard and the reason. See docs/operations.md#failedrunsalarm."
+  alarm_description   = "A run ended with an error. The ERROR line in the log group /aws/lambda/${var.name} says what to do. The next run continues at the checkpoints."
   namespace           = "leasehold/${var.name}"
   metric_name         = "FailedRuns"
   statistic           = "Sum"
@@ -210,13 +210,13 @@ resource "aws_cloudwatch_metric_alarm" "failed_runs_alarm" {
   threshold           = 1
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
-  ok_actions          = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_recovery ? [var.alarm_topic_arn] : null
   tags                = var.tags
 }
 
 resource "aws_cloudwatch_metric_alarm" "errors_alarm" {
   alarm_name        = "${var.name}-ErrorsAlarm"
-  alarm_description = "An invocation failed. Without FailedRunsAlarm, it crashed, timed out or could not start. See docs/operations.md#errorsalarm."
+  alarm_description = "An invocation failed. Without FailedRunsAlarm, it crashed: find its platform.report line in the log group /aws/lambda/${var.name}. Raise MemorySize if memory ran out, or MarginMs after a timeout. The alarm takes about 40 minutes to clear."
   namespace         = "AWS/Lambda"
   metric_name       = "Errors"
   dimensions = {
@@ -230,13 +230,13 @@ resource "aws_cloudwatch_metric_alarm" "errors_alarm" {
   threshold           = 1
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
-  ok_actions          = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_recovery ? [var.alarm_topic_arn] : null
   tags                = var.tags
 }
 
 resource "aws_cloudwatch_metric_alarm" "given_up_records_alarm" {
   alarm_name          = "${var.name}-GivenUpRecordsAlarm"
-  alarm_description   = "Records were given up and went to the OnFailure destination. See docs/operations.md#givenuprecordsalarm."
+  alarm_description   = "Records were given up and went to the OnFailure destination, with the reason. Fix the cause, then run `leasehold --function ${aws_lambda_function.function.function_name} redrive` before they expire there."
   namespace           = "leasehold/${var.name}"
   metric_name         = "GivenUpRecords"
   statistic           = "Sum"
@@ -246,20 +246,20 @@ resource "aws_cloudwatch_metric_alarm" "given_up_records_alarm" {
   threshold           = 1
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
-  ok_actions          = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_recovery ? [var.alarm_topic_arn] : null
   tags                = var.tags
 }
 
 resource "aws_cloudwatch_metric_alarm" "everything_filtered_alarm" {
   count               = local.has_filter ? 1 : 0
   alarm_name          = "${var.name}-EverythingFilteredAlarm"
-  alarm_description   = "For 24 hours in a row, records arrived and Filter matched none. See docs/operations.md#everythingfilteredalarm."
+  alarm_description   = "For 24 hours in a row, records arrived and Filter matched none. Compare the filter with a current record. If it is wrong, correct it and replay with `leasehold --function ${aws_lambda_function.function.function_name} reset`."
   evaluation_periods  = 24
   comparison_operator = "GreaterThanOrEqualToThreshold"
   threshold           = 1
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
-  ok_actions          = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_recovery ? [var.alarm_topic_arn] : null
   tags                = var.tags
 
   metric_query {
@@ -295,7 +295,7 @@ resource "aws_cloudwatch_metric_alarm" "everything_filtered_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "paused_alarm" {
   alarm_name          = "${var.name}-PausedAlarm"
-  alarm_description   = "A stream is paused, and its records keep expiring. See docs/operations.md#pausedalarm."
+  alarm_description   = "A stream is paused, and its records keep expiring. Run `leasehold --function ${aws_lambda_function.function.function_name} status`, and `leasehold --function ${aws_lambda_function.function.function_name} resume` if the pause was forgotten."
   namespace           = "leasehold/${var.name}"
   metric_name         = "Paused"
   statistic           = "Maximum"
@@ -311,7 +311,7 @@ resource "aws_cloudwatch_metric_alarm" "paused_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "gaps_alarm" {
   alarm_name          = "${var.name}-GapsAlarm"
-  alarm_description   = "Records expired from the stream before they were read. The log names both positions. See docs/operations.md#gapsalarm."
+  alarm_description   = "Records expired from the stream before they were read. The WARN line in the log group /aws/lambda/${var.name} names the shard and both positions. Only the producer can send them again. Raise the stream's retention."
   namespace           = "leasehold/${var.name}"
   metric_name         = "Gaps"
   statistic           = "Sum"
@@ -321,13 +321,13 @@ resource "aws_cloudwatch_metric_alarm" "gaps_alarm" {
   threshold           = 1
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
-  ok_actions          = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_recovery ? [var.alarm_topic_arn] : null
   tags                = var.tags
 }
 
 resource "aws_cloudwatch_metric_alarm" "leases_lost_alarm" {
   alarm_name          = "${var.name}-LeasesLostAlarm"
-  alarm_description   = "A run lost a lease that it held, so some records may have been handled twice. See docs/operations.md#leaseslostalarm."
+  alarm_description   = "A run lost a lease, so some records may have been handled twice. One loss needs no action. If it recurs, look in the log group /aws/lambda/${var.name} for lease table errors or a shortage of CPU."
   namespace           = "leasehold/${var.name}"
   metric_name         = "LeasesLost"
   statistic           = "Sum"
@@ -337,13 +337,13 @@ resource "aws_cloudwatch_metric_alarm" "leases_lost_alarm" {
   threshold           = 1
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
-  ok_actions          = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_recovery ? [var.alarm_topic_arn] : null
   tags                = var.tags
 }
 
 resource "aws_cloudwatch_metric_alarm" "stream_throttles_alarm" {
   alarm_name          = "${var.name}-StreamThrottlesAlarm"
-  alarm_description   = "Kinesis or the lease table has been throttling calls for 15 minutes. See docs/operations.md#streamthrottlesalarm."
+  alarm_description   = "Kinesis or the lease table has been throttling calls for 15 minutes. If the stream has other consumers, lower ReadShare or raise PollMs. Otherwise raise the table's capacity."
   namespace           = "leasehold/${var.name}"
   metric_name         = "Throttles"
   statistic           = "Sum"
@@ -353,13 +353,13 @@ resource "aws_cloudwatch_metric_alarm" "stream_throttles_alarm" {
   threshold           = 100
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
-  ok_actions          = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_recovery ? [var.alarm_topic_arn] : null
   tags                = var.tags
 }
 
 resource "aws_cloudwatch_metric_alarm" "function_throttles_alarm" {
   alarm_name        = "${var.name}-FunctionThrottlesAlarm"
-  alarm_description = "Lambda had no concurrency left to start a run. See docs/operations.md#functionthrottlesalarm."
+  alarm_description = "Lambda had no concurrency left to start a run of ${aws_lambda_function.function.function_name}. Raise ReservedConcurrency if it is set. Otherwise request a higher quota of concurrent executions: a new account may have only 10."
   namespace         = "AWS/Lambda"
   metric_name       = "Throttles"
   dimensions = {
@@ -372,13 +372,13 @@ resource "aws_cloudwatch_metric_alarm" "function_throttles_alarm" {
   threshold           = 1
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
-  ok_actions          = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_recovery ? [var.alarm_topic_arn] : null
   tags                = var.tags
 }
 
 resource "aws_cloudwatch_metric_alarm" "dead_letters_alarm" {
   alarm_name        = "${var.name}-DeadLettersAlarm"
-  alarm_description = "Ticks failed or were not delivered. Read the queue, then purge it. See docs/operations.md#deadlettersalarm."
+  alarm_description = "Ticks failed or were not delivered. They hold no records, so nothing needs to be run again. Read the reasons in the queue ${aws_sqs_queue.dead_letters.name}, then purge it to clear the alarm."
   namespace         = "AWS/SQS"
   metric_name       = "ApproximateNumberOfMessagesVisible"
   dimensions = {
@@ -391,6 +391,6 @@ resource "aws_cloudwatch_metric_alarm" "dead_letters_alarm" {
   threshold           = 1
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.has_alarm_topic ? [var.alarm_topic_arn] : null
-  ok_actions          = local.has_alarm_topic ? [var.alarm_topic_arn] : null
+  ok_actions          = local.notifies_recovery ? [var.alarm_topic_arn] : null
   tags                = var.tags
 }

@@ -1,6 +1,7 @@
 # Generated from template.yaml by `make iac`. Edit the template, which also gives the reasons.
 
 resource "aws_cloudwatch_dashboard" "dashboard" {
+  count          = local.has_dashboard ? 1 : 0
   dashboard_name = "${var.name}-${local.region}"
   dashboard_body = <<-EOT
     { "widgets": [

@@ -4,8 +4,8 @@ resource "aws_dynamodb_table" "lease_table" {
   count                       = local.makes_lease_table ? 1 : 0
   name                        = "${var.name}-LeaseTable"
   billing_mode                = "PAY_PER_REQUEST"
+  deletion_protection_enabled = local.protects_lease_table ? true : null
   hash_key                    = "lease_key"
-  deletion_protection_enabled = var.deletion_protection
   tags                        = var.tags
 
   attribute {
@@ -35,7 +35,7 @@ resource "aws_lambda_function" "function" {
   role                           = aws_iam_role.function_role.arn
   source_code_hash               = filebase64sha256(local.package)
   tags                           = var.tags
-  depends_on                     = [aws_iam_role_policy.function_role]
+  depends_on                     = [aws_iam_role_policy.function_role, aws_iam_role_policy_attachment.function_role]
 
   tracing_config {
     mode = var.tracing
@@ -48,8 +48,10 @@ resource "aws_lambda_function" "function" {
   }
 
   environment {
-    variables = { for name, value in {
-      LEASEHOLD_STREAMS                            = local.has_stream_arn ? var.stream_arn : var.stream_name
+    variables = merge({ for name, value in {
+      LEASEHOLD_STREAMS                            = local.has_stream_arn ? local.stream_arn : local.stream_name
+      LEASEHOLD_STREAM_ROLE_ARN                    = local.has_stream_role ? var.stream_role_arn : null
+      LEASEHOLD_STREAM_ROLE_EXTERNAL_ID            = local.has_stream_role_external_id ? var.stream_role_external_id : null
       LEASEHOLD_TABLE                              = local.makes_lease_table ? aws_dynamodb_table.lease_table[0].name : var.existing_lease_table
       LEASEHOLD_NAMESPACE                          = local.has_namespace ? var.namespace : null
       LEASEHOLD_START_AT                           = var.start_at
@@ -57,26 +59,41 @@ resource "aws_lambda_function" "function" {
       LEASEHOLD_ON_GAP                             = var.on_gap
       LEASEHOLD_READ_SHARE                         = var.read_share
       LEASEHOLD_POLL_MS                            = var.poll_ms
-      LEASEHOLD_HANDLER                            = local.has_handler_setting ? var.handler_setting : join(":", ["lambda", var.target_function_name])
+      LEASEHOLD_HANDLER                            = local.has_own_handler ? null : (local.has_handler_setting ? var.handler_setting : join(":", ["lambda", var.target_function_name]))
       LEASEHOLD_TARGET_TIMEOUT_MS                  = local.has_target_timeout ? var.target_timeout_ms : null
       LEASEHOLD_BATCH_SIZE                         = var.batch_size
       LEASEHOLD_MAXIMUM_BATCHING_WINDOW_IN_SECONDS = var.maximum_batching_window_in_seconds
       LEASEHOLD_PARALLELIZATION_FACTOR             = var.parallelization_factor
       LEASEHOLD_FILTER                             = local.has_filter ? var.filter : null
       LEASEHOLD_DEAGGREGATE                        = local.has_deaggregate ? var.deaggregate : null
-      LEASEHOLD_ON_FAILURE                         = local.has_on_failure ? var.on_failure : null
+      LEASEHOLD_ON_FAILURE                         = local.has_on_failure ? var.on_failure : (local.has_on_failure_queue_arn ? var.on_failure_queue_arn : null)
+      LEASEHOLD_ON_FAILURE_BUCKET_OWNER            = local.has_bucket_owner ? var.on_failure_bucket_owner : null
       LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS             = var.maximum_retry_attempts
       LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS      = var.maximum_record_age_in_seconds
       LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR     = var.bisect_batch_on_function_error
+      LEASEHOLD_REPORT_BATCH_ITEM_FAILURES         = local.ignores_batch_item_failures ? var.report_batch_item_failures : null
       LEASEHOLD_PARK_FAILING_KEYS                  = var.park_failing_keys
       LEASEHOLD_MARGIN_MS                          = var.margin_ms
       LEASEHOLD_STOP_WHEN_CAUGHT_UP                = var.stop_when_caught_up
       LEASEHOLD_RELAY_MS                           = local.has_relay ? var.relay_ms : null
       LEASEHOLD_MAX_SHARDS                         = local.has_max_shards ? var.max_shards : null
+      LEASEHOLD_MONITORING                         = local.is_lean ? var.monitoring : null
       RUST_LOG                                     = var.log_level
       MALLOC_MMAP_THRESHOLD_                       = "1048576"
       MALLOC_TRIM_THRESHOLD_                       = "8388608"
-    } : name => value if value != null }
+    } : name => value if value != null }, var.environment)
+  }
+
+  dynamic "vpc_config" {
+    for_each = [for config in [local.has_vpc ? {
+      SubnetIds        = split(",", local.subnet_ids)
+      SecurityGroupIds = split(",", local.security_group_ids)
+    } : null] : config if config != null]
+
+    content {
+      subnet_ids         = vpc_config.value.SubnetIds
+      security_group_ids = vpc_config.value.SecurityGroupIds
+    }
   }
 
   lifecycle {
@@ -91,28 +108,53 @@ resource "aws_lambda_function" "function" {
     }
 
     precondition {
-      condition     = var.target_timeout_ms == "" || var.target_function_name != ""
+      condition     = !(var.handler_setting == "count" || var.handler_setting == "jsonl:-" || var.handler_setting == "own") || var.target_timeout_ms == ""
       error_message = "target_timeout_ms is the timeout of the function in target_function_name."
     }
 
     precondition {
-      condition     = var.on_failure != "" || var.maximum_retry_attempts == -1
+      condition     = var.on_failure == "" || var.on_failure_queue_arn == ""
+      error_message = "on_failure_queue_arn is the old name of on_failure. Clear it when you give on_failure."
+    }
+
+    precondition {
+      condition     = !(var.on_failure == "" && var.on_failure_queue_arn == "") || var.maximum_retry_attempts == -1
       error_message = "maximum_retry_attempts gives records up. Say in on_failure where they go."
     }
 
     precondition {
-      condition     = var.on_failure != "" || var.maximum_record_age_in_seconds == "-1"
+      condition     = !(var.on_failure == "" && var.on_failure_queue_arn == "") || var.maximum_record_age_in_seconds == "-1"
       error_message = "maximum_record_age_in_seconds gives records up. Say in on_failure where they go."
     }
 
     precondition {
-      condition     = var.on_failure != "" || var.park_failing_keys == false
+      condition     = !(var.on_failure == "" && var.on_failure_queue_arn == "") || var.park_failing_keys == false
       error_message = "park_failing_keys gives records up. Say in on_failure where they go."
     }
 
     precondition {
       condition     = !(var.on_failure == "" || var.on_failure == "discard") || var.on_failure_kms_key_arn == ""
       error_message = "on_failure_kms_key_arn is the key of a queue, topic or bucket. Give its ARN in on_failure."
+    }
+
+    precondition {
+      condition     = !(var.on_failure == "" || var.on_failure == "discard") || var.on_failure_bucket_owner == ""
+      error_message = "on_failure_bucket_owner is the owner of a bucket. Give its ARN in on_failure."
+    }
+
+    precondition {
+      condition     = var.stream_role_external_id == "" || var.stream_role_arn != ""
+      error_message = "stream_role_external_id is used to assume a role. Give its ARN in stream_role_arn."
+    }
+
+    precondition {
+      condition     = local.subnet_ids == "" || local.security_group_ids != ""
+      error_message = "subnet_ids needs security_group_ids."
+    }
+
+    precondition {
+      condition     = local.security_group_ids == "" || local.subnet_ids != ""
+      error_message = "security_group_ids needs subnet_ids."
     }
 
     precondition {
@@ -129,7 +171,7 @@ resource "aws_lambda_function_event_invoke_config" "function" {
 
   destination_config {
     on_failure {
-      destination = aws_sqs_queue.dead_letters.arn
+      destination = local.recovers_from_crashes ? aws_cloudwatch_event_bus.failures[0].arn : aws_sqs_queue.dead_letters.arn
     }
   }
 }

@@ -36,6 +36,30 @@ variable "deletion_protection" {
   default     = true
 }
 
+variable "environment" {
+  description = "Further environment variables, for your own handler."
+  type        = map(string)
+  nullable    = false
+  default     = {}
+
+  validation {
+    condition     = alltrue([for name in keys(var.environment) : !startswith(name, "LEASEHOLD_")])
+    error_message = "Set LEASEHOLD_ settings through the module's variables, from which the role's permissions follow."
+  }
+}
+
+variable "managed_policy_arns" {
+  description = "ARNs of managed policies for the function's role, with what your own handler needs."
+  type        = list(string)
+  nullable    = false
+  default     = []
+
+  validation {
+    condition     = alltrue([for arn in var.managed_policy_arns : can(regex("^arn:aws[a-z-]*:iam::([0-9]{12}|aws):policy/", arn))])
+    error_message = "Expected: ARNs of managed policies."
+  }
+}
+
 variable "tags" {
   description = "Tags for every resource that takes them."
   type        = map(string)
@@ -43,13 +67,11 @@ variable "tags" {
   default     = {}
 }
 
-data "aws_caller_identity" "current" {}
-data "aws_partition" "current" {}
-data "aws_region" "current" {}
-
+# Not from data sources: with `depends_on` on the module, those are unknown at plan time whenever the dependency changes,
+# and the roles, which have the region in their names, would be replaced.
 locals {
-  account   = data.aws_caller_identity.current.account_id
-  partition = data.aws_partition.current.partition
-  region    = data.aws_region.current.region
+  partition = split(":", aws_cloudwatch_log_group.function_logs.arn)[1]
+  region    = split(":", aws_cloudwatch_log_group.function_logs.arn)[3]
+  account   = split(":", aws_cloudwatch_log_group.function_logs.arn)[4]
   package   = var.package != "" ? var.package : "${path.module}/function.zip"
 }

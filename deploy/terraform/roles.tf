@@ -1,8 +1,9 @@
 # Generated from template.yaml by `make iac`. Edit the template, which also gives the reasons.
 
 resource "aws_iam_role" "function_role" {
-  name        = "${var.name}-FunctionRole-${local.region}"
-  description = "What the function may do, and nothing else"
+  name                 = "${var.name}-FunctionRole-${local.region}"
+  description          = "What the function may do, and nothing else"
+  permissions_boundary = local.has_permissions_boundary ? var.permissions_boundary_arn : null
   assume_role_policy = jsonencode({
     Version = "2012-10-17"
     Statement = [for item in [
@@ -31,7 +32,13 @@ resource "aws_iam_role_policy" "function_role" {
   policy = jsonencode({
     Version = "2012-10-17"
     Statement = [for item in [
-      {
+      local.has_stream_role ? {
+        Sid      = "AssumeTheStreamRole"
+        Effect   = "Allow"
+        Action   = "sts:AssumeRole"
+        Resource = var.stream_role_arn
+      } : null,
+      local.has_stream_role ? null : {
         Sid    = "ReadTheStream"
         Effect = "Allow"
         Action = [
@@ -40,12 +47,12 @@ resource "aws_iam_role_policy" "function_role" {
           "kinesis:GetShardIterator",
           "kinesis:GetRecords",
         ]
-        Resource = local.has_stream_arn ? split(",", var.stream_arn) : [for item in [
-          "arn:${local.partition}:kinesis:${local.region}:${local.account}:stream/${split(",", var.stream_name)[0]}",
-          local.has_stream_2 ? "arn:${local.partition}:kinesis:${local.region}:${local.account}:stream/${split(",", "${var.stream_name},,,,")[1]}" : null,
-          local.has_stream_3 ? "arn:${local.partition}:kinesis:${local.region}:${local.account}:stream/${split(",", "${var.stream_name},,,,")[2]}" : null,
-          local.has_stream_4 ? "arn:${local.partition}:kinesis:${local.region}:${local.account}:stream/${split(",", "${var.stream_name},,,,")[3]}" : null,
-          local.has_stream_5 ? "arn:${local.partition}:kinesis:${local.region}:${local.account}:stream/${split(",", "${var.stream_name},,,,")[4]}" : null,
+        Resource = local.has_stream_arn ? split(",", local.stream_arn) : [for item in [
+          "arn:${local.partition}:kinesis:${local.region}:${local.account}:stream/${split(",", local.stream_name)[0]}",
+          local.has_stream_2 ? "arn:${local.partition}:kinesis:${local.region}:${local.account}:stream/${split(",", "${local.stream_name},,,,")[1]}" : null,
+          local.has_stream_3 ? "arn:${local.partition}:kinesis:${local.region}:${local.account}:stream/${split(",", "${local.stream_name},,,,")[2]}" : null,
+          local.has_stream_4 ? "arn:${local.partition}:kinesis:${local.region}:${local.account}:stream/${split(",", "${local.stream_name},,,,")[3]}" : null,
+          local.has_stream_5 ? "arn:${local.partition}:kinesis:${local.region}:${local.account}:stream/${split(",", "${local.stream_name},,,,")[4]}" : null,
         ] : item if item != null]
       },
       {
@@ -53,6 +60,17 @@ resource "aws_iam_role_policy" "function_role" {
         Effect   = "Allow"
         Action   = ["dynamodb:BatchGetItem", "dynamodb:GetItem", "dynamodb:UpdateItem"]
         Resource = local.makes_lease_table ? aws_dynamodb_table.lease_table[0].arn : "arn:${local.partition}:dynamodb:${local.region}:${local.account}:table/${var.existing_lease_table}"
+        Condition = {
+          "ForAllValues:StringLike" = {
+            "dynamodb:LeadingKeys" = split(",", join("", [
+              "${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[0])[1] : split(",", "${local.stream_name},,,,")[0]},${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[0])[1] : split(",", "${local.stream_name},,,,")[0]}:*",
+              local.reads_stream_2 ? ",${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[1])[1] : split(",", "${local.stream_name},,,,")[1]},${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[1])[1] : split(",", "${local.stream_name},,,,")[1]}:*" : "",
+              local.reads_stream_3 ? ",${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[2])[1] : split(",", "${local.stream_name},,,,")[2]},${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[2])[1] : split(",", "${local.stream_name},,,,")[2]}:*" : "",
+              local.reads_stream_4 ? ",${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[3])[1] : split(",", "${local.stream_name},,,,")[3]},${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[3])[1] : split(",", "${local.stream_name},,,,")[3]}:*" : "",
+              local.reads_stream_5 ? ",${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[4])[1] : split(",", "${local.stream_name},,,,")[4]},${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[4])[1] : split(",", "${local.stream_name},,,,")[4]}:*" : "",
+            ]))
+          }
+        }
       },
       {
         Sid      = "WriteLogs"
@@ -60,7 +78,13 @@ resource "aws_iam_role_policy" "function_role" {
         Action   = ["logs:CreateLogStream", "logs:PutLogEvents"]
         Resource = "${aws_cloudwatch_log_group.function_logs.arn}:*"
       },
-      {
+      local.recovers_from_crashes ? {
+        Sid      = "ReportFailedTicks"
+        Effect   = "Allow"
+        Action   = "events:PutEvents"
+        Resource = aws_cloudwatch_event_bus.failures[0].arn
+      } : null,
+      local.recovers_from_crashes ? null : {
         Sid      = "SetFailedTicksAside"
         Effect   = "Allow"
         Action   = "sqs:SendMessage"
@@ -72,11 +96,17 @@ resource "aws_iam_role_policy" "function_role" {
         Action   = "lambda:InvokeFunction"
         Resource = "arn:${local.partition}:lambda:${local.region}:${local.account}:function:${var.target_function_name}"
       } : null,
-      local.has_on_failure_queue ? {
+      local.handler_is_function ? {
+        Sid      = "InvokeTheHandler"
+        Effect   = "Allow"
+        Action   = "lambda:InvokeFunction"
+        Resource = "${local.handler_is_function_arn ? "" : "arn:${local.partition}:lambda:${local.region}:${local.account}:function:"}${split("|lambda:", "|${var.handler_setting}|lambda:")[1]}"
+      } : null,
+      local.sends_to_queue ? {
         Sid      = "SetFailedBatchesAside"
         Effect   = "Allow"
         Action   = "sqs:SendMessage"
-        Resource = var.on_failure
+        Resource = local.has_on_failure ? var.on_failure : var.on_failure_queue_arn
       } : null,
       local.has_on_failure_topic ? {
         Sid      = "PublishFailedBatches"
@@ -84,12 +114,23 @@ resource "aws_iam_role_policy" "function_role" {
         Action   = "sns:Publish"
         Resource = var.on_failure
       } : null,
-      local.has_on_failure_bucket ? {
-        Sid      = "StoreFailedBatches"
-        Effect   = "Allow"
-        Action   = "s3:PutObject"
-        Resource = local.has_namespace ? "${var.on_failure}/leasehold/${var.namespace}/*" : "${var.on_failure}/leasehold/*"
-      } : null,
+      local.has_on_failure_bucket ? { for name, value in {
+        Sid    = "StoreFailedBatches"
+        Effect = "Allow"
+        Action = "s3:PutObject"
+        Resource = split(",", join("", [
+          "${var.on_failure}/leasehold/${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[0])[1] : split(",", "${local.stream_name},,,,")[0]}/shardId-*,${var.on_failure}/leasehold/${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[0])[1] : split(",", "${local.stream_name},,,,")[0]}/check",
+          local.reads_stream_2 ? ",${var.on_failure}/leasehold/${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[1])[1] : split(",", "${local.stream_name},,,,")[1]}/shardId-*,${var.on_failure}/leasehold/${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[1])[1] : split(",", "${local.stream_name},,,,")[1]}/check" : "",
+          local.reads_stream_3 ? ",${var.on_failure}/leasehold/${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[2])[1] : split(",", "${local.stream_name},,,,")[2]}/shardId-*,${var.on_failure}/leasehold/${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[2])[1] : split(",", "${local.stream_name},,,,")[2]}/check" : "",
+          local.reads_stream_4 ? ",${var.on_failure}/leasehold/${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[3])[1] : split(",", "${local.stream_name},,,,")[3]}/shardId-*,${var.on_failure}/leasehold/${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[3])[1] : split(",", "${local.stream_name},,,,")[3]}/check" : "",
+          local.reads_stream_5 ? ",${var.on_failure}/leasehold/${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[4])[1] : split(",", "${local.stream_name},,,,")[4]}/shardId-*,${var.on_failure}/leasehold/${local.has_namespace ? "${var.namespace}/" : ""}${local.has_stream_arn ? split("/", split(",", "${local.stream_arn},/,/,/,/")[4])[1] : split(",", "${local.stream_name},,,,")[4]}/check" : "",
+        ]))
+        Condition = local.has_bucket_owner ? {
+          StringEquals = {
+            "s3:ResourceAccount" = var.on_failure_bucket_owner
+          }
+        } : null
+      } : name => value if value != null } : null,
       local.has_on_failure_key ? {
         Sid      = "EncryptFailedBatches"
         Effect   = "Allow"
@@ -105,13 +146,31 @@ resource "aws_iam_role_policy" "function_role" {
         Sid      = "DecryptStreamsAndTable"
         Effect   = "Allow"
         Action   = "kms:Decrypt"
-        Resource = split(",", var.kms_key_arn)
+        Resource = split(",", local.kms_key_arn)
         Condition = {
           StringLike = {
             "kms:ViaService" = [for item in [
               "kinesis.*.amazonaws.com*",
               local.makes_lease_table ? null : "dynamodb.*.amazonaws.com*",
             ] : item if item != null]
+          }
+        }
+      } : null,
+      local.has_vpc ? {
+        Sid    = "ConnectToTheVpc"
+        Effect = "Allow"
+        Action = [
+          "ec2:AssignPrivateIpAddresses",
+          "ec2:CreateNetworkInterface",
+          "ec2:DeleteNetworkInterface",
+          "ec2:DescribeNetworkInterfaces",
+          "ec2:DescribeSubnets",
+          "ec2:UnassignPrivateIpAddresses",
+        ]
+        Resource = "*"
+        Condition = {
+          Null = {
+            "lambda:SourceFunctionArn" = "true"
           }
         }
       } : null,
@@ -125,9 +184,16 @@ resource "aws_iam_role_policy" "function_role" {
   })
 }
 
+resource "aws_iam_role_policy_attachment" "function_role" {
+  count      = length(var.managed_policy_arns)
+  role       = aws_iam_role.function_role.name
+  policy_arn = var.managed_policy_arns[count.index]
+}
+
 resource "aws_iam_role" "tick_role" {
-  name        = "${var.name}-TickRole-${local.region}"
-  description = "Lets the schedule start the function"
+  name                 = "${var.name}-TickRole-${local.region}"
+  description          = "Lets the schedule start the function"
+  permissions_boundary = local.has_permissions_boundary ? var.permissions_boundary_arn : null
   assume_role_policy = jsonencode({
     Version = "2012-10-17"
     Statement = [

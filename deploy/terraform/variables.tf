@@ -1,12 +1,11 @@
 # Generated from template.yaml by `make iac`. Edit the template, which also gives the reasons.
 
 variable "stream_name" {
-  description = "Name of the stream to read, or up to five names separated by commas."
-  type        = string
+  description = "Name of the stream to read, or up to five names separated by commas. A list works too."
   nullable    = false
 
   validation {
-    condition     = can(regex("^(?:^[a-zA-Z0-9_.-]{1,128}(,[a-zA-Z0-9_.-]{1,128}){0,4}$)$", var.stream_name))
+    condition     = can(regex("^(?:^[a-zA-Z0-9_.-]{1,128}(,[a-zA-Z0-9_.-]{1,128}){0,4}$)$", join(",", flatten([var.stream_name]))))
     error_message = "Expected: one to five stream names, separated by commas without spaces."
   }
 }
@@ -24,14 +23,14 @@ variable "target_function_name" {
 }
 
 variable "handler_setting" {
-  description = "What handles the records where no function of yours does: jsonl:- writes them to the log, count only counts them."
+  description = "What handles the records where target_function_name does not: jsonl:- writes them to the log, count only counts them, and own means that the deployed code is your Rust program with its own handler. lambda:ARN invokes a function of another account or region."
   type        = string
   nullable    = false
   default     = ""
 
   validation {
-    condition     = can(regex("^(?:^$|^(jsonl:.+|count)$)$", var.handler_setting))
-    error_message = "Expected: jsonl:-, jsonl:PATH or count; a function is given in target_function_name."
+    condition     = can(regex("^(?:^$|^(jsonl:.+|count|own|lambda:(arn:aws[a-z-]*:lambda:[a-z0-9-]+:[0-9]{12}:function:)?[\\w-]{1,64}(:[\\w$-]{1,128})?)$)$", var.handler_setting))
+    error_message = "Expected: jsonl:-, jsonl:PATH, count, own or lambda:NAME-or-ARN."
   }
 }
 
@@ -78,8 +77,8 @@ variable "batch_size" {
   default     = 100
 
   validation {
-    condition     = var.batch_size >= 1 && var.batch_size <= 10000
-    error_message = "Expected: at least 1 and at most 10000."
+    condition     = floor(var.batch_size) == var.batch_size && var.batch_size >= 1 && var.batch_size <= 10000
+    error_message = "Expected: a whole number and at least 1 and at most 10000."
   }
 }
 
@@ -90,8 +89,8 @@ variable "maximum_batching_window_in_seconds" {
   default     = 0
 
   validation {
-    condition     = var.maximum_batching_window_in_seconds >= 0 && var.maximum_batching_window_in_seconds <= 300
-    error_message = "Expected: at least 0 and at most 300."
+    condition     = floor(var.maximum_batching_window_in_seconds) == var.maximum_batching_window_in_seconds && var.maximum_batching_window_in_seconds >= 0 && var.maximum_batching_window_in_seconds <= 300
+    error_message = "Expected: a whole number and at least 0 and at most 300."
   }
 }
 
@@ -102,8 +101,8 @@ variable "parallelization_factor" {
   default     = 1
 
   validation {
-    condition     = var.parallelization_factor >= 1 && var.parallelization_factor <= 10
-    error_message = "Expected: at least 1 and at most 10."
+    condition     = floor(var.parallelization_factor) == var.parallelization_factor && var.parallelization_factor >= 1 && var.parallelization_factor <= 10
+    error_message = "Expected: a whole number and at least 1 and at most 10."
   }
 }
 
@@ -155,6 +154,18 @@ variable "on_failure_kms_key_arn" {
   }
 }
 
+variable "on_failure_bucket_owner" {
+  description = "The account that owns the bucket in on_failure. Always give it with a bucket: otherwise, if the name is mistyped or the bucket is deleted, anyone who creates a bucket of that name receives the records."
+  type        = string
+  nullable    = false
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(?:^$|^[0-9]{12}$)$", var.on_failure_bucket_owner))
+    error_message = "Expected: an account id of 12 digits."
+  }
+}
+
 variable "maximum_retry_attempts" {
   description = "How often a failed batch is retried before it goes to on_failure. -1 means no limit."
   type        = number
@@ -162,8 +173,8 @@ variable "maximum_retry_attempts" {
   default     = -1
 
   validation {
-    condition     = var.maximum_retry_attempts >= -1 && var.maximum_retry_attempts <= 10000
-    error_message = "Expected: at least -1 and at most 10000."
+    condition     = floor(var.maximum_retry_attempts) == var.maximum_retry_attempts && var.maximum_retry_attempts >= -1 && var.maximum_retry_attempts <= 10000
+    error_message = "Expected: a whole number and at least -1 and at most 10000."
   }
 }
 
@@ -186,6 +197,13 @@ variable "bisect_batch_on_function_error" {
   default     = false
 }
 
+variable "report_batch_item_failures" {
+  description = "Whether batchItemFailures in your function's response is honoured. With false, the response is ignored."
+  type        = bool
+  nullable    = false
+  default     = true
+}
+
 variable "park_failing_keys" {
   description = "Whether, once a record is given up, later records of its partition key follow it to on_failure."
   type        = bool
@@ -194,25 +212,47 @@ variable "park_failing_keys" {
 }
 
 variable "stream_arn" {
-  description = "Only if a stream belongs to another account or region: the ARNs of all streams in stream_name, separated by commas. The resource policy of another account's stream must allow this function's role."
-  type        = string
+  description = "Only if a stream belongs to another account or region: the ARNs of all streams in stream_name, separated by commas. The resource policy of another account's stream must allow this function's role. A list works too."
   nullable    = false
   default     = ""
 
   validation {
-    condition     = can(regex("^(?:^(arn:aws[a-z-]*:kinesis:[a-z0-9-]+:[0-9]{12}:stream/[a-zA-Z0-9_.-]{1,128}(,\\b|$)){0,5}$)$", var.stream_arn))
+    condition     = can(regex("^(?:^(arn:aws[a-z-]*:kinesis:[a-z0-9-]+:[0-9]{12}:stream/[a-zA-Z0-9_.-]{1,128}(,\\b|$)){0,5}$)$", join(",", flatten([var.stream_arn]))))
     error_message = "Expected: up to five ARNs such as arn:aws:kinesis:eu-west-1:111122223333:stream/orders."
   }
 }
 
-variable "kms_key_arn" {
-  description = "ARNs of the customer managed KMS keys of the streams and of existing_lease_table, separated by commas. The role may then decrypt with them. Keys that AWS manages need no entry."
+variable "stream_role_arn" {
+  description = "ARN of a role, usually in the streams' account, that the function assumes to read them. The lease table stays in this account."
   type        = string
   nullable    = false
   default     = ""
 
   validation {
-    condition     = can(regex("^(?:^(arn:aws[a-z-]*:kms:[a-z0-9-]+:[0-9]{12}:key/[a-zA-Z0-9-]+(,\\b|$))*$)$", var.kms_key_arn))
+    condition     = can(regex("^(?:^$|^arn:aws[a-z-]*:iam::[0-9]{12}:role/[a-zA-Z0-9_+=,.@/-]+$)$", var.stream_role_arn))
+    error_message = "Expected: the ARN of an IAM role."
+  }
+}
+
+variable "stream_role_external_id" {
+  description = "The external id that the trust policy of stream_role_arn requires, if any."
+  type        = string
+  nullable    = false
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(?:^$|^[\\w+=,.@:/-]{2,}$)$", var.stream_role_external_id)) && length(var.stream_role_external_id) <= 1224
+    error_message = "Expected: 2 to 1224 letters, digits and characters of _+=,.@:/-."
+  }
+}
+
+variable "kms_key_arn" {
+  description = "ARNs of the customer managed KMS keys of the streams and of existing_lease_table, separated by commas. The role may then decrypt with them. Keys that AWS manages need no entry. A list works too."
+  nullable    = false
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(?:^(arn:aws[a-z-]*:kms:[a-z0-9-]+:[0-9]{12}:key/[a-zA-Z0-9-]+(,\\b|$))*$)$", join(",", flatten([var.kms_key_arn]))))
     error_message = "Expected: ARNs of keys (not of aliases), separated by commas."
   }
 }
@@ -284,8 +324,8 @@ variable "poll_ms" {
   default     = 1000
 
   validation {
-    condition     = var.poll_ms >= 200 && var.poll_ms <= 240000
-    error_message = "Expected: at least 200 and at most 240000."
+    condition     = floor(var.poll_ms) == var.poll_ms && var.poll_ms >= 200 && var.poll_ms <= 240000
+    error_message = "Expected: a whole number and at least 200 and at most 240000."
   }
 }
 
@@ -320,8 +360,8 @@ variable "timeout" {
   default     = 900
 
   validation {
-    condition     = var.timeout >= 3 && var.timeout <= 1800
-    error_message = "Expected: at least 3 and at most 1800."
+    condition     = floor(var.timeout) == var.timeout && var.timeout >= 3 && var.timeout <= 1800
+    error_message = "Expected: a whole number and at least 3 and at most 1800."
   }
 }
 
@@ -332,8 +372,8 @@ variable "margin_ms" {
   default     = 5000
 
   validation {
-    condition     = var.margin_ms >= 300 && var.margin_ms <= 360000
-    error_message = "Expected: at least 300 and at most 360000."
+    condition     = floor(var.margin_ms) == var.margin_ms && var.margin_ms >= 300 && var.margin_ms <= 360000
+    error_message = "Expected: a whole number and at least 300 and at most 360000."
   }
 }
 
@@ -363,8 +403,8 @@ variable "max_shards" {
   default     = 0
 
   validation {
-    condition     = var.max_shards >= 0 && var.max_shards <= 100000
-    error_message = "Expected: at least 0 and at most 100000."
+    condition     = floor(var.max_shards) == var.max_shards && var.max_shards >= 0 && var.max_shards <= 100000
+    error_message = "Expected: a whole number and at least 0 and at most 100000."
   }
 }
 
@@ -380,6 +420,13 @@ variable "runs_per_tick" {
   }
 }
 
+variable "crash_recovery" {
+  description = "Whether a run that crashes, times out or runs out of memory starts a recovery run at once, through EventBridge. Otherwise its shards wait for the next tick."
+  type        = bool
+  nullable    = false
+  default     = true
+}
+
 variable "memory_size" {
   description = "Memory in MB, which decides the CPU share too. A run that needs more logs a warning with the size."
   type        = number
@@ -387,21 +434,40 @@ variable "memory_size" {
   default     = 128
 
   validation {
-    condition     = var.memory_size >= 128 && var.memory_size <= 10240
-    error_message = "Expected: at least 128 and at most 10240."
+    condition     = floor(var.memory_size) == var.memory_size && var.memory_size >= 128 && var.memory_size <= 10240
+    error_message = "Expected: a whole number and at least 128 and at most 10240."
   }
 }
 
 variable "reserved_concurrency" {
-  description = "Concurrent executions set aside for the function, which is also the most it can run at once. 0 reserves nothing, which is right for a new account with a small quota. A relay needs 5: one that works, and up to four that stand by where ticks come late. Multiply that if the shards need several runs (more than two for each MB of memory)."
+  description = "Concurrent executions set aside for the function, which is also the most it can run at once. Leave it at 0 in a new account: with a quota of 10, Lambda refuses any reservation. A relay needs 5: one that works, and up to four around a hand-over. Multiply that if the shards need several runs (more than two for each MB of memory)."
   type        = number
   nullable    = false
   default     = 0
 
   validation {
-    condition     = var.reserved_concurrency >= 0 && var.reserved_concurrency <= 10000
-    error_message = "Expected: at least 0 and at most 10000."
+    condition     = floor(var.reserved_concurrency) == var.reserved_concurrency && var.reserved_concurrency >= 0 && var.reserved_concurrency <= 10000
+    error_message = "Expected: a whole number and at least 0 and at most 10000."
   }
+}
+
+variable "monitoring" {
+  description = "lean keeps every alarm, and drops the dashboard and the metrics that no alarm reads."
+  type        = string
+  nullable    = false
+  default     = "full"
+
+  validation {
+    condition     = contains(["full", "lean"], var.monitoring)
+    error_message = "Expected: one of full, lean."
+  }
+}
+
+variable "notify_on_recovery" {
+  description = "Whether alarm_topic_arn is also notified when an alarm turns OK, as pagers need to close an incident. Every alarm does that once after it is created, so choose false for a topic that sends mail."
+  type        = bool
+  nullable    = false
+  default     = true
 }
 
 variable "log_level" {
@@ -473,5 +539,51 @@ variable "trusted_principal_arn" {
   validation {
     condition     = can(regex("^(?:^$|^arn:aws[a-z-]*:iam::[0-9]{12}:(role|user)/[a-zA-Z0-9_+=,.@/-]+$)$", var.trusted_principal_arn))
     error_message = "Expected: the ARN of one IAM role or user (not of an account or a session)."
+  }
+}
+
+variable "permissions_boundary_arn" {
+  description = "ARN of a managed policy to set as the permissions boundary of both roles."
+  type        = string
+  nullable    = false
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(?:^$|^arn:aws[a-z-]*:iam::([0-9]{12}|aws):policy/[a-zA-Z0-9_+=,.@/-]+$)$", var.permissions_boundary_arn))
+    error_message = "Expected: the ARN of a managed policy."
+  }
+}
+
+variable "subnet_ids" {
+  description = "To run the function in a VPC, its private subnets, separated by commas. They need a route to AWS's APIs. A list works too."
+  nullable    = false
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(?:^(subnet-[0-9a-f]+(,\\b|$)){0,16}$)$", join(",", flatten([var.subnet_ids]))))
+    error_message = "Expected: up to 16 subnet ids, separated by commas."
+  }
+}
+
+variable "security_group_ids" {
+  description = "The function's security groups in the VPC of subnet_ids, separated by commas. A list works too."
+  nullable    = false
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(?:^(sg-[0-9a-f]+(,\\b|$)){0,5}$)$", join(",", flatten([var.security_group_ids]))))
+    error_message = "Expected: up to five security group ids, separated by commas."
+  }
+}
+
+variable "on_failure_queue_arn" {
+  description = "Deprecated. Give the queue's ARN in on_failure instead."
+  type        = string
+  nullable    = false
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(?:^$|^arn:aws[a-z-]*:sqs:[a-z0-9-]+:[0-9]{12}:[a-zA-Z0-9_-]{1,80}(\\.fifo)?$)$", var.on_failure_queue_arn))
+    error_message = "Expected: the ARN of a queue."
   }
 }

@@ -15,6 +15,7 @@ from account import Account, aggregate, json_lines
 from local_aws import POISON, Run
 from stack import CHANGES, PARAMETERS, ROOT, TEMPLATE, allows, arn
 
+CDK_FILES = ("event-source.ts", "leasehold.ts", "parameters.ts")
 JSON_TYPES = {str: "string", bool: "boolean", int: "number", float: "number", list: "array", dict: "object"}
 
 
@@ -46,14 +47,16 @@ def terraform() -> Iterator[str]:
     module = "".join(path.read_text() for path in ROOT.glob("deploy/terraform/*.tf"))
     for name, body in re.findall(r'^variable "(\w+)" \{\n(.*?)^\}', module, re.M | re.S):
         attributes = dict(re.findall(r"^  (\w+) *= (.*)", body, re.M))
-        yield f"terraform variable {name}: {attributes['type']}"
+        # The module leaves the type open only where it takes a string or a list.
+        for accepted in [attributes["type"]] if "type" in attributes else ["string", "list(string)"]:
+            yield f"terraform variable {name}: {accepted}"
         if "default" not in attributes:
             yield f"required terraform variable {name}"
     yield from (f"terraform output {name}" for name in re.findall(r'^output "(\w+)"', module, re.M))
 
 
 def cdk() -> Iterator[str]:
-    source = "".join((ROOT / "deploy/cdk" / name).read_text() for name in ("leasehold.ts", "parameters.ts"))
+    source = "".join((ROOT / "deploy/cdk" / name).read_text() for name in CDK_FILES)
     yield from (f"cdk export {name}" for name in re.findall(r"^export \w+ (\w+)", source, re.M))
     interfaces = "".join(re.findall(r"^export interface .*?^\}", source, re.M | re.S))
     for name, optional, types in re.findall(r"^  readonly (\w+)(\??): (.+);", interfaces, re.M):

@@ -7,7 +7,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from stack import ALL_CHANGED, ROOT, TEMPLATE, Stack
+from stack import ROOT, TEMPLATE, Stack, arn
 
 
 def long_form(node):
@@ -37,7 +37,7 @@ class Synthesized(unittest.TestCase):
         cls.parent, cls.nested = (json.loads(path.read_text(), object_hook=long_form) for path in paths)
 
     def test_the_nested_stack_is_the_template_with_the_code_uploaded(self):
-        for section in ("Transform", "Parameters", "Rules", "Conditions", "Outputs"):
+        for section in ("Transform", "Parameters", "Rules", "Mappings", "Conditions", "Outputs"):
             self.assertEqual(self.nested[section], TEMPLATE[section])
         self.assertCountEqual(self.nested["Resources"], TEMPLATE["Resources"])
         function = self.nested["Resources"]["Function"]["Properties"]
@@ -51,5 +51,10 @@ class Synthesized(unittest.TestCase):
         [given] = (resource["Properties"]["Parameters"] for resource in self.parent["Resources"].values()
                    if resource["Type"] == "AWS::CloudFormation::Stack")
         self.assertIn(given["StreamName"]["Ref"], self.parent["Resources"])
-        stack = Stack(**{key: value if isinstance(value, str) else ALL_CHANGED[key] or "handle" for key, value in given.items()})
-        self.assertEqual(stack.environment["LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS"], "5")
+        known = {"StreamName": "orders", "StreamArn": arn("kinesis", "stream/orders"), "TargetFunctionName": "handle",
+                 "OnFailure": arn("sqs", "failed")}
+        self.assertCountEqual([key for key, value in given.items() if not isinstance(value, str)], known)
+        self.assertEqual(Stack(**given | known).environment["LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS"], "5")
+
+    def test_the_library(self):
+        subprocess.run(["node", "--test", "dist/library.test.js"], cwd=ROOT / "deploy/cdk", check=True, timeout=900)

@@ -5,6 +5,7 @@ many extra periods are fetched (its example has two), so that is an argument.
 """
 
 import json
+import math
 import operator
 from bisect import bisect_left, insort
 from collections import defaultdict
@@ -38,8 +39,8 @@ def is_alarm(breaches, periods, needed, missing):
 class CloudWatch:
     """The metrics of one account. A point can be seen `delay` after it was sent."""
 
-    def __init__(self, delay=0, extra_periods=2):
-        self.delay, self.extra_periods = delay, extra_periods
+    def __init__(self, delay=0, extra_periods=2, created=-math.inf):
+        self.delay, self.extra_periods, self.created = delay, extra_periods, created
         self.points = defaultdict(list)
 
     def put(self, metric, value, stamped, sent):
@@ -82,6 +83,8 @@ class CloudWatch:
         return [eval(expression, dict(MATH), dict(zip(inputs, row))) for row in zip(*inputs.values())]
 
     def rings(self, alarm, now):
+        if now < self.created + 60 * alarm.get("WarmUpConfiguration", {}).get("WarmUpPeriodDurationInMinutes", 0):
+            return False
         periods, compare = alarm["EvaluationPeriods"], COMPARISONS[alarm["ComparisonOperator"]]
         values = self.values(alarm, periods + self.extra_periods, now)
         breaches = [None if value is None else compare(value, float(alarm["Threshold"])) for value in values]

@@ -11,29 +11,58 @@ import unittest
 import warnings
 import zipfile
 from io import BytesIO
+from unittest.mock import patch
 
+import yaml
+from cfnlint.schema import PROVIDER_SCHEMA_MANAGER
+from moto.dynamodb.models.table import Table
 from moto.iam.models import iam_backends
 from samtranslator.parser.parser import Parser
 from samtranslator.translator.translator import Translator
 
 from local_aws import SESSION, LocalAws
-from stack import ACCOUNT, ALL_CHANGED, CHANGES, TEMPLATE, Stack
+from stack import ACCOUNT, ALL_CHANGED, CHANGES, REGION, ROOT, TEMPLATE, Loader, Stack, arn, released
 
+BASIC_POLICY = {"AWSLambdaBasicExecutionRole": "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole"}
 NOT_IN_MOTO = {
     "AWS::CloudWatch::Alarm",
     "AWS::Lambda::EventInvokeConfig",
     "AWS::Logs::MetricFilter",
     "AWS::Scheduler::Schedule",
+    "AWS::Lambda::Permission",
+    "AWS::SQS::QueuePolicy",
 }
 
 
-def transformed(stack):
-    """What SAM makes of the template."""
-    template = copy.deepcopy(TEMPLATE)
+def translated(template, parameters):
+    """What SAM makes of a template."""
+    template = copy.deepcopy(template)
     template["Resources"]["Function"]["Properties"]["CodeUri"] = "s3://artifacts/function.zip"
-    template = Translator({}, Parser(), boto_session=SESSION).translate(template, dict(stack.parameters))
+    return Translator(BASIC_POLICY, Parser(), boto_session=SESSION).translate(template, dict(parameters))
+
+
+def transformed(stack):
+    text = json.dumps(translated(stack.template, stack.parameters))
+    # moto knows only Retain, which is the same once a stack has been created.
+    text = text.replace('"RetainExceptOnCreate"', '"Retain"')
     # moto skips the alarms, and then fails on the dashboard's references to them.
-    return re.sub(r"\$\{(\w+Alarm)\.Arn\}", lambda alarm: f"arn:{stack.name}-{alarm[1]}", json.dumps(template))
+    return re.sub(r"\$\{(\w+Alarm)\.Arn\}", lambda alarm: f"arn:{stack.name}-{alarm[1]}", text)
+
+
+def replaced(before, after):
+    """The resources that an update removes or replaces, by CloudFormation's own schemas. moto does not know them."""
+    old, new = (translated(stack.template, stack.parameters)["Resources"] for stack in (before, after))
+    for key, resource in old.items():
+        if "Condition" in resource and not before.holds(resource["Condition"]):
+            continue
+        if new.get(key, {}).get("Type") != resource["Type"] or ("Condition" in new[key] and not after.holds(new[key]["Condition"])):
+            yield key
+            continue
+        schema = PROVIDER_SCHEMA_MANAGER.get_resource_schema(REGION, resource["Type"]).schema
+        for path in schema.get("createOnlyProperties", []) + schema.get("conditionalCreateOnlyProperties", []):
+            name = path.split("/")[2]
+            if before.resolve(resource["Properties"].get(name)) != after.resolve(new[key]["Properties"].get(name)):
+                yield f"{key}.{name}"
 
 
 def without_no_value(node):
@@ -57,6 +86,9 @@ class Lifecycle(unittest.TestCase):
             code.writestr("bootstrap", "")
         self.aws.client("s3").create_bucket(Bucket="artifacts")
         self.aws.client("s3").put_object(Bucket="artifacts", Key="function.zip", Body=archive.getvalue())
+        for name in "boundary", "handler":
+            self.aws.client("iam").create_policy(PolicyName=name, PolicyDocument=json.dumps(
+                {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}))
 
     def apply(self, verb, stack):
         """Creates or updates a stack, and returns its outputs."""
@@ -89,6 +121,60 @@ class Lifecycle(unittest.TestCase):
         self.assertEqual(self.aws.client("dynamodb").list_tables()["TableNames"], [first["LeaseTableName"]])
         self.assertCountEqual(self.aws.invoke(self.environment(second)).handled, after)
 
+    def test_an_update_from_the_last_release_replaces_nothing_and_changes_no_setting(self):
+        template = yaml.load(released("template.yaml"), Loader)
+        for given in {}, {key: value for key, value in ALL_CHANGED.items() if key in template["Parameters"]} | {"ExistingLeaseTable": ""}:
+            before = Stack(template=template, **given)
+            after = Stack(**before.parameters)
+            self.assertEqual(list(replaced(before, after)), [])
+            settings = {key: value for key, value in before.environment.items() if not key.startswith("MALLOC_")}
+            self.assertLessEqual(settings.items(), after.environment.items())
+            for name, alarm in before.of_type("AWS::CloudWatch::Alarm").items():
+                self.assertEqual({key: after.resources[name].get(key) for key in alarm} | {"AlarmDescription": ""},
+                                 alarm | {"AlarmDescription": ""})
+        self.assertIn("FunctionLogs.LogGroupName", replaced(before, Stack("renamed")))
+
+    def test_a_stack_of_the_last_release_keeps_its_resources_and_positions(self):
+        def physical_ids():
+            found = self.cloudformation.list_stack_resources(StackName="live")["StackResourceSummaries"]
+            return {resource["LogicalResourceId"]: resource["PhysicalResourceId"] for resource in found}
+
+        self.aws.client("kinesis").create_stream(StreamName="orders", ShardCount=2)
+        self.aws.put("orders", ["a", "b"])
+        old = Stack(template=yaml.load(released("template.yaml"), Loader), StartAt="trim_horizon")
+        self.assertCountEqual(self.aws.invoke(self.environment(self.apply("create", old))).handled, ["a", "b"])
+        before = physical_ids()
+        # moto cannot update a table, and would forget it. The test above shows that CloudFormation updates it in place.
+        with patch.object(Table, "update_from_cloudformation_json", lambda original_resource, **_: original_resource):
+            outputs = self.apply("update", Stack(**old.parameters))
+        self.assertEqual({key: physical_ids()[key] for key in before}, before)
+        self.aws.put("orders", ["c"])
+        self.assertEqual(self.aws.invoke(self.environment(outputs)).handled, ["c"])
+
+    def test_the_parameters_of_the_first_release_are_still_accepted(self):
+        first = yaml.load(released("template.yaml", "0b73da8"), Loader)["Parameters"]
+        given = {name: parameter["Default"] for name, parameter in first.items() if "Default" in parameter}
+        stack = Stack(**given | {"TargetFunctionName": "handle", "OnFailureQueueArn": arn("sqs", "failed"), "MaximumRetryAttempts": 2})
+        self.assertEqual(self.environment(self.apply("create", stack))["LEASEHOLD_ON_FAILURE"], arn("sqs", "failed"))
+
+    def deploy_project(self, name, text):
+        """moto's CloudFormation skips schedules, so this creates the schedule under the name that it would get."""
+        template = translated(yaml.load(text.replace("{{project_name}}", name), Loader), {"StreamName": "orders"})
+        self.cloudformation.create_stack(StackName=name, TemplateBody=json.dumps(template), Capabilities=["CAPABILITY_IAM"],
+                                         Parameters=[{"ParameterKey": "StreamName", "ParameterValue": "orders"}])
+        function = self.functions.get_function_configuration(FunctionName=name)
+        tick = template["Resources"]["FunctionTick"]["Properties"]
+        self.aws.client("scheduler").create_schedule(
+            **{"Name": f"{name}-FunctionTick"} | tick | {"Target": {"Arn": function["FunctionArn"], "RoleArn": function["Role"]}})
+        return function["Environment"]["Variables"]["LEASEHOLD_TABLE"]
+
+    def test_two_projects_from_the_rust_template_deploy_side_by_side(self):
+        path = "examples/rust-handler/template/template.yaml"
+        self.assertEqual(len({self.deploy_project(name, (ROOT / path).read_text()) for name in ("orders", "refunds")}), 2)
+        self.deploy_project("old-orders", released(path))
+        with self.assertRaisesRegex(Exception, "FunctionTick already exists"):
+            self.deploy_project("old-refunds", released(path))
+
     def test_each_parameter_can_be_updated_and_the_table_stays(self):
         table = self.apply("create", stack := Stack())["LeaseTableName"]
         for change in CHANGES:
@@ -111,7 +197,7 @@ class Lifecycle(unittest.TestCase):
             role = iam_backends[ACCOUNT]["aws"].get_role_by_arn(outputs["FunctionRoleArn"])
             statements = without_no_value(role.policies["run"]["Statement"])
             for found, expected in zip(statements, stack.statements, strict=True):
-                if expected["Sid"] not in ("WriteLogs", "SetFailedTicksAside"):  # These have generated names.
+                if expected["Sid"] not in ("WriteLogs", "ReportFailedTicks"):  # These have generated names.
                     self.assertEqual(found, expected)
 
             body = self.aws.client("cloudwatch").get_dashboard(DashboardName=names["Dashboard"])["DashboardBody"]

@@ -37,6 +37,7 @@ class Run:
     frozen: threading.Event = field(default_factory=threading.Event)
     killed: threading.Event = field(default_factory=threading.Event)
     calls: set = field(default_factory=set)
+    rows: set = field(default_factory=set)
     handled: list = field(default_factory=list)
     log: list = field(default_factory=list)
     result: dict = field(default_factory=dict)
@@ -57,6 +58,9 @@ def permission(service, region, request):
     if service == "sns":
         form = parse_qs(request.data.decode())
         return f"sns:{form['Action'][0]}", form.get("TopicArn", [""])[0]
+    if service == "sts":
+        form = parse_qs(request.data.decode())
+        return f"sts:{form['Action'][0]}", form.get("RoleArn", [""])[0]
     if service == "s3" and "x-id" in request.args:
         return f"s3:{request.args['x-id']}", f"arn:aws:s3:::{request.path[1:]}"
     if service == "lambda" and request.path.endswith("/invocations"):
@@ -95,6 +99,8 @@ class LocalAws:
         if signed := re.search(rf"={FUNCTION_KEY}/\d+/(.+?)/(.+?)/", request.headers.get("Authorization", "")):
             region, service = signed.groups()
             self.run.calls.add(permission(service, region, request))
+            if service == "dynamodb":
+                self.run.rows.update(re.findall(r'"lease_key": ?\{"S": ?"(.*?)"', body.decode()))
             if service == "lambda":
                 return self.target(json.loads(body))
         with self.lock:

@@ -4,6 +4,7 @@ No offline tool evaluates Rules, so this module does. lifecycle.py compares the 
 """
 
 import re
+import subprocess
 from pathlib import Path
 
 import yaml
@@ -32,13 +33,18 @@ TEMPLATE = yaml.load((ROOT / "template.yaml").read_text(), Loader)
 PARAMETERS = TEMPLATE["Parameters"]
 
 
+def released(path, release="d731349"):
+    """A file as it was in an earlier release. This needs the repository's history."""
+    return subprocess.check_output(["git", "show", f"{release}:{path}"], cwd=ROOT, text=True)
+
+
 class Refused(Exception):
     """CloudFormation would create nothing."""
 
 
-def allows(name, value):
+def allows(name, value, parameters=PARAMETERS):
     """Whether a parameter's own constraints accept this text."""
-    parameter = PARAMETERS[name]
+    parameter = parameters[name]
     if "AllowedValues" in parameter:
         return value in map(str, parameter["AllowedValues"])
     if parameter["Type"] == "Number":
@@ -49,14 +55,15 @@ def allows(name, value):
 class Stack:
     """A stack with these parameters, beside REQUIRED and the defaults. Its resource X has the name `NAME-X`."""
 
-    def __init__(self, name="live", **given):
-        defaults = {key: parameter.get("Default") for key, parameter in PARAMETERS.items()}
+    def __init__(self, name="live", template=TEMPLATE, **given):
+        self.template = template
+        defaults = {key: parameter.get("Default") for key, parameter in template["Parameters"].items()}
         self.name = name
         self.parameters = {key: str(value) for key, value in (defaults | REQUIRED | given).items()}
         self.check()
         self.resources = {
             key: self.resolve(resource["Properties"])
-            for key, resource in TEMPLATE["Resources"].items()
+            for key, resource in self.template["Resources"].items()
             if self.exists(key)
         }
         self.environment = self.resources["Function"]["Environment"]["Variables"]
@@ -64,21 +71,21 @@ class Stack:
 
     def check(self):
         for key, value in self.parameters.items():
-            if not allows(key, value):
+            if not allows(key, value, self.template["Parameters"]):
                 raise Refused(f"{key} cannot be {value!r}")
-        for rule in TEMPLATE["Rules"].values():
+        for rule in self.template["Rules"].values():
             for assertion in rule["Assertions"]:
                 if self.resolve(rule.get("RuleCondition", True)) and not self.resolve(assertion["Assert"]):
                     raise Refused(assertion["AssertDescription"])
 
     def of_type(self, kind):
-        return {key: found for key, found in self.resources.items() if TEMPLATE["Resources"][key]["Type"] == kind}
+        return {key: found for key, found in self.resources.items() if self.template["Resources"][key]["Type"] == kind}
 
     def holds(self, condition):
-        return self.resolve(TEMPLATE["Conditions"][condition])
+        return self.resolve(self.template["Conditions"][condition])
 
     def exists(self, resource):
-        condition = TEMPLATE["Resources"][resource].get("Condition")
+        condition = self.template["Resources"][resource].get("Condition")
         return condition is None or self.holds(condition)
 
     def ref(self, key, attribute=None):
@@ -124,6 +131,7 @@ class Stack:
             "Or": lambda *values: any(values),
             "Not": lambda value: not value,
             "Equals": lambda one, other: str(one) == str(other),
+            "FindInMap": lambda name, key, member: self.template["Mappings"][name][key][member],
             "GetAtt": self.ref,
             "Join": str.join,
             "Select": lambda index, values: values[index],
@@ -168,19 +176,30 @@ CHANGES = [
     {"ParallelizationFactor": 2},
     {"Filter": '{"data": {"type": ["buy"]}}'},
     {"Deaggregate": "true"},
-    {"OnFailure": arn("sqs", "failed")},
+    {"OnFailureQueueArn": arn("sqs", "old")},
+    {"OnFailure": "arn:aws:s3:::failed", "OnFailureQueueArn": ""},
+    {"OnFailureBucketOwner": ACCOUNT},
+    {"OnFailure": arn("sqs", "failed"), "OnFailureBucketOwner": ""},
     {"OnFailureKmsKeyArn": arn("kms", "key/of-the-queue")},
     {"MaximumRetryAttempts": 2},
     {"MaximumRecordAgeInSeconds": 3600},
     {"BisectBatchOnFunctionError": "true"},
     {"ParkFailingKeys": "true"},
+    {"ReportBatchItemFailures": "false"},
     {"StreamArn": f"{arn('kinesis', 'stream/orders')},{arn('kinesis', 'stream/refunds')}"},
+    {"StreamRoleArn": arn("iam", "role/stream-reader", region="")},
+    {"StreamRoleExternalId": "orders-1"},
+    {"DeletionProtection": "true"},
     {"KmsKeyArn": arn("kms", "key/of-the-stream")},
     {"Namespace": "replay"},
     {"Until": "2099-01-01T00:00:00Z"},
     {"OnGap": "fail"},
     {"ReadShare": 0.9},
     {"PollMs": 200},
+    {"NotifyOnRecovery": "false"},
+    {"Monitoring": "lean", "CrashRecovery": "false"},
+    {"Monitoring": "full"},
+    {"CrashRecovery": "true"},
     {"Schedule": "rate(1 day)"},
     {"ScheduleState": "DISABLED"},
     {"Timeout": 1800},
@@ -196,8 +215,14 @@ CHANGES = [
     {"LagAlarm": 90_000_000},
     {"NoRunAlarm": 93600},
     {"TrustedPrincipalArn": arn("iam", "role/operator", region="")},
+    {"PermissionsBoundaryArn": arn("iam", "policy/boundary", region="")},
+    {"ManagedPolicyArns": arn("iam", "policy/handler", region="")},
+    {"SubnetIds": "subnet-0a,subnet-0b", "SecurityGroupIds": "sg-0c"},
     {"HandlerSetting": "jsonl:-", "TargetFunctionName": "", "TargetTimeoutMs": ""},
     {"ExistingLeaseTable": "leases"},
     {"LogRetention": 7},
 ]
 ALL_CHANGED = {key: value for change in CHANGES for key, value in change.items()}
+# What ALL_CHANGED leaves out, because it removes resources or excludes another change.
+OTHER_CHANGES = {"Monitoring": "lean", "CrashRecovery": "false", "TargetTimeoutMs": 3000, "RelayMs": 140000,
+                 "OnFailure": "arn:aws:s3:::failed", "OnFailureBucketOwner": ACCOUNT}

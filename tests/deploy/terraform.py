@@ -20,7 +20,7 @@ from botocore import xform_name
 from werkzeug import Request, Response
 
 from local_aws import LocalAws
-from stack import ALL_CHANGED, REGION, REQUIRED, ROOT, TEMPLATE, Stack, arn
+from stack import ALL_CHANGED, OTHER_CHANGES, REGION, REQUIRED, ROOT, TEMPLATE, Stack, arn, released
 
 TOOL = os.environ.get("TERRAFORM") or shutil.which("tofu") or shutil.which("terraform")
 ARNS = {
@@ -29,10 +29,15 @@ ARNS = {
     "AWS::IAM::Role": arn("iam", f"role/{{}}-{REGION}", region=""),
     "AWS::Logs::LogGroup": arn("logs", "log-group:{}:*"),
     "AWS::SQS::Queue": arn("sqs", "{}"),
+    "AWS::Events::EventBus": arn("events", "event-bus/{}"),
+    "AWS::Events::Rule": arn("events", "rule/live-Failures/{}"),
     "AWS::CloudWatch::Alarm": arn("cloudwatch", "alarm:{}"),
 }
 AROUND_THE_EXAMPLE = """
 resource "aws_sqs_queue" "failed" {}
+resource "aws_iam_policy" "handler" {
+  policy = jsonencode({ Statement = [] })
+}
 resource "aws_kinesis_stream" "orders" {
   name        = "orders"
   shard_count = 1
@@ -42,6 +47,34 @@ resource "aws_lambda_function" "handler" {
   role          = "arn:aws:iam::123456789012:role/handler"
   package_type  = "Image"
   image_uri     = "handler"
+}
+"""
+WITH_A_DEPENDENCY = """
+resource "terraform_data" "handler" {
+  input = "first"
+}
+module "orders" {
+  source               = "./leasehold/deploy/terraform"
+  name                 = "live"
+  package              = "function.zip"
+  stream_name          = "orders"
+  target_function_name = "handle"
+  start_at             = "trim_horizon"
+  depends_on           = [terraform_data.handler]
+}
+"""
+OWN_HANDLER = """
+module "orders" {
+  source               = "./leasehold/deploy/terraform"
+  name                 = "live"
+  stream_name          = ["orders", "refunds"]
+  existing_lease_table = "leases"
+  handler_setting      = "own"
+  environment          = { BUCKET = "archive" }
+  relay_ms             = 140000
+  batch_size           = null
+  kms_key_arn          = null
+  stream_arn           = []
 }
 """
 
@@ -75,7 +108,7 @@ class Deployed(Stack):
 def comparable(node, like, exact=False):
     """`node` with scalars as text, and without the members that a service adds to those of `like`."""
     if isinstance(node, dict):
-        return {key: comparable(value, like.get(key), exact or key.endswith(("Variables", "PolicyDocument")))
+        return {key: comparable(value, like.get(key), exact or key.endswith(("Variables", "PolicyDocument", "EventPattern")))
                 for key, value in node.items() if exact or key in like}
     if isinstance(node, list):
         return [comparable(*pair, exact) for pair in zip(node, like, strict=True)]
@@ -99,7 +132,7 @@ class Reader:
     def function(self, name):
         found = self.client("lambda").get_function(FunctionName=name)
         invoking = self.client("lambda").get_function_event_invoke_config(FunctionName=name)
-        invoking["DestinationConfig"]["OnFailure"]["Type"] = "SQS"
+        invoking["DestinationConfig"]["OnFailure"]["Type"] = "EventBridge"
         return found["Configuration"] | found.get("Concurrency", {}) | {
             "CodeUri": ".", "LoggingConfig": self.logging,
             "Tracing": found["Configuration"]["TracingConfig"]["Mode"], "EventInvokeConfig": invoking}
@@ -107,7 +140,25 @@ class Reader:
     def role(self, name):
         iam, role = self.client("iam"), {"RoleName": f"{name}-{REGION}"}
         policies = [iam.get_role_policy(**role, PolicyName=it) for it in iam.list_role_policies(**role)["PolicyNames"]]
-        return iam.get_role(**role)["Role"] | {"Policies": policies}
+        found, attached = iam.get_role(**role)["Role"], iam.list_attached_role_policies(**role)["AttachedPolicies"]
+        return found | {"Policies": policies, "ManagedPolicyArns": [policy["PolicyArn"] for policy in attached],
+                        "PermissionsBoundary": found.get("PermissionsBoundary", {}).get("PermissionsBoundaryArn")}
+
+    def eventbus(self, name):
+        return self.client("events").describe_event_bus(Name=name)
+
+    def rule(self, name):
+        found = self.client("events").describe_rule(Name=name, EventBusName="live-Failures")
+        targets = self.client("events").list_targets_by_rule(Rule=name, EventBusName="live-Failures")["Targets"]
+        return found | {"EventPattern": json.loads(found["EventPattern"]), "Targets": targets}
+
+    def queuepolicy(self, _name):
+        return {"Queues": ["live-DeadLetters"], "PolicyDocument": json.loads(self.queue("live-DeadLetters")["Policy"])}
+
+    def permission(self, _name):
+        [it] = json.loads(self.client("lambda").get_policy(FunctionName="live-Function")["Policy"])["Statement"]
+        return {"FunctionName": "live-Function", "Action": it["Action"], "Principal": it["Principal"]["Service"],
+                "SourceArn": it["Condition"]["ArnLike"]["AWS:SourceArn"]}
 
     def loggroup(self, name):
         return capitalized(self.client("logs").describe_log_groups(logGroupNamePrefix=name)["logGroups"][0])
@@ -139,6 +190,7 @@ def normalized(properties):
     """The provider orders an alarm's queries and a dashboard's JSON in its own way."""
     if "DashboardBody" in properties:
         return properties | {"DashboardBody": json.dumps(json.loads(properties["DashboardBody"]), sort_keys=True)}
+    properties = {key: value for key, value in properties.items() if key != "WarmUpConfiguration"}  # The provider lacks it.
     return properties | {"Metrics": sorted(properties.get("Metrics", []), key=lambda query: query["Id"])}
 
 
@@ -157,7 +209,9 @@ class Module(unittest.TestCase):
 
     def tool(self, *arguments, code=0, **parameters):
         """Runs it with made-up keys and every endpoint on loopback."""
-        variables = {"Name": "live", "Package": "function.zip"} | REQUIRED | parameters
+        variables = {"Name": "live"} | REQUIRED | parameters
+        if "ManagedPolicyArns" in variables:
+            variables["ManagedPolicyArns"] = json.dumps(variables["ManagedPolicyArns"].split(","))
         environment = {key: value for key, value in os.environ.items() if not key.startswith(("AWS_", "TF_VAR_"))} | {
             "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_REGION": REGION, "TF_INPUT": "0",
             "AWS_ENDPOINT_URL": f"http://{self.aws.address}", "AWS_CONFIG_FILE": os.devnull, "CHECKPOINT_DISABLE": "1",
@@ -168,9 +222,10 @@ class Module(unittest.TestCase):
         return " ".join(done.stdout.split())
 
     def apply_and_compare(self, **parameters):
-        stack = Deployed(**parameters)
-        # Two policies and the function's invoke configuration are resources of their own.
-        self.assertIn(f"Resources: {len(stack.resources) + 3} added", self.tool("apply", "-auto-approve", **parameters))
+        stack = Deployed(**{"DeletionProtection": "true"} | parameters)
+        # Inline and attached policies, the rules' targets and the invoke configuration are resources of their own.
+        more = 3 + ("ManagedPolicyArns" in parameters) + len(stack.of_type("AWS::Events::Rule"))
+        self.assertIn(f"Resources: {len(stack.resources) + more} added", self.tool("apply", "-auto-approve", **parameters))
         for key, properties in stack.resources.items():
             with self.subTest(key):
                 read = getattr(Reader(self.aws), TEMPLATE["Resources"][key]["Type"].split("::")[-1].lower())
@@ -180,7 +235,7 @@ class Module(unittest.TestCase):
     def test_it_is_valid_and_refuses_what_the_template_refuses(self):
         self.tool("fmt", "-check", "-diff")
         self.assertNotIn("Warning", self.tool("validate"))
-        wrong = {"BatchSize": 0, "OnGap": "skip", "MaximumRecordAgeInSeconds": 59, "KmsKeyArn": arn("kms", "key/a,")}
+        wrong = {"BatchSize": 0, "PollMs": 1000.5, "OnGap": "skip", "MaximumRecordAgeInSeconds": 59, "KmsKeyArn": arn("kms", "key/a,")}
         self.assertEqual(self.tool("plan", code=1, **wrong).count("Invalid value for variable"), len(wrong))
         clashing = {"HandlerSetting": "count", "MaximumRetryAttempts": 2, "ParkFailingKeys": "true", "RunsPerTick": 2}
         self.assertEqual(self.tool("plan", code=1, **clashing).count("Resource precondition failed"), len(clashing))
@@ -190,14 +245,67 @@ class Module(unittest.TestCase):
         self.assertTrue(Reader(self.aws).table("live-LeaseTable")["DeletionProtectionEnabled"])
 
     def test_so_does_a_change_of_every_parameter(self):
-        self.apply_and_compare(**ALL_CHANGED | {"Timeout": 600})  # The provider refuses more than 900.
+        for name in "boundary", "handler":
+            self.aws.client("iam").create_policy(PolicyName=name, PolicyDocument=json.dumps(
+                {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}))
+        ec2 = self.aws.client("ec2")
+        network = {"SubnetIds": ec2.describe_subnets()["Subnets"][0]["SubnetId"],
+                   "SecurityGroupIds": ec2.describe_security_groups()["SecurityGroups"][0]["GroupId"]}
+        self.apply_and_compare(**ALL_CHANGED | network | {"Timeout": 600})  # The provider refuses more than 900.
 
-    def test_the_readmes_example_can_be_planned_before_its_arns_are_known(self):
+    def test_so_do_the_changes_that_remove_resources(self):
+        self.apply_and_compare(**OTHER_CHANGES)
+
+    def as_child_module(self, caller):
         module = self.folder / "leasehold/deploy/terraform"
         module.mkdir(parents=True)
         for path in list(self.folder.glob("*.tf")):
             shutil.move(path, module)
-        example = re.search(r"```hcl(.+?)```", (ROOT / "deploy/terraform/README.md").read_text(), re.DOTALL)[1]
-        (self.folder / "main.tf").write_text(AROUND_THE_EXAMPLE + re.sub(r'"\S+\.zip"', '"function.zip"', example))
+        shutil.copy(self.folder / "function.zip", module)
+        (self.folder / "main.tf").write_text(caller)
         self.tool("init")
-        self.assertIn("module.orders.aws_lambda_function.function will be created", self.tool("plan"))
+        return module
+
+    def planned(self):
+        """The changes that an apply would make, by address."""
+        self.tool("plan", "-out=plan")
+        changes = json.loads(subprocess.check_output([TOOL, "show", "-json", "plan"], cwd=self.folder))["resource_changes"]
+        return {change["address"]: change["change"] for change in changes}
+
+    def replaced(self):
+        return [address for address, change in self.planned().items() if "delete" in change["actions"]]
+
+    def test_a_state_of_the_last_release_keeps_its_resources_and_positions_when_a_dependency_changes(self):
+        module = self.as_child_module(WITH_A_DEPENDENCY)
+        current = {path: path.read_text() for path in module.glob("*.tf")}
+        for path in current:
+            path.write_text("" if path.name == "recovery.tf" else released(f"deploy/terraform/{path.name}"))
+        self.tool("apply", "-auto-approve")
+        self.aws.client("kinesis").create_stream(StreamName="orders", ShardCount=2)
+        self.assertCountEqual(self.handled(["a", "b"]), ["a", "b"])
+
+        (self.folder / "main.tf").write_text(WITH_A_DEPENDENCY.replace("first", "second"))
+        self.assertIn("module.orders.aws_iam_role.function_role", self.replaced())
+        for path, text in current.items():
+            path.write_text(text)
+        self.assertEqual(self.replaced(), [])
+        self.assertIn(", 0 destroyed", self.tool("apply", "-auto-approve"))
+        self.assertEqual(self.handled(["c"]), ["c"])
+
+    def handled(self, payloads):
+        self.aws.put("orders", payloads)
+        return self.aws.invoke(Reader(self.aws).function("live-Function")["Environment"]["Variables"]).handled
+
+    def test_lists_numbers_null_and_an_own_handler(self):
+        self.as_child_module(OWN_HANDLER)
+        [environment] = self.planned()["module.orders.aws_lambda_function.function"]["after"]["environment"]
+        expected = {"LEASEHOLD_STREAMS": "orders,refunds", "LEASEHOLD_BATCH_SIZE": "100", "LEASEHOLD_RELAY_MS": "140000",
+                    "LEASEHOLD_HANDLER": None, "BUCKET": "archive"}
+        self.assertEqual({name: environment["variables"].get(name) for name in expected}, expected)
+
+    def test_the_readmes_example_can_be_planned_before_its_arns_are_known(self):
+        examples = re.findall(r"```hcl(.+?)```", (ROOT / "deploy/terraform/README.md").read_text(), re.DOTALL)
+        self.as_child_module(AROUND_THE_EXAMPLE + re.sub(r'"\S+\.zip"', '"function.zip"', "".join(examples)))
+        plan = self.tool("plan")
+        self.assertIn("module.orders.aws_lambda_function.function will be created", plan)
+        self.assertIn("module.archive.aws_iam_role_policy_attachment.function_role[0] will be created", plan)

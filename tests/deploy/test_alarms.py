@@ -95,6 +95,17 @@ class Alarms(unittest.TestCase):
             account.run(stack, at, 90, UnreadShards=2, LagMilliseconds=400_000, Throttles=200)
         self.assertEqual(account.ringing(stack, HOUR, DAY + HOUR), set())
 
+    def test_a_new_stack_is_quiet_until_its_first_run_is_overdue(self):
+        for limit in PARAMETERS["NoRunAlarm"]["AllowedValues"]:
+            stack, account = Stack(NoRunAlarm=limit), Account(self.delay, self.extra_periods, created=0)
+            self.assertEqual(account.ringing(stack, 0, 4 * MINUTE), set())
+            self.assert_rings(account, stack, {"NoSuccessfulRunAlarm"}, limit, MINUTE)
+
+    def test_the_first_hour_is_quiet(self):
+        stack, account = Stack(), Account(self.delay, self.extra_periods, created=0)
+        account.relay(stack, MINUTE, HOUR)
+        self.assertEqual(account.ringing(stack, 0, HOUR), set())
+
     def test_a_run_that_fails_or_is_killed_is_seen_however_long_it_lasted(self):
         for length in 1, 900, PARAMETERS["Timeout"]["MaxValue"]:
             for outcome, alarms in {"fails": {"FailedRunsAlarm", "ErrorsAlarm"}, "is killed": {"ErrorsAlarm"}}.items():
@@ -199,5 +210,14 @@ class Notifications(unittest.TestCase):
         stack = Stack(AlarmTopicArn=topic, Filter=ALL_CHANGED["Filter"])
         for name, alarm in stack.of_type("AWS::CloudWatch::Alarm").items():
             self.assertEqual((alarm["AlarmActions"], alarm["OKActions"]), ([topic], [topic]), name)
-            self.assertIn(f"docs/operations.md#{name.lower()}", alarm["AlarmDescription"])
+            self.assertNotIn(".md", alarm["AlarmDescription"], "whoever gets the notice has no checkout")
             self.assertTrue(f"\n### {name}\n" in page, name)
+
+    def test_without_recovery_notices_only_a_raised_alarm_notifies(self):
+        stack = Stack(AlarmTopicArn=arn("sns", "alarms"), Filter=ALL_CHANGED["Filter"], NotifyOnRecovery="false")
+        for name, alarm in stack.of_type("AWS::CloudWatch::Alarm").items():
+            self.assertEqual([key for key in alarm if key.endswith("Actions")], ["AlarmActions"], name)
+
+    def test_lean_monitoring_drops_only_the_dashboard(self):
+        full, lean = Stack().resources, Stack(Monitoring="lean").resources
+        self.assertEqual([name for name in full if lean.get(name) != full[name]], ["Function", "Dashboard"])

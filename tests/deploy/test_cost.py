@@ -12,6 +12,10 @@ import cost
 SHARDS = (1, 10, 100)
 SCHEDULES = {
     "**Relay (the default)**": {},
+    "Relay, lean": {"lean": True},
+    "Relay, lean, idle exit, always silent": {"lean": True, "idle": 100},
+    "Relay, lean, idle exit, silent two thirds of the time": {"lean": True, "idle": 67},
+    "Relay with a permanent standby": {"standby": True},
     "Relay, 512 MB": {"memory": 512},
     "Relay, 1,769 MB (one vCPU)": {"memory": 1769},
     "Relay, 25 shards per run": {"max_shards": 25},
@@ -40,6 +44,14 @@ def by_item():
     )
 
 
+def against_a_mapping():
+    lean = cost.Stack(lean=True)
+    return "".join(
+        f"| {rate:g} | {' | '.join(str(cost.break_even(lean, rate, ms) or 'never') for ms in (2, 20, 200))} |\n"
+        for rate in (0.1, 0.5, 1, 5)
+    )
+
+
 class Cost(unittest.TestCase):
     def assert_says(self, page, expected):
         self.assertTrue(expected in text(page), f"{page} should say:\n{expected}")
@@ -47,6 +59,7 @@ class Cost(unittest.TestCase):
     def test_the_pages_show_what_is_computed(self):
         self.assert_says("docs/cost.md", by_schedule())
         self.assert_says("docs/cost.md", by_item())
+        self.assert_says("docs/cost.md", against_a_mapping())
         one, ten, hundred = (round(cost.Stack(n).total()) for n in SHARDS)
         self.assert_says("README.md", f"${one} a month for 1 shard, ${ten} for 10 and ${hundred} for 100")
 
@@ -79,12 +92,14 @@ class Cost(unittest.TestCase):
         copied = re.findall(r">= 0|SuccessfulRuns > 0", str(made("AWS::Logs::MetricFilter")))
         emitted = re.findall(r"(?<!`Paused` )\| (counter|gauge) \|", text("docs/metrics.md"))
         self.assertEqual(usage["Metrics"], len(emitted) + len(copied))
+        self.assertEqual(cost.Stack(lean=True).usage()["Metrics"], len(copied))
 
     def test_the_intervals_are_the_codes(self):
         self.assert_says("src/lease/mod.rs", f"RENEWAL_INTERVAL: Duration = Duration::from_secs({cost.RENEWAL})")
         self.assert_says("src/engine/coordinator/plan.rs", f"LOOK_SLOW: Duration = Duration::from_secs({cost.LOOK})")
 
     def test_a_schedule_that_the_formula_does_not_cover_is_refused(self):
-        for given in ({"shards": 0}, {"max_shards": -1}, {"every": 3600}, {"timeout": 60}, {"shards": 100, "memory": 128}):
+        for given in ({"shards": 0}, {"max_shards": -1}, {"every": 3600}, {"timeout": 60}, {"shards": 100, "memory": 128},
+                      {"idle": 101}, {"standby": True, "relay": 0}):
             with self.subTest(given), self.assertRaises(ValueError):
                 cost.Stack(**given)

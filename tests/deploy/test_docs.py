@@ -90,7 +90,7 @@ class Docs(unittest.TestCase):
 
     def test_the_template_accepts_the_parameter_files_as_sam_reads_them(self):
         for page in "deploy.md", "nightly.md":
-            [text] = re.findall(r"```yaml\n(.+?)```", PAGES[ROOT / "docs" / page], re.S)
+            [text] = re.findall(r"```yaml\n(?!Globals:)(.+?)```", PAGES[ROOT / "docs" / page], re.S)
             with self.subTest(page), tempfile.TemporaryDirectory() as folder:
                 Path(folder, "parameters.yaml").write_text(text)
                 given = CfnParameterOverridesType().convert((f"file://{folder}/parameters.yaml",), None, None)

@@ -6,7 +6,7 @@ from fnmatch import fnmatchcase
 
 from cloudwatch import CloudWatch, drawn
 from local_aws import POISON, LocalAws
-from stack import ALL_CHANGED, METRICS, PARAMETERS, REGION, Stack, arn, grants
+from stack import ACCOUNT, ALL_CHANGED, METRICS, PARAMETERS, REGION, Stack, arn, grants
 
 
 class Deployed(unittest.TestCase):
@@ -32,10 +32,17 @@ class Deployed(unittest.TestCase):
 class Role(Deployed):
     def assert_exact(self, stack):
         """Each call is allowed, and each grant is used: by the binary, or by Lambda on its behalf."""
-        calls, granted = self.succeeds(stack).calls, grants(stack.statements)
+        run, granted = self.succeeds(stack), grants(stack.statements)
+        [table] = [statement for statement in stack.statements if statement["Sid"] == "KeepTheLeases"]
+        keys = table["Condition"]["ForAllValues:StringLike"]["dynamodb:LeadingKeys"]
+        self.assertEqual({next((key for key in keys if fnmatchcase(row, key)), row) for row in run.rows}, set(keys))
+
         function, logs = stack.resources["Function"], stack.ref("FunctionLogs", "Arn")
-        dead_letters = function["EventInvokeConfig"]["DestinationConfig"]["OnFailure"]["Destination"]
-        calls |= {("logs:CreateLogStream", logs), ("logs:PutLogEvents", logs), ("sqs:SendMessage", dead_letters)}
+        failed_ticks = function["EventInvokeConfig"]["DestinationConfig"]["OnFailure"]["Destination"]
+        report = "events:PutEvents" if "Failures" in stack.resources else "sqs:SendMessage"
+        calls = run.calls | {("logs:CreateLogStream", logs), ("logs:PutLogEvents", logs), (report, failed_ticks)}
+        # `leasehold check` tries this key with the function's role.
+        calls |= {(action, on) for action, on in granted if action == "s3:PutObject" and on.endswith("/check")}
         if function["Tracing"] == "Active":
             calls |= {("xray:PutTraceSegments", "*"), ("xray:PutTelemetryRecords", "*")}
         # Only an object's key may be matched by a wildcard.
@@ -68,10 +75,19 @@ class Role(Deployed):
     def test_a_bucket(self):
         self.aws.client("s3").create_bucket(Bucket="failed")
         self.assert_exact(self.giving_up("arn:aws:s3:::failed"))
-        self.assert_exact(self.giving_up("arn:aws:s3:::failed", name="other", StreamName="b", Namespace="app"))
+        self.assert_exact(self.giving_up("arn:aws:s3:::failed", name="other", StreamName="b", Namespace="app",
+                                         OnFailureBucketOwner=ACCOUNT))
 
     def test_discard_and_tracing(self):
-        self.assert_exact(self.giving_up("discard", Tracing="Active"))
+        self.assert_exact(self.giving_up("discard", Tracing="Active", CrashRecovery="false"))
+
+    def test_the_parameters_of_the_first_release(self):
+        self.aws.client("sqs").create_queue(QueueName="failed")
+        handler = {"HandlerSetting": "lambda:handle", "TargetFunctionName": "", "TargetTimeoutMs": 3000}
+        self.assert_exact(self.deploy(POISON, OnFailureQueueArn=arn("sqs", "failed"), MaximumRetryAttempts=0, **handler))
+
+    def test_with_a_stream_role_the_functions_own_role_never_calls_kinesis(self):
+        self.assert_exact(self.deploy(StreamRoleArn=arn("iam", "role/stream-reader", region=""), StreamRoleExternalId="id"))
 
 
 class Settings(Deployed):
@@ -108,6 +124,12 @@ class Metrics(Deployed):
 
     def test_and_with_every_parameter_changed_and_records_in_the_log(self):
         self.assert_drawn_and_quiet(self.deploy('{"type": "buy"}', **ALL_CHANGED))
+
+    def test_lean_monitoring_publishes_only_the_alarms_metrics_and_they_still_ring(self):
+        stack = self.deploy(POISON, OnFailure="discard", MaximumRetryAttempts=0, Monitoring="lean")
+        cloudwatch = self.watch(stack, self.succeeds(stack))
+        self.assertEqual({namespace for namespace, _, _ in cloudwatch.points}, {"leasehold/live"})
+        self.assertEqual(cloudwatch.ringing(stack, 60, 600), {"GivenUpRecordsAlarm"})
 
     def test_a_record_that_is_given_up_rings(self):
         stack = self.deploy(POISON, OnFailure="discard", MaximumRetryAttempts=0)

@@ -4,7 +4,7 @@ import json
 import re
 import unittest
 
-from stack import ALL_CHANGED, CHANGES, PARAMETERS, ROOT, SETTINGS, TEMPLATE, Refused, Stack, allows, arn, grants
+from stack import ALL_CHANGED, CHANGES, OTHER_CHANGES, PARAMETERS, ROOT, SETTINGS, TEMPLATE, Refused, Stack, allows, arn, grants
 
 # Lambda tells the function its deadline and its memory, which Timeout and MemorySize set.
 FROM_LAMBDA = {"LEASEHOLD_RUN_MS", "LEASEHOLD_MEMORY_MB"}
@@ -16,7 +16,7 @@ NAMED_OTHERWISE = {"Streams": "StreamArn", "Table": "ExistingLeaseTable", "Handl
 class Parameters(unittest.TestCase):
     def test_each_setting_is_set_by_the_parameter_of_its_name(self):
         settings = SETTINGS.keys() - FROM_LAMBDA - FOR_STAND_INS
-        stacks = [Stack(**ALL_CHANGED), Stack(TargetTimeoutMs=3000, RelayMs=140000)]
+        stacks = [Stack(**ALL_CHANGED), Stack(**OTHER_CHANGES)]
         found = set()
         for stack in stacks:
             for setting in filter(lambda name: name.startswith("LEASEHOLD_"), stack.environment):
@@ -74,6 +74,13 @@ class Rules(unittest.TestCase):
             {"OnFailureKmsKeyArn": arn("kms", "key/1")},
             {"OnFailureKmsKeyArn": arn("kms", "key/1"), "OnFailure": "discard"},
             {"RunsPerTick": 2},
+            {"OnFailureQueueArn": arn("sqs", "old"), "OnFailure": "discard"},
+            {"OnFailureBucketOwner": "123456789012"},
+            {"StreamRoleExternalId": "id"},
+            {"SubnetIds": "subnet-0a"},
+            {"SecurityGroupIds": "sg-0a"},
+            {"HandlerSetting": "own"},
+            {"HandlerSetting": "lambda:*", "TargetFunctionName": ""},
             {"Timeout": 1801},
             {"StreamName": "a,b,c,d,e,f"},
             {"StreamName": "a, b"},
@@ -89,7 +96,7 @@ class Rules(unittest.TestCase):
             self.assertEqual(allows("MaximumRecordAgeInSeconds", str(age)), age == -1 or 60 <= age <= 604_800, age)
 
     def test_no_parameter_can_put_a_wildcard_into_the_role(self):
-        plain = Stack(**ALL_CHANGED).parameters | {"TargetFunctionName": "handle"}
+        plain = Stack(**ALL_CHANGED).parameters | {"TargetFunctionName": "handle", "HandlerSetting": "lambda:handle"}
         for name in re.findall(r"\w+", json.dumps(TEMPLATE["Resources"]["FunctionRole"])):
             if name in PARAMETERS:
                 self.assertFalse(allows(name, plain[name] + "*"), name)
@@ -144,7 +151,9 @@ class Limits(unittest.TestCase):
         }
         stack = Stack("s" * 128, **ALL_CHANGED | longest)
         self.assertLessEqual(len(json.dumps(stack.environment)), 4096)
-        self.assertLessEqual(len(json.dumps(stack.statements)), 10_240)
+        for to in longest["OnFailure"], "arn:aws:s3:::" + "b" * 63:
+            statements = Stack(**stack.parameters | {"OnFailure": to}).statements
+            self.assertLessEqual(len(json.dumps(statements)), 10_240)
         self.assertLessEqual(len(stack.resources["Function"]["Description"]), 256)
 
     def test_the_longest_filter_fits_beside_the_defaults(self):

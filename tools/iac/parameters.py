@@ -9,6 +9,15 @@ def kind(parameter):
     return {"Number": float, "String": str}[parameter["Type"]]
 
 
+def is_list(parameter):
+    return "separated by commas" in parameter["Description"]
+
+
+def is_whole(parameter):
+    """Whether the function or Lambda refuses a fraction, which CloudFormation's numbers may have."""
+    return "MaxValue" in parameter and isinstance(parameter["MinValue"], int)
+
+
 def typed(parameter, value):
     """A value of a parameter, which CloudFormation treats as text whatever its type."""
     if kind(parameter) is float:

@@ -1,8 +1,8 @@
 """How the AWS provider names what CloudFormation names.
 
 A property becomes the argument of the same name in snake case, and an object a block. The functions here hold the
-exceptions. They rename and move, and drop nothing, so `make terraform` fails on a property that needs a new exception.
-Each changes the arguments in place, and may return further resources as (type, name, arguments).
+exceptions. They rename and move, and drop only `UNSUPPORTED`, so `make terraform` fails on a property that needs
+a new exception. Each changes the arguments in place, and may return further resources as (type, name, arguments).
 """
 
 from typing import Callable, NamedTuple
@@ -14,6 +14,10 @@ def encoded(document):
     return Code(f"jsonencode({expression(document)})")
 
 
+def without_nulls(members):
+    return Code(f"{{ for name, value in {expression(members)} : name => value if value != null }}")
+
+
 def arguments(node):
     if isinstance(node, dict):
         return Block({snake(key): argument(key, value) for key, value in node.items()})
@@ -21,12 +25,12 @@ def arguments(node):
 
 
 def argument(key, value):
-    if key.endswith("PolicyDocument"):
+    if key.endswith(("PolicyDocument", "EventPattern")):
         return encoded(value)
     if key == "Dimensions":
         return {dimension["Name"]: dimension["Value"] for dimension in value}
     if key == "Variables":
-        return Code(f"{{ for name, value in {expression(value)} : name => value if value != null }}")
+        return Code(f"merge({without_nulls(value)}, var.environment)")
     return arguments(value)
 
 
@@ -51,6 +55,9 @@ def function(name, it):
     rename(it, code_uri="filename", tracing="tracing_config")
     it.update(filename=Code("local.package"), source_code_hash=Code("filebase64sha256(local.package)"),
               tracing_config=Block(mode=it["tracing_config"]))
+    it['dynamic "vpc_config"'] = Block(
+        for_each=Code(f"[for config in [{it.pop('vpc_config')}] : config if config != null]"),
+        content=Block(subnet_ids=Code("vpc_config.value.SubnetIds"), security_group_ids=Code("vpc_config.value.SecurityGroupIds")))
     invoking = Block(function_name=Code(f"aws_lambda_function.{name}.function_name"), **it.pop("event_invoke_config"))
     del invoking["destination_config"]["on_failure"]["type"]  # SAM's own; the ARN says the same.
     return [("aws_lambda_function_event_invoke_config", name, invoking)]
@@ -61,7 +68,24 @@ def role(name, it):
     it["name"] = Code(it["name"][:-1] + '-${local.region}"')  # All regions share the names of roles.
     [policy] = it.pop("policies")
     rename(policy, policy_name="name", policy_document="policy")
-    return [("aws_iam_role_policy", name, Block(role=Code(f"aws_iam_role.{name}.name"), **policy))]
+    owner = Code(f"aws_iam_role.{name}.name")
+    more = [("aws_iam_role_policy", name, Block(role=owner, **policy))]
+    if it.pop("managed_policy_arns", None):  # The argument of that name would detach what others have attached.
+        more.append(("aws_iam_role_policy_attachment", name, Block(
+            count=Code("length(var.managed_policy_arns)"), role=owner, policy_arn=Code("var.managed_policy_arns[count.index]"))))
+    return more
+
+
+def rule(name, it):
+    [target] = it.pop("targets")
+    return [("aws_cloudwatch_event_target", name, Block(
+        count=it["count"], rule=Code(f"aws_cloudwatch_event_rule.{name}[0].name"), event_bus_name=it["event_bus_name"],
+        **rename(target, id="target_id")))]
+
+
+def queue_policy(_name, it):
+    [it["queue_url"]] = it.pop("queues")
+    rename(it, policy_document="policy")
 
 
 def log_group(_name, it):
@@ -84,6 +108,10 @@ def alarm(_name, it):
             query["metric"] = Block(statistic.pop("metric"), **statistic)
 
 
+# Provider 6.46 has no argument for these.
+UNSUPPORTED = {"WarmUpConfiguration"}
+
+
 class Kind(NamedTuple):
     type: str
     file: str
@@ -99,6 +127,10 @@ KINDS = {
     "AWS::Logs::LogGroup": Kind("aws_cloudwatch_log_group", "main.tf", log_group),
     "AWS::SQS::Queue": Kind("aws_sqs_queue", "main.tf", queue, ref="url"),
     "AWS::Scheduler::Schedule": Kind("aws_scheduler_schedule", "main.tf", taggable=False),
+    "AWS::Events::EventBus": Kind("aws_cloudwatch_event_bus", "recovery.tf"),
+    "AWS::Events::Rule": Kind("aws_cloudwatch_event_rule", "recovery.tf", rule),
+    "AWS::SQS::QueuePolicy": Kind("aws_sqs_queue_policy", "recovery.tf", queue_policy, named_by="", taggable=False),
+    "AWS::Lambda::Permission": Kind("aws_lambda_permission", "recovery.tf", named_by="statement_id", taggable=False),
     "AWS::IAM::Role": Kind("aws_iam_role", "roles.tf", role),
     "AWS::Logs::MetricFilter": Kind("aws_cloudwatch_log_metric_filter", "alarms.tf", metric_filter, taggable=False),
     "AWS::CloudWatch::Alarm": Kind("aws_cloudwatch_metric_alarm", "alarms.tf", alarm, "alarm_name"),

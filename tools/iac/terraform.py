@@ -6,12 +6,13 @@ from collections import defaultdict
 from textwrap import indent
 
 from .hcl import Block, Code, block, escaped, expression, snake
-from .parameters import kind, respelled, typed
-from .resources import KINDS, arguments
+from .parameters import is_list, is_whole, kind, respelled, typed
+from .resources import KINDS, UNSUPPORTED, arguments, without_nulls
 
 # deploy/terraform/module.tf defines these.
 PSEUDO = {"AWS::StackName": "var.name", "AWS::Region": "local.region", "AWS::AccountId": "local.account",
           "AWS::Partition": "local.partition", "AWS::NoValue": "null"}
+OWN_VARIABLES = {"DeletionProtection", "ManagedPolicyArns"}
 
 
 def only(node, *known):
@@ -27,17 +28,27 @@ def re2(pattern):
     return f"^(?:{pattern})$"
 
 
+def is_optional(node):
+    return isinstance(node, dict) and {"Ref": "AWS::NoValue"} in node.get("Fn::If", [])
+
+
+def joined(name):
+    """A variable that may be a list, as the template's text with commas."""
+    return f'join(",", flatten([var.{snake(name)}]))'
+
+
 class Module:
     def __init__(self, template):
         only(template, "AWSTemplateFormatVersion", "Transform", "Description", "Metadata", "Parameters", "Rules",
-             "Conditions", "Resources", "Outputs")
+             "Mappings", "Conditions", "Resources", "Outputs")
         self.template, self.parameters, self.resources = template, template["Parameters"], template["Resources"]
         self.locals = {}
 
     def files(self):
         files = defaultdict(list)
-        files["variables.tf"] = [self.variable(name, parameter) for name, parameter in self.parameters.items()]
-        self.locals = {snake(name): self.value(node) for name, node in self.template["Conditions"].items()}
+        files["variables.tf"] = [self.variable(name, it) for name, it in self.parameters.items() if name not in OWN_VARIABLES]
+        self.locals = {snake(name): Code(joined(name)) for name, it in self.parameters.items() if is_list(it)}
+        self.locals |= {snake(name): self.value(node) for name, node in self.template["Conditions"].items()}
         made = {name: self.resource(name, resource) for name, resource in self.resources.items()}
         for name, parts in made.items():
             # One resource may have become several. What refers to it waits for all: a function for its role's policy.
@@ -59,7 +70,7 @@ class Module:
         return respelled(text, self.parameters, snake)
 
     def variable(self, name, parameter):
-        variable = f"var.{snake(name)}"
+        variable = joined(name) if is_list(parameter) else f"var.{snake(name)}"
         constraints = {
             "AllowedPattern": lambda it: (f"can(regex({expression(re2(it))}, {variable}))", f"a match of {it}"),
             "AllowedValues": lambda it: (f"contains({json.dumps(it)}, {variable})", f"one of {', '.join(map(str, it))}"),
@@ -70,9 +81,14 @@ class Module:
         only(parameter, "Type", "Default", "Description", "ConstraintDescription", *constraints)
         members = {"description": self.prose(parameter["Description"]),
                    "type": Code({bool: "bool", float: "number", str: "string"}[kind(parameter)]), "nullable": False}
+        if is_list(parameter):  # With `type = any`, a plain name would no longer do as the value of -var or TF_VAR_.
+            members["description"] += " A list works too."
+            del members["type"]
         if "Default" in parameter:
             members["default"] = typed(parameter, parameter["Default"])
         checks = [check(parameter[key]) for key, check in constraints.items() if key in parameter]
+        if is_whole(parameter):
+            checks.insert(0, (f"floor({variable}) == {variable}", "a whole number"))
         if checks and kind(parameter) is not bool:
             conditions, words = zip(*checks)
             expected = self.prose(parameter.get("ConstraintDescription", " and ".join(words)))
@@ -93,11 +109,10 @@ class Module:
         its_kind, it = self.kind(name), Block()
         if "Condition" in resource:
             it["count"] = Code(f"local.{snake(resource['Condition'])} ? 1 : 0")
-        it[its_kind.named_by] = Code(f'"${{var.name}}-{name}"')
-        it.update(arguments(self.value(resource["Properties"])))
+        if its_kind.named_by:
+            it[its_kind.named_by] = Code(f'"${{var.name}}-{name}"')
+        it.update(arguments(self.value({key: part for key, part in resource["Properties"].items() if key not in UNSUPPORTED})))
         more = its_kind.adapt(snake(name), it) or []
-        if resource.get("DeletionPolicy", "Delete") != "Delete":
-            it["deletion_protection_enabled"] = Code("var.deletion_protection")
         if its_kind.taggable:
             it["tags"] = Code("var.tags")
         if name == "Function":
@@ -113,9 +128,9 @@ class Module:
 
     def reference(self, name, attribute=None):
         if name not in self.resources:
-            return f"var.{snake(name)}" if name in self.parameters else PSEUDO[name]
+            return PSEUDO.get(name) or f"{'local' if is_list(self.parameters[name]) else 'var'}.{snake(name)}"
         its_kind = self.kind(name)
-        attribute = {None: its_kind.ref or its_kind.named_by, "Arn": "arn", "QueueName": "name"}[attribute]
+        attribute = {None: its_kind.ref or its_kind.named_by, "Arn": "arn", "Name": "name", "QueueName": "name"}[attribute]
         if (its_kind.type, attribute) == ("aws_cloudwatch_log_group", "arn"):
             return f'"${{{self.address(name)}.arn}}:*"'  # CloudFormation's ends so; the provider cuts that off.
         return f"{self.address(name)}.{attribute}"
@@ -124,14 +139,16 @@ class Module:
         """A part of the template, with expressions in place of its functions."""
         if isinstance(node, list):
             items = [self.value(item) for item in node]
-            if any(isinstance(item, dict) and {"Ref": "AWS::NoValue"} in item.get("Fn::If", []) for item in node):
+            if any(map(is_optional, node)):
                 return Code(f"[for item in {expression(items)} : item if item != null]")
             return items
         if not isinstance(node, dict):
             return node
         if len(node) == 1 and re.fullmatch(r"Ref|Condition|Fn::\w+", next(iter(node))):
             return Code(self.function(node))
-        return {key: self.value(part) for key, part in node.items()}
+        members = {key: self.value(part) for key, part in node.items()}
+        # To the provider a null argument is absent, but a policy is JSON and would keep it.
+        return without_nulls(members) if "Effect" in node and any(map(is_optional, node.values())) else members
 
     def code(self, node):
         return expression(self.value(node))

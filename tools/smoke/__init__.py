@@ -3,7 +3,7 @@
 | module     | what it does                                                         |
 |------------|----------------------------------------------------------------------|
 | `stack`    | creates the resources, and deletes them by their common name         |
-| `scenario` | what is done to the deployed function: overlap, kill, pause, split   |
+| `scenario` | what is done to the deployed function: relay, overlap, kill, split   |
 | `probes`   | one function for each assumption that can be observed                |
 | `report`   | reads the list of assumptions, and gives each a verdict              |
 | `bill`     | estimates the cost                                                   |

@@ -3,9 +3,13 @@
 import contextlib
 import json
 import os
+import subprocess
+import sys
+import tempfile
 import threading
 import time
 from concurrent.futures import Future
+from pathlib import Path
 
 import boto3
 from botocore.config import Config
@@ -62,7 +66,6 @@ class Cloud:
     def __init__(self, session):
         self.session, self.region = session, session.region_name
         self.clients, self.lock = {}, threading.Lock()
-        self.domain = f"{self.region}.amazonaws.com" + (".cn" if self.region.startswith("cn-") else "")
         self.patient = True  # False while a probe waits for what no stand-in will ever do.
 
     @classmethod
@@ -93,13 +96,20 @@ class Cloud:
         pages = self.client(service).get_paginator(operation).paginate(**arguments)
         return [item for page in pages for item in page.get(member, [])]
 
+    def sam_environment(self):
+        return os.environ | {"SAM_CLI_TELEMETRY": "0"}
+
     def create_stack(self, name, bucket, template, parameters):
-        """Starts the creation of a SAM template's stack. It goes through S3: a request may hold only 51,200 bytes."""
-        self.client("s3").put_object(Bucket=bucket, Key="template.json", Body=json.dumps(template))
-        self.client("cloudformation").create_stack(
-            StackName=name, TemplateURL=f"https://{bucket}.s3.{self.domain}/template.json",
-            Parameters=[{"ParameterKey": key, "ParameterValue": value} for key, value in parameters.items()],
-            Capabilities=["CAPABILITY_IAM", "CAPABILITY_AUTO_EXPAND"])
+        """Deploys as the README does, but through the test's bucket: `--resolve-s3` would leave one behind."""
+        with tempfile.TemporaryDirectory() as folder:
+            Path(folder, "template.json").write_text(json.dumps(template))
+            done = subprocess.run(
+                [sys.executable, "-m", "samcli", "deploy", "--template-file", "template.json", "--stack-name", name,
+                 "--region", self.region, "--s3-bucket", bucket, "--capabilities", "CAPABILITY_IAM", "--no-progressbar",
+                 "--parameter-overrides", *(f"{key}={value}" for key, value in parameters.items())],
+                cwd=folder, env=self.sam_environment(), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT, text=True, timeout=1800)
+        expect(not done.returncode, f"sam deploy failed:\n{done.stdout}")
 
     def invoke(self, function, event):
         """Invokes once, synchronously. Returns the kind of function error (or None) and the result."""

@@ -1,10 +1,12 @@
 """The stand-ins: Kinesis and DynamoDB of the example `local`, `runtime` for Lambda, and moto for the rest."""
 
+import json
 import logging
 import os
 import subprocess
 import tempfile
 import threading
+import time
 import warnings
 from pathlib import Path
 
@@ -77,6 +79,9 @@ class StandIns(Cloud):
 
         folder = Path(resources.enter_context(tempfile.TemporaryDirectory()))
         runtime = Runtime(self, folder, DomainDispatcherApplication(create_backend_app))
+        # SAM keeps its state here. With a recent check on record, it does not look for a newer version of itself.
+        self.sam_state = folder
+        (folder / "metadata.json").write_text(json.dumps({"lastVersionCheck": time.time()}))
         server = make_server("127.0.0.1", 0, runtime.serve, threaded=True)
         self.url = f"http://127.0.0.1:{server.port}"
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -88,6 +93,10 @@ class StandIns(Cloud):
 
     def endpoint(self, service):
         return URLS.get(service, self.url)
+
+    def sam_environment(self):
+        return super().sam_environment() | {"AWS_ENDPOINT_URL": self.url, "AWS_ACCESS_KEY_ID": "local",
+                                            "AWS_SECRET_ACCESS_KEY": "local", "__SAM_CLI_APP_DIR": str(self.sam_state)}
 
     def create_stack(self, name, bucket, template, parameters):
         """moto knows no transforms, and creates the table in its own DynamoDB, from where it is copied."""

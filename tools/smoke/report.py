@@ -39,5 +39,5 @@ def check(listed, probes, scenario):
         totals[word] += 1
         say(f"  {word:17} {name:22} {remark}".rstrip())
     say("; ".join(f"{word}: {count}" for word, count in totals.items()))
-    say("Not shown: the hand-over of a relay (the template's default), and the role's grants for SNS, S3 and KMS.")
+    say("Not shown: the role's grants for SNS, S3 and KMS.")
     return not (totals["BROKEN"] or totals["PROBE FAILED"])

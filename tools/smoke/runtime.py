@@ -1,7 +1,8 @@
 """Runs the functions that moto stores, for which moto itself would need Docker: a process for each invocation.
 
-It also starts enabled schedules and extracts metrics from the log, so that the scenario can run. This is our own idea
-of AWS, so no assumption about Lambda, the scheduler or CloudWatch's metrics counts as checked by it.
+It also starts enabled schedules, applies the rules for failed invocations and extracts metrics from the log, so that the
+scenario can run. This is our own idea of AWS, so no assumption about Lambda, EventBridge or CloudWatch's metrics counts
+as checked by it.
 """
 
 import contextlib
@@ -19,6 +20,7 @@ import zipfile
 
 from moto.awslambda.models import lambda_backends
 from moto.core import DEFAULT_ACCOUNT_ID
+from moto.events.models import events_backends
 from werkzeug import Request, Response
 from werkzeug.serving import make_server
 
@@ -75,10 +77,26 @@ class Runtime:
             return Response("{}", 404, headers | {"x-amzn-ErrorType": "ResourceNotFoundException"})
         run = self.run_python if function.run_time.startswith("python") else self.run_bootstrap
         if request.headers.get("X-Amz-Invocation-Type") == "Event":
-            background(run, function, request_id, event)
+            background(self.run_event, run, function, request_id, event)
             return Response(status=202, headers=headers)
         succeeded, result = run(function, request_id, event)
         return Response(result, headers=headers if succeeded else headers | {"X-Amz-Function-Error": "Unhandled"})
+
+    def run_event(self, run, function, request_id, event):
+        """An asynchronous invocation. The stack's bus is the on-failure destination of every function."""
+        succeeded, result = run(function, request_id, event)
+        if succeeded:
+            return
+        record = {"requestContext": {"requestId": request_id, "approximateInvokeCount": 1},
+                  "requestPayload": json.loads(event), "responsePayload": {"errorMessage": ""} | json.loads(result)}
+        failure = {"source": "lambda", "detail-type": "Lambda Function Invocation Result - Failure", "detail": record}
+        buses = events_backends[DEFAULT_ACCOUNT_ID][self.cloud.region].event_buses.values()
+        rules = [rule for bus in buses for rule in bus.rules.values() if rule.state == "ENABLED"]
+        for target in (target for rule in rules if rule.event_pattern.matches_event(failure) for target in rule.targets):
+            if "Input" in target:
+                self.cloud.client("lambda").invoke(FunctionName=target["Arn"], InvocationType="Event", Payload=target["Input"])
+            else:
+                self.cloud.client("sqs").send_message(QueueUrl=target["Arn"].split(":")[-1], MessageBody=json.dumps(record))
 
     @contextlib.contextmanager
     def process(self, function, command, environment):
@@ -104,7 +122,11 @@ class Runtime:
 
     def run_python(self, function, request_id, event):
         with self.process(function, [sys.executable, "-SBc", PYTHON, function.handler], {}) as process:
-            lines = process.communicate(event, function.timeout)[0].splitlines()
+            try:
+                lines = process.communicate(event, function.timeout)[0].splitlines()
+            except subprocess.TimeoutExpired as expired:
+                self.log(request_id, (expired.output or b"").splitlines())
+                return TIMED_OUT
         outcome = CRASHED if process.returncode else (True, lines.pop())
         self.log(request_id, lines)
         return outcome

@@ -58,7 +58,7 @@ class Scenario:
     def play(self, binary):
         say("\nCreating the stream and the stack")
         self.outputs = stack.create(self.cloud, self.name, binary)
-        for step in (self.put, self.overlap, self.kill, self.deadline, self.pause, self.fail, self.schedule,
+        for step in (self.put, self.relay, self.overlap, self.kill, self.deadline, self.pause, self.fail, self.schedule,
                      self.split, self.count, self.give_up, self.metrics, self.alarms):
             say(f"  ok  {step.__name__.replace('_', ' '):9} {step()}")
         # The probes need the shards' quotas for themselves. Ticks go on, and return at once.
@@ -70,6 +70,27 @@ class Scenario:
         self.producer.put()
         self.producing = background(self.producer.run)
         return f"a first run opened the stream at `latest`; now putting {len(KEYS)} records a second"
+
+    def relay(self):
+        first = background(self.run, {})
+        self.cloud.until("a run to hold both shards", lambda: len(self.owners()) == 2, 30)
+        [owner] = set(self.owners())
+        time.sleep(stack.TIMEOUT / 2)
+        second = background(self.run, {})
+        time.sleep(5)
+        expect(not second.done() and self.owners() == [owner] * 2, "the second run did not stand by")
+        first.result()
+        began = time.monotonic()
+        self.cloud.until("the hand-over", lambda: len(owners := self.owners()) == 2 and owner not in owners, 8, every=0.1)
+        seconds = time.monotonic() - began
+        expect(second.result()["records"], "the successor read nothing")
+
+        # The other steps need runs that divide the shards.
+        functions, name = self.cloud.client("lambda"), self.outputs["FunctionName"]
+        environment = functions.get_function_configuration(FunctionName=name)["Environment"]
+        functions.update_function_configuration(FunctionName=name, Environment=stack.balanced(environment))
+        functions.get_waiter("function_updated_v2").wait(FunctionName=name)
+        return f"a second run stood by, and held both shards {seconds:.1f} s after the first had returned"
 
     def overlap(self):
         self.cloud.idle((45 - time.time()) % 60)  # It then dies in the minute after the one in which it began.
@@ -110,11 +131,8 @@ class Scenario:
         return "an asynchronous invocation with a malformed event failed"
 
     def schedule(self):
-        scheduler = self.cloud.client("scheduler")
-        tick = scheduler.get_schedule(Name=self.resources("AWS::Scheduler::Schedule")["Tick"])
-        kept = {key: tick[key] for key in ("Name", "ScheduleExpression", "FlexibleTimeWindow", "Target")}
         self.scheduled_at = time.time()
-        scheduler.update_schedule(State="ENABLED", **kept)
+        self.set_schedule("ENABLED")
         self.cloud.until("a scheduled run", self.owners, 300)
         return "enabled; a tick started a run"
 
@@ -189,6 +207,12 @@ class Scenario:
         self.cloud.client("dynamodb").update_item(
             **self.row(self.name), UpdateExpression="SET #p = :p", ExpressionAttributeNames={"#p": "paused"},
             ExpressionAttributeValues={":p": {"BOOL": paused}})
+
+    def set_schedule(self, state):
+        scheduler = self.cloud.client("scheduler")
+        tick = scheduler.get_schedule(Name=self.resources("AWS::Scheduler::Schedule")["Tick"])
+        kept = {key: tick[key] for key in ("Name", "ScheduleExpression", "FlexibleTimeWindow", "Target")}
+        scheduler.update_schedule(State=state, **kept)
 
     def resources(self, kind):
         """The physical names of the stack's resources of a type, by logical id."""

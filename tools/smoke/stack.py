@@ -10,11 +10,11 @@ from botocore.exceptions import ClientError
 from samtranslator.yaml_helper import yaml_parse
 
 from . import ROOT
-from .cloud import Unexpected, error_code, expect, say
+from .cloud import error_code, expect, say
 
 PLAN = """\
 This creates, under the name {name}: a stream of two shards, the stack of template.yaml (with its IAM
-roles), two more functions, a bucket, a queue and a topic. On AWS, expect 20 minutes and less than $0.10.
+roles), two more functions, a bucket, a queue and a topic. On AWS, expect 25 minutes and less than $0.10.
 All of it is deleted at the end, after a failure and on Ctrl-C."""
 
 TIMEOUT, KILLED_AFTER = 60, 25
@@ -70,11 +70,11 @@ def create(cloud, name, binary):
     template["Resources"]["Function"]["Properties"]["CodeUri"] = f"s3://{name}/function.zip"
     cloud.create_stack(name, name, template, {
         "StreamName": name, "TargetFunctionName": f"{name}-target", "AlarmTopicArn": topic, "LogLevel": "debug",
-        "ScheduleState": "DISABLED", "Timeout": str(TIMEOUT), "RelayMs": "off",
+        "ScheduleState": "DISABLED", "Timeout": str(TIMEOUT),
         "OnFailure": sqs.get_queue_attributes(QueueUrl=queue, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"],
         "MaximumRetryAttempts": "3", "BisectBatchOnFunctionError": "true",
     })
-    outputs = cloud.until("the stack", lambda: outputs_of(cloud, name), seconds=900, every=5)
+    outputs = {output["OutputKey"]: output["OutputValue"] for output in describe(cloud, name)["Outputs"]}
     create_helpers(cloud, name, outputs, code)
     cloud.until("the stream", lambda: stream_status(cloud, name) == "ACTIVE")
     return {**outputs, "QueueUrl": queue, "TopicArn": topic}
@@ -84,23 +84,18 @@ def describe(cloud, name):
     return cloud.client("cloudformation").describe_stacks(StackName=name)["Stacks"][0]
 
 
-def outputs_of(cloud, name):
-    stack = describe(cloud, name)
-    if stack["StackStatus"] == "CREATE_IN_PROGRESS":
-        return None
-    if stack["StackStatus"] != "CREATE_COMPLETE":
-        events = cloud.pages("cloudformation", "describe_stack_events", "StackEvents", StackName=name)
-        reasons = [f"{event['LogicalResourceId']}: {event['ResourceStatusReason']}" for event in reversed(events)
-                   if event.get("ResourceStatusReason") and event["ResourceStatus"] != "CREATE_IN_PROGRESS"]
-        raise Unexpected("\n  ".join([f"the stack is {stack['StackStatus']}", *reasons]))
-    return {output["OutputKey"]: output["OutputValue"] for output in stack["Outputs"]}
+def balanced(environment):
+    """A function's environment, without the relay and the settings that need one."""
+    variables = environment["Variables"].items()
+    return {"Variables": {name: value for name, value in variables if name not in ("LEASEHOLD_RELAY_MS", "LEASEHOLD_MAX_RUNS")}}
 
 
 def create_helpers(cloud, name, outputs, code):
     """The target, and the copy that is killed. They use the stack's role and log group."""
     functions = cloud.client("lambda")
     original = functions.get_function_configuration(FunctionName=outputs["FunctionName"])
-    copied = {key: original[key] for key in ("Runtime", "Handler", "Architectures", "Timeout", "Environment")}
+    copied = {key: original[key] for key in ("Runtime", "Handler", "Architectures", "Timeout")}
+    copied["Environment"] = balanced(original["Environment"])
     helpers = {
         "doomed": (copied, {"bootstrap": DOOMED, "shard-processor": code}),
         "target": ({"Runtime": "python3.13", "Handler": "target.handler", "Timeout": 20},

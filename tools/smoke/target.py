@@ -2,10 +2,19 @@
 
 import base64
 import json
+import os
 import time
 
 
 def handler(event, _context):
+    if "crash" in event:
+        print(json.dumps({"crashed": event["crash"]}), flush=True)
+        if event["crash"] == "timeout":
+            time.sleep(900)
+        hoard = []
+        while event["crash"] == "memory" and "AWS_LAMBDA_FUNCTION_MEMORY_SIZE" in os.environ:
+            hoard.append(b"x" * 2**24)
+        os._exit(1)
     if "sleep" in event:
         time.sleep(event["sleep"])
         print(json.dumps({"slept": event["sleep"]}))

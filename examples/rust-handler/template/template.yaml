@@ -6,15 +6,26 @@ Parameters:
   StreamName:
     Type: String
     Description: The stream to read, in this account and region.
+    AllowedPattern: ^[a-zA-Z0-9_.-]{1,128}$
+  DeletionProtection:
+    Type: String
+    Default: "false"
+    Description: Whether DynamoDB refuses to delete the lease table. Turn it on after the first deployment.
+    AllowedValues: ["true", "false"]
 
 Resources:
   # It holds the positions, so it outlives the stack.
   LeaseTable:
-    Type: AWS::Serverless::SimpleTable
-    DeletionPolicy: Retain
+    Type: AWS::DynamoDB::Table
+    DeletionPolicy: RetainExceptOnCreate
     UpdateReplacePolicy: Retain
     Properties:
-      PrimaryKey: { Name: lease_key, Type: String }
+      BillingMode: PAY_PER_REQUEST
+      AttributeDefinitions: [{ AttributeName: lease_key, AttributeType: S }]
+      KeySchema: [{ AttributeName: lease_key, KeyType: HASH }]
+      DeletionProtectionEnabled: !Ref DeletionProtection
+      PointInTimeRecoverySpecification: { PointInTimeRecoveryEnabled: true }
+      SSESpecification: { SSEEnabled: true }
 
   Function:
     Type: AWS::Serverless::Function
@@ -44,6 +55,9 @@ Resources:
           Type: ScheduleV2
           Properties:
             ScheduleExpression: rate(1 minute)
+            # Otherwise every project's schedule is named FunctionTick, and only the first can be created.
+            OmitName: true
+            RoleArn: !GetAtt TickRole.Arn
             RetryPolicy: { MaximumRetryAttempts: 0, MaximumEventAgeInSeconds: 60 }
       Policies:
         - Version: "2012-10-17"
@@ -61,3 +75,27 @@ Resources:
                 - dynamodb:GetItem
                 - dynamodb:UpdateItem
               Resource: !GetAtt LeaseTable.Arn
+              # Only this stream's rows. With LEASEHOLD_NAMESPACE, put NAMESPACE/ before both.
+              Condition:
+                ForAllValues:StringLike:
+                  dynamodb:LeadingKeys: [!Ref StreamName, !Sub "${StreamName}:*"]
+
+  TickRole:
+    Type: AWS::IAM::Role
+    Properties:
+      AssumeRolePolicyDocument:
+        Version: "2012-10-17"
+        Statement:
+          - Effect: Allow
+            Principal: { Service: scheduler.amazonaws.com }
+            Action: sts:AssumeRole
+            Condition:
+              StringEquals: { "aws:SourceAccount": !Ref AWS::AccountId }
+      Policies:
+        - PolicyName: start
+          PolicyDocument:
+            Version: "2012-10-17"
+            Statement:
+              - Effect: Allow
+                Action: lambda:InvokeFunction
+                Resource: !GetAtt Function.Arn

@@ -7,7 +7,12 @@ use leasehold::{HandlerError, Record};
 /// After an error the shard waits at this record, which is tried again. Other shards go on.
 pub async fn handle(record: Record) -> Result<(), HandlerError> {
     let text = std::str::from_utf8(&record.data)?;
-    println!("handled {}: {text}", record.sequence);
+    // Payloads may be confidential, so a release build keeps them out of the log.
+    if cfg!(debug_assertions) {
+        println!("handled {}: {}", record.sequence, text.escape_debug());
+    } else {
+        println!("handled {}: {} bytes", record.sequence, text.len());
+    }
     Ok(())
 }
 

@@ -1,0 +1,191 @@
+import { Annotations, Duration, Names, Stack, Token } from "aws-cdk-lib";
+import type { IAlarm } from "aws-cdk-lib/aws-cloudwatch";
+import type { ITable } from "aws-cdk-lib/aws-dynamodb";
+import type { IRole } from "aws-cdk-lib/aws-iam";
+import type { IStream } from "aws-cdk-lib/aws-kinesis";
+import type { IAlias, IKey } from "aws-cdk-lib/aws-kms";
+import * as lambda from "aws-cdk-lib/aws-lambda";
+import type { KinesisEventSourceProps } from "aws-cdk-lib/aws-lambda-event-sources";
+import type { IBucket } from "aws-cdk-lib/aws-s3";
+import type { ITopic } from "aws-cdk-lib/aws-sns";
+import type { IQueue } from "aws-cdk-lib/aws-sqs";
+
+import { Leasehold, type LeaseholdProps } from "./leasehold";
+
+type Settings = Partial<LeaseholdProps>;
+
+const LAMBDA_DEFAULT_TIMEOUT_SECONDS = 3;
+const READER_DEFAULT_TIMEOUT_SECONDS = 900;
+
+export interface LeaseholdEventSourceProps extends KinesisEventSourceProps {
+  /** The timeout of an imported function, which the CDK cannot see. */
+  readonly handlerTimeout?: Duration;
+  /** The topic that the alarms notify. It gets no OK notices unless `reader.notifyOnRecovery` is true. */
+  readonly alarmTopic?: ITopic;
+  /** An existing lease table in this account and region. By default, a new one. */
+  readonly leaseTable?: ITable;
+  /** A role that the reader assumes to read the stream. */
+  readonly streamRole?: IRole;
+  /** Further settings of the reader. They override those derived from the other props. */
+  readonly reader?: Settings;
+}
+
+/** Feeds a function from a Kinesis stream through leasehold. It takes the props of `KinesisEventSource`. */
+export class LeaseholdEventSource implements lambda.IEventSource {
+  private bound?: Leasehold;
+
+  constructor(
+    readonly stream: IStream,
+    private readonly props: LeaseholdEventSourceProps,
+  ) {}
+
+  bind(target: lambda.IFunction): void {
+    const { stream, props } = this;
+    if (this.bound) throw new Error("This LeaseholdEventSource already feeds a function. Create one for each.");
+    refuseUnsupported(props);
+    const keys = [props.streamRole ? undefined : stream.encryptionKey, props.leaseTable?.encryptionKey];
+    const settings: LeaseholdProps = {
+      streamName: stream.streamName,
+      streamArn: stream.streamArn,
+      streamRoleArn: props.streamRole?.roleArn,
+      kmsKeyArn: keys.flatMap((key) => keyArn(key) ?? []).join(",") || undefined,
+      existingLeaseTable: props.leaseTable?.tableName,
+      alarmTopicArn: props.alarmTopic?.topicArn,
+      notifyOnRecovery: false,
+      ...targetSettings(target, props),
+      ...mappingSettings(props),
+      ...destinationSettings(props),
+      ...props.reader,
+    };
+    this.bound = new Leasehold(target, `Leasehold:${Names.nodeUniqueId(stream.node)}`, settings);
+
+    const annotations = Annotations.of(this.bound);
+    if (settings.onFailure === "discard") {
+      annotations.addWarningV2("leasehold:discard", "Without onFailure, records that reach a limit are discarded.");
+    }
+    if (props.metricsConfig) {
+      annotations.addWarningV2("leasehold:metricsConfig", "metricsConfig is ignored: leasehold has its own metrics.");
+    }
+  }
+
+  /** The construct that reads the stream, with its outputs and resources. */
+  get reader(): Leasehold {
+    if (!this.bound) throw new Error("Pass this LeaseholdEventSource to addEventSource() first.");
+    return this.bound;
+  }
+
+  /** The lease table. */
+  get table(): ITable {
+    return this.reader.table;
+  }
+
+  /** The function that reads the stream, not the one that it feeds. */
+  get function(): lambda.IFunction {
+    return this.reader.function;
+  }
+
+  /** The alarms by their names in the template, such as `LagTooHighAlarm`. */
+  get alarms(): Record<string, IAlarm> {
+    return this.reader.alarms;
+  }
+}
+
+function refuseUnsupported(props: LeaseholdEventSourceProps): void {
+  const unsupported = {
+    tumblingWindow: props.tumblingWindow?.toSeconds(),
+    filterEncryption: props.filterEncryption,
+    provisionedPollerConfig: props.provisionedPollerConfig,
+  };
+  for (const [name, value] of Object.entries(unsupported)) {
+    if (value) throw new Error(`leasehold does not support ${name}. Remove it, or keep KinesisEventSource.`);
+  }
+}
+
+/** The mapping's own settings, with the mapping's defaults. */
+function mappingSettings(props: LeaseholdEventSourceProps): Settings {
+  const filters = props.filters?.map((filter) => ({ Pattern: filter.pattern }));
+  if (filters?.some((filter) => typeof filter.Pattern !== "string")) {
+    throw new Error("Each of filters must come from FilterCriteria.filter().");
+  }
+  return {
+    startAt: startAt(props),
+    scheduleState: props.enabled === false ? "DISABLED" : undefined,
+    batchSize: props.batchSize,
+    maximumBatchingWindowInSeconds: props.maxBatchingWindow?.toSeconds(),
+    parallelizationFactor: props.parallelizationFactor,
+    filter: filters?.length ? JSON.stringify({ Filters: filters }) : undefined,
+    maximumRetryAttempts: props.retryAttempts,
+    maximumRecordAgeInSeconds: props.maxRecordAge && `${props.maxRecordAge.toSeconds()}`,
+    bisectBatchOnFunctionError: props.bisectBatchOnError,
+    reportBatchItemFailures: props.reportBatchItemFailures ?? false,
+  };
+}
+
+function startAt({ startingPosition, startingPositionTimestamp: seconds }: LeaseholdEventSourceProps): string {
+  if (!startingPosition) throw new Error("Give startingPosition: LATEST, TRIM_HORIZON or AT_TIMESTAMP.");
+  if ((startingPosition === lambda.StartingPosition.AT_TIMESTAMP) !== (seconds !== undefined)) {
+    throw new Error("Give startingPositionTimestamp with startingPosition AT_TIMESTAMP, and only then.");
+  }
+  if (seconds === undefined) return startingPosition.toLowerCase();
+  if (Token.isUnresolved(seconds) || !(seconds >= 0 && seconds < 1e11)) {
+    throw new Error("startingPositionTimestamp must be seconds since 1970, and known at synthesis.");
+  }
+  return new Date(seconds * 1000).toISOString();
+}
+
+function targetSettings(target: lambda.IFunction, props: LeaseholdEventSourceProps): Settings {
+  const seconds = props.handlerTimeout?.toSeconds() ?? timeoutSeconds(target);
+  if (seconds === undefined || Token.isUnresolved(seconds)) {
+    throw new Error(`The timeout of ${target.node.path} is not known at synthesis. Give it in handlerTimeout.`);
+  }
+  const run = props.reader?.timeout ?? READER_DEFAULT_TIMEOUT_SECONDS;
+  if (!Token.isUnresolved(run) && seconds >= run / 2) {
+    throw new Error(`The timeout of ${target.node.path} is ${seconds} s. It must be under half of the reader's ${run} s.`);
+  }
+  const { account, region } = Stack.of(target);
+  const isLocal = account === target.env.account && region === target.env.region;
+  return {
+    ...(isLocal ? { targetFunctionName: target.functionName } : { handlerSetting: `lambda:${target.functionArn}` }),
+    targetTimeoutMs: `${seconds * 1000}`,
+  };
+}
+
+/** Undefined for an imported function. An alias or a version has the timeout of its function. */
+function timeoutSeconds(target: lambda.IFunction): number | undefined {
+  const resource = target.node.defaultChild;
+  if (resource instanceof lambda.CfnFunction) return resource.timeout ?? LAMBDA_DEFAULT_TIMEOUT_SECONDS;
+  const unqualified = (target as Partial<lambda.IVersion>).lambda;
+  return unqualified && timeoutSeconds(unqualified);
+}
+
+/**
+ * The CDK's three destinations keep their resource private. Their `bind` returns its ARN but not its key or owner, and
+ * would grant the handler access that only the reader needs.
+ */
+function destinationSettings({ onFailure, retryAttempts, maxRecordAge }: LeaseholdEventSourceProps): Settings {
+  if (!onFailure) {
+    const hasLimit = (retryAttempts !== undefined && retryAttempts !== -1) || maxRecordAge !== undefined;
+    return hasLimit ? { onFailure: "discard" } : {};
+  }
+  const { queue, topic, bucket } = onFailure as { queue?: IQueue; topic?: ITopic; bucket?: IBucket };
+  if (queue) return { onFailure: queue.queueArn, onFailureKmsKeyArn: keyArn(queue.encryptionMasterKey) };
+  if (topic) return { onFailure: topic.topicArn, onFailureKmsKeyArn: keyArn(topic.masterKey) };
+  if (!bucket) throw new Error("onFailure must be an SqsDlq, an SnsDlq or an S3OnFailureDestination.");
+  return {
+    onFailure: bucket.bucketArn,
+    onFailureKmsKeyArn: keyArn(bucket.encryptionKey),
+    onFailureBucketOwner: bucket.env.account,
+  };
+}
+
+/** The ARN to grant, which IAM does not take from an alias. Keys that AWS manages need no grant. */
+function keyArn(key?: IKey): string | undefined {
+  if (!key || !("aliasName" in key)) return key?.keyArn;
+  const alias = key as IAlias;
+  if (alias.aliasName.startsWith("alias/aws/")) return undefined;
+  try {
+    return alias.aliasTargetKey.keyArn;
+  } catch {
+    throw new Error(`The key behind ${alias.aliasName} is not known. Import it with Key.fromKeyArn() or Key.fromLookup().`);
+  }
+}

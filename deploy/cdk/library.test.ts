@@ -1,0 +1,164 @@
+// Run by `make cdk`, after the compiler.
+
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, test } from "node:test";
+
+import { App, CfnOutput, Duration, Stack } from "aws-cdk-lib";
+import { Template } from "aws-cdk-lib/assertions";
+import { Vpc } from "aws-cdk-lib/aws-ec2";
+import { Stream } from "aws-cdk-lib/aws-kinesis";
+import { Alias, Key } from "aws-cdk-lib/aws-kms";
+import * as lambda from "aws-cdk-lib/aws-lambda";
+import { S3OnFailureDestination, SnsDlq, SqsDlq } from "aws-cdk-lib/aws-lambda-event-sources";
+import { Bucket } from "aws-cdk-lib/aws-s3";
+import { Topic } from "aws-cdk-lib/aws-sns";
+import { Queue } from "aws-cdk-lib/aws-sqs";
+
+import { Leasehold, LeaseholdEventSource, type LeaseholdEventSourceProps } from "./index";
+
+const ACCOUNT = "123456789012";
+const FOREIGN_STREAM = "arn:aws:kinesis:eu-west-1:111122223333:stream/orders";
+const KEY = `arn:aws:kms:us-east-1:${ACCOUNT}:key/1`;
+const LATEST = { startingPosition: lambda.StartingPosition.LATEST };
+
+const folder = mkdtempSync(join(tmpdir(), "leasehold-cdk-"));
+after(() => rmSync(folder, { recursive: true }));
+const files = { templateFile: join(__dirname, "../../../template.yaml"), code: join(folder, "function.zip") };
+writeFileSync(files.code, "");
+
+function newStack(): Stack {
+  const app = new App({ outdir: mkdtempSync(join(folder, "out-")) });
+  return new Stack(app, "Orders", { env: { account: ACCOUNT, region: "us-east-1" } });
+}
+
+function newHandler(stack: Stack, timeout?: Duration): lambda.Function {
+  const code = lambda.Code.fromInline("def handler(event, context): pass");
+  return new lambda.Function(stack, "Handler", { runtime: lambda.Runtime.PYTHON_3_13, handler: "index.handler", code, timeout });
+}
+
+function connect(
+  stack: Stack,
+  props: LeaseholdEventSourceProps,
+  handler: lambda.IFunction = newHandler(stack),
+  stream = Stream.fromStreamArn(stack, "Stream", FOREIGN_STREAM),
+): LeaseholdEventSource {
+  const source = new LeaseholdEventSource(stream, { ...props, reader: { ...files, ...props.reader } });
+  handler.addEventSource(source);
+  return source;
+}
+
+function parameters(stack: Stack): Record<string, unknown> {
+  return Object.values(Template.fromStack(stack).findResources("AWS::CloudFormation::Stack"))[0].Properties.Parameters;
+}
+
+function assertParameters(stack: Stack, expected: Record<string, unknown>): void {
+  const found = parameters(stack);
+  assert.deepEqual(Object.fromEntries(Object.keys(expected).map((name) => [name, found[name]])), stack.resolve(expected));
+}
+
+test("the mapping's props become parameters, and another account's stream keeps its ARN", () => {
+  const stack = newStack();
+  const handler = newHandler(stack, Duration.seconds(30)).addAlias("live");
+  const props = {
+    startingPosition: lambda.StartingPosition.AT_TIMESTAMP,
+    startingPositionTimestamp: 1769846400,
+    batchSize: 7,
+    maxBatchingWindow: Duration.seconds(2),
+    parallelizationFactor: 3,
+    maxRecordAge: Duration.hours(1),
+    bisectBatchOnError: true,
+    enabled: false,
+    filters: [lambda.FilterCriteria.filter({ data: { type: lambda.FilterRule.isEqual("buy") } })],
+  };
+  connect(stack, props, handler);
+  assertParameters(stack, {
+    StreamName: "orders",
+    StreamArn: FOREIGN_STREAM,
+    TargetFunctionName: handler.functionName,
+    TargetTimeoutMs: "30000",
+    StartAt: "2026-01-31T08:00:00.000Z",
+    BatchSize: "7",
+    MaximumBatchingWindowInSeconds: "2",
+    ParallelizationFactor: "3",
+    MaximumRecordAgeInSeconds: "3600",
+    BisectBatchOnFunctionError: "true",
+    ScheduleState: "DISABLED",
+    Filter: JSON.stringify({ Filters: [{ Pattern: '{"data":{"type":["buy"]}}' }] }),
+    OnFailure: "discard",
+    ReportBatchItemFailures: "false",
+    NotifyOnRecovery: "false",
+  });
+});
+
+test("keys and the bucket's owner come from the objects, and the handler gets no grant", () => {
+  for (const kind of ["queue", "topic", "bucket"] as const) {
+    const stack = newStack();
+    const [key, streamKey] = [Key.fromKeyArn(stack, "Key", KEY), new Key(stack, "StreamKey")];
+    const queue = new Queue(stack, "Queue", { encryptionMasterKey: key });
+    const topic = new Topic(stack, "Topic", { masterKey: key });
+    const bucket = new Bucket(stack, "Bucket", { encryptionKey: key });
+    const [onFailure, expected] = {
+      queue: [new SqsDlq(queue), { OnFailure: queue.queueArn }] as const,
+      topic: [new SnsDlq(topic), { OnFailure: topic.topicArn }] as const,
+      bucket: [new S3OnFailureDestination(bucket), { OnFailure: bucket.bucketArn, OnFailureBucketOwner: ACCOUNT }] as const,
+    }[kind];
+    connect(stack, { ...LATEST, onFailure }, newHandler(stack), new Stream(stack, "Stream", { encryptionKey: streamKey }));
+    assertParameters(stack, { ...expected, OnFailureKmsKeyArn: KEY, KmsKeyArn: streamKey.keyArn, TargetTimeoutMs: "3000" });
+    Template.fromStack(stack).resourceCountIs("AWS::IAM::Policy", 0);
+  }
+});
+
+test("another account's function is invoked by its ARN", () => {
+  const [stack, functionArn] = [newStack(), "arn:aws:lambda:us-east-1:111122223333:function:handle"];
+  const handler = lambda.Function.fromFunctionArn(stack, "Handler", functionArn);
+  assert.throws(() => connect(stack, LATEST, handler), /handlerTimeout/);
+  connect(stack, { ...LATEST, handlerTimeout: Duration.seconds(5) }, handler, new Stream(stack, "Own"));
+  assertParameters(stack, { HandlerSetting: `lambda:${functionArn}`, TargetTimeoutMs: "5000" });
+});
+
+test("wrong props fail the synthesis by name", () => {
+  const cases: [LeaseholdEventSourceProps, RegExp][] = [
+    [{}, /startingPosition/],
+    [{ startingPosition: lambda.StartingPosition.AT_TIMESTAMP }, /startingPositionTimestamp/],
+    [{ ...LATEST, batchSize: 0 }, /batchSize cannot be "0". Expected: a whole number from 1 to 10000/],
+    [{ ...LATEST, batchSize: 1.5 }, /batchSize/],
+    [{ ...LATEST, maxRecordAge: Duration.seconds(59) }, /maximumRecordAgeInSeconds/],
+    [{ ...LATEST, tumblingWindow: Duration.seconds(1) }, /tumblingWindow/],
+    [{ ...LATEST, handlerTimeout: Duration.seconds(450) }, /under half/],
+    [{ ...LATEST, reader: { parkFailingKeys: true } }, /parkFailingKeys gives records up/],
+    [{ ...LATEST, reader: { environment: { LEASEHOLD_TABLE: "other" } } }, /LEASEHOLD_TABLE/],
+  ];
+  for (const [props, message] of cases) {
+    const stack = newStack();
+    assert.throws(() => connect(stack, props) && parameters(stack), message);
+  }
+  const stack = newStack();
+  const queue = new Queue(stack, "Queue", { encryptionMasterKey: Alias.fromAliasName(stack, "Key", "alias/mine") });
+  assert.throws(() => connect(stack, { ...LATEST, onFailure: new SqsDlq(queue) }), /alias\/mine/);
+});
+
+test("the table, the function and the alarms can be used in the parent stack", () => {
+  const stack = newStack();
+  const source = connect(stack, LATEST);
+  assert.equal(Object.keys(source.alarms).length, 12);
+  const values = [source.table.tableName, source.function.functionArn, source.alarms.LagTooHighAlarm.alarmArn];
+  values.forEach((value, index) => new CfnOutput(stack, `Output${index}`, { value }));
+  const used = JSON.stringify(Template.fromStack(stack).toJSON().Outputs).matchAll(/"Outputs\.(\w+)"/g);
+  const offered = Template.fromStack(Stack.of(source.reader.template)).toJSON().Outputs;
+  assert.deepEqual([...used].map(([, name]) => name in offered), [true, true, true]);
+});
+
+test("an own handler gets variables, grants and a VPC", () => {
+  const stack = newStack();
+  const [bucket, vpc] = [new Bucket(stack, "Bucket"), new Vpc(stack, "Vpc")];
+  const environment = { BUCKET: bucket.bucketName };
+  const reader = new Leasehold(stack, "Reader", { ...files, streamName: "orders", handlerSetting: "own", environment, vpc });
+  bucket.grantPut(reader);
+  assertParameters(stack, { HandlerSetting: "own", SubnetIds: vpc.selectSubnets().subnetIds.join(",") });
+  const nested = Template.fromStack(Stack.of(reader.template)).toJSON();
+  assert.deepEqual(parameters(stack)[nested.Resources.Function.Properties.Environment.Variables.BUCKET.Ref], stack.resolve(bucket.bucketName));
+  assert.match(JSON.stringify(Template.fromStack(stack).findResources("AWS::IAM::Policy")), /s3:PutObject.*Outputs\.FunctionRoleArn/);
+});

@@ -1,0 +1,102 @@
+"""What a stack's role can reach, and the same rules for the Rust project template."""
+
+import itertools
+import unittest
+from fnmatch import fnmatchcase
+
+import yaml
+from samtranslator.plugins.globals.globals import Globals
+
+from stack import ACCOUNT, ROOT, TEMPLATE, Loader, Stack, arn, grants
+
+BUCKET = "arn:aws:s3:::failed"
+PROJECT = yaml.load((ROOT / "examples/rust-handler/template/template.yaml").read_text(), Loader)
+
+
+def statement(stack: Stack, sid: str) -> dict:
+    [found] = [statement for statement in stack.statements if statement["Sid"] == sid]
+    return found
+
+
+def row_patterns(of_table: dict) -> list[str]:
+    return of_table["Condition"]["ForAllValues:StringLike"]["dynamodb:LeadingKeys"]
+
+
+def matches(text: str, patterns: list[str]) -> bool:
+    return any(fnmatchcase(text, pattern) for pattern in patterns)
+
+
+class SharedResources(unittest.TestCase):
+    def test_a_role_reaches_its_own_rows_and_objects_and_no_other_stacks(self) -> None:
+        readers = list(itertools.product(["", "orders", "orders2"], ["orders", "orders2", "refunds"]))
+        for own in readers:
+            stack = Stack(Namespace=own[0], StreamName=own[1], OnFailure=BUCKET)
+            rows = row_patterns(statement(stack, "KeepTheLeases"))
+            objects = statement(stack, "StoreFailedBatches")["Resource"]
+            for other in readers:
+                key = "/".join(filter(None, other))
+                reached = [
+                    matches(key, rows),
+                    matches(f"{key}:shardId-000000000001", rows),
+                    matches(f"{BUCKET}/leasehold/{key}/shardId-000000000001/2026/01/31/x", objects),
+                ]
+                self.assertEqual(reached, [own == other] * 3, (own, other))
+
+    def test_the_rows_are_those_of_the_arns_whatever_stream_name_says(self) -> None:
+        for labels, names in ("x", "abcde"), ("v,w,x,y,z", "a"), ("x,y", "abc"):
+            stack = Stack(StreamName=labels, StreamArn=",".join(arn("kinesis", f"stream/{name}") for name in names))
+            expected = [key for name in names for key in (name, f"{name}:*")]
+            self.assertEqual(row_patterns(statement(stack, "KeepTheLeases")), expected)
+
+    def test_a_bucket_must_belong_to_the_owner_if_one_is_given(self) -> None:
+        self.assertNotIn("Condition", statement(Stack(OnFailure=BUCKET), "StoreFailedBatches"))
+        stack = Stack(OnFailure=BUCKET, OnFailureBucketOwner=ACCOUNT)
+        expected = {"StringEquals": {"s3:ResourceAccount": ACCOUNT}}
+        self.assertEqual(statement(stack, "StoreFailedBatches")["Condition"], expected)
+
+
+class Handlers(unittest.TestCase):
+    def test_an_own_handler_gets_no_handler_setting_and_may_invoke_nothing(self) -> None:
+        stack = Stack(HandlerSetting="own", TargetFunctionName="")
+        self.assertEqual(Stack().environment.keys() - stack.environment.keys(), {"LEASEHOLD_HANDLER"})
+        self.assertNotIn("lambda:InvokeFunction", dict(grants(stack.statements)))
+
+    def test_the_guides_globals_add_variables_and_keep_the_settings(self) -> None:
+        page = (ROOT / "docs/deploy.md").read_text()
+        addition = yaml.load("Globals:" + page.split("\nGlobals:")[1].split("```")[0], Loader)
+        own = TEMPLATE["Resources"]["Function"]["Properties"]
+        merged = Globals(addition).merge("AWS::Serverless::Function", own)
+        self.assertEqual(merged["Environment"]["Variables"], own["Environment"]["Variables"] | {"BUCKET": "archive"})
+
+    def test_a_function_in_the_handler_setting_is_the_only_one_that_may_be_invoked(self) -> None:
+        foreign = "arn:aws:lambda:eu-west-1:111122223333:function:handle:live"
+        for name, expected in {"handle:live": arn("lambda", "function:handle:live"), foreign: foreign}.items():
+            stack = Stack(HandlerSetting=f"lambda:{name}", TargetFunctionName="")
+            invoked = [on for action, on in grants(stack.statements) if action == "lambda:InvokeFunction"]
+            self.assertEqual(invoked, [expected])
+
+    def test_the_boundary_is_on_every_role(self) -> None:
+        boundary = arn("iam", "policy/boundary", region="")
+        roles = Stack(PermissionsBoundaryArn=boundary).of_type("AWS::IAM::Role").values()
+        self.assertEqual([role["PermissionsBoundary"] for role in roles], [boundary] * 2)
+
+
+class BothTemplates(unittest.TestCase):
+    def test_the_table_has_backups_and_outlives_all_but_a_failed_creation(self) -> None:
+        for template in TEMPLATE, PROJECT:
+            table = template["Resources"]["LeaseTable"]
+            self.assertEqual(table["DeletionPolicy"], "RetainExceptOnCreate")
+            self.assertTrue(table["Properties"]["PointInTimeRecoverySpecification"]["PointInTimeRecoveryEnabled"])
+            self.assertIn("DeletionProtectionEnabled", table["Properties"])
+
+    def test_only_this_accounts_schedules_may_assume_the_tick_role(self) -> None:
+        for template in TEMPLATE, PROJECT:
+            [trust] = template["Resources"]["TickRole"]["Properties"]["AssumeRolePolicyDocument"]["Statement"]
+            self.assertEqual(Stack().resolve(trust["Condition"]), {"StringEquals": {"aws:SourceAccount": ACCOUNT}})
+
+    def test_the_projects_role_has_the_same_rows_and_its_schedule_no_fixed_name(self) -> None:
+        stack, function = Stack(), PROJECT["Resources"]["Function"]["Properties"]
+        table = stack.resolve(function["Policies"][0]["Statement"][1])
+        self.assertEqual(row_patterns(table), row_patterns(statement(stack, "KeepTheLeases")))
+        tick = function["Events"]["Tick"]["Properties"]
+        self.assertEqual((tick["OmitName"], tick["RoleArn"]), (True, {"Fn::GetAtt": ["TickRole", "Arn"]}))
