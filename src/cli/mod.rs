@@ -6,9 +6,12 @@ mod args;
 mod check;
 mod commands;
 mod dispatch;
+mod escape;
 mod redrive;
+mod run;
 mod session;
 mod status;
+mod tail;
 mod text;
 mod timeline;
 mod top;
@@ -53,14 +56,22 @@ fn usage(error: &clap::Error) -> ToolError {
     ToolError::new(Exit::Usage, message.join("; "))
 }
 
+fn block_on(command: impl Future<Output = Result<(), ToolError>>) -> Result<(), ToolError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| {
+        ToolError::new(Exit::Failed, format!("cannot start the async runtime: {error}"))
+    })?;
+    let result = runtime.block_on(command);
+    // Dropping the runtime would wait for a write to a pipe that nobody reads.
+    runtime.shutdown_background();
+    result
+}
+
 fn run(arguments: Arguments) -> Result<(), ToolError> {
     match arguments.command {
-        Command::Stream(command) => {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let runtime = runtime
-                .map_err(|error| ToolError::new(Exit::Failed, format!("cannot start: {error}")))?;
-            runtime.block_on(dispatch::on_stream(&arguments.global, command))
-        }
+        Command::Stream(command) => block_on(dispatch::on_stream(&arguments.global, command)),
+        Command::Tail(options) => block_on(tail::run(&arguments.global, options)),
+        Command::Run(options) => block_on(run::run(&arguments.global, options)),
         Command::Timeline(options) => {
             timeline::run(top::timeline_streams(&arguments.global)?, options)
         }

@@ -10,9 +10,10 @@ use aws_smithy_types::timeout::TimeoutConfig;
 
 use super::text::progress;
 use super::top::GlobalArguments;
-use crate::config::{FunctionConfig, HandlerSetting};
+use crate::config::{Config, FunctionConfig, HandlerSetting};
 use crate::destination::{DestinationArn, OnFailure};
 use crate::environment::credentials::with_credentials;
+use crate::environment::stream_role::aws_for_streams;
 use crate::handler::FunctionName;
 use crate::lease::DynamoLeaseStore;
 use crate::operator::table::RawTable;
@@ -22,6 +23,9 @@ use crate::stream::{KinesisSource, StreamName};
 /// For the calls that only the tool makes, the SDK retries: so often, with so much time for each attempt.
 const ATTEMPTS: u32 = 5;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
+
+const ROLE: &str = "LEASEHOLD_STREAM_ROLE_ARN";
+const EXTERNAL_ID: &str = "LEASEHOLD_STREAM_ROLE_EXTERNAL_ID";
 
 /// What the commands work with.
 pub(super) struct Session {
@@ -61,7 +65,7 @@ impl Session {
         let FunctionConfig { config, handler, target_timeout } = settings;
         let store =
             Arc::new(DynamoLeaseStore::new(aws_sdk_dynamodb::Client::new(&aws), &lease_table));
-        let kinesis = Arc::new(KinesisSource::new(&aws_sdk_kinesis::Client::new(&aws)));
+        let kinesis = Arc::new(KinesisSource::new(&kinesis_client(&config, &aws).await?));
         let operators = config.subscriptions.iter().map(|subscription| Operator {
             store: store.clone(),
             kinesis: kinesis.clone(),
@@ -101,6 +105,79 @@ impl Session {
     }
 }
 
+/// The AWS configuration and the `LEASEHOLD_` variables, for the commands that need no lease table.
+pub(super) struct ToolAccount {
+    pub(super) aws: SdkConfig,
+    /// Those of the function, or else of this process.
+    pub(super) variables: HashMap<String, String>,
+}
+
+impl ToolAccount {
+    pub(super) async fn open(global: &GlobalArguments) -> Result<Self, ToolError> {
+        let aws = connect(global).await?;
+        let mut variables = match &global.function {
+            Some(function) => variables_of(&aws, function).await?,
+            None => std::env::vars_os()
+                .map(|(name, value)| {
+                    [name, value].map(|it| it.to_string_lossy().into_owned()).into()
+                })
+                .collect(),
+        };
+        variables.retain(|name, _| name.to_ascii_uppercase().starts_with("LEASEHOLD_"));
+        Ok(Self { aws, variables })
+    }
+
+    /// The chosen streams, or else the configured ones, in the form of `LEASEHOLD_STREAMS`.
+    pub(super) fn streams(&self, chosen: Option<&String>) -> Result<String, ToolError> {
+        match (chosen, self.variables.get("LEASEHOLD_STREAMS")) {
+            (Some(chosen), Some(configured)) => Ok(as_configured(chosen, configured)),
+            (Some(streams), None) | (None, Some(streams)) => Ok(streams.clone()),
+            (None, None) => Err(ToolError::new(
+                Exit::Usage,
+                "no stream is given: use --stream, --function or LEASEHOLD_STREAMS",
+            )),
+        }
+    }
+
+    /// For a command that works on one stream.
+    pub(super) fn only_stream(&self, chosen: Option<&String>) -> Result<StreamName, ToolError> {
+        let streams = self.streams(chosen)?;
+        let names: Vec<_> = streams.split(',').map(str::trim).filter(|it| !it.is_empty()).collect();
+        let stream = match names[..] {
+            [only] => StreamName::parse(only).map_err(|error| error.to_string()),
+            _ => Err(format!("this command works on one stream, not on {streams:?}: name one")),
+        };
+        stream.map_err(|text| ToolError::new(Exit::Usage, text))
+    }
+
+    /// A client that can read `stream`.
+    pub(super) async fn kinesis(
+        &self,
+        stream: &StreamName,
+    ) -> Result<aws_sdk_kinesis::Client, ToolError> {
+        let role = self
+            .variables
+            .clone()
+            .into_iter()
+            .filter(|(name, _)| [ROLE, EXTERNAL_ID].contains(&name.as_str()));
+        let config = Config::from_vars(
+            role.chain([("LEASEHOLD_STREAMS".to_owned(), stream.name().to_owned())]),
+        );
+        let config = config.map_err(|error| ToolError::new(Exit::Usage, error.to_string()))?;
+        kinesis_client(&config, &self.aws).await
+    }
+}
+
+/// A client with the credentials of the stream role, if one is set.
+async fn kinesis_client(
+    config: &Config,
+    aws: &SdkConfig,
+) -> Result<aws_sdk_kinesis::Client, ToolError> {
+    let aws = aws_for_streams(config, aws).await;
+    let aws = aws.map_err(|error| ToolError::new(Exit::Denied, error.to_string()))?;
+    Ok(aws_sdk_kinesis::Client::new(&aws))
+}
+
 /// The settings that matter to the tool, checked as the function checks them, and the table. Others are not looked
 /// at: the function may be of a later release.
 fn settings(
@@ -120,8 +197,8 @@ fn settings(
     };
     let table = required("LEASEHOLD_TABLE", &global.table, "table")?;
     let handler = value("LEASEHOLD_HANDLER", handler).unwrap_or_else(|| "count".to_owned());
-    let timeout =
-        variable("LEASEHOLD_TARGET_TIMEOUT_MS").filter(|_| handler.starts_with("lambda:"));
+    let is_function = ["lambda:", "arn:"].iter().any(|start| handler.trim().starts_with(start));
+    let timeout = variable("LEASEHOLD_TARGET_TIMEOUT_MS").filter(|_| is_function);
     let all = [
         ("LEASEHOLD_STREAMS", Some(streams)),
         ("LEASEHOLD_TABLE", Some(table.clone())),
@@ -129,6 +206,8 @@ fn settings(
         ("LEASEHOLD_HANDLER", Some(handler)),
         ("LEASEHOLD_TARGET_TIMEOUT_MS", timeout),
         ("LEASEHOLD_ON_FAILURE", variable("LEASEHOLD_ON_FAILURE")),
+        (ROLE, variable(ROLE)),
+        (EXTERNAL_ID, variable(EXTERNAL_ID)),
     ];
     let set = all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     let config = FunctionConfig::from_vars(set)
@@ -176,18 +255,24 @@ async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolError> {
     aws.map_err(|error| without_credentials(error.to_string(), global.profile.as_deref()))
 }
 
-/// For a profile that signs in, the SDK asks for a cargo feature, which is no help to an operator. It passes that
-/// error on only as text.
+/// Adds the remedy for a profile that must sign in. The SDK distinguishes these errors only by their text.
 fn without_credentials(error: String, profile: Option<&str>) -> ToolError {
-    if !error.contains("cargo feature") {
-        return ToolError::new(Exit::Denied, error);
-    }
+    const SSO: [&str; 3] = ["SSO token", "sso/cache", "UnauthorizedException"];
     let option = profile.map(|name| format!(" --profile {name}")).unwrap_or_default();
-    let how = if profile.is_some() { " with --region instead of --profile" } else { "" };
-    let text = format!(
-        "this tool cannot sign in through IAM Identity Center (SSO) or `aws login`: run \
-         `eval \"$(aws configure export-credentials{option} --format env)\"`, then repeat the command{how}"
-    );
+    let text = if error.contains("cargo feature") {
+        let how = if profile.is_some() { " with --region instead of --profile" } else { "" };
+        format!(
+            "this tool cannot use a session of `aws login`: run \
+             `eval \"$(aws configure export-credentials{option} --format env)\"`, then repeat the command{how}"
+        )
+    } else if SSO.iter().any(|sign| error.contains(sign)) {
+        format!(
+            "the IAM Identity Center (SSO) session is missing or has expired: run `aws sso login{option}`, then \
+             repeat the command"
+        )
+    } else {
+        error
+    };
     ToolError::new(Exit::Denied, text)
 }
 

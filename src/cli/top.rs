@@ -6,14 +6,17 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 use super::args::StreamCommand;
+use super::run::RunArguments;
+use super::tail::TailArguments;
 use super::timeline::{TimelineArguments, usage};
 use crate::operator::ToolError;
 use crate::stream::StreamName;
+use crate::time::{Clock, InvalidTime, SystemClock, Timestamp, parse_relative};
 
 const EXIT_CODES: &str =
     "Exit codes: 0 done, 1 failed, 2 malformed input, 3 not found, 4 not permitted, 5 refused";
 
-/// Inspect and steer the readers of a Kinesis stream through their lease table
+/// Read a Kinesis stream, and inspect and steer its readers through their lease table
 #[derive(Debug, Parser)]
 #[command(name = "leasehold", version, after_help = EXIT_CODES)]
 pub(super) struct Arguments {
@@ -53,6 +56,10 @@ pub(super) struct GlobalArguments {
 pub(super) enum Command {
     #[command(flatten)]
     Stream(StreamCommand),
+    /// Print a stream's records; needs no table and moves no checkpoint
+    Tail(TailArguments),
+    /// Consume a stream with a local program as the handler
+    Run(RunArguments),
     /// Draw from logs which run read which shard, as an SVG
     Timeline(TimelineArguments),
     /// Print the completion script for a shell
@@ -67,6 +74,11 @@ pub(super) enum Command {
     },
 }
 
+/// Parses a time, which may be relative to now.
+pub(super) fn time(text: &str) -> Result<Timestamp, InvalidTime> {
+    parse_relative(text, SystemClock.wall())
+}
+
 /// The names in `--stream`. Options that would seem to select runs, and cannot, are refused.
 pub(super) fn timeline_streams(global: &GlobalArguments) -> Result<Vec<String>, ToolError> {
     if global.namespace.is_some() || global.table.is_some() || global.function.is_some() {
@@ -78,5 +90,11 @@ pub(super) fn timeline_streams(global: &GlobalArguments) -> Result<Vec<String>, 
         Ok(stream) => Ok(stream.name().to_owned()),
         Err(error) => Err(usage(format!("--stream: {error}"))),
     };
-    global.stream.iter().flat_map(|list| list.split(',')).map(name).collect()
+    global
+        .stream
+        .iter()
+        .flat_map(|list| list.split(','))
+        .filter(|text| !text.trim().is_empty())
+        .map(name)
+        .collect()
 }

@@ -127,6 +127,12 @@ impl<'a> JsonReader<'a> {
         Ok(())
     }
 
+    /// How many bytes have been read.
+    #[cfg(feature = "cli")]
+    pub(crate) fn offset(&self) -> usize {
+        self.at
+    }
+
     /// Whether what was passed last stands in an object.
     pub(crate) fn is_in_object(&self) -> bool {
         self.open.innermost() == Some(Container::Object)

@@ -89,9 +89,13 @@ fn assert_shows(picture: &str, shown: &[&str], absent: &[&str]) {
     }
 }
 
-fn gzip(text: &str) -> Vec<u8> {
+fn utf16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+fn gzip(text: impl AsRef<[u8]>) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    encoder.write_all(text.as_bytes()).unwrap();
+    encoder.write_all(text.as_ref()).unwrap();
     encoder.finish().unwrap()
 }
 
@@ -174,11 +178,17 @@ fn every_format_and_any_order_give_the_same_picture() {
         lines(story().map(|line| csv(line.to_string()))),
         lines(story().map(|line| csv(format!("{line:#}")))),
         // The first line lies across the end of the first read.
-        " ".repeat(1024 * 1024 - 50) + &exported,
+        " ".repeat(2 * 1024 * 1024 - 50) + &exported,
+        format!("{:#}", json!(story().map(|line| format!("{line}\n")))),
     ];
     let compressed = [gzip(&exported[..100]), gzip(&exported[100..])].concat();
     let expected = picture(lines(story()), &[]);
-    for (index, log) in texts.map(String::into_bytes).into_iter().chain([compressed]).enumerate() {
+    for (index, log) in texts
+        .map(String::into_bytes)
+        .into_iter()
+        .chain([gzip(&compressed), compressed, gzip(utf16(&exported)), utf16(&exported)])
+        .enumerate()
+    {
         assert_eq!(picture(log, &[]), expected, "format {index}");
     }
 }
@@ -239,6 +249,8 @@ fn the_lag_metric_is_drawn_where_its_delay_does_not_mislead() {
     };
     assert_shows(&picture(log(60.0), &[]), &["lag 2.0 s"], &["lag 9.0 s"]);
     assert_shows(&picture(log(600.0), &[]), &["lag 2.0 s", "lag 9.0 s"], &[]);
+    let lean = json!({ "Timestamp": at(600.0), "Stream": "orders", "LagMilliseconds": 9000 });
+    assert_shows(&picture(lines([taken(0.0, "a", 0), lean]), &[]), &["lag 9.0 s"], &[]);
 }
 
 #[test]
@@ -269,6 +281,7 @@ fn bad_input_is_one_line_and_no_picture() {
     let log = lines(story());
     for (log, options, message) in [
         (&b"hello"[..], &[][..], "shows no run"),
+        (b"PK\x03\x04", &[], "000000\" is a zip archive"),
         (&gzip(&log)[..60], &[], "cannot read"),
         (log.as_bytes(), &["missing.log"], "cannot read \"missing.log\""),
         (log.as_bytes(), &["--stream=other"], "--stream"),
@@ -284,4 +297,105 @@ fn bad_input_is_one_line_and_no_picture() {
         );
         assert!(error.contains(message), "{error}");
     }
+}
+
+fn in_directory(directory: &std::path::Path, line: &[&str]) -> (Option<i32>, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    command.env_clear().current_dir(directory).arg("timeline").args(line);
+    let Output { status, stdout, stderr } = output_blocking(command);
+    (status.code(), String::from_utf8([stderr, stdout].concat()).unwrap())
+}
+
+#[test]
+fn files_and_shards_that_give_nothing_are_named() {
+    let logs = tempfile::tempdir().unwrap();
+    std::fs::write(logs.path().join("one"), lines([taken(0.0, "a", 0)])).unwrap();
+    std::fs::write(logs.path().join("two"), utf16(&lines([taken(1.0, "b", 1)]))).unwrap();
+    std::fs::write(logs.path().join("notes"), "hello").unwrap();
+    // The second time, the first picture is in the directory.
+    for _ in 0..2 {
+        let (code, text) =
+            in_directory(logs.path(), &[".", "-o", "t.svg", "--only-shards", "0, 1, 7,"]);
+        assert_eq!((code, text.lines().count()), (Some(0), 3), "{text}");
+        assert_shows(
+            &text,
+            &["\"./notes\" has no line", "--only-shards 7 matches no", "2 runs on 2 shards"],
+            &[],
+        );
+    }
+}
+
+#[test]
+fn the_output_never_overwrites_an_input() {
+    let (logs, log) = (tempfile::tempdir().unwrap(), lines(story()));
+    std::fs::write(logs.path().join("a.log"), &log).unwrap();
+    std::fs::hard_link(logs.path().join("a.log"), logs.path().join("linked")).unwrap();
+    for [input, output] in
+        [["a.log", "./a.log"], [".", "a.log"], ["a.log", "linked"], ["-", "a.log"]]
+    {
+        let (code, text) = in_directory(logs.path(), &[input, "--output", output]);
+        assert!(code == Some(2) && text.contains("overwrite an input"), "{input} {output}: {text}");
+        assert_eq!(std::fs::read_to_string(logs.path().join("a.log")).unwrap(), log);
+    }
+}
+
+#[test]
+fn times_are_typed_as_in_other_commands() {
+    let expected = picture(lines(story()), &["--from", "2026-01-01T00:00:30Z"]);
+    for from in ["2026-01-01 00:00:30 UTC", "1767225630", "2026-01-01 00:00:30.000"] {
+        assert_eq!(picture(lines(story()), &["--from", from]), expected, "{from}");
+    }
+    assert_eq!(picture(lines(story()), &["--from", "-50000d"]), picture(lines(story()), &[]));
+}
+
+/// Parsing at every `{` would take minutes for each of these.
+#[test]
+fn nested_json_is_scanned_in_linear_time() {
+    let (open, filler) = ("{\"a\":".repeat(120), "1,".repeat(100_000));
+    let log = [
+        "{\"a\":".repeat(200_000),
+        format!("{open}[{filler}"),
+        format!("{open}[{filler}{filler}1]{}", "}".repeat(120)),
+        format!("{open}[{filler}\"\\ud83d\"]{}", "}".repeat(120)),
+    ];
+    let began = std::time::Instant::now();
+    assert_eq!(picture(lines(log) + &lines(story()), &[]), picture(lines(story()), &[]));
+    assert!(began.elapsed().as_secs() < 30, "{:?}", began.elapsed());
+}
+
+#[test]
+fn blocked_time_is_drawn_with_its_start_error_and_records() {
+    let blocked = |seconds, run, shard, cause| {
+        let fields = json!({
+            "event": "shard_blocked", "since": at(10.0).to_string(), "cause": cause, "error": "KeyError: <id>",
+            "first": "495", "last": "497", "records": 3,
+        });
+        with(taken(seconds, run, shard), fields)
+    };
+    let log = [
+        taken(0.0, "a", 0),
+        blocked(12.0, "a", 0, "records"),
+        ended(40.0, "a", 0, "Failed"),
+        taken(40.1, "b", 0),
+        blocked(41.0, "b", 0, "records"),
+        with(taken(55.1, "b", 0), json!({ "event": "shard_unblocked" })),
+        ended(90.0, "b", 0, "Released"),
+        // Its acquisition is not in the log.
+        blocked(20.0, "a", 1, "throttled"),
+        blocked(45.0, "a", 1, "unreachable"),
+        ended(80.0, "a", 1, "Released"),
+    ];
+    let shown = [
+        "2 shards blocked.",
+        ">blocked 30.0 s<",
+        ">blocked 15.0 s<",
+        ">throttled 25.0 s<",
+        ">unreachable 35.0 s<",
+        ">blocked since 2026-01-01 00:00:10 UTC: the handler fails on these records (3 records)<",
+        ">KeyError: &lt;id&gt;<",
+        ">from 495<",
+        ">to 497<",
+    ];
+    assert_shows(&picture(lines(log), &[]), &shown, &[]);
+    assert_shows(&picture(lines(story()), &[]), &[], &["class=\"blocked", ">Blocked<"]);
 }

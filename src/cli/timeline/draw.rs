@@ -1,5 +1,7 @@
 //! Lays a [`Timeline`] out: the runs, a lane for each shard, and the lag, over one axis of time.
 
+mod blocked;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::event::{HoldingEnd, LaneKey};
@@ -27,6 +29,7 @@ enum LegendEntry {
     Idle,
     NoShard,
     Unread { is_thin: bool },
+    Blocked { is_records: bool },
     Marker(Marker),
 }
 
@@ -55,6 +58,7 @@ pub(super) fn draw(timeline: &Timeline) -> String {
     drawing.lag();
     drawing.axis();
     drawing.legend();
+    drawing.blocked_list();
     drawing.canvas.finish(drawing.y.ceil(), &headline)
 }
 
@@ -177,6 +181,7 @@ impl Drawing<'_> {
                     true => self.detailed_lane(&key.shard, lane, height),
                     false => self.dense_lane(lane, height),
                 }
+                self.blocked(&key.shard, lane, height, holdings <= MOST_DETAILED);
                 self.gaps(lane, height);
                 self.markers(&key.shard, lane, height);
                 self.y += pitch;
@@ -193,10 +198,11 @@ impl Drawing<'_> {
                 bar.y += bar.height * self.places.get(&held.run).map_or(0, |(row, _)| *row) as f64;
                 self.legend.insert(LegendEntry::Approximate);
             }
-            let is_idle = held.records == Some(0);
+            let is_idle = held.records == Some(0) && held.blocked.is_empty();
             let class = self.colour(held.run, is_idle);
             self.canvas.rect(&class, bar, &labels::holding(shard, held));
-            self.canvas.label(if is_idle { "" } else { "on-bar" }, bar, &names(held.run));
+            let free = self.unblocked_part(held, bar);
+            self.canvas.label(if is_idle { "" } else { "on-bar" }, free, &names(held.run));
         }
     }
 
@@ -314,6 +320,8 @@ impl Drawing<'_> {
                 LegendEntry::Idle => "idle (no shard or no records)",
                 LegendEntry::NoShard => "run that took no shard",
                 LegendEntry::Unread { .. } => "unread (records wait in the stream)",
+                LegendEntry::Blocked { is_records: true } => "blocked by failing records",
+                LegendEntry::Blocked { .. } => "blocked by the target or destination",
                 LegendEntry::Marker(Marker::HandOver) => "handed over",
                 LegendEntry::Marker(Marker::Finished) => "read to its end",
                 LegendEntry::Marker(Marker::Failed) => "failed, or lease lost",
@@ -335,6 +343,9 @@ impl Drawing<'_> {
                 LegendEntry::NoShard => self.canvas.rect("grey pale", swatch, text),
                 LegendEntry::Unread { is_thin: true } => self.canvas.rect("alert", swatch, text),
                 LegendEntry::Unread { .. } => self.canvas.rect("unread", swatch, text),
+                LegendEntry::Blocked { is_records } => {
+                    self.canvas.rect(blocked::class(*is_records), swatch, text)
+                }
                 LegendEntry::Marker(marker) => self.canvas.marker(*marker, x + 13.0, y, text),
             }
             self.canvas.text("", x + 26.0, y, text);

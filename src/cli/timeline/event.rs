@@ -5,7 +5,7 @@ use std::ops::Range;
 use aws_smithy_types::date_time::{DateTime, Format};
 use serde_json::Value;
 
-use crate::words::{ONE_NAME, cut};
+use crate::words::{ONE_ERROR, ONE_NAME, cut};
 
 /// Times that a log may have, in epoch milliseconds: the years 2000 to 2999.
 const PLAUSIBLE: Range<i64> = 946_684_800_000..32_503_680_000_000;
@@ -31,6 +31,8 @@ pub(super) enum EventKind {
         expired_ms: Option<i64>,
         lag_ms: Option<i64>,
     },
+    Blocked(LaneKey, Box<Blockage>),
+    Unblocked(LaneKey),
     Ended(ShardResult),
     /// Any other line of the run.
     Alive,
@@ -54,6 +56,32 @@ pub(super) enum EventKind {
 pub(super) struct LaneKey {
     pub(super) stream: String,
     pub(super) shard: String,
+}
+
+/// Why a held shard makes no progress.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Blockage {
+    /// When it began, possibly in an earlier run.
+    pub(super) since: i64,
+    /// `records`, `throttled`, `unreachable`, `destination`, or a word of a later release.
+    pub(super) cause: String,
+    pub(super) error: Option<String>,
+    /// The sequence numbers of the first and the last record that wait.
+    pub(super) range: Option<[String; 2]>,
+    pub(super) records: Option<u64>,
+}
+
+impl Blockage {
+    /// Whether the handler fails on the records, as opposed to not receiving them.
+    pub(super) fn is_records(&self) -> bool {
+        self.cause == "records"
+    }
+
+    /// Its approximate memory in bytes.
+    pub(super) fn size(&self) -> usize {
+        let texts = self.range.iter().flatten().chain(&self.error).chain([&self.cause]);
+        size_of::<Self>() + texts.map(String::len).sum::<usize>()
+    }
 }
 
 /// What came of a run's work on a shard.
@@ -106,9 +134,22 @@ fn line(entry: &Value) -> Option<LogEvent> {
             }
         }
         Some("lease_ended" | "ended") => EventKind::Ended(result(entry, "lag_ms")?),
+        Some("shard_blocked") => EventKind::Blocked(lane(entry)?, Box::new(blockage(entry)?)),
+        Some("shard_unblocked") => EventKind::Unblocked(lane(entry)?),
         _ => EventKind::Alive,
     };
     Some(LogEvent { at: time(&entry["timestamp"])?, kind, run: text(field(entry, "invocation"))? })
+}
+
+fn blockage(entry: &Value) -> Option<Blockage> {
+    let sequence = |name| text(field(entry, name));
+    Some(Blockage {
+        since: time(field(entry, "since")).or_else(|| time(&entry["timestamp"]))?,
+        cause: text(field(entry, "cause"))?,
+        error: field(entry, "error").as_str().map(|error| cut(error, ONE_ERROR)),
+        range: sequence("first").zip(sequence("last")).map(Into::into),
+        records: field(entry, "records").as_u64(),
+    })
 }
 
 fn logged_summary(entry: &Value) -> Option<Vec<LogEvent>> {
@@ -132,7 +173,8 @@ fn summary(entry: &Value, logged_at: Option<i64>) -> Option<Vec<LogEvent>> {
 
 fn metric(entry: &Value) -> Option<LogEvent> {
     let (stream, lag_ms) = (text(&entry["Stream"])?, millis(&entry["LagMilliseconds"])?);
-    let at = time(&entry["_aws"]["Timestamp"])?;
+    // With `LEASEHOLD_MONITORING=lean` the line has no `_aws`.
+    let at = time(&entry["_aws"]["Timestamp"]).or_else(|| time(&entry["Timestamp"]))?;
     Some(LogEvent { at, kind: EventKind::Lag { stream, lag_ms }, run: String::new() })
 }
 

@@ -1,6 +1,6 @@
 //! The words and numbers of the picture.
 
-use super::event::HoldingEnd;
+use super::event::{Blockage, HoldingEnd};
 use super::model::{Holding, LoggedRun, Period, RunEnd, Timeline, hand_overs, unread};
 use crate::cli::text::count;
 use crate::time::Timestamp;
@@ -86,6 +86,35 @@ pub(super) fn holding(shard: &str, held: &Holding) -> String {
     format!("{shard}, {}, {}{records}, {end}{error}", names(held.run)[0], period(held.period))
 }
 
+/// A word or two for a blocked bar.
+pub(super) fn blocked_name(blockage: &Blockage) -> String {
+    match blockage.cause.as_str() {
+        "records" => "blocked",
+        "destination" => "destination fails",
+        other => other,
+    }
+    .to_owned()
+}
+
+/// Lines that describe a blockage: its cause and start, its error, and its records.
+pub(super) fn blockage(blockage: &Blockage) -> Vec<String> {
+    let cause = match blockage.cause.as_str() {
+        "records" => "the handler fails on these records",
+        "throttled" => "the target is throttled",
+        "unreachable" => "the target is unreachable",
+        "destination" => "the on-failure destination fails",
+        other => other,
+    };
+    let (date, time) = date_and_time(blockage.since);
+    let waiting = blockage.records.map(|n| format!(" ({})", count(n as usize, "record")));
+    let first = format!("blocked since {date} {time} UTC: {cause}{}", waiting.unwrap_or_default());
+    let range = blockage.range.iter().flat_map(|[first, last]| match first == last {
+        true => vec![format!("record {first}")],
+        false => vec![format!("from {first}"), format!("to {last}")],
+    });
+    [first].into_iter().chain(blockage.error.clone()).chain(range).collect()
+}
+
 /// The picture in one line.
 pub(super) fn headline(Timeline { period, runs, lanes, .. }: &Timeline) -> String {
     let runs = runs.iter().filter(|run| run.period.meets(*period));
@@ -101,6 +130,12 @@ pub(super) fn headline(Timeline { period, runs, lanes, .. }: &Timeline) -> Strin
     }
     if died > 0 {
         text += &format!(" {} died.", count(died, "run"));
+    }
+    let is_blocked = |lane: &&Vec<Holding>| {
+        lane.iter().flat_map(Holding::blocked_periods).any(|(blocked, _)| blocked.meets(*period))
+    };
+    if let blocked @ 1.. = lanes.values().filter(is_blocked).count() {
+        text += &format!(" {} blocked.", count(blocked, "shard"));
     }
     let gaps = lanes.values().flat_map(|lane| unread(lane, period.to));
     if let Some(longest) = gaps.filter(|gap| gap.meets(*period)).map(Period::millis).max() {

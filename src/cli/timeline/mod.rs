@@ -1,24 +1,31 @@
 //! `leasehold timeline`: a picture of which run read which shard (docs/timeline.md).
 //!
-//! `scan` finds the entries of logs, `event` says what each means, `replay` makes a `model` of them, and `draw`
-//! lays that out with `labels` as `svg`. Files are opened here alone.
+//! `input` opens the logs, `scan` finds their entries, `event` says what each means, `replay` makes a `model` of them,
+//! and `draw` lays that out with `labels` as `svg`.
 
 mod draw;
 mod event;
+mod input;
 mod labels;
 mod model;
+mod nested;
 mod replay;
 mod scan;
+mod store;
 mod svg;
 
-use std::fs::{self, File};
-use std::io::{self, BufReader, IsTerminal, Write};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
 
+use self::input::LogReader;
 use self::model::{LaneFilter, Period, Timeline};
-use self::scan::Scanner;
-use super::text::say;
+use super::text::{ProgressDisplay, progress, say};
 use crate::operator::{Exit, ToolError};
+use crate::time::{InvalidTime, Timestamp};
+
+/// The most runs in one picture.
+const MOST_RUNS: usize = 100_000;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct TimelineArguments {
@@ -28,19 +35,27 @@ pub(super) struct TimelineArguments {
     /// Write the SVG to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Begin the picture at this time (RFC 3339)
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    /// Begin the picture at this time, or age (2h ago)
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
     from: Option<i64>,
-    /// End the picture at this time (RFC 3339)
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    /// End the picture at this time, or age
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
     to: Option<i64>,
     /// Draw only the shards with these ids or numbers
     #[arg(long, value_name = "SHARD,…", value_delimiter = ',')]
     only_shards: Vec<String>,
 }
 
-fn time(text: &str) -> Result<i64, &'static str> {
-    event::written_time(text).ok_or("give a time like 2026-01-31T08:00:00Z")
+/// Also accepts a time without a zone as UTC, the form in which Logs Insights shows times.
+fn time(text: &str) -> Result<i64, InvalidTime> {
+    super::top::time(text).map(Timestamp::as_millis).or_else(|error| {
+        let at = event::written_time(text.trim()).ok_or(error)?;
+        progress(format!(
+            "note: {text} has no time zone, and is read as {}",
+            Timestamp::from_millis(at)
+        ));
+        Ok(at)
+    })
 }
 
 pub(super) fn usage(message: impl Into<String>) -> ToolError {
@@ -49,17 +64,22 @@ pub(super) fn usage(message: impl Into<String>) -> ToolError {
 
 pub(super) fn run(streams: Vec<String>, arguments: TimelineArguments) -> Result<(), ToolError> {
     let TimelineArguments { logs, output, from, to, only_shards } = arguments;
-    let filter = LaneFilter { streams, shards: only_shards };
+    let shards = only_shards.iter().map(|shard| shard.trim().to_owned());
+    let filter = LaneFilter { streams, shards: shards.filter(|shard| !shard.is_empty()).collect() };
     if output.is_none() && io::stdout().is_terminal() {
         return Err(usage("the picture is an SVG file: name it with --output timeline.svg"));
     }
-    let mut scanner = Scanner::default();
-    logs.iter().try_for_each(|path| read(&mut scanner, path))?;
-    let timeline = replay::replay(scanner.events, &filter).ok_or_else(|| {
+    let events = LogReader::read_all(&logs, output.as_deref())?;
+    let display = ProgressDisplay::start("drawing");
+    let timeline = replay::replay(events, &filter).ok_or_else(|| {
         usage("the input shows no run: give the function's log at level INFO, or its summaries")
     })?;
     let timeline = narrowed(timeline, from, to)?;
+    for entry in filter.unmatched(&timeline) {
+        progress(format!("warning: {entry} matches no shard that a run in the input read"));
+    }
     let picture = draw::draw(&timeline);
+    drop(display);
     let Some(path) = output else { return Ok(io::stdout().write_all(picture.as_bytes())?) };
     fs::write(&path, picture)
         .map_err(|error| ToolError::new(Exit::Failed, format!("cannot write {path:?}: {error}")))?;
@@ -84,24 +104,10 @@ fn narrowed(timeline: Timeline, from: Option<i64>, to: Option<i64>) -> Result<Ti
              --stream and --only-shards, or give a longer log",
         ));
     }
+    if timeline.runs.iter().filter(|run| run.period.meets(period)).count() > MOST_RUNS {
+        return Err(usage(format!(
+            "the picture would have more than {MOST_RUNS} runs: narrow it with --from and --to"
+        )));
+    }
     Ok(Timeline { period, ..timeline })
-}
-
-/// Reads a file, or all below a directory: an export to S3 has a directory for each log stream.
-fn read(scanner: &mut Scanner, path: &Path) -> Result<(), ToolError> {
-    let failed = |error: io::Error| usage(format!("cannot read {path:?}: {error}"));
-    if path == "-" {
-        return scanner.read(io::stdin().lock()).map_err(failed);
-    }
-    if !path.is_dir() {
-        return scanner.read(BufReader::new(File::open(path).map_err(failed)?)).map_err(failed);
-    }
-    for entry in fs::read_dir(path).map_err(failed)? {
-        let path = entry.map_err(failed)?.path();
-        // A link to a directory may lead in a circle, and a pipe may never end.
-        if path.is_file() || (path.is_dir() && !path.is_symlink()) {
-            read(scanner, &path)?;
-        }
-    }
-    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::event::{HoldingEnd, LaneKey};
+use super::event::{Blockage, HoldingEnd, LaneKey};
 use crate::cli::text::short_shard;
 
 /// From one time to another, in epoch milliseconds.
@@ -81,6 +81,25 @@ pub(super) struct Holding {
     pub(super) error: Option<String>,
     /// Known from a summary alone: it lay somewhere within `period`, which is that of the run.
     pub(super) is_approximate: bool,
+    /// When it was blocked, in order. A period that no line has ended lasts until `i64::MAX`.
+    pub(super) blocked: Vec<(Period, Box<Blockage>)>,
+}
+
+impl Holding {
+    /// The blocked periods, limited to the holding.
+    pub(super) fn blocked_periods(&self) -> impl Iterator<Item = (Period, &Blockage)> {
+        let within = |at: i64| at.min(self.period.to).max(self.period.from);
+        let clipped =
+            move |period: &Period| Period { from: within(period.from), to: within(period.to) };
+        self.blocked.iter().map(move |(period, blockage)| (clipped(period), &**blockage))
+    }
+
+    /// Ends the current blocked period, if there is one.
+    pub(super) fn unblock(&mut self, at: i64) {
+        if let Some((period, _)) = self.blocked.last_mut() {
+            period.to = period.to.min(at);
+        }
+    }
 }
 
 /// The times from a release to the take by another run.
@@ -131,6 +150,18 @@ pub(super) struct LaneFilter {
 impl LaneFilter {
     pub(super) fn has_stream(&self, stream: &String) -> bool {
         self.streams.is_empty() || self.streams.contains(stream)
+    }
+
+    /// The entries that select no lane of the timeline, each with its option.
+    pub(super) fn unmatched(&self, Timeline { lanes, .. }: &Timeline) -> Vec<String> {
+        let streams =
+            self.streams.iter().filter(|name| lanes.keys().all(|lane| lane.stream != **name));
+        let is_unused = |shard: &&String| {
+            lanes.keys().all(|lane| short_shard(shard) != short_shard(&lane.shard))
+        };
+        let shards =
+            self.shards.iter().filter(is_unused).map(|shard| format!("--only-shards {shard}"));
+        streams.map(|name| format!("--stream {name}")).chain(shards).collect()
     }
 
     pub(super) fn has(&self, lane: &LaneKey) -> bool {

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::event::{EventKind, HoldingEnd, LaneKey, LogEvent, ShardResult};
+use super::event::{Blockage, EventKind, HoldingEnd, LaneKey, LogEvent, ShardResult};
 use super::model::{Holding, LaneFilter, LoggedRun, Period, RunEnd, Timeline, merge};
 use crate::lease::LEASE_DURATION;
 
@@ -60,6 +60,13 @@ impl LogReplay<'_> {
                 self.lag(&lane, at, lag_ms);
                 self.taken(run, at, lane, expired_ms);
             }
+            EventKind::Blocked(lane, blockage) => self.blocked(run, at, lane, blockage),
+            EventKind::Unblocked(lane) => {
+                let lane = self.timeline.lanes.get_mut(&lane);
+                lane.and_then(|lane| own_holding(lane, run))
+                    .into_iter()
+                    .for_each(|held| held.unblock(at));
+            }
             EventKind::Ended(result) => self.ended(run, at, result),
             EventKind::Over { reason, shards } => {
                 *end = RunEnd::Returned(reason);
@@ -105,11 +112,26 @@ impl LogReplay<'_> {
         lane.push(open(run, Period { from: at, to: at }));
     }
 
+    fn blocked(&mut self, run: usize, at: i64, key: LaneKey, blockage: Box<Blockage>) {
+        let lane = self.timeline.lanes.entry(key.clone()).or_default();
+        if own_holding(lane, run).is_none() {
+            // The log starts after the lease was acquired.
+            self.taken(run, at, key.clone(), None);
+        }
+        let Some(held) = self.timeline.lanes.get_mut(&key).and_then(|lane| own_holding(lane, run))
+        else {
+            return;
+        };
+        held.unblock(at);
+        let earliest = held.blocked.last().map_or(i64::MIN, |(before, _)| before.to);
+        let from = blockage.since.max(earliest).min(at);
+        held.blocked.push((Period { from, to: i64::MAX }, blockage));
+    }
+
     fn ended(&mut self, run: usize, at: i64, result: ShardResult) {
         self.lag(&result.lane, at, result.lag_ms);
         let lane = self.timeline.lanes.entry(result.lane.clone()).or_default();
-        let own = lane.iter_mut().rev().take(MOST_LATER_OWNERS).find(|held| held.run == run);
-        if let Some(held) = own.filter(|held| held.records.is_none()) {
+        if let Some(held) = own_holding(lane, run) {
             if held.end == HoldingEnd::Open {
                 held.period.to = at;
             }
@@ -154,6 +176,12 @@ impl LogReplay<'_> {
     }
 }
 
+/// The run's latest holding, unless the run has logged its end.
+fn own_holding(lane: &mut [Holding], run: usize) -> Option<&mut Holding> {
+    let own = lane.iter_mut().rev().take(MOST_LATER_OWNERS).find(|held| held.run == run);
+    own.filter(|held| held.records.is_none())
+}
+
 fn open(run: usize, period: Period) -> Holding {
     Holding {
         run,
@@ -162,6 +190,7 @@ fn open(run: usize, period: Period) -> Holding {
         records: None,
         error: None,
         is_approximate: false,
+        blocked: Vec::new(),
     }
 }
 

@@ -4,12 +4,14 @@
 //! entry, the search goes on inside it. So prefixes, garbage, files that were cut off and documents of any size
 //! all work alike, and only a window of the input is in memory.
 
-use std::io::{self, BufRead, Read};
+use std::collections::BTreeSet;
+use std::io::{self, Read};
 
-use flate2::bufread::MultiGzDecoder;
 use serde_json::{Deserializer, Value};
 
 use super::event::{LogEvent, events, text_report, time, written_time};
+use super::nested::unparsable;
+use super::store::EventStore;
 
 /// The most bytes of an entry: a line of ours has up to 64 KiB, which wrapping escapes and indents.
 const ENTRY: usize = 256 * 1024;
@@ -18,42 +20,55 @@ const DEEPEST: u8 = 3;
 /// The fields in which CloudWatch Logs holds lines, and the reply of a failed invocation its summary.
 const WRAPPERS: [&str; 7] =
     ["events", "logEvents", "results", "message", "@message", "value", "errorMessage"];
-const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 #[derive(Default)]
 pub(super) struct Scanner {
-    pub(super) events: Vec<LogEvent>,
+    events: EventStore,
     /// The last time that a wrapper gave: Lambda's text lines have none of their own.
     wrapped_at: Option<i64>,
 }
 
 impl Scanner {
-    /// Reads one file, compressed or not.
-    pub(super) fn read(&mut self, mut input: impl BufRead) -> io::Result<()> {
+    /// Reads one file, reporting the bytes read so far to `progress`. Returns the number of its events.
+    pub(super) fn read(&mut self, mut input: impl Read, progress: impl Fn(u64)) -> io::Result<u64> {
         self.wrapped_at = None;
-        match input.fill_buf()?.starts_with(&GZIP_MAGIC) {
-            true => self.read_plain(MultiGzDecoder::new(input)),
-            false => self.read_plain(input),
+        let (mut window, mut bytes, before) = (Vec::new(), 0, self.events.added);
+        loop {
+            let is_last = input.by_ref().take(8 * ENTRY as u64).read_to_end(&mut window)? == 0;
+            // An entry that starts in the last part may not be complete yet.
+            let done = self.scan(&window, if is_last { 0 } else { 2 * ENTRY }, 0);
+            self.events.check_size()?;
+            if is_last {
+                return Ok(self.events.added - before);
+            }
+            window.drain(..done);
+            bytes += done as u64;
+            progress(bytes);
         }
     }
 
-    fn read_plain(&mut self, mut input: impl Read) -> io::Result<()> {
-        let mut window = Vec::new();
-        while input.by_ref().take(4 * ENTRY as u64).read_to_end(&mut window)? > 0 {
-            // What begins in the last part may not be complete yet.
-            let done = self.scan(&window, ENTRY, 0);
-            window.drain(..done);
-        }
-        self.scan(&window, 0, 0);
-        Ok(())
+    pub(super) fn finish(self) -> Vec<LogEvent> {
+        self.events.into_events()
     }
 
     /// Scans `text` until at most `keep` bytes are left. Returns how many are done.
     fn scan(&mut self, text: &[u8], keep: usize, depth: u8) -> usize {
-        let mut done = 0;
+        let (mut done, mut skipped) = (0, BTreeSet::new());
         while done + keep < text.len() && depth <= DEEPEST {
-            let next = &text[done..text.len().min(done + ENTRY)];
-            done += if next[0] == b'{' { self.object(next, depth) } else { self.plain(next) };
+            let next = |most: usize| &text[done..text.len().min(done + most)];
+            done += if text[done] != b'{' {
+                self.plain(next(ENTRY))
+            } else if skipped.remove(&done) {
+                1
+            } else {
+                self.object(next(ENTRY), depth).unwrap_or_else(|| {
+                    let inner = unparsable(next(2 * ENTRY), ENTRY).into_iter();
+                    skipped.extend(
+                        inner.map(|at| done + at).filter(|at| *at > done && text[*at] == b'{'),
+                    );
+                    1
+                })
+            };
         }
         done
     }
@@ -66,22 +81,26 @@ impl Scanner {
         if let Some((prefix, _)) = line.split_once("REPORT ") {
             let cells = prefix.split([',', '"']).chain(prefix.split_whitespace());
             let at = cells.take(16).find_map(written_time).or(self.wrapped_at);
-            self.events.extend(at.and_then(|at| text_report(&line, at)).unwrap_or_default());
+            self.events.add(at.and_then(|at| text_report(&line, at)).unwrap_or_default());
         }
         length.max(1)
     }
 
-    /// Takes the object that `text` begins with, or else its `{`. Returns the length.
-    fn object(&mut self, text: &[u8], depth: u8) -> usize {
+    /// Takes the object that `text` begins with, and returns its length.
+    fn object(&mut self, text: &[u8], depth: u8) -> Option<usize> {
         if text[1..].trim_ascii_start().starts_with(b"\"\"") {
             let (cell, length) = csv_cell(text);
             self.scan(&cell, 0, depth + 1);
-            return length;
+            return Some(length);
+        }
+        if text[1..].trim_ascii_start().starts_with(b"\\") {
+            let (string, length) = json_string(text);
+            self.scan(string.as_bytes(), 0, depth + 1);
+            return Some(length);
         }
         let mut values = Deserializer::from_slice(text).into_iter();
-        let Some(Ok(value)) = values.next() else { return 1 };
-        self.unpack(&value, depth);
-        values.byte_offset()
+        self.unpack(&values.next()?.ok()?, depth);
+        Some(values.byte_offset())
     }
 
     fn unpack(&mut self, value: &Value, depth: u8) {
@@ -89,7 +108,7 @@ impl Scanner {
             Value::String(text) => _ = self.scan(text.as_bytes(), 0, depth + 1),
             Value::Array(items) => items.iter().for_each(|item| self.unpack(item, depth)),
             Value::Object(_) => match events(value) {
-                Some(events) => self.events.extend(events),
+                Some(events) => self.events.add(events),
                 None => {
                     let column =
                         if value["field"] == "@timestamp" { "value" } else { "@timestamp" };
@@ -101,6 +120,18 @@ impl Scanner {
             _ => {}
         }
     }
+}
+
+/// The rest of a JSON string outside any object, as in a list of messages, and its length in `text`. The string is
+/// empty if it is malformed.
+fn json_string(text: &[u8]) -> (String, usize) {
+    let mut length = 0;
+    while let Some(byte) = text.get(length).filter(|byte| !matches!(byte, b'"' | b'\n')) {
+        length += if *byte == b'\\' { 2 } else { 1 };
+    }
+    let length = length.min(text.len());
+    let quoted = [b"\"", &text[..length], b"\""].concat();
+    (serde_json::from_slice(&quoted).unwrap_or_default(), length)
 }
 
 /// The rest of a quoted CSV cell with its doubled quotes undone, and its length in `text`.

@@ -9,6 +9,13 @@ pub(super) const WIDTH: f64 = 900.0;
 /// How many classes `c0`, `c1`, … the style sheet has.
 pub(super) const COLOURS: usize = 10;
 
+/// The fills of blocked bars, which differ in their stripes as well as their colours.
+const PATTERNS: &str = r##"<defs>
+<pattern id="hatched" width="8" height="8" patternUnits="userSpaceOnUse" patternTransform="rotate(45)"><path d="M0 0h8v8H0z" fill="#a40e26"/><path d="M0 0h3v8H0z" fill="#660018"/></pattern>
+<pattern id="barred" width="8" height="8" patternUnits="userSpaceOnUse"><path d="M0 0h8v8H0z" fill="#59636e"/><path d="M0 0h3v8H0z" fill="#393f46"/></pattern>
+</defs>
+"##;
+
 #[derive(Clone, Copy)]
 pub(super) struct Rect {
     pub(super) x: f64,
@@ -94,7 +101,7 @@ impl Canvas {
         let paths: String = paths.into_iter().rev().map(path).collect();
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
-             viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{}\">\n<style>\n{}</style>\n\
+             viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{}\">\n<style>\n{}</style>\n{PATTERNS}\
              <rect class=\"page\" x=\".5\" y=\".5\" width=\"{}\" height=\"{}\" rx=\"6\"/>\n\
              <path class=\"grid\" d=\"{grid}\"/>\n{rects}{paths}{top}</svg>\n",
             escaped(description),
