@@ -156,3 +156,17 @@ fn user_records_of_an_aggregate_have_distinct_event_ids() {
         assert_eq!(ids, expected);
     }
 }
+
+/// Runs itself again with the variable set, because a test cannot change its own environment.
+#[tokio::test]
+async fn report_batch_item_failures_defaults_to_its_setting() {
+    const SETTING: &str = "LEASEHOLD_REPORT_BATCH_ITEM_FAILURES";
+    if std::env::var(SETTING).is_ok_and(|value| value == "false") {
+        assert_eq!(replying(failures(&["2"])).await, Ok(Handled::All));
+        return;
+    }
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    child.arg("report_batch_item_failures_defaults_to_its_setting").env(SETTING, "false");
+    let report = String::from_utf8(child.output().unwrap().stdout).unwrap();
+    assert!(report.contains("ok. 1 passed"), "{report}");
+}
