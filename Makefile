@@ -22,7 +22,7 @@ WATCH_PORT ?= 9000
 WATCH_RUNS ?= 3
 EVENT ?= events/tick.json
 
-MAIN_TARGETS := demo local watch invoke test only lint bench capacity build
+MAIN_TARGETS := demo local watch invoke test only lint bench build dist
 DESCRIBE := awk -F ':.*\#\# ' '{ printf "  make %-18s %s\n", $$1, $$2 }'
 
 .PHONY: help help-all
@@ -66,7 +66,7 @@ EVERYTHING := --locked --workspace --all-features
 TEST = $(CARGO) test $(EVERYTHING)
 
 .PHONY: test
-test: tools unit lint api-check compatibility template dependencies features ## All that CI runs; the first build takes some minutes
+test: tools unit lint api-check compatibility template packing dependencies features ## All that CI runs; the first build takes some minutes
 
 .PHONY: built
 built:
@@ -325,7 +325,7 @@ examples: tools ## Run the examples against local stand-ins, and show what they 
 	$(TEST) --test process examples::$(EXAMPLE) -- --show-output --include-ignored $(if $(filter Linux,$(shell uname)),,--skip python)
 
 .PHONY: new-project
-new-project: cargo-lambda ## Make a project with cargo lambda new, then test, watch and deploy it locally (builds the AWS SDK once more)
+new-project: tools cargo-lambda ## Make a project with cargo lambda new, then test, watch and deploy it locally (builds the AWS SDK once more)
 	$(TEST) --test process cargo_lambda:: -- --ignored --nocapture
 
 ##### Read about it
@@ -346,9 +346,30 @@ book: $(MDBOOK) ## Build the documentation as a site: out/book/index.html
 ##### Deploy it
 
 .PHONY: build
-build: cargo-lambda ## Build the function for arm64 (cargo-lambda has rustup fetch that target)
+build: cargo-lambda ## Build the function for arm64, for `sam deploy` in this checkout (rustup fetches that target)
+	@tools/bootstrap sam
 	$(OFFLINE) sam build --template template.yaml
 	python tools/check_binary.py .aws-sam/build/Function/bootstrap
+
+ARCH ?= aarch64
+BUILT_FUNCTION := $(TARGET)/lambda-$(ARCH)/shard-processor/bootstrap
+
+.PHONY: function
+function: cargo-lambda ## Build only the function's binary, without SAM (ARCH=x86_64)
+	$(CARGO) lambda build --locked --release --bin shard-processor --target $(ARCH)-unknown-linux-gnu --lambda-dir $(TARGET)/lambda-$(ARCH)
+	$(if $(filter aarch64,$(ARCH)),python tools/check_binary.py $(BUILT_FUNCTION))
+
+.PHONY: released-tool
+released-tool:
+	$(CARGO) build --locked --release --features cli --bin leasehold
+
+# FUNCTION_BINARY and TOOL_BINARY name binaries that are built already, one for each platform.
+DIST ?= out/dist
+
+.PHONY: dist
+dist: $(if $(FUNCTION_BINARY),,function) $(if $(TOOL_BINARY),,released-tool) ## Make the bundle that deploys without a compiler, in out/dist (needs Node and npm)
+	PYTHONPATH=tools python3 -m dist --output $(DIST) \
+		--function $(or $(FUNCTION_BINARY),$(BUILT_FUNCTION)) --tool $(or $(TOOL_BINARY),$(TARGET)/release/leasehold)
 
 .PHONY: iac
 iac: tools ## Generate the Terraform module and the CDK construct's types from template.yaml
@@ -368,6 +389,38 @@ terraform: $(MOTO_EXTRAS)/installed $(CBOR) ## Validate deploy/terraform, apply 
 cdk: tools ## Compile and synthesize deploy/cdk, compare with the template (needs Node and npm)
 	cd deploy/cdk && npm ci --no-audit --no-fund
 	$(DEPLOY_TESTS) -p cdk.py
+
+DIST_TESTS := $(OFFLINE) PYTHONPATH=tools:tests/deploy:$(MOTO_EXTRAS):$(CBOR) python -m unittest discover -s tests/dist
+
+.PHONY: packing
+packing: tools ## Check how the bundle is packed, with made-up binaries
+	$(DIST_TESTS)
+
+# The function is built for this machine, so that it can run here.
+.PHONY: dist-check
+dist-check: $(MOTO_EXTRAS)/installed $(CBOR) ## Deploy a bundle to moto with SAM, Terraform and the CDK, and run its function (Linux; tofu or terraform, npm)
+	rm -rf $(TARGET)/dist-check
+	$(MAKE) dist ARCH=$(shell uname -m) DIST=$(TARGET)/dist-check FUNCTION_BINARY=$(FUNCTION_BINARY) TOOL_BINARY=$(TOOL_BINARY)
+	DIST=$(TARGET)/dist-check $(DIST_TESTS) -p deploy_bundle.py --verbose $(if $(ONLY),-k $(ONLY))
+
+.PHONY: install-check
+install-check: $(MOTO_EXTRAS)/installed ## Install the function and the tool from the packaged crate and from git, and run them (COLD=1: without the tests' build)
+	COLD=$(COLD) BUILD_DIR=$(TARGET) $(DIST_TESTS) -p install.py --verbose
+
+.PHONY: cost-counted
+cost-counted: tools released ## Count the function's calls against moto, and price them (COUNT="--idle-exit")
+	PYTHONPATH=tools:tests/deploy python tests/deploy/counted_cost.py --binary $(RELEASED) $(COUNT)
+
+CARGO_DENY_VERSION := 0.19.0
+CARGO_DENY_ROOT := $(TARGET)/tools/cargo-deny-$(CARGO_DENY_VERSION)
+CARGO_DENY ?= $(or $(shell command -v cargo-deny),$(CARGO_DENY_ROOT)/bin/cargo-deny)
+
+$(CARGO_DENY_ROOT)/bin/cargo-deny:
+	$(CARGO) install cargo-deny --version $(CARGO_DENY_VERSION) --locked --root $(CARGO_DENY_ROOT)
+
+.PHONY: deny
+deny: $(CARGO_DENY) ## Check the dependencies' advisories, licences and sources (fetches the RustSec database)
+	$(CARGO_DENY) --locked check advisories licenses sources
 
 ENDPOINT ?= aws
 SMOKE = python -m smoke --endpoint $(ENDPOINT) $(if $(filter 1,$(YES)),--yes) $(if $(DELETE),--delete $(DELETE))
@@ -389,8 +442,8 @@ tools:
 
 # With its linker, as large as all other tools together: only for the targets that call it.
 .PHONY: cargo-lambda
-cargo-lambda: tools
-	@.venv/bin/python -m pip install --quiet --disable-pip-version-check --requirement tools/requirements-lambda.txt
+cargo-lambda:
+	@tools/bootstrap cargo-lambda
 
 .PHONY: clean
 clean: ## Remove what was built, and .venv

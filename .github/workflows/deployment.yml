@@ -1,5 +1,5 @@
-# The checks of the ways to deploy that are too slow for each push. None uses an AWS account.
-name: Deployment checks
+# Checks that are too slow for each push, or whose result changes without one. None uses an AWS account.
+name: Weekly checks
 
 on:
   schedule:
@@ -22,6 +22,10 @@ jobs:
           - new-project
           - terraform
           - cdk
+          - dist-check
+          - install-check COLD=1
+          - deny
+          - lint api-check
           - -o lint features FEATURES="kinesis dynamodb-lease lambda sqs esm cli"
           - smoke-aws ENDPOINT=local YES=1
     runs-on: ubuntu-24.04
@@ -29,13 +33,31 @@ jobs:
     env:
       CARGO_INCREMENTAL: "0"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
+          # The update tests read an earlier release from the history.
+          fetch-depth: 0
       - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
-      - if: matrix.target == 'terraform'
-        uses: opentofu/setup-opentofu@v1
+      - if: matrix.target == 'terraform' || matrix.target == 'dist-check'
+        uses: opentofu/setup-opentofu@9d84900f3238fab8cd84ce47d658d25dd008be2f # v1.0.8
         with:
           tofu_version: 1.11.5
           tofu_wrapper: false
       - run: make ${{ matrix.target }}
+
+  cargo:
+    name: plain cargo on ${{ matrix.runner }}
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, macos-15]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy && rustup default 1.95.0
+      - run: cargo test --no-fail-fast
+      - run: cargo clippy --all-targets

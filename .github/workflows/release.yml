@@ -1,4 +1,5 @@
-# A tag such as v0.1.0 makes a draft release with the function and the operator's tool for both architectures.
+# A tag such as v0.1.0 drafts a release with the files of `make dist`: a bundle for each platform of the tool, the
+# function's zip for both architectures, and their checksums.
 name: Release
 
 on:
@@ -12,61 +13,127 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yml
 
-  build:
-    strategy:
-      matrix:
-        include:
-          # The oldest images: the tool needs at least the glibc that it was built with.
-          - { arch: x86_64, runner: ubuntu-22.04 }
-          - { arch: aarch64, runner: ubuntu-22.04-arm }
-    runs-on: ${{ matrix.runner }}
-    timeout-minutes: 60
-    env:
-      ARCH: ${{ matrix.arch }}
+  check:
+    name: version, advisories and licences
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
       - name: Check that the tag is the crate's version
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - name: Install Rust and cargo-lambda
-        run: |
-          rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
-          python3 -m venv .venv
-          grep -hE '^(cargo-lambda|ziglang)==' tools/requirements*.txt | xargs .venv/bin/pip install
-          echo "$PWD/.venv/bin" >> "$GITHUB_PATH"
-      - name: Build the function
-        run: |
-          cargo lambda build --locked --release --bin shard-processor --target "$ARCH-unknown-linux-gnu" --output-format zip
-          mkdir out
-          cp target/lambda/shard-processor/bootstrap.zip "out/shard-processor-$GITHUB_REF_NAME-$ARCH.zip"
-      - name: Build the operator's tool
-        run: |
-          cargo build --locked --release --features cli --bin leasehold
-          name=leasehold-$GITHUB_REF_NAME-$ARCH-linux
-          mkdir "$name"
-          cp target/release/leasehold LICENSE-* CHANGELOG.md "$name"
-          "$name/leasehold" --version
-          tar -czf "out/$name.tar.gz" "$name"
-      - uses: actions/upload-artifact@v6
+      - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - run: make deny
+
+  function:
+    strategy:
+      matrix:
+        arch: [aarch64, x86_64]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
-          name: release-${{ matrix.arch }}
-          path: out
+          persist-credentials: false
+      - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - run: make function ARCH=${{ matrix.arch }}
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
+        with:
+          name: function-${{ matrix.arch }}
+          path: target/lambda-${{ matrix.arch }}/shard-processor/bootstrap
+          if-no-files-found: error
+
+  tool:
+    strategy:
+      matrix:
+        include:
+          # The oldest Linux images: the tool needs at least the glibc that it was built with.
+          - { platform: x86_64-linux, runner: ubuntu-22.04 }
+          - { platform: aarch64-linux, runner: ubuntu-22.04-arm }
+          - { platform: x86_64-macos, runner: macos-15-intel }
+          - { platform: aarch64-macos, runner: macos-15 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+      - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - run: make released-tool
+      - run: target/release/leasehold --version
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
+        with:
+          name: tool-${{ matrix.platform }}
+          path: target/release/leasehold
+          if-no-files-found: error
+
+  # Artifacts are fetched by name, never by pattern: no other job of this run can add a file to the release.
+  dist:
+    needs: [function, tool]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+      - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
+        with:
+          name: function-aarch64
+          path: out/built/function-aarch64
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
+        with:
+          name: function-x86_64
+          path: out/built/function-x86_64
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
+        with:
+          name: tool-x86_64-linux
+          path: out/built/tool-x86_64-linux
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
+        with:
+          name: tool-aarch64-linux
+          path: out/built/tool-aarch64-linux
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
+        with:
+          name: tool-x86_64-macos
+          path: out/built/tool-x86_64-macos
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
+        with:
+          name: tool-aarch64-macos
+          path: out/built/tool-aarch64-macos
+      - run: make dist
+        env:
+          # The bundles deploy the first.
+          FUNCTION_BINARY: >-
+            out/built/function-aarch64/bootstrap
+            out/built/function-x86_64/bootstrap
+          TOOL_BINARY: >-
+            out/built/tool-x86_64-linux/leasehold
+            out/built/tool-aarch64-linux/leasehold
+            out/built/tool-x86_64-macos/leasehold
+            out/built/tool-aarch64-macos/leasehold
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
+        with:
+          name: dist
+          path: out/dist
           if-no-files-found: error
 
   draft:
-    needs: [ci, build]
+    needs: [ci, check, dist]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
         with:
-          pattern: release-*
-          merge-multiple: true
-      - run: sha256sum -- *.zip *.tar.gz > SHA256SUMS
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes ./*
+          name: dist
+      - run: sha256sum --check --strict SHA256SUMS
+      - run: >-
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes SHA256SUMS
+          "shard-processor-$GITHUB_REF_NAME"-{aarch64,x86_64}.zip
+          "leasehold-$GITHUB_REF_NAME"-{aarch64,x86_64}-{linux,macos}.tar.gz
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}

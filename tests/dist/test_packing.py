@@ -1,0 +1,122 @@
+"""What `make dist` packs and refuses, without a build or npm: `make packing`."""
+
+import hashlib
+import tarfile
+import tempfile
+import unittest
+import zipfile
+from io import BytesIO
+from pathlib import Path
+from unittest import mock
+
+import yaml
+
+from dist import DistError, bundle, notices
+from dist.__main__ import release_files
+from dist.binaries import Binary, read_binary, read_function
+from stack import TEMPLATE, Loader
+
+
+def elf(machine, rest=b""):
+    return b"\x7fELF\x02\x01".ljust(18, b"\0") + bytes([machine, 0]) + rest
+
+
+ARM_LINUX = Binary(elf(183), "aarch64", "linux")
+INTEL_LINUX = Binary(elf(62), "x86_64", "linux")
+ARM_MACOS = Binary(b"\xcf\xfa\xed\xfe\x0c\0\0\x01", "aarch64", "macos")
+INTEL_MACOS = Binary(b"\xcf\xfa\xed\xfe\x07\0\0\x01", "x86_64", "macos")
+
+
+class Packing(unittest.TestCase):
+    maxDiff = None
+
+    def setUp(self):
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        self.folder = Path(folder.name)
+
+    def file(self, content):
+        (self.folder / "binary").write_bytes(content)
+        return self.folder / "binary"
+
+    def assert_checksums_cover(self, files):
+        listed = dict(line.split("  ")[::-1] for line in files.pop("SHA256SUMS").decode().splitlines())
+        self.assertEqual(listed, {name: hashlib.sha256(content).hexdigest() for name, content in files.items()})
+
+    def test_the_platform_comes_from_the_header(self):
+        for binary in ARM_LINUX, INTEL_LINUX, ARM_MACOS, INTEL_MACOS:
+            self.assertEqual(read_binary(self.file(binary.content)), binary)
+
+    def test_a_function_that_lambda_cannot_start_is_refused(self):
+        read_function(self.file(elf(183, b"\0GLIBC_2.34\0")))
+        for content, reason in [
+            (b"", "not a Linux or macOS binary"),
+            (b"PK\x03\x04", "not an archive"),
+            (elf(243), "x86_64 or arm64"),
+            (ARM_MACOS.content, "Lambda runs Linux"),
+            (elf(183, b"\0GLIBC_2.4\0GLIBC_2.39\0"), "needs glibc 2.39"),
+        ]:
+            with self.subTest(reason), self.assertRaisesRegex(DistError, reason):
+                read_function(self.file(content))
+
+    def test_the_template_differs_only_in_its_code_and_follows_the_architecture(self):
+        for function, architecture in (ARM_LINUX, "arm64"), (INTEL_LINUX, "x86_64"):
+            source = TEMPLATE["Resources"]["Function"]
+            expected = source | {
+                "Metadata": {key: value for key, value in source["Metadata"].items() if not key.startswith("Build")},
+                "Properties": source["Properties"] | {"CodeUri": "function.zip", "Architectures": [architecture]},
+            }
+            resources = TEMPLATE["Resources"] | {"Function": expected}
+            self.assertEqual(yaml.load(bundle.template(function), Loader), TEMPLATE | {"Resources": resources})
+            main = bundle.terraform_module(function, b"")["deploy/terraform/main.tf"].decode()
+            self.assertRegex(main, rf'architectures += \["{architecture}"\]')
+
+    @mock.patch.object(bundle, "cdk_library", return_value={"library.tgz": b""})
+    @mock.patch("dist.__main__.linked_packages", return_value=[])
+    def test_a_release_has_its_exact_files_with_checksums_and_is_reproducible(self, *_):
+        inputs = [ARM_LINUX, INTEL_LINUX], [INTEL_LINUX, ARM_MACOS]
+        files = release_files(*inputs)
+        with mock.patch("time.time", return_value=2e9):
+            self.assertEqual(release_files(*inputs), files)
+        self.assert_checksums_cover(files)
+        arm_zip, _, _, mac_bundle = files.values()
+        names = r"shard-processor-(v\S+)-aarch64.zip shard-processor-\1-x86_64.zip "
+        self.assertRegex(" ".join(files), names + r"leasehold-\1-x86_64-linux.tar.gz leasehold-\1-aarch64-macos.tar.gz")
+
+        with tarfile.open(fileobj=BytesIO(mac_bundle)) as archive:
+            entries = {entry.name.split("/", 1)[1]: entry for entry in archive}
+            bundled = {name: archive.extractfile(entry).read() for name, entry in entries.items()}
+        self.assert_checksums_cover(bundled)
+        self.assertEqual((bundled["leasehold"], entries["leasehold"].mode), (ARM_MACOS.content, 0o755))
+        self.assertEqual({bundled["function.zip"], bundled["deploy/terraform/function.zip"]}, {arm_zip})
+        self.assertLessEqual({"THIRD-PARTY-NOTICES.txt", "LICENSE-MIT", "library.tgz", "docs/deploy.md"}, set(bundled))
+
+        with zipfile.ZipFile(BytesIO(arm_zip)) as archive:
+            self.assertEqual(archive.read("bootstrap"), ARM_LINUX.content)
+            self.assertEqual(archive.getinfo("bootstrap").external_attr >> 16, 0o100755)
+            self.assertIn("THIRD-PARTY-NOTICES.txt", archive.namelist())
+
+    def test_two_binaries_for_one_platform_are_refused(self):
+        with self.assertRaisesRegex(DistError, "--tool names two"):
+            release_files([ARM_LINUX], [ARM_MACOS, ARM_MACOS])
+
+    def crate(self, name, licence, files):
+        bundle.write(self.folder / name, files)
+        manifest = self.folder / name / "Cargo.toml"
+        return {"name": name, "version": "1.0.0", "license": licence, "authors": [], "manifest_path": manifest}
+
+    def test_notices_give_each_text_once_with_its_crates(self):
+        text = notices.render_notices(
+            [
+                self.crate("a", "ISC", {"LICENSE": b"shared", "vendor/NOTICE.txt": b"nested", "license.rs": b"code"}),
+                self.crate("b", "ISC", {"COPYING": b"shared\n"}),
+                self.crate("c", "MIT", {}),
+            ]
+        )
+        self.assertRegex(text, r"a 1.0.0 \(ISC\)\nb 1.0.0 \(ISC\)\n-+\n\nshared\n")
+        self.assertEqual([text.count(part) for part in ("\nshared\n", "\nnested\n", "\ncode\n")], [1, 1, 0])
+        self.assertIn("Copyright (c) the authors of c\n\nPermission is hereby granted", text)
+
+    def test_a_crate_whose_licence_text_is_unknown_is_refused(self):
+        with self.assertRaisesRegex(DistError, "the crate d has no licence file"):
+            notices.render_notices([self.crate("d", "MIT AND Zlib", {})])

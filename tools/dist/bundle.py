@@ -1,0 +1,106 @@
+"""The files of a bundle, and their archives. Equal inputs give equal bytes, so that Terraform sees no false change."""
+
+import gzip
+import hashlib
+import io
+import re
+import shutil
+import subprocess
+import tarfile
+import tempfile
+import zipfile
+from pathlib import Path
+
+from . import ROOT, DistError
+from .binaries import Binary
+
+# Contents by path.
+Files = dict[str, bytes]
+
+EXECUTABLES = {"bootstrap", "leasehold"}
+MANUAL = ("README.md", "CHANGELOG.md", "SECURITY.md", "docs/**/*.md", "docs/*.svg", "deploy/*/README.md")
+# 1980-01-02. Tools that zip a folder refuse files from before 1980.
+MODIFIED_AT = 315_619_200
+
+
+def from_checkout(*patterns: str) -> Files:
+    paths = (path for pattern in patterns for path in ROOT.glob(pattern))
+    return {path.relative_to(ROOT).as_posix(): path.read_bytes() for path in paths}
+
+
+def replace_once(content: bytes, pattern: str, replacement: str, source: str) -> bytes:
+    text, count = re.subn(pattern, replacement, content.decode(), flags=re.MULTILINE)
+    if count != 1:
+        raise DistError(f"{source} matches {pattern!r} {count} times instead of once: update {__file__}")
+    return text.encode()
+
+
+def template(function: Binary) -> bytes:
+    """template.yaml with the zip as its code, and no build step."""
+    content = (ROOT / "template.yaml").read_bytes()
+    for pattern, replacement in [
+        (r"^ +BuildMethod: .+\n +BuildProperties:\n +Binary: .+\n", ""),
+        (r"CodeUri: \.$", "CodeUri: function.zip"),
+        (r"Architectures: \[arm64\]", f"Architectures: [{function.lambda_architecture}]"),
+    ]:
+        content = replace_once(content, pattern, replacement, "template.yaml")
+    return content
+
+
+def terraform_module(function: Binary, function_zip: bytes) -> Files:
+    files, main = from_checkout("deploy/terraform/*.tf"), "deploy/terraform/main.tf"
+    files[main] = replace_once(files[main], r'= \["arm64"\]', f'= ["{function.lambda_architecture}"]', main)
+    return files | {"deploy/terraform/function.zip": function_zip}
+
+
+def cdk_library(function: Binary, function_zip: bytes) -> Files:
+    """Packs a copy of deploy/cdk, with the bundle's template and function in it."""
+    if not shutil.which("npm"):
+        raise DistError("npm is needed to pack the CDK library: install Node 20 or newer")
+    sources = from_checkout("LICENSE-*", "deploy/cdk/*.ts", "deploy/cdk/*.json", "deploy/cdk/*.md")
+    with tempfile.TemporaryDirectory() as folder:
+        write(Path(folder), sources | {"template.yaml": template(function), "deploy/cdk/function.zip": function_zip})
+        package = Path(folder, "deploy/cdk")
+        for arguments in ["ci", "--ignore-scripts", "--no-audit", "--no-fund"], ["pack"]:
+            subprocess.run(["npm", *arguments, "--loglevel=warn"], cwd=package, check=True, stdout=subprocess.DEVNULL)
+        [packed] = package.glob("*.tgz")
+        return {packed.name: packed.read_bytes()}
+
+
+def deployments(function: Binary, function_zip: bytes) -> Files:
+    """Everything in a bundle that is the same on every platform. Paths are the checkout's, as the manual has them."""
+    sam = {"template.yaml": template(function), "function.zip": function_zip}
+    return from_checkout(*MANUAL) | sam | terraform_module(function, function_zip) | cdk_library(function, function_zip)
+
+
+def with_checksums(files: Files) -> Files:
+    lines = (f"{hashlib.sha256(content).hexdigest()}  {name}\n" for name, content in sorted(files.items()))
+    return files | {"SHA256SUMS": "".join(lines).encode()}
+
+
+def mode(name: str) -> int:
+    return 0o755 if name in EXECUTABLES else 0o644
+
+
+def zip_archive(files: Files) -> bytes:
+    with zipfile.ZipFile(buffer := io.BytesIO(), "w") as archive:
+        for name, content in sorted(files.items()):
+            entry = zipfile.ZipInfo(name)
+            entry.external_attr = (0o100000 | mode(name)) << 16
+            archive.writestr(entry, content, zipfile.ZIP_DEFLATED)
+    return buffer.getvalue()
+
+
+def tar_archive(folder: str, files: Files) -> bytes:
+    with tarfile.open(fileobj=(buffer := io.BytesIO()), mode="w") as archive:
+        for name, content in sorted(files.items()):
+            entry = tarfile.TarInfo(f"{folder}/{name}")
+            entry.size, entry.mode, entry.mtime = len(content), mode(name), MODIFIED_AT
+            archive.addfile(entry, io.BytesIO(content))
+    return gzip.compress(buffer.getvalue(), compresslevel=6, mtime=0)
+
+
+def write(folder: Path, files: Files) -> None:
+    for name, content in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(content)
