@@ -24,6 +24,7 @@ from samtranslator.yaml_helper import yaml_parse
 
 import terraform
 from account import AccountTest, DryRuns, functions
+from cdk import long_form
 from local_aws import SESSION
 from stack import ACCOUNT, REGION, ROOT
 
@@ -81,7 +82,8 @@ def patches_for_cloudformation():
 
 
 def transformed(text, parameters):
-    template = yaml_parse(text)
+    # The CDK writes Fn::GetAtt as one string, and moto reads only the list.
+    template = json.loads(json.dumps(yaml_parse(text)), object_hook=long_form)
     if "Transform" in template:
         template = Translator({}, Parser(), boto_session=SESSION).translate(template, dict(parameters))
     # moto skips the alarms, and then fails on the dashboard's references to them.
