@@ -1,4 +1,4 @@
-//! Waits between tries.
+//! Waits between attempts.
 
 use std::time::Duration;
 
@@ -17,6 +17,11 @@ impl Backoff {
         Self { next: first, first, most }
     }
 
+    /// Waits within these bounds.
+    pub(crate) fn between((first, most): (Duration, Duration)) -> Self {
+        Self::new(first, most)
+    }
+
     /// The next wait.
     pub(crate) fn next(&mut self) -> Duration {
         let wait = self.next.mul_f64(0.5 + 0.5 * fastrand::f64());
@@ -24,7 +29,7 @@ impl Backoff {
         wait
     }
 
-    /// Begins anew.
+    /// Starts again from the first wait.
     pub(crate) fn reset(&mut self) {
         self.next = self.first;
     }

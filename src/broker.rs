@@ -21,8 +21,8 @@ use crate::counters::Metered;
 use crate::engine::budget::Budget;
 use crate::engine::capacity::{Capacity, CpuSpan};
 use crate::engine::context::{Context, Phases, RunSettings};
-use crate::engine::coordinator::{Coordinator, Membership, SiblingStreams, StreamReport};
-use crate::engine::suspects::Suspects;
+use crate::engine::coordinator::{Membership, SiblingStreams, StreamReport, supervise};
+use crate::engine::recovery::Isolation;
 use crate::error::Error;
 use crate::handler::{ErasedHandler, Handler};
 use crate::lease::{Guarded, LeaseStore, OwnerId};
@@ -71,7 +71,7 @@ pub struct Broker {
     clock: SharedClock,
     budget: Arc<Budget>,
     capacity: Capacity,
-    suspects: Suspects,
+    isolation: Isolation,
     subscriptions: Vec<(Subscription, Arc<dyn ErasedHandler>)>,
     observers: Vec<Observer>,
     handlers: Option<Handle>,
@@ -87,7 +87,7 @@ impl Broker {
             clock: Arc::new(SystemClock),
             budget: Budget::new(DEFAULT_BUDGET),
             capacity: Capacity::default(),
-            suspects: Suspects::default(),
+            isolation: Isolation::default(),
             subscriptions: Vec::new(),
             observers: Vec::new(),
             handlers: None,
@@ -223,8 +223,8 @@ impl Broker {
 
         let _awake = Awake::keep(handlers);
         let clockwork = run_phases(phases, ends, run.margin, run.stop.clone(), over.clone());
-        let company = SiblingStreams::default();
-        let streams_read = contexts.into_iter().map(|context| read(context, company.membership()));
+        let siblings = SiblingStreams::default();
+        let streams_read = contexts.into_iter().map(|context| read(context, siblings.membership()));
         let reading = async {
             let monitor =
                 self.capacity.monitor(|| self.budget.shortfall()).instrument(span.clone());
@@ -284,18 +284,19 @@ impl Broker {
                     source: self.source.clone(),
                     store: Arc::new(Metered::new(store, counters.clone())),
                     handler: handler.clone(),
+                    declared_call_time: handler.time(),
                     handlers: handlers.clone(),
                     clock: self.clock.clone(),
                     counters,
                     budget: self.budget.clone(),
                     capacity: self.capacity.clone(),
-                    suspects: self.suspects.clone(),
+                    isolation: self.isolation.clone(),
                     stream: subscription.stream.clone(),
                     invocation: run.name.as_str().into(),
                     owner: owner.clone(),
                     read: subscription.read.clone(),
                     deaggregate: subscription.read.deaggregate.unwrap_or(handler.deaggregate()),
-                    run: settings.clone().with_calls(handler.time()),
+                    run: settings.for_calls_of(handler.time()),
                     phases: phases.child(),
                 })
             })
@@ -317,7 +318,7 @@ async fn read(context: Arc<Context>, membership: Membership) -> StreamReport {
     let what = format!("the work on the stream {}", context.stream);
     let span = spans::run(&context.invocation, Some(&context.stream));
     let counters = context.counters.clone();
-    let reading = catch_panic(what, Coordinator::new(context, membership).run()).instrument(span);
+    let reading = catch_panic(what, supervise(context, membership)).instrument(span);
     let report = reading.await.unwrap_or_else(StreamReport::broken);
     counters.failures.add(report.has_failed().into());
     report

@@ -47,8 +47,9 @@ fn build(threads: usize) -> Option<Runtime> {
         .build();
     let warn = |error: &std::io::Error| {
         tracing::warn!(
+            event = "handler_threads_unavailable",
             %error,
-            "there are no threads for handlers alone: one that blocks its thread may delay renewals"
+            "failed to start threads for handlers; a handler that blocks its thread may delay lease renewals"
         );
     };
     built.inspect_err(warn).ok()

@@ -1,4 +1,4 @@
-//! What everything that works on one stream in one run has in common.
+//! The settings and services shared by all work on one stream in one run.
 
 use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
@@ -10,32 +10,34 @@ use tokio_util::sync::CancellationToken;
 
 use crate::counters::Counters;
 use crate::engine::budget::Budget;
+use crate::engine::call_time::CallTime;
 use crate::engine::capacity::Capacity;
-use crate::engine::suspects::Suspects;
+use crate::engine::recovery::Isolation;
+use crate::engine::timing::LONGEST_RUN;
 use crate::handler::ErasedHandler;
 use crate::lease::{LeaseKey, LeaseStore, OwnerId};
 use crate::run::{Ends, Run};
 use crate::stream::{Source, StreamName};
 use crate::subscription::ReadSettings;
-use crate::time::{SCHEDULED, SharedClock, Timestamp};
+use crate::time::{SharedClock, Timestamp};
 
-/// The end of a run, step by step. Each is a child of the run's own.
+/// The steps of a shutdown, in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Phases {
-    /// Stop reading and taking; let running handler calls finish.
+    /// Stop reading and acquiring. Running handler calls may finish.
     pub(crate) stop: CancellationToken,
-    /// Cancel handler calls that still run; checkpoint and release.
+    /// Cancel running handler calls, then checkpoint and release.
     pub(crate) cancel: CancellationToken,
-    /// Shut out the processors that no thread was left for: there is still time to release.
+    /// Bar processors that never got a thread, while there is still time to release their shards.
     pub(crate) shut: CancellationToken,
-    /// Give up on what has not ended by now: the run returns.
+    /// Abandon whatever is left, and return.
     pub(crate) end: CancellationToken,
-    /// When `cancel` comes: known when the run stops, which may be before its time.
+    /// The time of `cancel`. It is set when the run stops, which may be earlier than planned.
     pub(crate) cancel_at: Arc<OnceLock<Instant>>,
 }
 
 impl Phases {
-    /// The same end, which one stream may come to earlier by itself.
+    /// Phases that follow these, and that one stream can also start by itself.
     pub(crate) fn child(&self) -> Self {
         Self {
             stop: self.stop.child_token(),
@@ -47,28 +49,27 @@ impl Phases {
     }
 }
 
-/// How one run behaves.
+/// A run's settings and schedule. The times are `None` for a run without a deadline.
 #[derive(Clone, Debug)]
 pub(crate) struct RunSettings {
-    /// When it began.
     pub(crate) began: Instant,
     pub(crate) max_shards: Option<NonZeroUsize>,
     pub(crate) relay: Option<Duration>,
     pub(crate) stop_when_caught_up: bool,
-    /// How long the run was going to last, when it began; `None`: it has no end.
+    /// The planned length of this run.
     pub(crate) total: Option<Duration>,
-    /// How long runs last that may go on with what this one leaves; `None`: they have no end.
+    /// The usual length of the runs that follow it.
     pub(crate) usual: Option<Duration>,
-    /// When it stops reading this stream, and gives its shards back.
+    /// When it stops reading the stream and releases its shards.
     pub(crate) stop_at: Option<Instant>,
     /// When running handler calls are cancelled.
     pub(crate) cancel_at: Option<Instant>,
-    /// The seed of everything that is left to chance.
+    /// The seed of its random choices.
     pub(crate) seed: u64,
 }
 
 impl RunSettings {
-    /// Those of a run that begins now, and ends so if it has an end.
+    /// The settings of a run that begins now.
     pub(crate) fn new(run: &Run, ends: Option<&Ends>) -> Self {
         let now = Instant::now();
         let total = ends.map(|ends| ends.deadline.saturating_duration_since(now));
@@ -85,61 +86,48 @@ impl RunSettings {
         }
     }
 
-    /// The run for a stream whose handler's calls need so much time, if that is known: where none may begin any
-    /// more, a shard is of use to others alone, and is given back then, as announced. For a call that needs
-    /// more than half of the run there may never be time: that has to show.
-    pub(crate) fn with_calls(mut self, call: Option<Duration>) -> Self {
-        let is_short = |call: &Duration| self.total.is_some_and(|total| *call <= total / 2);
-        let call = call.filter(is_short);
-        let last = self.cancel_at.zip(call).and_then(|(at, call)| at.checked_sub(call));
-        self.stop_at = self.stop_at.map(|stop_at| last.map_or(stop_at, |last| last.min(stop_at)));
-        self
+    /// The settings for a stream whose handler declares this time for a call.
+    pub(crate) fn for_calls_of(&self, declared: Option<Duration>) -> Self {
+        Self { stop_at: CallTime::new(declared, self).stop_at(), ..self.clone() }
     }
 
-    /// Whether the run never leaves by itself: a service's.
-    pub(crate) fn stays(&self) -> bool {
+    /// Scales a wait down for a short run: it takes at most one in so many `parts` of it.
+    pub(crate) fn scaled(&self, wait: Duration, parts: u32) -> Duration {
+        self.total.map_or(wait, |total| wait.min(total / parts))
+    }
+
+    /// Whether the run is a service, which never exits by itself.
+    pub(crate) fn is_service(&self) -> bool {
         self.total.is_none() && !self.stop_when_caught_up
     }
 
-    /// Whether more is left of it than a run of a schedule has. No next run will come before long to try what its
-    /// handler did not begin, and it was not for want of time.
+    /// Whether the run continues for longer than a scheduled run could, and so cannot leave work to the next one.
     pub(crate) fn outlasts_others(&self) -> bool {
-        let lasts = |stop_at: Instant| Instant::now() + SCHEDULED < stop_at;
+        let lasts = |stop_at: Instant| Instant::now() + LONGEST_RUN < stop_at;
         !self.stop_when_caught_up && self.stop_at.is_none_or(lasts)
-    }
-
-    /// When a batch that waits for more records is handled as it is, so that a call of this length comes
-    /// to its end before the run cancels it. One of which nothing is known has half of the run: a call
-    /// for which that is not enough fails the run, so that none is cut off again and again.
-    pub(crate) fn flush_at(&self, call: Option<Duration>) -> Option<Instant> {
-        let (total, stop_at, cancel_at) = (self.total?, self.stop_at?, self.cancel_at?);
-        let early = Duration::from_secs(1).min(total / 10);
-        let begins = cancel_at.checked_sub(call.unwrap_or(total / 2));
-        // Before any time that there was: at once.
-        let begins = begins.and_then(|begins| begins.min(stop_at).checked_sub(early));
-        Some(begins.unwrap_or_else(Instant::now))
     }
 }
 
-/// What everything that works on one stream in one run has in common.
+/// The settings and services shared by all work on one stream in one run.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) source: Arc<Source>,
     pub(crate) store: Arc<dyn LeaseStore>,
     pub(crate) handler: Arc<dyn ErasedHandler>,
+    /// The time that the handler says a call needs.
+    pub(crate) declared_call_time: Option<Duration>,
     /// The runtime that handlers are called on.
     pub(crate) handlers: Handle,
     pub(crate) clock: SharedClock,
     pub(crate) counters: Arc<Counters>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) capacity: Capacity,
-    /// The calls that the process may die of.
-    pub(crate) suspects: Suspects,
+    pub(crate) isolation: Isolation,
     pub(crate) stream: StreamName,
     pub(crate) invocation: Arc<str>,
     pub(crate) owner: OwnerId,
     pub(crate) read: ReadSettings,
-    /// Whether KPL aggregates are taken apart: as `read` says, or else the handler.
+    /// Whether KPL aggregates are unpacked: the subscription's choice, or else the handler's.
     pub(crate) deaggregate: bool,
     pub(crate) run: RunSettings,
     pub(crate) phases: Phases,
@@ -150,7 +138,7 @@ impl Context {
         LeaseKey::shard(self.read.namespace.as_deref(), self.stream.name(), shard)
     }
 
-    /// When the run gives its shards back, by the store's clock as it is corrected by now.
+    /// When the run releases its shards, by the store's clock.
     pub(crate) fn releases_at(&self) -> Option<Timestamp> {
         let left = self.run.stop_at?.saturating_duration_since(Instant::now());
         Some(self.store.now() + left)

@@ -1,12 +1,20 @@
 //! The private engine: everything between a [`Broker`](crate::Broker)'s run and the handler.
+//!
+//! A [`coordinator`] per stream acquires leases and starts a [`worker`] for each. A worker consists of a [`reader`], a
+//! [`processor`] per lane, and a [`renewal`] task. `docs/internals/architecture.md` has the map.
 
 pub(crate) mod budget;
+mod call_time;
 pub(crate) mod capacity;
 pub(crate) mod context;
 pub(crate) mod coordinator;
+mod failure;
+pub(crate) mod gap;
+mod open_stream;
 pub(crate) mod processor;
-pub(crate) mod reader;
-pub(crate) mod renewal;
-pub(crate) mod suspects;
+mod reader;
+pub(crate) mod recovery;
+mod renewal;
+pub(crate) mod timing;
 mod visits;
-pub(crate) mod worker;
+mod worker;

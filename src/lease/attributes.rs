@@ -286,7 +286,7 @@ row! {
     opened_at: Timestamp = lease ["opened_at"];
     /// `paused`: set by an operator. No run acquires a lease, and owners finish and return.
     paused: Paused = lease [PAUSED];
-    /// `retention`: the stream's last reported retention. Any run that sees a change overwrites it.
+    /// `retention`: the stream's last reported retention. A run that sees a change replaces the value it read.
     retention: Retention = advice ["retention"];
 }
 

@@ -402,7 +402,7 @@ fn moved(lease: &Lease, standing: &Standing) -> Result<Edit<Checkpoint>, StoreEr
             StoreErrorKind::Row,
             format!(
                 "the checkpoint of {} would move back from {stored} to {checkpoint}: nothing was \
-                 written; was the row changed by hand while {} held it?",
+                 written; was the row edited manually while {} held it?",
                 lease.key, lease.owner
             ),
         )),
@@ -448,9 +448,7 @@ pub(crate) fn next(counter: Option<u64>) -> u64 {
 fn contended(key: &LeaseKey) -> StoreError {
     StoreError::new(
         StoreErrorKind::Unavailable,
-        format!(
-            "the row {key} changed under each of {REWRITES} writes in a row; trying again later"
-        ),
+        format!("the row {key} changed under each of {REWRITES} writes in a row; retrying later"),
     )
 }
 

@@ -1,12 +1,15 @@
-//! A store's answers as rows: what makes no sense is told with its table, key and attribute.
+//! Decodes a store's answers into rows. A malformed row is reported with its table, key and attribute.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::attributes::{Change, Row, StreamRow};
-use super::value::{Attributes, Odd};
-use super::{Condition, LeaseKey, LeaseStore, StoreError, StoreErrorKind, Update};
+use super::value::{Attributes, Odd, Stored};
+use super::{Condition, Edit, LeaseKey, LeaseStore, StoreError, StoreErrorKind, Test, Update};
 
-/// Whether it was told that something odd is passed over: once is enough.
+/// The attributes that runs write to a stream's row.
+const STREAM_ATTRIBUTES: usize = 4;
+
+/// Whether an ignored attribute has been logged. Once per process is enough.
 static WARNED: AtomicBool = AtomicBool::new(false);
 
 /// Reads rows: see [`LeaseStore::rows`].
@@ -60,19 +63,49 @@ pub(super) async fn read_stream<S: LeaseStore + ?Sized>(
     StreamRow::read(found.as_ref()).map_err(|odd| odd_row(store, key, &odd))
 }
 
-/// Fills in what a stream's own row lacks: see [`LeaseStore::open_stream`].
+/// Completes a stream's own row: see [`LeaseStore::open_stream`].
 pub(super) async fn open_stream<S: LeaseStore + ?Sized>(
     store: &S,
     key: &LeaseKey,
     offered: &StreamRow,
 ) -> Result<StreamRow, StoreError> {
-    let change = Change { opens: offered.clone(), ..Change::default() };
-    let found = match store.update(key, &Condition::Always, &change).await? {
-        Update::Applied(found) => Some(found),
-        // What stands there is what others go by, whatever was offered.
-        Update::Refused(_) => read_one(store, key).await?,
-    };
-    StreamRow::read(found.as_ref()).map_err(|odd| odd_row(store, key, &odd))
+    update_stream(store, key, read_stream(store, key).await?, offered).await
+}
+
+/// Writes the attributes that a stream's row lacked when it was `seen`, and a changed retention. The write is
+/// conditional on those attributes being as seen. If another run was first, its values stand.
+pub(crate) async fn update_stream<S: LeaseStore + ?Sized>(
+    store: &S,
+    key: &LeaseKey,
+    mut seen: StreamRow,
+    offered: &StreamRow,
+) -> Result<StreamRow, StoreError> {
+    let mut retention = offered.retention.filter(|retention| Some(*retention) != seen.retention);
+    // Each rejection leaves fewer attributes to write.
+    for _ in 0..STREAM_ATTRIBUTES {
+        let opens = StreamRow {
+            arn: offered.arn.clone().filter(|_| seen.arn.is_none()),
+            created_at: offered.created_at.filter(|_| seen.created_at.is_none()),
+            opened_at: offered.opened_at.filter(|_| seen.opened_at.is_none()),
+            paused: None,
+            retention: retention.take(),
+        };
+        let change = Change { opens, ..Change::default() };
+        let as_seen = |(name, edit)| match (edit, seen.retention) {
+            (Edit::Set(_), Some(retention)) => Test::Is(name, retention.store()),
+            _ => Test::Absent(name),
+        };
+        let tests: Vec<_> = change.edits().into_iter().map(as_seen).collect();
+        if tests.is_empty() {
+            break;
+        }
+        let found = match store.update(key, &Condition::All(tests), &change).await? {
+            Update::Applied(found) | Update::Refused(Some(found)) => Some(found),
+            Update::Refused(None) => read_one(store, key).await?,
+        };
+        seen = StreamRow::read(found.as_ref()).map_err(|odd| odd_row(store, key, &odd))?;
+    }
+    Ok(seen)
 }
 
 /// Decodes the row at `key`.
@@ -86,16 +119,19 @@ pub(crate) fn row<S: LeaseStore + ?Sized>(
         && !WARNED.swap(true, Ordering::Relaxed)
     {
         let table = store.name();
-        tracing::warn!(%table, %key, "passed over, as is every further one: {odd}");
+        tracing::warn!(
+         event = "attribute_ignored", %table, %key,
+         "ignoring an invalid attribute, and any others without further warning: {odd}"
+        );
     }
     Ok(row)
 }
 
-/// The error for a row that makes no sense (§odd-row-left-alone).
+/// The error for an invalid row (§odd-row-left-alone).
 fn odd_row<S: LeaseStore + ?Sized>(store: &S, key: &LeaseKey, odd: &Odd) -> StoreError {
     let text = format!(
-        "row {key} of {} makes no sense: {odd}; nothing is written over it: put the attribute right, or \
-         delete the row if its progress does not matter",
+        "row {key} of {} is invalid: {odd}; it is not overwritten: correct or remove that attribute, but do \
+         not delete the row, which can skip records",
         store.name()
     );
     StoreError::new(StoreErrorKind::Row, text)

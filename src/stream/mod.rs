@@ -7,7 +7,6 @@ mod account;
 mod api;
 pub(crate) mod bound;
 mod error;
-pub(crate) mod gap;
 #[cfg(feature = "kinesis")]
 mod kinesis;
 #[cfg(any(test, feature = "test-util"))]

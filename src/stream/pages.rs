@@ -10,9 +10,9 @@ use async_trait::async_trait;
 use tokio::time::Instant;
 
 use super::bound::{Overflow, PageBound, PageBytes};
-use super::gap::Gap;
 use super::tip::ReadTo;
 use super::{SourceError, Start};
+use crate::engine::gap::Gap;
 use crate::record::{Record, SequenceNumber};
 use crate::time::Timestamp;
 
@@ -31,8 +31,8 @@ pub(crate) trait StreamFacts: Send + Sync {
     /// How long it has kept its records, if it told.
     fn retention(&self) -> Option<Duration>;
 
-    /// A record has come at `at` that arrived then: it was kept.
-    fn has_kept(&self, arrived_at: Timestamp, at: Timestamp);
+    /// Notes that a record of this arrival time was read at `now`, and so has not expired.
+    fn record_read(&self, arrived_at: Timestamp, now: Timestamp);
 }
 
 /// Where the reading of a shard begins.
@@ -47,7 +47,9 @@ pub(crate) struct Opening {
     pub(crate) past_retention: Option<Timestamp>,
     /// Whether the shard was listed as closed.
     pub(crate) is_closed: bool,
-    pub(crate) known: Arc<dyn StreamFacts>,
+    /// An aggregate after the checkpoint that is partly done.
+    pub(crate) partial: Option<SequenceNumber>,
+    pub(crate) facts: Arc<dyn StreamFacts>,
 }
 
 /// Completes when a page may be fetched, and says how large it may be.
@@ -102,8 +104,8 @@ pub(crate) struct Retrieved {
     pub(crate) onward: Onward,
     /// When more can be had of what the shard has already; `None`: it is not known to have more.
     pub(crate) more: Option<Instant>,
-    /// What makes no sense in the reply.
-    pub(crate) odd: Option<&'static str>,
+    /// Why the reply is malformed, if it is.
+    pub(crate) malformed: Option<&'static str>,
 }
 
 /// How a shard goes on behind a page.

@@ -1,13 +1,10 @@
-//! Reading by polling: `GetShardIterator`, and then `GetRecords` again and again.
+//! Reads shards by polling: `GetShardIterator`, then `GetRecords` repeatedly.
 //!
-//! position: where a shard is opened; pace: when it is read again. Of a reply only those words are taken that make
-//! sense (reply, closed); progress: whether the shard gets on; gaps: what is done where its position is gone.
+//! The poller makes the calls. [`TipTracker`] and [`GapDetector`] judge the replies, and [`Pace`] times the next call.
 
 mod closed;
-mod gaps;
 pub(super) mod pace;
 mod position;
-mod progress;
 mod reply;
 
 use std::sync::Arc;
@@ -16,40 +13,30 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep_until};
 
-use self::closed::Closed;
+use self::closed::ClosedShards;
 use self::pace::{Pace, PageFacts};
 use self::position::PollPosition;
-use self::progress::Headway;
-use self::reply::{Continuation, Reply, Signs};
-use super::bound::{Overflow, PageBound, PageBytes};
-use super::gap::Gap;
+use self::reply::{Continuation, Reply};
+use super::bound::{PageBound, PageBytes};
 use super::pages::{Consumer, Onward, Opening, Pages, Retrieved, Room, StreamFacts};
-use super::tip::Tip;
+use super::tip::{Observation, TipState, TipTracker};
 use super::{KinesisApi, SourceError, SourceErrorKind, StreamName};
 use crate::backoff::Backoff;
+use crate::engine::gap::GapDetector;
+use crate::engine::timing::{ITERATOR_AGE, READ_BACKOFF};
 use crate::record::Record;
 use crate::time::Timestamp;
 
-/// The first and the longest wait between tries of a call that was throttled or got no answer.
-const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(3));
+/// Polls the shards of one stream in one run.
+pub(super) struct Polling(Arc<PolledStream>);
 
-/// An iterator is good for 5 minutes. One that is nearly as old is not worth the memory for a page.
-const OLD: Duration = Duration::from_secs(270);
-
-/// Polls the shards of a stream in one run.
-pub(super) struct Polling {
+/// What the pollers of a stream share.
+struct PolledStream {
     api: Arc<dyn KinesisApi>,
-    stream: Arc<StreamRun>,
-}
-
-/// What the readers of the stream's shards go by, and what they have found out together.
-#[derive(Debug)]
-struct StreamRun {
     name: StreamName,
-    /// How long the run was going to last, if it has an end.
-    lasts: Option<Duration>,
+    run_length: Option<Duration>,
     pace: Pace,
-    closed: Closed,
+    closed: ClosedShards,
 }
 
 impl Polling {
@@ -57,51 +44,59 @@ impl Polling {
         api: Arc<dyn KinesisApi>,
         name: StreamName,
         pace: Pace,
-        lasts: Option<Duration>,
+        run_length: Option<Duration>,
     ) -> Self {
-        Self { api, stream: Arc::new(StreamRun { name, lasts, pace, closed: Closed::default() }) }
+        Self(Arc::new(PolledStream {
+            api,
+            name,
+            run_length,
+            pace,
+            closed: ClosedShards::default(),
+        }))
     }
 }
 
 impl Consumer for Polling {
     fn open(&self, shard: &Arc<str>, from: Opening) -> Box<dyn Pages> {
-        Box::new(Polled::new(self.api.clone(), self.stream.clone(), shard.clone(), from))
+        let now = Instant::now();
+        Box::new(Poller {
+            stream: self.0.clone(),
+            shard: shard.clone(),
+            gaps: GapDetector::new(from.facts.clone(), from.past_retention, from.partial),
+            facts: from.facts,
+            is_closed: from.is_closed,
+            is_resumed: from.bookmark.is_some(),
+            iterator: from.bookmark,
+            position: PollPosition::new(from.start, from.after, from.past_retention),
+            tip: TipTracker::new(self.0.run_length),
+            behind_ms: None,
+            called: now,
+            in_flight: None,
+            due: now,
+            next_read: now,
+            backoff: Backoff::between(READ_BACKOFF),
+        })
     }
 }
 
-/// A shard that is polled.
-struct Polled {
-    api: Arc<dyn KinesisApi>,
-    stream: Arc<StreamRun>,
+/// The poller of one shard.
+struct Poller {
+    stream: Arc<PolledStream>,
     shard: Arc<str>,
-    known: Arc<dyn StreamFacts>,
-    /// Whether a listing has shown it closed.
+    facts: Arc<dyn StreamFacts>,
+    /// Whether a listing has shown the shard closed.
     is_closed: bool,
     iterator: Option<String>,
-    /// Whether the iterator is one that an earlier run has left.
+    /// Whether the iterator was stored by an earlier run.
     is_resumed: bool,
     position: PollPosition,
-    /// What lies between the position and the first record to come.
-    gap: Option<Gap>,
-    /// When it was found out last whether what was fetched is still there.
-    looked: Instant,
-    /// Up to when the replies show that the shard is read.
-    tip: Tip,
-    /// When a reply came without an iterator: the listing has to tell what it means.
-    doubt: Option<Instant>,
-    /// What such replies have said since the last new record.
-    signs: Signs,
-    progress: Headway,
-    /// The shard is to be opened anew, as its lag does not fall: that was so much when the last page came.
-    stands: Option<(u64, Timestamp)>,
+    tip: TipTracker,
+    gaps: GapDetector,
     behind_ms: Option<u64>,
-    /// Whether the last page had all that there was.
-    at_tip: bool,
-    /// When the last call was made that may have brought the iterator.
+    /// When the latest call started, and its name while it is unanswered.
     called: Instant,
-    /// The call that has no answer yet.
-    asked: Option<(&'static str, Instant)>,
-    /// When the next call may be made.
+    in_flight: Option<&'static str>,
+    /// When the next call may start.
     due: Instant,
     /// The earliest time for another `GetRecords` within the shard's quota, whatever the last one returned.
     next_read: Instant,
@@ -109,17 +104,14 @@ struct Polled {
 }
 
 #[async_trait]
-impl Pages for Polled {
+impl Pages for Poller {
     async fn next(&mut self, mut room: Room<'_>) -> Result<Retrieved, SourceError> {
-        if let Some((behind_ms, now)) = self.stands.take() {
-            self.open_anew(behind_ms, now);
-        }
         let mut bound = None;
         loop {
             match self.step(&mut room, &mut bound).await {
                 Ok(None) => {}
                 Ok(Some(retrieved)) => return Ok(retrieved),
-                Err(error) => self.mend(error)?,
+                Err(error) => self.recover(error)?,
             }
         }
     }
@@ -129,287 +121,259 @@ impl Pages for Polled {
     }
 
     fn unanswered(&self) -> Option<(&'static str, Instant)> {
-        self.asked
+        self.in_flight.map(|call| (call, self.called))
     }
 
     fn is_stalled(&self) -> bool {
-        self.progress.is_stalled()
+        self.tip.is_stuck()
     }
 }
 
-impl Polled {
-    fn new(
-        api: Arc<dyn KinesisApi>,
-        stream: Arc<StreamRun>,
-        shard: Arc<str>,
-        from: Opening,
-    ) -> Self {
-        let (known, now) = (from.known, Instant::now());
-        let gap = |done_at| Gap {
-            after: from.after.clone(),
-            done_at: Some(done_at),
-            retention: known.retention(),
-            is_refused: false,
-        };
-        Self {
-            gap: from.past_retention.map(gap),
-            progress: Headway::new(stream.lasts),
-            api,
-            stream,
-            shard,
-            known,
-            is_closed: from.is_closed,
-            is_resumed: from.bookmark.is_some(),
-            iterator: from.bookmark,
-            position: PollPosition::new(from.start, from.after, from.past_retention),
-            looked: now,
-            tip: Tip::default(),
-            doubt: None,
-            signs: Signs::default(),
-            stands: None,
-            behind_ms: None,
-            at_tip: false,
-            called: now,
-            asked: None,
-            due: now,
-            next_read: now,
-            backoff: Backoff::new(RETRY.0, RETRY.1),
-        }
-    }
-
-    /// Does what is next, when it is due. Room for the page is requested once.
+impl Poller {
+    /// Makes the next call when it is due. Room for the page is requested once.
     async fn step(
         &mut self,
         room: &mut Room<'_>,
         bound: &mut Option<PageBound>,
     ) -> Result<Option<Retrieved>, SourceError> {
         sleep_until(self.due.max(self.next_read)).await;
-        if let Some(since) = self.doubt {
-            return self.judge(since).await;
+        match self.tip.state() {
+            TipState::DeadEnd(since) => return self.check_listing(since).await,
+            TipState::Stalled(lag) => self.reopen_after_stall(lag),
+            TipState::Behind | TipState::AtTip => {}
         }
-        self.ready().await?;
+        self.ensure_iterator().await?;
         let bound = match bound {
             Some(bound) => bound,
             None => bound.insert(room.as_mut().await),
         };
-        // That may have taken long.
-        self.ready().await?;
+        // The iterator may have aged during that wait.
+        self.ensure_iterator().await?;
         self.fetch(bound).await
     }
 
-    /// Sees that the iterator is good for a call.
-    async fn ready(&mut self) -> Result<(), SourceError> {
-        self.expect_a_gap();
-        if self.called.elapsed() >= OLD {
-            self.iterator = None;
+    async fn ensure_iterator(&mut self) -> Result<(), SourceError> {
+        let must_probe = self.gaps.probe_if_expired(self.position.fetched_to());
+        self.iterator.take_if(|_| must_probe || self.called.elapsed() >= ITERATOR_AGE);
+        if self.iterator.is_some() {
+            return Ok(());
         }
-        if self.iterator.is_none() {
-            self.open().await?;
-        }
-        Ok(())
-    }
-
-    async fn open(&mut self) -> Result<(), SourceError> {
-        let start = match &self.gap {
-            Some(gap) if !gap.is_refused => self.position.before_last(),
-            _ => self.position.start(),
+        let start = match self.gaps.is_probing() {
+            true => self.position.before_last(),
+            false => self.position.start(),
         };
-        self.called = Instant::now();
-        self.asked = Some(("GetShardIterator", self.called));
-        let iterator = self.api.iterator(&self.stream.name, &self.shard, &start).await;
-        self.asked = None;
-        (self.iterator, self.tip) = (Some(iterator?), Tip::default());
-        self.signs.leads_on();
+        (self.called, self.in_flight) = (Instant::now(), Some("GetShardIterator"));
+        let iterator = self.stream.api.iterator(&self.stream.name, &self.shard, &start).await;
+        self.in_flight = None;
+        self.iterator = Some(iterator?);
+        self.tip.on_open();
         Ok(())
     }
 
     async fn fetch(&mut self, bound: &PageBound) -> Result<Option<Retrieved>, SourceError> {
-        self.called = Instant::now();
+        (self.called, self.in_flight) = (Instant::now(), Some("GetRecords"));
         self.next_read = self.called + self.stream.pace.least_interval();
-        self.asked = Some(("GetRecords", self.called));
         let iterator = self.iterator.as_deref().unwrap_or_default();
-        let read = self.api.records_within(&self.stream.name, iterator, bound).await;
-        self.asked = None;
+        let read = self.stream.api.records_within(&self.stream.name, iterator, bound).await;
+        self.in_flight = None;
         let read = read?;
-        let at = self.known.now(read.page.server_time);
+        let at = self.facts.now(read.page.server_time);
         let reply = Reply::new(read, iterator);
         self.is_resumed = false;
         if let Some(first_at) = reply.records.first().and_then(|record| record.arrived_at) {
-            self.known.has_kept(first_at, at);
+            self.facts.record_read(first_at, at);
         }
-        if self.has_looked_back(&reply.records) {
+        if self.end_probe(&reply.records) {
             self.due = self.called + self.stream.pace.call_interval();
             return Ok(None);
         }
-        Ok(Some(self.take(reply, bound.limit, at)))
+        Ok(Some(self.accept(reply, bound.limit, at)))
     }
 
-    /// Takes of a reply what can be believed.
-    fn take(&mut self, reply: Reply, limit: u32, at: Timestamp) -> Retrieved {
-        let (behind_ms, odd) = (reply.behind_ms(), reply.odd());
-        let Reply { records, onward, overflow, .. } = reply;
-        let newest = records.last().map(|record| record.sequence.clone());
-        let newest_at = records.last().and_then(|record| record.arrived_at);
-        let (facts, size) = self.weigh(&records, limit, behind_ms, overflow);
-        let goes_on = matches!(onward, Continuation::Iterator(_));
-        // The last page of a closed shard ends it: what follows is in its children.
-        let reported_ms = behind_ms.filter(|_| goes_on && records.is_empty());
-        let read_to = match records.is_empty() {
-            true => self.tip.found_nothing(reported_ms.map(Duration::from_millis), at),
-            false => self.tip.found(newest_at),
+    /// Uses the first records of a shard that was opened before its checkpoint to look for a gap. Returns whether to
+    /// discard them and reopen at the checkpoint, which avoids reading old records and respects a manual rewind.
+    fn end_probe(&mut self, records: &[Record]) -> bool {
+        let checkpoint = self.position.probed_checkpoint().filter(|_| self.gaps.is_probing());
+        let (Some(checkpoint), Some(first), Some(last)) =
+            (checkpoint, records.first(), records.last())
+        else {
+            return false;
         };
-        self.drop_a_gap_that_is_none(at);
-        // Nothing comes behind the end either, whatever its lag.
-        let is_past = !records.is_empty() || onward == Continuation::Ended;
-        let gap = self.gap.take_if(|gap| is_past || read_to.is_some_and(|to| gap.is_passed(to)));
-        if !records.is_empty() || goes_on || onward == Continuation::Ended {
-            self.behind_ms = behind_ms;
+        if first.sequence <= *checkpoint {
+            if last.sequence > *checkpoint {
+                return false;
+            }
+            self.gaps.clear();
         }
-        let stands = self.progress.saw(newest.as_ref(), behind_ms, Instant::now());
-        self.stands = behind_ms.filter(|_| stands).map(|behind_ms| (behind_ms, at));
-        let has_new = self.position.is_new(newest.as_ref());
-        if has_new {
-            self.backoff.reset();
-            self.signs = Signs::default();
-        }
-        if let (true, Some(read_to)) = (records.is_empty(), read_to) {
-            self.signs.goes_on(read_to.time);
-        }
-        self.due = self.stream.pace.due(self.called, facts);
-        let more = ((goes_on && facts.has_more()) || facts.is_truncated).then_some(self.due);
-        let onward = self.go_on(onward, records.is_empty(), has_new, reported_ms);
-        let after = self.position.pass(newest, newest_at, read_to, at);
-        Retrieved { records, size, overflow, after, gap, behind_ms, read_to, at, onward, more, odd }
+        self.iterator = None;
+        self.position.return_to_checkpoint();
+        true
     }
 
-    /// What the page is like, from which follows when the next one is asked for; and what it takes in memory.
-    fn weigh(
-        &mut self,
-        all: &[Record],
-        limit: u32,
-        behind_ms: Option<u64>,
-        overflow: Option<Overflow>,
-    ) -> (PageFacts, PageBytes) {
-        // One walk over all of them: it is made for every page.
+    /// Advances on a reply, and schedules the next call.
+    fn accept(&mut self, reply: Reply, limit: u32, at: Timestamp) -> Retrieved {
+        let (behind_ms, malformed) = (reply.behind_ms(), reply.malformation());
+        let Reply { records, onward, overflow, .. } = reply;
+        let last = records.last().map(|record| (&record.sequence, record.arrived_at));
         let add = |(payload, memory): (usize, PageBytes), record: &Record| {
             (payload + record.data.len(), memory.with(record.size()))
         };
         let discarded = overflow.map_or(0, |overflow| overflow.bytes);
-        let (bytes, memory) = all.iter().fold((discarded, PageBytes::default()), add);
-        let newest = all.last().map(|record| &record.sequence);
-        let (records, follows_tip) = (all.len(), self.at_tip);
-        let repeats = records > 0 && !self.progress.is_new(newest);
-        let is_truncated = overflow.is_some();
-        let facts =
-            PageFacts { records, bytes, limit, behind_ms, follows_tip, repeats, is_truncated };
-        self.at_tip = facts.is_at_tip();
-        (facts, memory)
+        let (bytes, size) = records.iter().fold((discarded, PageBytes::default()), add);
+        let facts = PageFacts {
+            records: records.len(),
+            bytes,
+            limit,
+            behind_ms,
+            follows_tip: self.tip.state() == TipState::AtTip,
+            repeats: last.is_some_and(|(last, _)| self.tip.has_received(last)),
+            is_truncated: overflow.is_some(),
+        };
+        let seen = Observation {
+            last,
+            advances: last.map(|(last, _)| last) > self.position.last(),
+            is_full: records.len() >= limit as usize,
+            lag: behind_ms.map(Duration::from_millis),
+            has_iterator: matches!(onward, Continuation::Iterator(_)),
+            is_dead_end: onward == Continuation::Unknown,
+            at,
+        };
+        let read_to = self.tip.on_reply(seen, Instant::now());
+        let has_ended = onward == Continuation::Ended;
+        let gap =
+            self.gaps.on_page((self.position.last(), records.first()), read_to, has_ended, at);
+        if last.is_some() || seen.has_iterator || has_ended {
+            self.behind_ms = behind_ms;
+        }
+        if seen.advances || seen.has_iterator {
+            self.backoff.reset();
+        }
+        self.due = self.stream.pace.due(self.called, facts);
+        let more =
+            ((seen.has_iterator && facts.has_more()) || facts.is_truncated).then_some(self.due);
+        let onward = self.follow(onward, seen);
+        let after = self.position.advance(last, read_to, at);
+        Retrieved {
+            records,
+            size,
+            overflow,
+            after,
+            gap,
+            behind_ms,
+            read_to,
+            at,
+            onward,
+            more,
+            malformed,
+        }
     }
 
-    /// Decides what is called next, and when, if not as soon as the pace allows.
-    fn go_on(
-        &mut self,
-        next: Continuation,
-        is_empty: bool,
-        has_new: bool,
-        reported_ms: Option<u64>,
-    ) -> Onward {
+    /// Chooses the next iterator, and overrides the pace where the reply calls for it.
+    fn follow(&mut self, next: Continuation, seen: Observation<'_>) -> Onward {
         let used = self.iterator.take();
         match next {
             Continuation::Iterator(next) => {
                 self.iterator = Some(next);
-                self.signs.leads_on();
-                self.backoff.reset();
-                if !self.is_closed {
-                    return Onward::Open;
-                }
-                if reported_ms == Some(0) {
-                    // A closed shard is read to its end, and that is near.
+                if self.is_closed && seen.last.is_none() && seen.lag == Some(Duration::ZERO) {
+                    // The end is near, and the children are waiting.
                     self.due = self.called + self.stream.pace.call_interval();
                 }
-                Onward::Closed
             }
-            Continuation::Ended => Onward::Ended,
-            Continuation::Truncated => {
-                // Without an iterator the shard is opened after the last record.
-                self.iterator = used.filter(|_| is_empty);
-                if self.is_closed { Onward::Closed } else { Onward::Open }
-            }
+            // Without an iterator the shard is reopened after the last record.
+            Continuation::Truncated => self.iterator = used.filter(|_| seen.last.is_none()),
+            Continuation::Ended => return Onward::Ended,
             Continuation::Unknown => {
-                self.iterator = used.filter(|_| !has_new && self.signs.may_lead_on());
+                self.iterator = used.filter(|_| !seen.advances && self.tip.may_retry_iterator());
                 self.due = Instant::now();
-                self.doubt = Some(self.due);
-                Onward::Unclear
+                return Onward::Unclear;
             }
             Continuation::Circle => {
                 self.due = Instant::now() + self.backoff.next();
-                Onward::Unclear
+                return Onward::Unclear;
             }
         }
+        if self.is_closed { Onward::Closed } else { Onward::Open }
     }
 
-    /// A reply came without an iterator. That is the end of a shard only if the shard is closed, and one
-    /// such reply alone is none (see [`Signs`]).
-    async fn judge(&mut self, since: Instant) -> Result<Option<Retrieved>, SourceError> {
-        let listing = (&*self.api, &self.stream.name);
-        let is_closed = self.stream.closed.has(&self.shard, since, listing).await?;
-        self.doubt = None;
+    /// Finds out what a reply without a next iterator means.
+    async fn check_listing(&mut self, since: Instant) -> Result<Option<Retrieved>, SourceError> {
+        let PolledStream { api, name, closed, pace, .. } = &*self.stream;
+        let is_closed = closed.contains(&self.shard, since, (&**api, name)).await?;
         self.is_closed |= is_closed;
-        if is_closed && self.iterator.is_none() && self.signs.add() {
-            return Ok(Some(self.nothing(Onward::Ended, None)));
+        if self.tip.resolve_dead_end(is_closed && self.iterator.is_none()) {
+            return Ok(Some(self.without_page(Onward::Ended, None)));
         }
-        // Of a closed shard an end is the likely answer, and its children wait.
-        let wait = match is_closed && self.iterator.is_some() {
-            true => self.stream.pace.call_interval(),
-            false => self.backoff.next(),
-        };
+        let is_likely_end = is_closed && self.iterator.is_some();
+        let wait = if is_likely_end { pace.call_interval() } else { self.backoff.next() };
         self.due = Instant::now() + wait;
-        let odd = "it has no next iterator, and the shard is open";
-        Ok((!is_closed).then(|| self.nothing(Onward::Unclear, Some(odd))))
+        let malformed = "it has no next iterator, and the shard is open";
+        Ok((!is_closed).then(|| self.without_page(Onward::Unclear, Some(malformed))))
     }
 
-    /// No page, but what was found out without one.
-    fn nothing(&mut self, onward: Onward, odd: Option<&'static str>) -> Retrieved {
+    fn without_page(&mut self, onward: Onward, malformed: Option<&'static str>) -> Retrieved {
+        let at = self.facts.now(None);
         Retrieved {
             records: Vec::new(),
             size: PageBytes::default(),
             overflow: None,
             after: None,
-            gap: self.gap.take_if(|_| onward == Onward::Ended),
+            gap: self.gaps.on_page((self.position.last(), None), None, onward == Onward::Ended, at),
             behind_ms: self.behind_ms,
             read_to: None,
-            at: self.known.now(None),
+            at,
             onward,
             more: None,
-            odd,
+            malformed,
         }
     }
 
-    /// Decides how to go on after an error, and when; it is returned if it is to be told.
-    fn mend(&mut self, error: SourceError) -> Result<(), SourceError> {
+    /// Reopens the shard at its position. If that has not helped before and the position has expired, reopens it at the
+    /// horizon.
+    fn reopen_after_stall(&mut self, lag: Duration) {
+        self.iterator = None;
+        let times = self.tip.resolve_stall();
+        let at_horizon = times > 1 && self.gaps.on_stall(self.position.at(), lag);
+        if at_horizon {
+            self.position.move_to_horizon();
+        }
+        tracing::warn!(
+            event = "shard_stalled",
+            behind_ms = self.behind_ms,
+            times,
+            at_horizon,
+            "the shard returns no records and its lag does not fall; reopening it"
+        );
+    }
+
+    /// Prepares the next call after an error. Returns the error if the reader must see it.
+    fn recover(&mut self, error: SourceError) -> Result<(), SourceError> {
         let wait = match error.kind() {
             SourceErrorKind::Throttled => {
                 self.stream.pace.refused();
                 self.backoff.next().max(self.stream.pace.call_interval())
             }
             SourceErrorKind::Unavailable => self.backoff.next(),
-            // Expired before anything was read with it, twice in a row, would be the service's fault:
-            // the backoff keeps that from becoming a storm.
-            SourceErrorKind::ExpiredIterator => {
-                self.iterator = None;
-                if std::mem::take(&mut self.is_resumed) {
-                    return Ok(());
-                }
-                self.backoff.next()
-            }
-            // Good or not, an iterator that another run has left is not needed.
-            SourceErrorKind::Shard if self.is_resumed => {
-                tracing::info!(%error, "not resumed");
+            // A stored iterator is only an optimisation.
+            SourceErrorKind::ExpiredIterator | SourceErrorKind::Shard if self.is_resumed => {
+                tracing::debug!(%error, "discarding the stored iterator");
                 (self.iterator, self.is_resumed) = (None, false);
                 return Ok(());
             }
-            SourceErrorKind::InvalidPosition | SourceErrorKind::Trimmed => {
-                return self.refused(error);
+            // The backoff prevents a storm if the service expires fresh iterators.
+            SourceErrorKind::ExpiredIterator => {
+                self.iterator = None;
+                self.backoff.next()
+            }
+            kind @ (SourceErrorKind::InvalidPosition | SourceErrorKind::Trimmed) => {
+                if !self.gaps.on_rejection(kind == SourceErrorKind::Trimmed, self.position.at()) {
+                    return Err(error);
+                }
+                tracing::warn!(
+                    event = "position_expired", %error,
+                    "the shard's position is past the stream's retention; opening it at the oldest record"
+                );
+                self.position.move_to_horizon();
+                return Ok(());
             }
             SourceErrorKind::Shard | SourceErrorKind::Stream => return Err(error),
         };

@@ -1,128 +1,246 @@
-//! Up to when a shard is read, as far as its replies show it (§no-reply-alone). Pure.
+//! Judges from a shard's replies how far it is read, and whether it has stalled or ended (§no-reply-alone). Pure.
 //!
-//! Whether a run has caught up, whether a read with an end is over, where a gap ends and where a later run begins:
-//! all of that goes by this.
+//! Records are facts. A reply without records only *claims* a lag or an end, and a faulty service makes such claims in
+//! the middle of a backlog too. A wrong conclusion would be stored and skip records for good, so each needs evidence
+//! from several replies:
 //!
-//! A record is a fact: the shard is read up to its arrival. A page without records only says how far behind the
-//! tip it ends, and a service that goes wrong says so in the midst of a backlog too. What a run believes of it is
-//! stored and outlives the run, and then what waits there is never read. So two such pages in a row have to say
-//! it, with no record between them, and it holds for the earlier of their times. Where they do not say that this
-//! is all, their lag must have fallen, too: of a service that has lost the position it stays as it is, or grows.
+//! | Conclusion | Evidence |
+//! |---|---|
+//! | Read up to a time | Two consecutive empty pages that report no lag, or a lag that has fallen. |
+//! | Stalled (§opened-anew) | No new record and no fall in the lag for [`STALL_TIMEOUT`]. A lost position looks like this. |
+//! | Ended (§ends-where-closed) | The shard is listed as closed, and two separate iterators have each led nowhere three times. |
+//!
+//! A reply that names the shard's children ends it without further evidence. Older stand-ins do not name them.
 
 use std::mem::replace;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
+#[cfg(feature = "cli")]
+pub(crate) use crate::engine::timing::{ARRIVAL_SKEW as STEP_BACK, CLOCK_RESOLUTION as MOMENT};
+use crate::engine::timing::{
+    ARRIVAL_SKEW, CLOCK_RESOLUTION, LATE_VISIBILITY, STALL_STEP, STALL_TIMEOUT,
+};
+use crate::record::SequenceNumber;
 use crate::time::Timestamp;
 
-/// What arrived so long before a reply is not still to come. Kinesis has been seen to give out records only half an
-/// hour after they were put, though it was asked all the time (<https://github.com/aws/aws-sdk-java/issues/1522>).
-/// Where a shard had nothing new, this costs some empty pages.
-pub(crate) const LATE: Duration = Duration::from_secs(3_600);
+/// An iterator is dropped after this many consecutive replies without a next one. If one reply in five is faulty, that
+/// happens by mistake one time in a hundred.
+const DEAD_ENDS: u8 = 3;
 
-/// How far arrival times may step back.
-pub(crate) const STEP_BACK: Duration = Duration::from_secs(60);
-
-/// Where to open a shard that had nothing up to a time, as was told then: arrivals step back, and what is late may
-/// still come.
-pub(crate) fn behind_silence(time: Timestamp, told_at: Timestamp) -> Timestamp {
-    (time - STEP_BACK).min(told_at - LATE)
+/// Where to reopen a shard that was empty up to `time`, as observed at `observed_at`.
+pub(crate) fn after_silence(time: Timestamp, observed_at: Timestamp) -> Timestamp {
+    (time - ARRIVAL_SKEW).min(observed_at - LATE_VISIBILITY)
 }
 
-/// The service tells whole seconds, and records may show a moment after they arrived.
-pub(crate) const MOMENT: Duration = Duration::from_secs(1);
-
-/// Up to when a shard is read.
+/// How far a shard is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReadTo {
-    /// Whatever arrived before this was read ...
+    /// Every record that arrived before this time has been read.
     pub(crate) time: Timestamp,
-    /// ... and by then that was all there was.
+    /// Whether the shard had no later records.
     pub(crate) is_all: bool,
 }
 
 impl ReadTo {
-    /// Whether all was read that was there at a time, which is not ahead of the last reply's.
-    pub(crate) fn has_all_of(self, time: Timestamp) -> bool {
-        self.is_all || self.time >= time + MOMENT
+    /// Whether every record that existed at `time`, which must not be in the future, has been read.
+    pub(crate) fn covers(self, time: Timestamp) -> bool {
+        self.is_all || self.time >= time + CLOCK_RESOLUTION
     }
 }
 
-/// What the replies have shown since the shard was opened.
+/// The state of a shard after its latest reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TipState {
+    /// It has, or may have, more records.
+    Behind,
+    /// The reply had all that there was.
+    AtTip,
+    /// It makes no progress at this lag, and must be reopened.
+    Stalled(Duration),
+    /// The reply had no next iterator. A listing from after this instant must show whether the shard is closed.
+    DeadEnd(Instant),
+}
+
+/// The parts of a reply that bear on the tip.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Tip {
-    /// The lag that two pages without records have told first, since the last record.
-    first: Option<Duration>,
-    /// What the last page has told, if it had no records: its lag, and when that was.
-    last: Option<(Duration, Timestamp)>,
+pub(super) struct Observation<'a> {
+    /// The last record, and its arrival time.
+    pub(super) last: Option<(&'a SequenceNumber, Option<Timestamp>)>,
+    /// Whether that record is after the reader's position.
+    pub(super) advances: bool,
+    /// Whether the page has as many records as were requested.
+    pub(super) is_full: bool,
+    /// The reported lag, if the reply is consistent.
+    pub(super) lag: Option<Duration>,
+    pub(super) has_iterator: bool,
+    /// Whether it has neither a next iterator nor children.
+    pub(super) is_dead_end: bool,
+    /// When it came, by the service's clock.
+    pub(super) at: Timestamp,
 }
 
-impl Tip {
-    /// A page came that ends with a record of this arrival.
-    pub(crate) fn found(&mut self, arrived_at: Option<Timestamp>) -> Option<ReadTo> {
-        *self = Self::default();
-        arrived_at.map(|time| ReadTo { time, is_all: false })
+/// The state machine of one shard.
+#[derive(Debug)]
+pub(super) struct TipTracker {
+    state: TipState,
+    /// The newest record received. Records that are received again are no progress.
+    newest: Option<SequenceNumber>,
+    silence: Silence,
+    stall: Stall,
+    stall_timeout: Duration,
+    /// Consecutive dead ends of the current iterator.
+    dead_ends: u8,
+    /// Whether an earlier iterator led nowhere too, and up to when the shard had been empty by then.
+    had_dead_iterator: bool,
+    empty_to: Option<Timestamp>,
+}
+
+/// The empty pages since the last record or the last opening.
+#[derive(Clone, Copy, Debug, Default)]
+struct Silence {
+    /// The lag on which the first two agreed.
+    first_lag: Option<Duration>,
+    /// The lag and time of the previous page.
+    previous: Option<(Duration, Timestamp)>,
+}
+
+/// The replies since the last progress.
+#[derive(Clone, Copy, Debug, Default)]
+struct Stall {
+    /// The least lag since the shard was last opened, and when the latest reply came.
+    sample: Option<(Duration, Instant)>,
+    /// The time without progress since the last reopening, and before it.
+    current: Duration,
+    earlier: Duration,
+    reopenings: u32,
+}
+
+impl TipTracker {
+    /// A tracker for a run of this length. A short run must notice a stall too.
+    pub(super) fn new(run: Option<Duration>) -> Self {
+        Self {
+            state: TipState::Behind,
+            newest: None,
+            silence: Silence::default(),
+            stall: Stall::default(),
+            stall_timeout: run.map_or(STALL_TIMEOUT, |run| STALL_TIMEOUT.min(run / 4)),
+            dead_ends: 0,
+            had_dead_iterator: false,
+            empty_to: None,
+        }
     }
 
-    /// A page without records came `now`, by the service's clock, and has told this lag. Says up to when the
-    /// shard is read, if that is known.
-    pub(crate) fn found_nothing(
-        &mut self,
-        lag: Option<Duration>,
-        now: Timestamp,
-    ) -> Option<ReadTo> {
-        let sample = lag.map(|lag| (lag, now));
-        let ((before, earlier), (lag, now)) = replace(&mut self.last, sample).zip(sample)?;
-        let both = before.max(lag);
-        let first = *self.first.get_or_insert(both);
-        // Less than what a later run looks back would be of no use to it.
-        let is_known = both.is_zero() || both.saturating_add(STEP_BACK) <= first;
-        let time = (earlier - before).min(now - lag);
-        is_known.then_some(ReadTo { time, is_all: both.is_zero() })
+    pub(super) fn state(&self) -> TipState {
+        self.state
+    }
+
+    /// Whether this record has been received before.
+    pub(super) fn has_received(&self, record: &SequenceNumber) -> bool {
+        Some(record) <= self.newest.as_ref()
+    }
+
+    /// The shard has a new iterator.
+    pub(super) fn on_open(&mut self) {
+        (self.silence, self.dead_ends) = (Silence::default(), 0);
+    }
+
+    /// Advances on a reply that came `now`. Returns how far the shard is read, if that is known.
+    pub(super) fn on_reply(&mut self, reply: Observation<'_>, now: Instant) -> Option<ReadTo> {
+        let new = reply.last.map(|(last, _)| last).filter(|last| !self.has_received(last));
+        if new.is_some() || reply.lag == Some(Duration::ZERO) {
+            self.newest = new.cloned().or(self.newest.take());
+            self.stall = Stall::default();
+        } else if let Some(lag) = reply.lag {
+            self.stall.add(lag, now);
+        }
+        if reply.advances {
+            (self.had_dead_iterator, self.empty_to) = (false, None);
+        }
+        if reply.advances || reply.has_iterator {
+            self.dead_ends = 0;
+        } else if reply.is_dead_end {
+            self.dead_ends += 1;
+        }
+        self.state = match reply.lag {
+            _ if reply.is_dead_end => TipState::DeadEnd(now),
+            Some(Duration::ZERO) if !reply.is_full => TipState::AtTip,
+            Some(lag) if self.stall.exceeds(self.stall_timeout) => TipState::Stalled(lag),
+            _ => TipState::Behind,
+        };
+        if let Some((_, arrived_at)) = reply.last {
+            self.silence = Silence::default();
+            return arrived_at.map(|time| ReadTo { time, is_all: false });
+        }
+        let read_to = self.silence.add(reply.lag.filter(|_| reply.has_iterator), reply.at)?;
+        // Reading well past a dead iterator disproves it: a shard can be empty for days and have records after that.
+        if !self.had_dead_iterator
+            || self.empty_to.is_none_or(|to| read_to.time >= to + ARRIVAL_SKEW)
+        {
+            (self.had_dead_iterator, self.empty_to) =
+                (false, self.empty_to.max(Some(read_to.time)));
+        }
+        Some(read_to)
+    }
+
+    /// Whether an iterator that has just led nowhere, without new records, is worth another read.
+    pub(super) fn may_retry_iterator(&self) -> bool {
+        self.dead_ends < DEAD_ENDS
+    }
+
+    /// Leaves [`TipState::DeadEnd`], and returns whether the shard has ended. `is_final` means that the shard is listed
+    /// as closed, and the iterator was dropped.
+    pub(super) fn resolve_dead_end(&mut self, is_final: bool) -> bool {
+        self.state = TipState::Behind;
+        is_final && replace(&mut self.had_dead_iterator, true)
+    }
+
+    /// Leaves [`TipState::Stalled`]. Returns how often the shard has now been reopened without progress.
+    pub(super) fn resolve_stall(&mut self) -> u32 {
+        let Stall { current, earlier, reopenings, .. } = self.stall;
+        self.state = TipState::Behind;
+        self.stall =
+            Stall { earlier: earlier + current, reopenings: reopenings + 1, ..Stall::default() };
+        self.stall.reopenings
+    }
+
+    /// Whether reopening has not helped, for over [`STALL_TIMEOUT`] in all.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.stall.reopenings > 0 && self.stall.earlier + self.stall.current > STALL_TIMEOUT
+    }
+}
+
+impl Silence {
+    /// Adds an empty page. The conclusion holds for the earlier of this page and the previous one.
+    fn add(&mut self, lag: Option<Duration>, at: Timestamp) -> Option<ReadTo> {
+        let sample = lag.map(|lag| (lag, at));
+        let ((earlier_lag, earlier), (lag, at)) =
+            replace(&mut self.previous, sample).zip(sample)?;
+        let agreed = earlier_lag.max(lag);
+        let first = *self.first_lag.get_or_insert(agreed);
+        // A smaller fall is of no use to a later run, which reopens the shard that much earlier.
+        let is_known = agreed.is_zero() || agreed.saturating_add(ARRIVAL_SKEW) <= first;
+        let time = (earlier - earlier_lag).min(at - lag);
+        is_known.then_some(ReadTo { time, is_all: agreed.is_zero() })
+    }
+}
+
+impl Stall {
+    /// Adds a reply without new records. The first lag is only a baseline.
+    fn add(&mut self, lag: Duration, now: Instant) {
+        match self.sample {
+            Some((least, _)) if lag < least => *self = Self::default(),
+            Some((_, previous)) => self.current += (now - previous).min(STALL_STEP),
+            None => {}
+        }
+        self.sample = Some((self.sample.map_or(lag, |(least, _)| least.min(lag)), now));
+    }
+
+    fn exceeds(&self, timeout: Duration) -> bool {
+        !self.current.is_zero() && self.current >= timeout
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Up to which second a shard is read by pages without records that tell these lags, one a second from 100
-    /// on; and whether that is all.
-    fn read(lags: &[Option<u64>]) -> Option<(i64, bool)> {
-        let mut tip = Tip::default();
-        let pages = (100..).zip(lags).map(|(secs, lag)| {
-            tip.found_nothing(lag.map(Duration::from_secs), Timestamp::from_secs(secs))
-        });
-        pages.last().flatten().map(|read| (read.time.as_millis() / 1_000, read.is_all))
-    }
-
-    #[test]
-    fn what_one_page_says_is_believed_when_the_next_one_says_it_too() {
-        assert_eq!(read(&[Some(0)]), None);
-        assert_eq!(read(&[Some(0), Some(0)]), Some((100, true)), "up to the first of them");
-        assert_eq!(read(&[Some(0), None, Some(0)]), None, "nothing was told");
-        assert_eq!(read(&[Some(0), Some(9)]), None, "the second takes it back");
-        assert_eq!(read(&[Some(9), Some(0), Some(0)]), Some((101, true)));
-        let mut tip = Tip::default();
-        let at = Timestamp::from_secs(7);
-        assert_eq!(tip.found_nothing(Some(Duration::ZERO), at), None);
-        assert_eq!(tip.found(Some(at)), Some(ReadTo { time: at, is_all: false }), "a fact");
-        assert_eq!(tip.found_nothing(Some(Duration::ZERO), at), None, "a record came between");
-    }
-
-    #[test]
-    fn behind_the_tip_a_shard_is_read_as_far_as_its_lag_falls() {
-        let falling = [90, 70, 50, 30, 10].map(Some);
-        assert_eq!(read(&falling[..4]), None, "from 90 to 50");
-        assert_eq!(read(&falling), Some((73, false)));
-        assert_eq!(read(&[Some(90), Some(90), Some(0), Some(90)]), None, "one page is wrong");
-        assert_eq!(read(&[Some(90); 9]), None, "it stays as it is");
-        assert_eq!(read(&[90, 91, 92, 93].map(Some)), None, "it grows with time");
-    }
-
-    #[test]
-    fn all_is_read_that_was_there_at_a_time_where_later_records_come() {
-        let time = Timestamp::from_secs(100);
-        let has_all = |time, is_all| ReadTo { time, is_all }.has_all_of(Timestamp::from_secs(100));
-        assert!(has_all(time, true) && has_all(time + MOMENT, false) && !has_all(time, false));
-    }
-}
+mod tests;

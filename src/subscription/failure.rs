@@ -79,14 +79,14 @@ impl FailurePolicy {
         }
     }
 
-    /// Whether what these attempts were made on may have been at work at a death.
-    pub(crate) fn may_have_killed(&self, attempts: Attempts) -> bool {
+    /// Whether the batch with these attempts may have been running at a crash.
+    pub(crate) fn may_have_crashed(&self, attempts: Attempts) -> bool {
         // What is bisected is not counted until one record is left.
         attempts.unended > 0 || (self.bisect && attempts.size.is_some())
     }
 
-    /// What the row is to say while `len` records are handled that the process may die of.
-    pub(crate) fn begins(&self, attempts: Attempts, len: usize) -> Attempts {
+    /// The attempts to store before a call of `len` records, which stand if the process crashes.
+    pub(crate) fn started(&self, attempts: Attempts, len: usize) -> Attempts {
         if self.bisect && len > 1 {
             return Attempts { size: size(len.div_ceil(2)), ..attempts };
         }
@@ -197,26 +197,26 @@ mod tests {
             let (policy, mut attempts) = (policy(retries, false), NONE);
             for n in 1..=ends {
                 assert!(!policy.used_up(attempts), "{retries} retries, {attempts:?}");
-                attempts = policy.begins(attempts, 10);
+                attempts = policy.started(attempts, 10);
                 assert_eq!((attempts.all(), attempts.size), (n, Some(10)));
             }
             assert!(policy.used_up(attempts), "{retries} retries, {attempts:?}");
         }
         // A failure that is told tells that none of them killed.
         let policy = policy(2, false);
-        let twice = policy.begins(policy.begins(NONE, 10), 10);
+        let twice = policy.started(policy.started(NONE, 10), 10);
         assert_eq!(
             policy.failed(FailureKind::Failed, twice, 10),
             (tries(1, 10), Remedy::Again(10))
         );
-        assert!(policy.used_up(policy.begins(twice, 10)));
+        assert!(policy.used_up(policy.started(twice, 10)));
     }
 
     /// §tries-over-runs
     #[test]
     fn what_has_failed_too_often_is_given_up_whatever_has_ended_since() {
-        assert!(policy(0, false).used_up(policy(0, false).begins(tries(1, 10), 10)));
-        assert!(!policy(1, false).used_up(policy(1, false).begins(tries(1, 10), 10)));
+        assert!(policy(0, false).used_up(policy(0, false).started(tries(1, 10), 10)));
+        assert!(!policy(1, false).used_up(policy(1, false).started(tries(1, 10), 10)));
     }
 
     #[test]

@@ -76,7 +76,10 @@ async fn assert_all_but_one_are_stuck(scene: &Scene, result: Result<Summary, Err
             stuck.insert(&shard.shard);
             assert!(row.owner.is_some(), "something is at work on it");
         } else {
-            assert!(error.contains("the handlers of other shards block all threads"), "{error}");
+            assert!(
+                error.contains("the handlers of other shards block all handler threads"),
+                "{error}"
+            );
             assert_eq!(row.owner, None, "nothing is at work on it: it is given back");
         }
     }

@@ -367,7 +367,10 @@ async fn rows_of_another_stream_of_the_same_name_are_refused() {
     let broker = Broker::new(anew, scene.table.clone()).clock(scene.clock.clone());
     let broker = broker.subscribe(Subscription::new(name()), scene.notes.handler());
     let error = broker.run(scene.once()).await.unwrap_err().to_string();
-    assert!(error.contains("created anew") && error.contains("\"orders:\""), "{error}");
+    assert!(
+        error.contains("recreated") && error.contains("leasehold reset --to trim_horizon"),
+        "{error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

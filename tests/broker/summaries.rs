@@ -132,7 +132,7 @@ async fn a_table_that_is_down_for_most_of_a_run_and_at_its_end_is_the_runs_error
     let (result, log) = with_a_table_that_is_down(5, 900).await;
     let Err(Error::Failed { failures, .. }) = result else { panic!("{result:?}") };
     assert!(failures[0].to_string().contains("the table is down"), "{failures:?}");
-    let lines = log.lines().filter(|line| line.contains("trying again")).count();
+    let lines = log.lines().filter(|line| line.contains("call_failing")).count();
     assert!((2..=40).contains(&lines), "told at once, and once a minute: {lines} lines");
 }
 

@@ -96,7 +96,7 @@ class Cost(unittest.TestCase):
 
     def test_the_intervals_are_the_codes(self):
         self.assert_says("src/lease/mod.rs", f"RENEWAL_INTERVAL: Duration = Duration::from_secs({cost.RENEWAL})")
-        self.assert_says("src/engine/coordinator/plan.rs", f"LOOK_SLOW: Duration = Duration::from_secs({cost.LOOK})")
+        self.assert_says("src/engine/timing.rs", f"SLOW_SCAN: Duration = secs({cost.LOOK})")
 
     def test_a_schedule_that_the_formula_does_not_cover_is_refused(self):
         for given in ({"shards": 0}, {"max_shards": -1}, {"every": 3600}, {"timeout": 60}, {"shards": 100, "memory": 128},

@@ -201,7 +201,9 @@ impl Upgrade {
                 assert!(is_honest, "{id}: {error}");
             }
             let output = function.output();
-            let refused = output.lines().find(|line| line.contains("passed over, as is every"));
+            let refused = output.lines().find(|line| {
+                line.contains("passed over, as is every") || line.contains("attribute_ignored")
+            });
             assert_eq!(refused, None, "{id} refuses a row");
         }
     }

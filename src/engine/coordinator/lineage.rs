@@ -27,17 +27,10 @@ use tokio::time::Instant;
 
 pub(crate) use self::marks::Marks;
 use crate::engine::reader::start::Inherited;
+pub(crate) use crate::engine::timing::LEAST_RETENTION;
+use crate::engine::timing::LISTING_STALENESS;
 use crate::lease::Row;
 use crate::stream::Shard;
-
-/// No stream keeps its records for less
-/// (<https://docs.aws.amazon.com/kinesis/latest/APIReference/API_DecreaseStreamRetentionPeriod.html>):
-/// for so long is what is listed or read now still there.
-pub(crate) const LEAST_RETENTION: Duration = Duration::from_secs(24 * 3600);
-
-/// Listings that are to confirm each other lie this far apart: what they are answered from may lag
-/// behind for seconds.
-const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 
 /// The shards of a stream as last listed, by id.
 #[derive(Debug, Default)]
@@ -63,14 +56,15 @@ pub(crate) struct Doubt {
 
 impl Default for Doubt {
     fn default() -> Self {
-        Self { confirmed_after: CONFIRMED_AFTER }
+        Self { confirmed_after: LISTING_STALENESS }
     }
 }
 
 impl Doubt {
     /// That of a run that lasts so long: one that is over within seconds must come to a decision too.
     pub(crate) fn of_a_run(total: Option<Duration>) -> Self {
-        let confirmed_after = total.map_or(CONFIRMED_AFTER, |total| CONFIRMED_AFTER.min(total / 4));
+        let confirmed_after =
+            total.map_or(LISTING_STALENESS, |total| LISTING_STALENESS.min(total / 4));
         Self { confirmed_after }
     }
 }

@@ -2,15 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Listings come about this often, up to a tenth earlier.
-const INTERVAL: Duration = Duration::from_secs(60);
-
-/// A listing that cannot be all is repeated after this long, and then after twice as long each time.
-const FIRST: Duration = Duration::from_millis(200);
+use crate::engine::timing::{LISTING_INTERVAL, LISTING_RETRY};
 
 /// How many listings are made for the same question, one right after the other.
 const TRIES: u32 = 6;
@@ -47,7 +42,7 @@ impl Listing {
         if !questions.is_subset(&self.asked) {
             self.sent
         } else if self.expects(questions) {
-            self.regular.min(self.sent + FIRST * 2u32.saturating_pow(self.tries - 1))
+            self.regular.min(self.sent + LISTING_RETRY * 2u32.saturating_pow(self.tries - 1))
         } else {
             self.regular
         }
@@ -66,12 +61,14 @@ impl Listing {
         }
         self.tries += 1;
         (self.sent, self.asked) = (now, questions);
-        self.regular = now + INTERVAL.mul_f64(0.9 + 0.1 * chance);
+        self.regular = now + LISTING_INTERVAL.mul_f64(0.9 + 0.1 * chance);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn about(shards: &[&str]) -> BTreeSet<Arc<str>> {

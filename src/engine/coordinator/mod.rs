@@ -1,28 +1,290 @@
-//! Who reads what: the shards of a stream, shared among runs through their rows.
+//! The coordinator of one stream: decides which shards this run reads, and starts a worker for each.
 //!
-//! ```text
-//!        coordinator ── looks at the rows, takes leases, starts a worker for each; after a pause it begins
-//!             │          anew, if the run goes on with other streams (company)
-//!           plan ────── who takes and claims what, when to look again (pure)
-//!             │
-//!        knowledge ──── what is known of each shard: its row, its lineage, what this run did with it
-//!        listing, lineage: when to list, and which shards may be read (pure)
-//!        opening, pause: whether the stream is the one that the rows speak of, and may be read
-//!        trouble: what keeps it from being read, told as it happens; account: what the run comes to
-//! ```
+//! | Part | Job |
+//! |---|---|
+//! | [`supervisor`] | Starts a new session after a pause or a failure. |
+//! | [`Coordinator`] | The event loop of one session. |
+//! | [`table`], [`shard`], [`lineage`] | What is known of each shard, and which may be read. |
+//! | [`discovery`], [`listing`] | When to list the shards. |
+//! | [`planner`], [`plan`] | What to acquire, claim and scan next. |
+//! | [`workers`], [`claims`] | Carry out the plan. |
+//! | [`outcomes`] | What to report. |
 
-mod account;
-mod company;
-mod coordinator;
-mod knowledge;
+mod acquire;
+mod calls;
+mod claims;
+mod discovery;
 pub(crate) mod lineage;
 mod listing;
+mod log;
 pub(crate) mod opening;
+mod outcomes;
 mod pause;
 mod plan;
-mod take;
-mod trouble;
+mod planner;
+mod scan;
+mod shard;
+mod siblings;
+mod supervisor;
+mod table;
+mod workers;
 
-pub(crate) use account::StreamReport;
-pub(crate) use company::{Membership, SiblingStreams};
-pub(crate) use coordinator::Coordinator;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use self::calls::{Call, StreamCalls};
+use self::claims::Claims;
+use self::discovery::Discovery;
+pub(crate) use self::outcomes::StreamReport;
+use self::plan::{ScanScope, Step};
+use self::planner::Planner;
+pub(crate) use self::siblings::{Membership, SiblingStreams};
+pub(crate) use self::supervisor::supervise;
+use self::table::ShardTable;
+use self::workers::Workers;
+use super::context::Context;
+use super::open_stream::OpenStream;
+use super::timing::{LONGEST_RUN, ROW_READ_BACKOFF};
+use crate::error::problem::Problem;
+use crate::lease::StoreError;
+use crate::panics::catch_panic;
+use crate::summary::Reason;
+
+/// Turns a panic in work for the whole stream into an error.
+async fn guarded<T>(
+    context: &Context,
+    work: impl Future<Output = Result<T, Problem>>,
+) -> Result<T, Problem> {
+    let stream = &context.stream;
+    let culprits =
+        format!("leasehold itself, the source or a clock, at work on the stream {stream},");
+    catch_panic(culprits, work).await?
+}
+
+/// One session: the time for which a stream is read without a pause or a failure.
+struct Coordinator<'a> {
+    /// Its `phases.stop` ends this session only.
+    context: Arc<Context>,
+    calls: Arc<StreamCalls>,
+    membership: &'a Membership,
+    shards: ShardTable,
+    workers: Workers,
+    discovery: Discovery,
+    claims: Claims,
+    planner: Planner,
+}
+
+impl Coordinator<'_> {
+    /// Opens the stream, lists its shards and reads their rows. Returns `None` if the stream is paused.
+    async fn open(&mut self) -> Result<Option<Arc<OpenStream>>, Problem> {
+        let (context, calls) = (self.context.clone(), self.calls.clone());
+        let stream = Arc::new(self.beside(opening::open(&context, &calls)).await?);
+        self.workers.attach(stream.clone(), self.claims.sender());
+        while !self.discovery.has_listed() {
+            self.list_if_due(&stream);
+            self.event().await;
+            self.check()?;
+        }
+        let read = || pause::read_paused(&context);
+        if self.beside(calls.retry(Call::READ_STREAM_ROW, read, StoreError::is_transient)).await? {
+            return Ok(None);
+        }
+        self.scan(&stream, ScanScope::All).await?;
+        calls.end_opening();
+        Ok(Some(stream))
+    }
+
+    /// Plans and acts until there is nothing left to do. Cancel-safe: all writes are made by tasks.
+    async fn coordinate(&mut self, stream: &Arc<OpenStream>) -> Result<Reason, Problem> {
+        loop {
+            self.check()?;
+            let (sibling_news, now) = (self.membership.news(), self.context.store.now());
+            self.shards.settle(now);
+            let parents = self.shards.parents_to_read(now);
+            if !parents.is_empty() {
+                self.scan(stream, ScanScope::Rows(parents)).await?;
+            }
+            if self.claims.has_unanswered() {
+                self.scan(stream, ScanScope::All).await?;
+                self.answer_claims();
+            }
+            let list_at = self.list_if_due(stream);
+            if self.workers.is_idle() && self.shards.is_window_done() {
+                let until = self.context.read.until.unwrap_or_default();
+                tracing::info!(event = "window_finished", %until, "all records that arrived before this time are done");
+                return Ok(Reason::Finished);
+            }
+            let (wait, scope) = match self.act() {
+                Step::Leave if !self.expects_shards() => {
+                    return Ok(self.workers.outcomes.reason_to_leave());
+                }
+                Step::Leave | Step::Wait => (LONGEST_RUN, None),
+                Step::Scan(at, scope) => (at.since(self.context.store.now()), Some(scope)),
+            };
+            if let Some(scope) = self.wait(wait, scope, list_at, sibling_news).await {
+                self.scan(stream, scope).await?;
+            }
+        }
+    }
+
+    /// Waits for a reason to plan again, or for `time`. Returns the rows that are then due for a scan.
+    async fn wait(
+        &mut self,
+        time: Duration,
+        scope: Option<ScanScope>,
+        list_at: Option<Instant>,
+        sibling_news: impl Future<Output = ()>,
+    ) -> Option<ScanScope> {
+        let (relays, waits_for_parent) =
+            (self.context.run.relay.is_some(), self.shards.waits_for_a_parent());
+        let (plan_at, review_at) = (self.planner.earliest_plan, self.planner.review_at());
+        let events = async {
+            self.event().await;
+            while timeout_at(plan_at, self.event()).await.is_ok() {}
+        };
+        tokio::select! {
+            biased;
+            () = events => None,
+            () = crate::time::at(list_at) => None,
+            () = sibling_news, if relays => None,
+            () = sleep(ROW_READ_BACKOFF.1), if waits_for_parent => None,
+            () = sleep_until(review_at) => {
+                self.planner.reviewed_at = Instant::now();
+                let finished = self.shards.finished();
+                (!finished.is_empty() && !self.workers.is_full()).then_some(ScanScope::Rows(finished))
+            }
+            () = sleep(time) => scope,
+        }
+    }
+
+    /// Makes a plan and starts what it asks for.
+    fn act(&mut self) -> Step {
+        self.claims.read_answers(&self.context, &self.shards);
+        let plan = self.planner.plan(
+            &self.context,
+            self.membership,
+            &self.shards,
+            &self.workers,
+            &mut self.claims,
+        );
+        self.membership.plans(plan.is_others, plan.idle && !self.expects_shards());
+        for (shard, holder) in plan.claim {
+            self.claims.send(&self.context, &mut self.shards, shard, holder);
+        }
+        // What cannot be started at once is planned again when an acquisition returns.
+        let has_started_all = self.workers.acquire(plan.take, plan.shards, &mut self.shards);
+        if has_started_all { plan.next } else { Step::Wait }
+    }
+
+    /// Grants or denies the pending claims. It follows a full scan, since a full run's view is stale.
+    fn answer_claims(&mut self) {
+        let mut spare = self.planner.spare(
+            &self.context,
+            self.membership,
+            &self.shards,
+            &self.workers,
+            &self.claims,
+        );
+        for seen in self.claims.take_unanswered() {
+            spare -= usize::from(self.workers.answer(seen, spare > 0, &mut self.shards));
+        }
+    }
+
+    fn list_if_due(&mut self, stream: &Arc<OpenStream>) -> Option<Instant> {
+        let Self { context, calls, shards, planner, .. } = self;
+        self.discovery.list_if_due(context, calls, stream, shards, &mut planner.rng)
+    }
+
+    /// Whether more shards are about to be listed, or to become readable.
+    fn expects_shards(&self) -> bool {
+        self.discovery.expects_shards(&self.shards) || self.shards.waits_for_a_parent()
+    }
+
+    /// Fails if a task has found that the whole stream cannot be read.
+    fn check(&mut self) -> Result<(), Problem> {
+        self.discovery.failure.take().or(self.workers.stream_failure.take()).map_or(Ok(()), Err)
+    }
+
+    async fn scan(&mut self, stream: &OpenStream, scope: ScanScope) -> Result<(), Problem> {
+        let (context, is_full_scan) = (self.context.clone(), scope == ScanScope::All);
+        let ids = match scope {
+            ScanScope::All => self.shards.unfinished_of_others(),
+            ScanScope::Rows(ids) => ids,
+        };
+        self.calls.begin(Call::READ_ROWS);
+        let scan = self.beside(scan::read(&context, ids)).await?;
+        let (rows, is_complete) = (scan.rows.len(), scan.failure.is_none());
+        self.planner.note_scan(is_full_scan, scan.failure.clone());
+        self.shards.apply(&context, scan);
+        // Now, because the other owners may have released their shards by the end of this run.
+        let now = context.store.now();
+        self.workers.outcomes.pass_on(|shard| self.shards.is_others(shard, now, &context.owner));
+        if is_full_scan && is_complete {
+            tracing::debug!(rows, "scanned all rows");
+            context.counters.unread.found(self.shards.without_reader(
+                &context.run,
+                stream.opened_at,
+                now,
+            ));
+        }
+        Ok(())
+    }
+
+    /// Waits for one task to finish or report, and applies its result.
+    async fn event(&mut self) {
+        tokio::select! {
+            biased;
+            event = self.workers.next() => {
+                if self.workers.apply(event, &mut self.shards) {
+                    self.claims.note_activity();
+                }
+            }
+            event = self.claims.next() => self.claims.apply(event, &self.context, &mut self.shards),
+            listing = self.discovery.next() => {
+                if let Some((shards, sent)) = listing {
+                    self.shards.update_listing(&self.context, shards, sent);
+                    self.workers.outcomes.retain(|shard| self.shards.is_known(shard));
+                    self.log_size();
+                }
+            }
+        }
+        self.membership.works(self.workers.is_working());
+    }
+
+    /// Waits for `call`, and applies events meanwhile: a new lease must not wait for its worker behind a slow call.
+    async fn beside<T>(&mut self, call: impl Future<Output = T>) -> T {
+        tokio::pin!(call);
+        loop {
+            tokio::select! {
+                biased;
+                () = self.event() => {}
+                value = &mut call => return value,
+            }
+        }
+    }
+
+    /// Joins every task. A shard whose acquisition returns now is released at once.
+    async fn shut_down(&mut self) {
+        let end = self.context.phases.end.clone();
+        self.workers.clear_queue();
+        self.claims.shut_down().await;
+        self.discovery.shut_down().await;
+        while !self.workers.is_idle() {
+            let is_acquiring = self.workers.is_acquiring();
+            tokio::select! {
+                biased;
+                () = self.event() => {}
+                () = end.cancelled(), if is_acquiring => self.workers.abort_acquisitions().await,
+            }
+        }
+    }
+
+    /// Logs the size of all collections, for tests that a service's memory is bounded.
+    fn log_size(&self) {
+        let (shards, owners) = (self.shards.listed(), self.claims.len() + self.planner.len());
+        let entries = self.workers.len() + self.shards.len();
+        tracing::trace!(target: "leasehold::size", stream = %self.context.stream, shards, entries, owners, "state size");
+    }
+}

@@ -5,7 +5,6 @@
 
 mod denials;
 mod tally;
-mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,49 +12,23 @@ use std::time::Duration;
 
 pub(crate) use self::denials::Denials;
 use self::tally::Tally;
-pub(crate) use self::view::{Involvement, View};
-use super::company::Elsewhere;
+use super::shard::{Eligibility, Ownership, ShardState};
+use super::siblings::Elsewhere;
+use crate::engine::timing::{
+    AFTER_EXPIRY, CLAIM_POLL, FAST_SCAN, FAST_SCAN_PERIOD, FREE_POLL, RELEASE_POLL,
+    SCAN_COALESCING, SLOW_SCAN, USEFUL_TIME,
+};
 use crate::lease::OwnerId;
 use crate::time::Timestamp;
 
 /// Takes in flight at once.
 pub(crate) const TAKES: usize = 16;
-/// Looks at all rows come this often while shares may still move.
-const LOOK_FAST: Duration = Duration::from_secs(1);
-/// For how long after its start a run looks that often.
-const LOOK_FAST_FOR: Duration = Duration::from_secs(10);
-/// Looks at all rows come this often in quiet times.
-const LOOK_SLOW: Duration = Duration::from_secs(30);
-/// From this long before an announced release its row is looked at ...
-const BEFORE_RELEASE: Duration = Duration::from_millis(150);
-/// ... this often, until it changes: a last batch may run long.
-const AROUND_RELEASE: Duration = Duration::from_millis(150);
-/// A row is looked at this long after its lease has run out.
-const AFTER_EXPIRY: Duration = Duration::from_millis(20);
-/// A free row that was not taken is looked at again after this long.
-const FREE_AGAIN: Duration = Duration::from_millis(300);
-/// A row that is still free after this long is taken by anyone, whatever the shares.
-const GRACE: Duration = Duration::from_millis(500);
-/// In a relay that is left to one run: a take may last this long, where many are made.
-const TAKE: Duration = Duration::from_millis(50);
-/// Rows that become due this soon after each other are looked at together.
-const TOGETHER: Duration = Duration::from_millis(50);
-/// An owner this close to its end does not count in `k`.
-const ENDING: Duration = Duration::from_secs(15);
-/// Rows that were claimed are looked at this often; after a claim, so are all.
-const AFTER_CLAIM: Duration = Duration::from_millis(200);
-/// Runs that start together have all seen each other after this long.
-const SAME_OWNERS: Duration = Duration::from_secs(1);
-/// A shard that is tried again within this time is waited for.
-const SOON: Duration = Duration::from_secs(2);
-/// What must be left of a run behind what it waits for.
-const USE: Duration = Duration::from_secs(10);
 
 /// A shard that may be taken: its parents are done, it is not.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Candidate<'a> {
     pub(crate) shard: &'a Arc<str>,
-    pub(crate) view: &'a View,
+    pub(crate) state: &'a ShardState,
 }
 
 /// Everything that a plan depends on.
@@ -104,14 +77,14 @@ impl Situation<'_> {
 
     /// Whether enough is left of the run behind this time to work on what it waits for until then.
     fn leaves_enough(&self, at: Timestamp) -> bool {
-        let enough = self.total.map_or(USE, |total| USE.min(total / 4));
+        let enough = self.total.map_or(USEFUL_TIME, |total| USEFUL_TIME.min(total / 4));
         self.stop_at.is_none_or(|stop| at + enough < stop)
     }
 }
 
 /// What to look at next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum LookScope {
+pub(crate) enum ScanScope {
     /// All rows.
     All,
     /// These rows.
@@ -122,7 +95,7 @@ pub(crate) enum LookScope {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Look again at this time.
-    Look(Timestamp, LookScope),
+    Scan(Timestamp, ScanScope),
     /// Plan again when something under way has come back.
     Wait,
     /// There is nothing to take, nor to wait for.
@@ -136,6 +109,8 @@ pub(crate) struct Plan {
     /// Shards to ask for, and who holds them.
     pub(crate) claim: Vec<(Arc<str>, OwnerId)>,
     pub(crate) next: Step,
+    /// The number of shards that it considered.
+    pub(crate) shards: usize,
     /// The other owners that it counts, and how many shards each holds.
     pub(crate) others: Vec<(OwnerId, usize)>,
     /// Whether one of them may take more.
@@ -159,12 +134,20 @@ pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
     } else if idle && !situation.goes_on() {
         Step::Leave
     } else if !claim.is_empty() {
-        Step::Look(situation.now + AFTER_CLAIM, LookScope::All)
+        Step::Scan(situation.now + CLAIM_POLL, ScanScope::All)
     } else {
         next_look(situation, &tally, &take)
     };
     let others = tally.others(situation.now).map(|(owner, has)| (owner.clone(), has)).collect();
-    Plan { take, claim, next, others, is_others: tally.is_others(situation), idle }
+    Plan {
+        take,
+        claim,
+        next,
+        shards: situation.candidates.len(),
+        others,
+        is_others: tally.is_others(situation),
+        idle,
+    }
 }
 
 /// How many claims an owner grants, straight from a look at all rows: not so many that they left it below the
@@ -185,53 +168,57 @@ fn next_look(situation: &Situation<'_>, tally: &Tally<'_>, taking: &[Arc<str>]) 
     let now = situation.now;
     let taking: BTreeSet<_> = taking.iter().collect();
     let others = situation.candidates.iter().filter(|candidate| {
-        candidate.view.ours == Involvement::No && !taking.contains(candidate.shard)
+        candidate.state.ownership == Ownership::None && !taking.contains(candidate.shard)
     });
     let due: BTreeMap<&Arc<str>, Timestamp> = others
-        .filter_map(|candidate| Some((candidate.shard, due(situation, candidate.view)?)))
+        .filter_map(|candidate| Some((candidate.shard, due(situation, candidate.state)?)))
         .collect();
-    let moving = now < situation.started.max(situation.moved) + LOOK_FAST_FOR;
-    let interval = if moving && !due.is_empty() { LOOK_FAST } else { LOOK_SLOW };
+    let moving = now < situation.started.max(situation.moved) + FAST_SCAN_PERIOD;
+    let interval = if moving && !due.is_empty() { FAST_SCAN } else { SLOW_SCAN };
     let mut all = (situation.looked + interval).max(now);
     if situation.moved >= situation.looked && tally.has_claims_out(situation) {
         // A claim was made since: it waits for the look behind it, whatever comes back meanwhile.
-        all = all.min((situation.moved + AFTER_CLAIM).max(now));
+        all = all.min((situation.moved + CLAIM_POLL).max(now));
     }
-    if tally.is_short(situation) && now > situation.looked + LOOK_FAST {
+    if tally.is_short(situation) && now > situation.looked + FAST_SCAN {
         // Claims are made straight from a look at all rows.
-        all = all.min(now + FREE_AGAIN);
+        all = all.min(now + FREE_POLL);
     }
     match due.values().min() {
         Some(first) if *first < all => {
-            let together = *first + TOGETHER;
+            let together = *first + SCAN_COALESCING;
             let rows = due.iter().filter(|(_, at)| **at <= together);
-            Step::Look(*first, LookScope::Rows(rows.map(|(shard, _)| (*shard).clone()).collect()))
+            Step::Scan(*first, ScanScope::Rows(rows.map(|(shard, _)| (*shard).clone()).collect()))
         }
-        _ => Step::Look(all, LookScope::All),
+        _ => Step::Scan(all, ScanScope::All),
     }
 }
 
 /// When a row that is not ours is due for a look of its own; `None`: it is left alone.
-fn due(situation: &Situation<'_>, view: &View) -> Option<Timestamp> {
-    if view.barred {
-        return None;
-    }
+fn due(situation: &Situation<'_>, state: &ShardState) -> Option<Timestamp> {
     let now = situation.now;
-    let Some((seen_at, row)) = view.last_look() else {
-        return Some(view.look_at().unwrap_or(now).max(now));
+    let earliest = match state.eligibility(now) {
+        Eligibility::Ready | Eligibility::HandedOver { .. } => now,
+        Eligibility::Backoff { until: at, .. } | Eligibility::Unreadable { retry_at: at } => {
+            at.max(now)
+        }
+        Eligibility::InvalidRow(_) | Eligibility::RowDeleted { .. } | Eligibility::DoneForRun => {
+            return None;
+        }
     };
+    let Some((seen_at, row)) = state.last_read() else { return Some(earliest) };
     let live = row.as_ref().filter(|row| row.is_live(*seen_at) && !row.is_owned_by(situation.me));
     let Some(row) = live else {
         // Plans that are made meanwhile do not put it off: what was free is taken as left over after a while.
-        return Some(view.again_at(now).unwrap_or(now).max(*seen_at + FREE_AGAIN));
+        return Some(earliest.max(*seen_at + FREE_POLL));
     };
     let mine = row.live_claim(now).filter(|claim| claim.by == *situation.me);
-    let claimed = mine.map(|_| now + AFTER_CLAIM);
+    let claimed = mine.map(|_| now + CLAIM_POLL);
     let expiry = row.expiry.map(|expiry| (expiry + AFTER_EXPIRY).max(now + AFTER_EXPIRY));
     let release = row
         .announcement()
         .and_then(|plan| plan.at)
-        .map(|at| (at - BEFORE_RELEASE).max(now + AROUND_RELEASE));
+        .map(|at| (at - RELEASE_POLL).max(now + RELEASE_POLL));
     [claimed, expiry, release].into_iter().flatten().min()
 }
 

@@ -22,16 +22,14 @@ use super::item::{Disposition, Item, Items};
 use super::lanes::{Ahead, Entry, Lane, Records};
 use crate::counters::Counters;
 use crate::engine::budget::memory::{BatchMemory, PartMemory};
-use crate::engine::context::{Context, RunSettings};
+use crate::engine::context::Context;
 use crate::engine::renewal::watermark::Mark;
+use crate::engine::timing::BATCH_LINGER;
 use crate::esm;
 use crate::filter::Filter;
 use crate::handler::ErasedHandler;
 use crate::record::Record;
 use crate::time::at;
-
-/// How long a batch without a window waits for what is on its way, and any that is due takes in what is there.
-const MOMENT: Duration = Duration::from_secs(1);
 
 /// How many records of other lanes are looked at before others may have the thread.
 const LOOKS: usize = 1_000;
@@ -51,8 +49,6 @@ pub(crate) struct Batcher {
     size: usize,
     window: Duration,
     flush_at: Option<Instant>,
-    /// The longest call of this run and lane that worked, of late.
-    longest: Option<Duration>,
     filter: Option<Arc<Filter>>,
     handler: Arc<dyn ErasedHandler>,
     counters: Arc<Counters>,
@@ -133,60 +129,20 @@ impl Batcher {
             size: context.read.batch_size,
             window: context.read.batching_window,
             flush_at: None,
-            longest: None,
             filter: context.read.filter.clone(),
             handler: context.handler.clone(),
             counters: context.counters.clone(),
         }
     }
 
-    /// Decides by when a batch must go in this run.
-    pub(crate) fn plan(&mut self, run: &RunSettings) {
-        self.flush_at = run.flush_at(self.call());
+    /// Sets the time after which no batch waits for more records.
+    pub(crate) fn flush_at(&mut self, at: Option<Instant>) {
+        self.flush_at = at;
     }
 
-    /// How much time a call is given, where something is known of that.
-    fn call(&self) -> Option<Duration> {
-        self.handler.time().or_else(|| self.longest.map(|longest| 2 * longest))
-    }
-
-    /// Whether there is time for a call where so much is left until it is cancelled.
-    pub(crate) fn has_time(&self, left: Option<Duration>, run: &RunSettings) -> bool {
-        let call = self.call().or(run.total.map(|total| total / 2));
-        left.is_none_or(|left| call.is_some_and(|call| call <= left))
-    }
-
-    /// What waits to fill, if there is time for a call of it where so much is left until it is cancelled.
-    pub(crate) fn take_pending(
-        &mut self,
-        left: Option<Duration>,
-        run: &RunSettings,
-    ) -> Option<Items> {
-        let fits = self.has_time(left, run);
-        (fits && self.batch.len() > 0).then(|| self.go())
-    }
-
-    /// The longest call of this run and lane that worked of late, if one has.
-    pub(crate) fn longest(&self) -> Option<Duration> {
-        self.longest
-    }
-
-    /// A call of the handler worked, and took so long. Each lane learns by itself: its first call, which may
-    /// be of what was cut off in the run before, always has the time that an unknown one is given. One that took
-    /// long is forgotten over some dozens of others: it was no more than a hiccup.
-    pub(crate) fn took(&mut self, call: Duration, run: &RunSettings) {
-        let before = self.longest.map(|longest| longest * 7 / 8);
-        self.longest = before.max(Some(call));
-        self.plan(run);
-    }
-
-    /// Whether a call may begin with so much left of the run, where batches have a window: none is begun to
-    /// be cut off. A handler that knows its time decides by itself.
-    pub(crate) fn fits(&self, left: Option<Duration>) -> bool {
-        let fits = |(left, longest)| left >= longest;
-        self.window.is_zero()
-            || self.handler.time().is_some()
-            || left.zip(self.longest).is_none_or(fits)
+    /// Takes the batch that is waiting for more records, if there is one.
+    pub(crate) fn take_pending(&mut self) -> Option<Items> {
+        (self.batch.len() > 0).then(|| self.go())
     }
 
     /// How many lanes the shard has.
@@ -272,7 +228,7 @@ impl Batcher {
     /// When a batch goes that waits, full or not.
     fn due(&self, Since { read, begun }: Since) -> Option<Instant> {
         let window = match self.window.is_zero() {
-            true => begun.checked_add(MOMENT),
+            true => begun.checked_add(BATCH_LINGER),
             false => read.checked_add(self.window),
         };
         window.into_iter().chain(self.flush_at).min()
@@ -281,7 +237,7 @@ impl Batcher {
     /// Whether the batch is due, and had its time to take in what was there already.
     fn is_overdue(&self) -> bool {
         let is_due = |since| self.due(since).is_some_and(|due| due <= Instant::now());
-        self.since.is_some_and(|since| since.begun.elapsed() >= MOMENT && is_due(since))
+        self.since.is_some_and(|since| since.begun.elapsed() >= BATCH_LINGER && is_due(since))
     }
 
     /// Moves what waits into the batch, as much as it takes; what nothing is to be done with is given
@@ -295,7 +251,7 @@ impl Batcher {
             let Some(item) = self.take_one(&mut looks) else { break };
             match item.what {
                 Disposition::Pass => passed.push(item),
-                Disposition::Handle if self.leaves_out(&item.record) => passed.push(item),
+                Disposition::Handle if self.filter_out(&item.record) => passed.push(item),
                 Disposition::Handle | Disposition::Broken(_) => {
                     // What has no place in this batch is the next one.
                     if let Some(item) = self.put(item) {
@@ -311,7 +267,7 @@ impl Batcher {
     }
 
     /// What the filter leaves out counts as done (§filtered-is-done).
-    fn leaves_out(&self, record: &Record) -> bool {
+    fn filter_out(&self, record: &Record) -> bool {
         let left_out = self.filter.as_ref().is_some_and(|filter| !filter.keeps(record));
         if left_out {
             self.counters.filtered.add(1);

@@ -125,7 +125,12 @@ pub(crate) async fn warn_while_pending<T>(
 ) -> T {
     let remind = |lasted: Duration| {
         let (which, for_secs) = (place(records), lasted.as_secs());
-        tracing::warn!(which, for_secs, "{whose} is still at work, and its shard waits");
+        tracing::warn!(
+            event = "call_pending",
+            which,
+            for_secs,
+            "{whose} has not returned yet, and its shard is waiting"
+        );
     };
     with_reminders(work, repeat(long), remind).await
 }

@@ -1,9 +1,310 @@
-//! A shard's records, from the stream to the lanes.
-//!
-//! start, opened: where reading begins, in a stream that is known (pure); reader: fetches pages, one ahead of the
-//! handler; until: where a read with an end ends.
+//! The reader of one shard: fetches pages one ahead of the handler, and passes their records to the lanes.
 
-pub(crate) mod opened;
-pub(crate) mod reader;
-pub(crate) mod start;
+mod entries;
+mod failures;
+pub(super) mod start;
 mod until;
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use self::entries::{Sieve, Sifted};
+use self::failures::ReadFailures;
+use self::start::StartPosition;
+use self::until::Until;
+use super::budget::{PageCost, PageSize, Reservation, Share};
+use super::capacity::{PageLoad, Permit};
+use super::gap;
+use super::processor::lanes::{Entry, Lanes};
+use super::renewal::watermark::Reached;
+use super::timing::{LASTING_FAILURE, READ_INTERVAL};
+use super::worker::HeldShard;
+use crate::error::problem::Problem;
+use crate::record::{Record, SequenceNumber};
+use crate::stream::bound::{PageBound, PageBytes};
+use crate::stream::{Consumer, Onward, Opening, Pages, Retrieved, SourceError, StreamFacts};
+use crate::time::Timestamp;
+
+/// Why a reader ended.
+#[derive(Debug)]
+pub(crate) enum ReadEnd {
+    /// The run is over, or the lease is lost.
+    Stopped,
+    /// It has read everything that existed when it began, and the run was asked to stop there.
+    CaughtUp,
+    /// The shard is closed, and its last page was read.
+    Closed,
+    /// A bounded read is complete. If the shard closed before that was certain, it `goes_on` in the children.
+    Until { goes_on: bool },
+    /// The shard cannot be read.
+    Failed(SourceError),
+}
+
+/// A reader's result.
+#[derive(Debug)]
+pub(crate) struct Read {
+    pub(crate) end: ReadEnd,
+    pub(crate) behind_ms: Option<u64>,
+    /// A lasting failure or stall that was still being retried.
+    pub(crate) unread: Option<Problem>,
+}
+
+/// The reader of one shard.
+pub(super) struct Reader {
+    shard: Arc<HeldShard>,
+    lanes: Lanes,
+    sieve: Sieve,
+    /// When reading began, by the service's clock.
+    began: Timestamp,
+    /// The shard's part of the memory budget.
+    share: Share,
+    /// The record limit of the latest request.
+    limit: u32,
+    /// The lag that the latest page reported, and whether the shard had more.
+    behind_ms: Option<u64>,
+    has_more: bool,
+    /// When the latest page arrived, or reading began; and its size.
+    last_page: (Instant, usize),
+    failures: ReadFailures,
+}
+
+impl Reader {
+    /// Reads from `start` until `stop` is cancelled, the lease is lost or the shard ends.
+    pub(super) async fn read(
+        shard: Arc<HeldShard>,
+        consumer: &dyn Consumer,
+        start: StartPosition,
+        lanes: Lanes,
+        stop: CancellationToken,
+    ) -> Read {
+        let (context, stream) = (&shard.context, &shard.stream);
+        let from = Opening {
+            bookmark: start.iterator,
+            start: start.start,
+            after: start.after,
+            past_retention: start.past_retention,
+            is_closed: shard.is_closed,
+            partial: start.progress.partial.as_ref().map(|partial| partial.sequence.clone()),
+            facts: stream.clone(),
+        };
+        let sieve = Sieve {
+            not_before: start.not_before,
+            until: context.read.until.map(Until::new),
+            opens_aggregates: context.deaggregate,
+            partial: start.progress.partial,
+            hash_range: shard.hash_range,
+            next: 0,
+        };
+        let mut reader = Self {
+            shard: shard.clone(),
+            lanes,
+            sieve,
+            began: stream.now(None),
+            share: context.budget.share(context.stream.name(), stream.largest_record()),
+            limit: 0,
+            behind_ms: None,
+            has_more: false,
+            last_page: (Instant::now(), 0),
+            failures: ReadFailures::new(shard.clone()),
+        };
+        let mut pages = consumer.open(&shard.id, from);
+        let end = tokio::select! {
+            biased;
+            () = shard.lease.cancelled() => ReadEnd::Stopped,
+            () = stop.cancelled() => ReadEnd::Stopped,
+            end = reader.read_pages(&mut *pages) => end,
+        };
+        if let (ReadEnd::Failed(error), true) = (&end, reader.sieve.next > 0) {
+            // The worker reports it only once the earlier records are handled, which may take the whole run.
+            tracing::warn!(event = "read_stopped", %error, "stopped reading shard after an error");
+        }
+        let failing = reader.failures.lasting(pages.unanswered());
+        let behind_ms = reader.behind_ms.filter(|_| failing.is_none());
+        let stalled = pages.is_stalled().then(|| reader.failures.stall(reader.behind_ms));
+        Read { end, behind_ms, unread: stalled.or(failing) }
+    }
+
+    /// Cancel-safe: records that were fetched but not passed on are fetched again by the next owner.
+    async fn read_pages(&mut self, pages: &mut dyn Pages) -> ReadEnd {
+        loop {
+            let passed = match self.next_page(pages).await {
+                Ok((page, reservation)) => self.pass_on(page, reservation, pages),
+                Err(error) => {
+                    self.lanes.coming(false);
+                    if error.is_cut_short() {
+                        self.share.cut_short(self.limit);
+                    }
+                    self.failures.record(error).map(|()| None)
+                }
+            };
+            match passed {
+                Ok(None) => {}
+                Ok(Some(end)) => return end,
+                Err(error) => return ReadEnd::Failed(error),
+            }
+        }
+    }
+
+    /// Waits for a page, and for the memory that it takes.
+    async fn next_page(
+        &mut self,
+        pages: &mut dyn Pages,
+    ) -> Result<(Retrieved, Reservation), SourceError> {
+        self.failures.start_call();
+        // The end of a shard may be reported without a page, and so without room.
+        let (mut allowance, mut permit) = (None, None);
+        let room = async {
+            let (reservation, admitted) = self.wait_for_room().await;
+            let cost = self.page_cost();
+            let (limit, page) = self.share.page(reservation, &cost);
+            self.lanes.coming(self.has_more);
+            self.failures.start_call();
+            (self.limit, permit) = (limit.min(self.lanes.most()), admitted);
+            PageBound { limit: self.limit, memory: allowance.insert(Arc::new(page)).clone() }
+        };
+        let page = pages.next(pin!(room)).await?;
+        let reservation = allowance.and_then(|allowance| allowance.take());
+        let mut reservation = reservation.unwrap_or_else(|| self.share.nothing());
+        reservation.attach(self.shard.context.capacity.page_arrived(permit, self.load(&page)));
+        self.last_page = (Instant::now(), page.size.total);
+        Ok((page, reservation))
+    }
+
+    /// Waits until a lane needs a page, for memory for it, and for this shard's turn at the CPU.
+    async fn wait_for_room(&mut self) -> (Reservation, Option<Permit>) {
+        // An earlier failure is not retried meanwhile, so this time does not count towards its duration.
+        let (streak, began) = (self.failures.tracker.clear(), Instant::now());
+        self.lanes.wanted().await;
+        let mut reservation = self.wait_for_memory().await;
+        let expected = (self.failures.has_read && !self.has_more).then_some(self.last_page.1);
+        let capacity = self.shard.context.capacity.clone();
+        let mut turn = pin!(capacity.admit_page(expected));
+        let permit = match turn.as_mut().now_or_never() {
+            Some(permit) => permit,
+            None => {
+                // The shards ahead may need this memory, or the permit of a batch that waits for this page.
+                drop(reservation);
+                self.lanes.coming(false);
+                let permit = turn.await;
+                reservation = self.wait_for_memory().await;
+                permit
+            }
+        };
+        self.failures.tracker.resume(streak, began.elapsed());
+        (reservation, permit)
+    }
+
+    /// Waits for memory for one record. The wait counts as a failure while other shards hold all of it.
+    async fn wait_for_memory(&mut self) -> Reservation {
+        let cost = self.page_cost();
+        let mut room = pin!(self.share.room(&cost, || self.lanes.no_room()));
+        loop {
+            tokio::select! {
+                biased;
+                reservation = &mut room => {
+                    self.failures.tracker.clear();
+                    return reservation;
+                }
+                () = sleep(LASTING_FAILURE) => self.failures.record_memory_wait(self.share.holds_nothing()),
+            }
+        }
+    }
+
+    fn page_cost(&self) -> PageCost {
+        let context = &self.shard.context;
+        let (handler, batch_size) = (context.handler.clone(), context.read.batch_size);
+        PageCost { handler, lanes: self.lanes.used(), batch_size }
+    }
+
+    /// What a page shows of the shard's traffic.
+    fn load(&self, page: &Retrieved) -> PageLoad {
+        let interval = self.last_page.0.elapsed();
+        let arrival = |record: Option<&Record>| record?.arrived_at;
+        let ends = arrival(page.records.first()).zip(arrival(page.records.last()));
+        // A page that reaches the tip has all that was written since the previous one.
+        let span = ends.filter(|_| page.more.is_some()).map(|(first, last)| last.since(first));
+        let (bytes, poll) = (page.size.total, self.shard.context.read.pages.poll);
+        PageLoad { bytes, written_in: span.unwrap_or(interval), interval, poll }
+    }
+
+    /// Sends a page's records to the lanes. Returns why reading ends, if it does.
+    fn pass_on(
+        &mut self,
+        page: Retrieved,
+        mut reservation: Reservation,
+        pages: &dyn Pages,
+    ) -> Result<Option<ReadEnd>, SourceError> {
+        self.observe(&page);
+        let Retrieved { records, size, after, gap, behind_ms, read_to, at, onward, more, .. } =
+            page;
+        if let Some(gap) = gap {
+            let HeldShard { context, id, stream, lease, .. } = &*self.shard;
+            gap::report_in_shard(context, id, &gap, stream.opened_at)?;
+            lease.watermark().skip_gap(self.sieve.next);
+        }
+        let entries = self.entries(records, after);
+        if let (Some(until), Some(read_to)) = (&mut self.sieve.until, read_to) {
+            until.advance_to(read_to);
+        }
+        let is_over = self.sieve.until.is_some_and(|until| until.is_over());
+        let more = more.filter(|_| !is_over);
+        self.has_more = more.is_some();
+        let total = entries.iter().map(Entry::size).sum();
+        let left = reservation.settle(self.page_cost().of(PageBytes { total, ..size }));
+        let room = if self.has_more { left } else { usize::MAX };
+        let is_on_its_way = more.is_some_and(|at| at <= Instant::now() + READ_INTERVAL);
+        self.lanes.send(entries, behind_ms, is_on_its_way, room, reservation);
+        let has_excluded = self.sieve.leaves_out();
+        match onward {
+            _ if is_over => return Ok(Some(ReadEnd::Until { goes_on: false })),
+            // A later run still has to read the excluded records.
+            Onward::Ended if has_excluded => return Ok(Some(ReadEnd::Until { goes_on: true })),
+            Onward::Ended => return Ok(Some(ReadEnd::Closed)),
+            Onward::Unclear => return Ok(None),
+            Onward::Open | Onward::Closed => {}
+        }
+        // A later run can use the bookmark only if all earlier records were passed on.
+        if !has_excluded {
+            let (index, bookmark) = (self.sieve.next, pages.bookmark());
+            let read_to = read_to.map(|read_to| read_to.time);
+            self.shard.lease.watermark().note_position(Reached { index, bookmark, at, read_to });
+        }
+        // A closed shard is read to its end.
+        let has_caught_up =
+            onward == Onward::Open && read_to.is_some_and(|to| to.covers(self.began));
+        Ok((has_caught_up && self.shard.context.run.stop_when_caught_up)
+            .then_some(ReadEnd::CaughtUp))
+    }
+
+    /// Updates the size estimate and the failure tracker from a page.
+    fn observe(&mut self, page: &Retrieved) {
+        let (records, behind_ms) = (page.records.len(), page.behind_ms);
+        let (bytes, overflow) = (page.size.total, page.overflow.map(|rest| rest.first_record));
+        tracing::debug!(records, bytes, overflow, behind_ms, "read a page");
+        // An empty malformed reply says nothing about the next page's size.
+        if records > 0 || page.onward != Onward::Unclear {
+            (self.failures.has_read, self.behind_ms) = (true, behind_ms);
+            self.share.saw(PageSize { records, bytes, overflow, limit: self.limit, behind_ms });
+        }
+        self.failures.observe(page);
+    }
+
+    /// Turns the records after `after` into entries for the lanes.
+    fn entries(&mut self, records: Vec<Record>, after: Option<SequenceNumber>) -> Vec<Entry> {
+        let index = self.sieve.next;
+        let Sifted { entries, begins_at, left_out, outside } =
+            self.sieve.sift(records, after.as_ref());
+        if let Some(at) = begins_at {
+            self.shard.lease.watermark().note_page_start(index, at);
+        }
+        if let Some(index) = left_out {
+            self.shard.lease.watermark().stop_before(index);
+        }
+        self.shard.context.counters.outside_hash_range.add(outside);
+        entries
+    }
+}

@@ -5,19 +5,20 @@
 //! arrived at the end or later does not end the read; it is left out, and what lies behind it and
 //! arrived before the end is delivered. The read is over
 //!
-//! - with a record that arrived more than a minute ([`STEP_BACK`]) past the end: for something older to
+//! - with a record that arrived more than a minute ([`ARRIVAL_SKEW`]) past the end: for something older to
 //!   lie behind it, clocks of one service would have to differ by more than that, while whole signatures
 //!   are refused for five minutes;
-//! - or where pages without records say that the shard is read so far ([`Tip`](crate::stream::tip::Tip));
+//! - or where pages without records say that the shard is read so far ([`tip`](crate::stream::tip));
 //! - or, where no record has shown a time past the end yet, where they say that there is nothing more, a
-//!   second past the end by the service's clock ([`MOMENT`]): nothing that came before it is left.
+//!   second past the end by the service's clock ([`CLOCK_RESOLUTION`]): nothing that came before it is left.
 //!
 //! The checkpoint stays in front of the first record that is left out, whatever is delivered behind it:
 //! a later run with a later end, or with none, finds it there. What was delivered behind it comes again
 //! then.
 
+use crate::engine::timing::{ARRIVAL_SKEW, CLOCK_RESOLUTION};
 use crate::record::Record;
-use crate::stream::tip::{MOMENT, ReadTo, STEP_BACK};
+use crate::stream::tip::ReadTo;
 use crate::time::Timestamp;
 
 /// The end of a read.
@@ -51,14 +52,14 @@ impl Until {
         let first = records.iter().position(|record| is_late(record, self.end))?;
         let mut behind = records.split_off(first);
         self.has_left_out = true;
-        self.is_over |= behind.iter().any(|record| is_late(record, self.end + STEP_BACK));
+        self.is_over |= behind.iter().any(|record| is_late(record, self.end + ARRIVAL_SKEW));
         behind.retain(|record| !is_late(record, self.end));
         Some(behind)
     }
 
     /// The shard is read up to a time, by the service's clock.
-    pub(crate) fn is_read_to(&mut self, read: ReadTo) {
-        let after = if read.is_all && !self.has_left_out { MOMENT } else { STEP_BACK };
+    pub(crate) fn advance_to(&mut self, read: ReadTo) {
+        let after = if read.is_all && !self.has_left_out { CLOCK_RESOLUTION } else { ARRIVAL_SKEW };
         self.is_over |= read.time >= self.end + after;
     }
 }
@@ -103,7 +104,7 @@ mod tests {
     fn where_nothing_comes_the_services_clock_ends_the_read() {
         let over = |has_left_out, is_all, secs| {
             let mut until = Until { has_left_out, ..Until::new(END) };
-            until.is_read_to(ReadTo { time: Timestamp::from_secs(secs), is_all });
+            until.advance_to(ReadTo { time: Timestamp::from_secs(secs), is_all });
             until.is_over()
         };
         assert!(!over(false, true, 1_000) && over(false, true, 1_001));

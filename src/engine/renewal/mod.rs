@@ -1,8 +1,355 @@
-//! A shard's lease while it is held: how far all is done, and that it stays ours.
+//! The renewal task of one lease: the only writer to the shard's row while the lease is held.
 //!
-//! watermark: up to where a shard is done (pure); keeper: renews, fences and releases; held: what reader,
-//! handler and keeper know of each other.
+//! It runs as its own task, so that no handler can starve a renewal. It sends one write at a time. A write that it
+//! abandons may still land, which the counter in every condition makes harmless.
 
-pub(crate) mod keeper;
-pub(crate) mod tenure;
-pub(crate) mod watermark;
+pub(super) mod held;
+pub(super) mod watermark;
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::timing::{CLAIM_POLL, FENCE_CHECK, RENEWAL_TICK, WRITE_BACKOFF, WRITE_TIMEOUT};
+use super::worker::{Control, HeldShard};
+use crate::backoff::Backoff;
+use crate::error::problem::{Cause, Problem};
+use crate::lease::{CLAIM_DURATION, Checkpoint, Claim, Edit, FENCE_AFTER, Hold, Lease};
+use crate::lease::{RENEWAL_INTERVAL, Row, Standing, StoreError, StoreErrorKind};
+use crate::time::Moment;
+
+/// How a lease ended.
+#[derive(Debug)]
+pub(crate) struct LeaseEnd {
+    pub(crate) fate: Fate,
+    /// The last checkpoint seen in the row.
+    pub(crate) checkpoint: Option<String>,
+    /// The row, if the last write returned it.
+    pub(crate) row: Option<Row>,
+    pub(crate) error: Option<Problem>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Released,
+    /// Another owner has it, or it was not renewed before the fence.
+    Lost,
+    /// The row was edited manually. Nothing more was stored, and the shard must be reacquired.
+    Edited,
+    /// The row was deleted.
+    Deleted,
+    /// It is left to expire.
+    Abandoned,
+}
+
+/// The worker's word that all work on the shard has ended, so that it can be released. If the sender is dropped
+/// instead, something may still be running, and the lease is left to expire.
+pub(super) type ReleaseOrder = oneshot::Receiver<()>;
+
+/// A claim that a renewal's reply has shown.
+#[derive(Debug)]
+pub(crate) struct ClaimSeen {
+    pub(crate) shard: Arc<str>,
+    pub(crate) claim: Claim,
+}
+
+/// The renewal task of one lease.
+pub(super) struct Renewer {
+    pub(super) shard: Arc<HeldShard>,
+    pub(super) lease: Lease,
+    pub(super) control: Control,
+    /// To the coordinator, which answers claims.
+    pub(super) claims: mpsc::UnboundedSender<ClaimSeen>,
+    /// The claim in the latest reply.
+    pub(super) claim: Option<Claim>,
+}
+
+/// However the task ends, even by a panic, the work on its shard ends too: nothing else would stop it at the fence.
+impl Drop for Renewer {
+    fn drop(&mut self) {
+        self.shard.lease.lose();
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WriteKind {
+    Renew,
+    Release,
+    /// A release that stores nothing, after a manual edit.
+    Vacate,
+}
+
+/// The result of a write and its retries. The errors are those of the last attempt.
+enum WriteResult<T> {
+    Applied(Row),
+    /// The condition failed on this row. `was_unanswered`: an earlier attempt may have been applied.
+    Rejected {
+        row: Option<Row>,
+        was_unanswered: bool,
+    },
+    Fenced(Option<StoreError>),
+    Interrupted(T, StoreError),
+    Failed(StoreError),
+}
+
+impl Renewer {
+    /// Renews the lease until it is lost, or `order` ends it.
+    pub(super) async fn run(mut self, mut order: ReleaseOrder) -> LeaseEnd {
+        let shard = self.shard.clone();
+        let order = loop {
+            let ticks = shard.context.capacity.ticks();
+            let due = ticks.before(shard.lease.renewed_at() + RENEWAL_INTERVAL, RENEWAL_TICK);
+            let check = ticks.before(Instant::now() + FENCE_CHECK, FENCE_CHECK);
+            tokio::select! {
+                biased;
+                order = &mut order => break order,
+                () = self.control.denied() => self.lease.answer(Edit::Remove),
+                () = shard.lease.flush_requested() => self.extend_claim(),
+                () = sleep_until(check.min(due)) => {
+                    if check < due && !shard.lease.until_fence().is_zero() {
+                        continue;
+                    }
+                    self.extend_claim();
+                }
+            }
+            match self.write(WriteKind::Renew, &mut order).await {
+                WriteResult::Applied(row) => self.report_claim(&row),
+                WriteResult::Interrupted(order, _) => break order,
+                WriteResult::Rejected { row: Some(row), .. }
+                    if row.is_owned_by(self.lease.owner()) =>
+                {
+                    shard.lease.lose();
+                    // Unless this run will reacquire the shard, others should not have to wait for the expiry.
+                    let is_leaving = row.is_finished() || self.control.is_releasing();
+                    let vacates = is_leaving && order.await.is_ok();
+                    let row = if vacates { self.vacate(row).await } else { row };
+                    return self.edited(row);
+                }
+                WriteResult::Rejected { row, .. } => return self.lost(row),
+                WriteResult::Fenced(error) => return self.fenced(error),
+                WriteResult::Failed(error) => {
+                    return self.end(Fate::Abandoned, None, Some(error.into()));
+                }
+            }
+        };
+        match order {
+            Ok(()) => self.release().await,
+            Err(_) => self.end(Fate::Abandoned, None, None),
+        }
+    }
+
+    /// Stores the final checkpoint and releases the lease, in one write.
+    async fn release(&mut self) -> LeaseEnd {
+        let end = self.shard.context.phases.end.clone();
+        match self.write(WriteKind::Release, end.cancelled()).await {
+            WriteResult::Applied(row) => self.end(Fate::Released, Some(row), None),
+            WriteResult::Rejected { row: Some(row), .. } if row.is_owned_by(self.lease.owner()) => {
+                let row = self.vacate(row).await;
+                self.edited(row)
+            }
+            // The reply was lost, and a successor has acquired the shard already.
+            WriteResult::Rejected { row, was_unanswered: true }
+                if row.as_ref().is_none_or(|row| self.lease.may_have_released(row)) =>
+            {
+                self.end(Fate::Released, row, None)
+            }
+            WriteResult::Rejected { row, .. } => self.lost(row),
+            WriteResult::Fenced(error) => self.fenced(error),
+            WriteResult::Failed(error) => self.end(Fate::Abandoned, None, Some(error.into())),
+            WriteResult::Interrupted((), error) => {
+                let key = self.lease.key();
+                let text =
+                    format!("the lease {key} could not be released, and will expire: {error}");
+                self.end(Fate::Abandoned, None, Some(Problem::new(Cause::Store(error), text)))
+            }
+        }
+    }
+
+    /// Removes this owner from a manually edited row, and returns the latest row. On failure the lease expires.
+    async fn vacate(&mut self, mut row: Row) -> Row {
+        let end = self.shard.context.phases.end.clone();
+        while row.is_owned_by(self.lease.owner()) {
+            self.lease.yields_to(&row);
+            match self.write(WriteKind::Vacate, end.cancelled()).await {
+                WriteResult::Applied(found) | WriteResult::Rejected { row: Some(found), .. } => {
+                    row = found
+                }
+                _ => break,
+            }
+        }
+        row
+    }
+
+    /// Sends a write, and retries it with the same values until it is answered, the fence is reached or `interrupt`
+    /// completes.
+    async fn write<T>(
+        &mut self,
+        kind: WriteKind,
+        interrupt: impl Future<Output = T>,
+    ) -> WriteResult<T> {
+        let (shard, mut interrupt) = (self.shard.clone(), pin!(interrupt));
+        let (context, held) = (&shard.context, &shard.lease);
+        let _permit = tokio::select! {
+            biased;
+            permit = context.capacity.admit_lease_write() => permit,
+            () = sleep(held.until_fence()) => return WriteResult::Fenced(Some(self.queued())),
+            value = &mut interrupt => return WriteResult::Interrupted(value, self.queued()),
+        };
+        // An attempt whose reply is lost may have been applied, so the lease counts from the first.
+        let sent = Moment::now(&*context.clock);
+        let (standing, flushes) =
+            if kind == WriteKind::Vacate { Default::default() } else { held.snapshot() };
+        let (mut backoff, mut last_error) = (Backoff::between(WRITE_BACKOFF), None);
+        let mut was_unanswered = false;
+        while !held.until_fence().is_zero() && (kind == WriteKind::Vacate || !held.is_lost()) {
+            let write = match kind {
+                WriteKind::Renew => context.store.renew(&mut self.lease, &standing),
+                WriteKind::Release | WriteKind::Vacate => {
+                    context.store.release(&mut self.lease, &standing)
+                }
+            };
+            let answer = tokio::select! {
+                biased;
+                answer = timeout(held.until_fence().min(WRITE_TIMEOUT), write) => Ok(answer),
+                value = &mut interrupt => Err(value),
+            };
+            let error = match answer {
+                Ok(Ok(Ok(Hold::Kept(row)))) => {
+                    if kind == WriteKind::Renew {
+                        self.confirm_renewal(sent, (&standing, flushes), &row);
+                    }
+                    context.counters.lags.saw(&shard.id, Some(&row), context.store.now());
+                    return WriteResult::Applied(*row);
+                }
+                Ok(Ok(Ok(Hold::Lost(row)))) => {
+                    return WriteResult::Rejected { row: row.map(|row| *row), was_unanswered };
+                }
+                Ok(Ok(Err(error))) if !may_retry(kind, &error) => {
+                    return WriteResult::Failed(error);
+                }
+                Ok(Ok(Err(error))) => error,
+                Ok(Err(_)) => self.unanswered(),
+                Err(value) => return WriteResult::Interrupted(value, self.unanswered()),
+            };
+            was_unanswered |= error.kind() != StoreErrorKind::Throttled;
+            tokio::select! {
+                biased;
+                value = &mut interrupt => return WriteResult::Interrupted(value, error),
+                () = sleep(backoff.next().min(held.until_fence())) => last_error = Some(error),
+            }
+        }
+        WriteResult::Fenced(last_error)
+    }
+
+    fn confirm_renewal(&self, sent: Moment, (standing, flushes): (&Standing, u64), row: &Row) {
+        self.shard.lease.confirm(sent, flushes);
+        if let Some(written) = &standing.parked {
+            let stored = row.parked.as_ref();
+            self.shard.lease.watermark().sync_parked(written, stored.unwrap_or(&BTreeSet::new()));
+        }
+        tracing::debug!(checkpoint = row.checkpoint.as_ref().map(Checkpoint::as_str), "renewed");
+    }
+
+    /// Passes a new claim on to the coordinator, unless it is about to expire.
+    fn report_claim(&mut self, row: &Row) {
+        let soon = self.shard.context.store.now() + CLAIM_POLL;
+        let claim = row.live_claim(soon).filter(|claim| claim.by != *self.lease.owner());
+        let is_new = claim.map(|claim| &claim.by) != self.claim.as_ref().map(|claim| &claim.by);
+        self.claim = claim.cloned();
+        if let Some(claim) = self.claim.clone().filter(|_| is_new) {
+            // Without a receiver the run is over, and the shard is released anyway.
+            let _ = self.claims.send(ClaimSeen { shard: self.shard.id.clone(), claim });
+        }
+    }
+
+    /// Keeps a granted claim alive while the last batch finishes.
+    fn extend_claim(&mut self) {
+        if let Some(claim) = self.claim.as_ref().filter(|_| self.control.is_releasing()) {
+            let until = self.shard.context.store.now() + CLAIM_DURATION;
+            self.lease.answer(Edit::Set(Claim { by: claim.by.clone(), until }));
+        }
+    }
+
+    fn edited(&self, row: Row) -> LeaseEnd {
+        let done = self.shard.lease.snapshot().0.checkpoint;
+        let [done, found] =
+            [&done, &row.checkpoint].map(|at| at.as_ref().map_or("none", Checkpoint::as_str));
+        tracing::warn!(
+            event = "row_edited",
+            done,
+            checkpoint = found,
+            "the row was edited manually while this run held it; discarding this run's progress, and \
+             continuing from the row's checkpoint"
+        );
+        let (key, checkpoint) = (self.lease.key(), Some(found.to_owned()));
+        let text = format!(
+            "the row {key} was edited manually while this run held it: its checkpoint is {found} now, \
+             and reading continues from there"
+        );
+        let error = Some(Problem::new(Cause::LeaseLost(None), text));
+        LeaseEnd { fate: Fate::Edited, checkpoint, row: Some(row), error }
+    }
+
+    fn lost(&self, row: Option<Row>) -> LeaseEnd {
+        let key = self.lease.key();
+        let (fate, text) = match row.as_ref().map(|row| &row.owner) {
+            Some(Some(owner)) => {
+                (Fate::Lost, format!("the lease {key} was lost: {owner} holds it now"))
+            }
+            Some(None) => {
+                (Fate::Lost, format!("the lease {key} was lost: it was released by force"))
+            }
+            None => {
+                let text = format!(
+                    "the row {key} was deleted from the lease table while this run held it: this run \
+                     does not recreate it, and the next one starts the shard as if it had never been read"
+                );
+                (Fate::Deleted, text)
+            }
+        };
+        self.end(fate, row, Some(Problem::new(Cause::LeaseLost(None), text)))
+    }
+
+    /// The lease was not renewed in time: this owner stops before any other may acquire the shard.
+    fn fenced(&self, last_error: Option<StoreError>) -> LeaseEnd {
+        let reason = last_error.as_ref().map(ToString::to_string);
+        let hint = self.shard.context.capacity.overload_hint().map(|hint| format!("; {hint}"));
+        let text = format!(
+            "the lease {} was given up: no renewal was applied for {} ms ({}){}",
+            self.lease.key(),
+            FENCE_AFTER.as_millis(),
+            reason.as_deref().unwrap_or("the process was not running"),
+            hint.unwrap_or_default()
+        );
+        self.end(Fate::Lost, None, Some(Problem::new(Cause::LeaseLost(last_error), text)))
+    }
+
+    fn end(&self, fate: Fate, row: Option<Row>, error: Option<Problem>) -> LeaseEnd {
+        LeaseEnd { fate, checkpoint: self.lease.checkpoint().map(ToString::to_string), row, error }
+    }
+
+    fn queued(&self) -> StoreError {
+        let text = format!(
+            "a write to {} was still queued behind those of other shards; raise MemorySize or MarginMs, or \
+             lower LEASEHOLD_MAX_SHARDS",
+            self.lease.key()
+        );
+        StoreError::new(StoreErrorKind::Unavailable, text)
+    }
+
+    fn unanswered(&self) -> StoreError {
+        let text =
+            format!("the lease table did not answer a write to {} in time", self.lease.key());
+        StoreError::new(StoreErrorKind::Unavailable, text)
+    }
+}
+
+/// A renewal is retried even after a denial, since the lease is valid until the fence. The exceptions are a malformed
+/// row, which must not be overwritten, and a store that has panicked, whose state is unknown.
+fn may_retry(kind: WriteKind, error: &StoreError) -> bool {
+    let is_fatal = matches!(error.kind(), StoreErrorKind::Row | StoreErrorKind::Panicked);
+    error.is_transient() || (kind == WriteKind::Renew && !is_fatal)
+}

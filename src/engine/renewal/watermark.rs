@@ -93,7 +93,7 @@ impl DoneRecord {
 impl Watermark {
     /// The mark of a shard that was opened at `since`, if at a time, and of which `progress` is known.
     /// Records of keys that are `parked` are not handled.
-    pub(crate) fn opened(
+    pub(crate) fn new(
         since: Option<Timestamp>,
         progress: Progress,
         parked: BTreeSet<String>,
@@ -110,7 +110,7 @@ impl Watermark {
     }
 
     /// A page begins with a record that arrived at this time; the next item to come has this number.
-    pub(crate) fn begins_with(&mut self, index: u64, arrived_at: Timestamp) {
+    pub(crate) fn note_page_start(&mut self, index: u64, arrived_at: Timestamp) {
         if index <= self.next && !self.is_behind() {
             self.waits_since = Some(arrived_at);
         } else if let Some(reached) = &mut self.reached {
@@ -121,7 +121,7 @@ impl Watermark {
 
     /// In front of the item of this number, the next one to come, records are lost. What was told of what
     /// follows may speak of those.
-    pub(crate) fn lack(&mut self, index: u64) {
+    pub(crate) fn skip_gap(&mut self, index: u64) {
         self.attempts.split_off(&index);
         if index <= self.next {
             (self.partial, self.waits_since, self.left_at) = (None, None, None);
@@ -220,7 +220,7 @@ impl Watermark {
     }
 
     /// A record was left out that lies in front of the item of this number.
-    pub(crate) fn leave_out(&mut self, index: u64) {
+    pub(crate) fn stop_before(&mut self, index: u64) {
         if self.left_out.is_none() {
             // What failed may be that record.
             self.attempts.split_off(&index);
@@ -274,7 +274,7 @@ impl Watermark {
     }
 
     /// The reader has got here.
-    pub(crate) fn reached(&mut self, reached: Reached) {
+    pub(crate) fn note_position(&mut self, reached: Reached) {
         let all_done = reached.index <= self.next;
         self.reached = Some(reached);
         if all_done {
@@ -300,7 +300,7 @@ impl Watermark {
 
     /// The row shows these keys, in the reply to a write of `written`: what is lacking was released by
     /// somebody.
-    pub(crate) fn row_parks(&mut self, written: &BTreeSet<String>, row: &BTreeSet<String>) {
+    pub(crate) fn sync_parked(&mut self, written: &BTreeSet<String>, row: &BTreeSet<String>) {
         let is_released = |key: &String| written.contains(key) && !row.contains(key);
         if self.parked.iter().any(is_released) {
             let kept = self.parked.iter().filter(|key| !is_released(key)).cloned().collect();
@@ -314,7 +314,7 @@ impl Watermark {
     }
 
     /// Sets the failed tries of what begins with this item.
-    pub(crate) fn tried(&mut self, index: u64, attempts: Attempts) {
+    pub(crate) fn set_attempts(&mut self, index: u64, attempts: Attempts) {
         if attempts == Attempts::default() {
             self.attempts.remove(&index);
         } else if index >= self.next {
@@ -323,7 +323,7 @@ impl Watermark {
     }
 
     /// There is no time left to begin what waits, `now`; when that was so first for what follows the mark.
-    pub(crate) fn leave(&mut self, now: Timestamp) -> Timestamp {
+    pub(crate) fn note_no_time(&mut self, now: Timestamp) -> Timestamp {
         *self.left_at.get_or_insert(now)
     }
 
@@ -336,7 +336,7 @@ impl Watermark {
     }
 
     /// All is done that this read wants, unless the shards that follow have more of it.
-    pub(crate) fn has_read(&mut self, window: Window, goes_on: bool) {
+    pub(crate) fn complete_window(&mut self, window: Window, goes_on: bool) {
         let resume = self.resume.get_or_insert_default();
         (resume.read_from, resume.read_until) = (window.start_at.time(), Some(window.until));
         resume.goes_on = goes_on;

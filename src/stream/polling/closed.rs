@@ -1,8 +1,6 @@
-//! Which shards of a stream are closed, as its listing shows it (§ends-where-closed).
+//! A cache of the shards that are listed as closed (§ends-where-closed).
 //!
-//! A reply without an iterator does not end a shard: it may have gone wrong. That a shard is closed is a
-//! fact about the shard, which a listing has. One that is older than the reply may not show it yet, so
-//! another one is asked for; all shards that ended before that make do with it.
+//! A listing that is older than a reply may not show the closure yet. All shards that need a newer one share it.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +11,7 @@ use crate::stream::{KinesisApi, SourceError, StreamName};
 
 /// What the readers of a stream know of closed shards.
 #[derive(Debug, Default)]
-pub(in crate::stream) struct Closed(Mutex<LastListing>);
+pub(in crate::stream) struct ClosedShards(Mutex<LastListing>);
 
 #[derive(Debug, Default)]
 struct LastListing {
@@ -22,10 +20,10 @@ struct LastListing {
     closed: BTreeSet<String>,
 }
 
-impl Closed {
+impl ClosedShards {
     /// Whether the listing shows that the shard is closed, after a reply that came at `since`. One that
     /// lacks the shard does not. May be dropped at any await.
-    pub(in crate::stream) async fn has(
+    pub(in crate::stream) async fn contains(
         &self,
         shard: &str,
         since: Instant,

@@ -13,11 +13,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::engine::capacity::Ticks;
+use crate::engine::timing::READ_INTERVAL;
 use crate::stream::PageSettings;
 use crate::time::SCHEDULED;
-
-/// The shortest time between two calls within the limit of 5 a second.
-const CALL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Bytes a second that a shard serves.
 const BYTES_PER_SECOND: usize = 2 * 1024 * 1024;
@@ -70,7 +68,7 @@ impl Pace {
         let PageSettings { poll, share, is_paced } = *settings;
         Self {
             poll,
-            calls: CALL_INTERVAL.div_f64(share),
+            calls: READ_INTERVAL.div_f64(share),
             bytes_per_second: BYTES_PER_SECOND as f64 * share,
             ends_at_tip,
             is_paced: is_paced || share < 1.0,
@@ -173,8 +171,8 @@ mod tests {
         for ends_at_tip in [false, true] {
             let pace =
                 Pace::new(&PageSettings { poll: POLL, share: 1.0, is_paced: true }, ends_at_tip);
-            assert_eq!(pace.least_interval(), CALL_INTERVAL);
-            assert_eq!(pace.interval(page(10, 100, Some(9))), CALL_INTERVAL);
+            assert_eq!(pace.least_interval(), READ_INTERVAL);
+            assert_eq!(pace.interval(page(10, 100, Some(9))), READ_INTERVAL);
             assert_eq!(pace.interval(page(10_000, 1 << 20, Some(9))), Duration::from_millis(500));
             let discarded = PageFacts { is_truncated: true, ..page(0, 10 << 20, None) };
             assert_eq!(pace.interval(discarded), Duration::from_secs(5));
@@ -184,13 +182,13 @@ mod tests {
     #[test]
     fn empty_pages_are_polled_and_chased_while_behind() {
         let pace = unpaced(POLL, 1.0, false);
-        assert_eq!(pace.interval(page(0, 0, Some(0))), CALL_INTERVAL, "to be sure");
+        assert_eq!(pace.interval(page(0, 0, Some(0))), READ_INTERVAL, "to be sure");
         let again = PageFacts { follows_tip: true, ..page(0, 0, Some(0)) };
         assert_eq!(pace.interval(again), POLL);
         assert_eq!(pace.interval(page(0, 0, None)), POLL, "unknown lag");
-        assert_eq!(pace.interval(page(0, 0, Some(5_000))), CALL_INTERVAL);
+        assert_eq!(pace.interval(page(0, 0, Some(5_000))), READ_INTERVAL);
         let again = PageFacts { repeats: true, ..page(9, 9, Some(5_000)) };
-        assert_eq!(pace.interval(again), CALL_INTERVAL, "records that have come before");
+        assert_eq!(pace.interval(again), READ_INTERVAL, "records that have come before");
     }
 
     #[test]
@@ -206,7 +204,7 @@ mod tests {
         assert_eq!(pace.interval(page(10, 100, Some(9))), Duration::ZERO);
         pace.refused();
         assert_eq!(pace.interval(page(10_000, 1 << 20, Some(0))), Duration::from_millis(500));
-        assert_eq!(pace.interval(page(10, 100, Some(9))), CALL_INTERVAL);
+        assert_eq!(pace.interval(page(10, 100, Some(9))), READ_INTERVAL);
     }
 
     #[tokio::test(start_paused = true)]
@@ -214,7 +212,7 @@ mod tests {
         let pace = unpaced(POLL, 1.0, false);
         pace.refused();
         tokio::time::advance(SCHEDULED - POLL).await;
-        assert_eq!(pace.interval(page(10, 100, Some(9))), CALL_INTERVAL);
+        assert_eq!(pace.interval(page(10, 100, Some(9))), READ_INTERVAL);
         tokio::time::advance(POLL).await;
         assert_eq!(pace.interval(page(10, 100, Some(9))), Duration::ZERO);
     }
@@ -231,10 +229,10 @@ mod tests {
     fn at_the_tip_the_next_read_waits_for_the_poll() {
         let pace = unpaced(POLL, 1.0, false);
         assert_eq!(pace.interval(page(3, 600, Some(0))), POLL);
-        let quick = unpaced(CALL_INTERVAL, 1.0, false);
+        let quick = unpaced(READ_INTERVAL, 1.0, false);
         assert_eq!(
             quick.interval(page(3, 2 << 20, Some(0))),
-            CALL_INTERVAL,
+            READ_INTERVAL,
             "as much as is served"
         );
         let second = Duration::from_secs(1);
@@ -249,21 +247,21 @@ mod tests {
         let first = page(3, 600, Some(0));
         assert_eq!(pace.interval(first), Duration::ZERO);
         let again = PageFacts { follows_tip: true, ..first };
-        assert_eq!(pace.interval(again), CALL_INTERVAL);
+        assert_eq!(pace.interval(again), READ_INTERVAL);
         assert_eq!(pace.interval(page(0, 0, None)), POLL, "unknown lag");
         pace.refused();
-        assert_eq!(pace.interval(first), CALL_INTERVAL);
-        assert_eq!(unpaced(POLL, 0.5, true).interval(first), 2 * CALL_INTERVAL);
+        assert_eq!(pace.interval(first), READ_INTERVAL);
+        assert_eq!(unpaced(POLL, 0.5, true).interval(first), 2 * READ_INTERVAL);
     }
 
     /// §within-the-limits: `READ_SHARE`.
     #[test]
     fn a_part_of_the_budget_is_kept_to_from_the_first_page_on() {
         let pace = unpaced(POLL, 0.5, false);
-        assert_eq!(pace.interval(page(10, 100, Some(9))), 2 * CALL_INTERVAL, "2.5 calls a second");
+        assert_eq!(pace.interval(page(10, 100, Some(9))), 2 * READ_INTERVAL, "2.5 calls a second");
         assert_eq!(pace.interval(page(10_000, 1 << 20, Some(0))), Duration::from_secs(1));
         assert_eq!(pace.interval(page(10, 10 << 20, Some(9))), Duration::from_secs(10));
-        assert_eq!(pace.interval(page(0, 0, Some(9))), 2 * CALL_INTERVAL);
+        assert_eq!(pace.interval(page(0, 0, Some(9))), 2 * READ_INTERVAL);
         let again = PageFacts { follows_tip: true, ..page(0, 0, Some(0)) };
         assert_eq!(pace.interval(again), POLL);
         let tenth = unpaced(POLL, 0.1, false);

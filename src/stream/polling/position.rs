@@ -1,114 +1,111 @@
-//! Where a shard is opened that is polled. Pure.
+//! Where to open a polled shard. Pure.
 
+use crate::engine::timing::CLOCK_RESOLUTION;
 use crate::record::SequenceNumber;
 use crate::stream::Start;
-use crate::stream::tip::{MOMENT, ReadTo, behind_silence};
+use crate::stream::tip::{ReadTo, after_silence};
 use crate::time::Timestamp;
 
-/// Where the polling of a shard stands.
+/// How far a shard has been fetched.
 #[derive(Debug)]
 pub(super) struct PollPosition {
-    /// Where to open the shard, until a record of it was fetched: from then on behind that.
+    /// Where to open the shard until a record has been fetched.
     start: Start,
+    /// The newest record that was fetched or is done.
     last: Option<SequenceNumber>,
     has_fetched: bool,
-    /// The time of the position, if it is known: up to when the shard is read.
+    /// The time up to which the shard is read, if known.
     at: Option<Timestamp>,
-    /// When the last record arrived that was fetched; and up to when there was nothing behind it, as was told then.
-    found_at: Option<Timestamp>,
-    silent_to: Option<(Timestamp, Timestamp)>,
+    /// The arrival time of the last record fetched.
+    last_arrival: Option<Timestamp>,
+    /// A later time to open at, because the shard was empty until then.
+    after_silence: Option<Timestamp>,
 }
 
 impl PollPosition {
-    /// The position of a shard that is opened at `start`, and is done up to `last`; the time of what is done is
-    /// known where it is `past` the stream's retention.
-    pub(super) fn new(start: Start, last: Option<SequenceNumber>, past: Option<Timestamp>) -> Self {
+    /// A shard that is opened at `start`, and is done up to `last`. `expired` is the time of an expired position.
+    pub(super) fn new(
+        start: Start,
+        last: Option<SequenceNumber>,
+        expired: Option<Timestamp>,
+    ) -> Self {
         let at = match start {
             Start::AtTimestamp(time) => Some(time),
-            _ => past,
+            _ => expired,
         };
-        Self { start, last, has_fetched: false, at, found_at: None, silent_to: None }
+        Self { start, last, has_fetched: false, at, last_arrival: None, after_silence: None }
     }
 
-    /// Where to open the shard: behind the last record that was fetched, or where the run began. Where it has been
-    /// silent for long since then, that is not looked through again.
+    /// Where to open the shard: after the last record fetched, or after a long silence that followed it.
     pub(super) fn start(&self) -> Start {
-        let (start, known) = match (&self.last, &self.start) {
+        let (start, time) = match (&self.last, &self.start) {
             (Some(last), _) if self.has_fetched => {
-                (Start::AfterSequenceNumber(last.clone()), self.found_at)
+                (Start::AfterSequenceNumber(last.clone()), self.last_arrival)
             }
             (_, start @ Start::AtTimestamp(time)) => (start.clone(), Some(*time)),
             (_, start) => (start.clone(), None),
         };
-        let silent = self.silent_to.map(|(time, told_at)| behind_silence(time, told_at));
-        silent.filter(|time| Some(*time) > known).map_or(start, Start::AtTimestamp)
+        self.after_silence.filter(|later| Some(*later) > time).map_or(start, Start::AtTimestamp)
     }
 
-    /// The same, in front of the last record that was fetched.
+    /// Where to open the shard so that the last record fetched comes again.
     pub(super) fn before_last(&self) -> Start {
-        let found_at = self.found_at.filter(|_| self.has_fetched);
-        found_at.map_or_else(|| self.start(), |at| Start::AtTimestamp(at - MOMENT))
+        let arrival = self.last_arrival.filter(|_| self.has_fetched);
+        arrival.map_or_else(|| self.start(), |at| Start::AtTimestamp(at - CLOCK_RESOLUTION))
     }
 
-    /// Behind which record the reading begins, if the shard is opened at a time before that.
-    pub(super) fn looks_back_from(&self) -> Option<&SequenceNumber> {
-        let looks_back = !self.has_fetched && matches!(self.start, Start::AtTimestamp(_));
-        self.last.as_ref().filter(|_| looks_back)
+    /// The checkpoint, if the shard is opened by time instead and nothing has been fetched yet.
+    pub(super) fn probed_checkpoint(&self) -> Option<&SequenceNumber> {
+        let is_probed = !self.has_fetched && matches!(self.start, Start::AtTimestamp(_));
+        self.last.as_ref().filter(|_| is_probed)
     }
 
-    /// The shard is opened behind that record next.
-    pub(super) fn look_no_further_back(&mut self) {
+    /// Opens the shard after the checkpoint next.
+    pub(super) fn return_to_checkpoint(&mut self) {
         if let Some(last) = &self.last {
-            (self.start, self.silent_to) = (Start::AfterSequenceNumber(last.clone()), None);
+            (self.start, self.after_silence) = (Start::AfterSequenceNumber(last.clone()), None);
         }
     }
 
-    /// Up to where all was fetched, or is done.
+    /// Opens the shard at its oldest record next.
+    pub(super) fn move_to_horizon(&mut self) {
+        (self.start, self.has_fetched, self.after_silence) = (Start::TrimHorizon, false, None);
+    }
+
     pub(super) fn last(&self) -> Option<&SequenceNumber> {
         self.last.as_ref()
     }
 
-    /// The time of the position, if it is known.
+    /// The time of the position, if known.
     pub(super) fn at(&self) -> Option<Timestamp> {
         self.at
     }
 
-    /// The same, if a record was fetched.
-    pub(super) fn fetched_at(&self) -> Option<Timestamp> {
+    /// The same, once a record has been fetched.
+    pub(super) fn fetched_to(&self) -> Option<Timestamp> {
         self.at.filter(|_| self.has_fetched)
     }
 
-    /// Whether a page that ends with this record leads on.
-    pub(super) fn is_new(&self, newest: Option<&SequenceNumber>) -> bool {
-        newest > self.last.as_ref()
-    }
-
-    /// A page came at `at` that ends with this record, if it has any, of this arrival; the shard is read so far by now.
-    /// Up to where that was so before is returned for a page with records.
-    pub(super) fn pass(
+    /// Advances over a page that came `at` that time and ends with this record. If it has records, returns the previous
+    /// position.
+    pub(super) fn advance(
         &mut self,
-        newest: Option<SequenceNumber>,
-        newest_at: Option<Timestamp>,
+        last: Option<(&SequenceNumber, Option<Timestamp>)>,
         read_to: Option<ReadTo>,
         at: Timestamp,
     ) -> Option<SequenceNumber> {
         self.at = read_to.map(|read_to| read_to.time).or(self.at);
-        let Some(newest) = newest else {
-            if let Some(read_to) = read_to {
-                self.silent_to = Some((read_to.time, at));
-            }
+        let Some((last, arrival)) = last else {
+            self.after_silence =
+                read_to.map(|to| after_silence(to.time, at)).or(self.after_silence);
             return None;
         };
-        (self.has_fetched, self.found_at, self.silent_to) = (true, newest_at, None);
-        match self.is_new(Some(&newest)) {
-            true => self.last.replace(newest),
-            // A service may begin before the position: that does not move back.
-            false => self.last.clone(),
+        (self.has_fetched, self.last_arrival, self.after_silence) = (true, arrival, None);
+        // A service may return earlier records. The position never moves back.
+        if Some(last) > self.last.as_ref() {
+            self.last.replace(last.clone())
+        } else {
+            self.last.clone()
         }
-    }
-
-    /// The shard is opened at the horizon next.
-    pub(super) fn go_to_horizon(&mut self) {
-        (self.start, self.has_fetched, self.silent_to) = (Start::TrimHorizon, false, None);
     }
 }

@@ -1,17 +1,11 @@
-//! What a reply with a page says, and which of its words are taken (§no-reply-alone). Pure.
+//! Validates a `GetRecords` reply (§no-reply-alone). Pure.
 //!
-//! Records are facts: they count whatever comes with them. How far behind the tip a page ends, and that
-//! the shard goes on or ends there, are the service's words about itself. Of a reply that contradicts
-//! itself they are not taken: a lag of 0 must not become "nothing is left", nor a lack of an iterator
-//! the end of a shard that is open.
-
-use std::mem::replace;
+//! Records always count. The lag and the continuation of a reply that contradicts itself are discarded: a lag of 0 must
+//! not be read as "nothing is left", nor a missing iterator as the end of an open shard.
 
 use crate::record::Record;
 use crate::stream::Page;
 use crate::stream::bound::{BoundedPage, Overflow};
-use crate::stream::tip::STEP_BACK;
-use crate::time::Timestamp;
 
 /// How a shard goes on behind a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,8 +58,8 @@ impl Reply {
         }
     }
 
-    /// What makes no sense in it.
-    pub(super) fn odd(&self) -> Option<&'static str> {
+    /// Why the reply is malformed, if it is.
+    pub(super) fn malformation(&self) -> Option<&'static str> {
         match self.onward {
             Continuation::Circle => Some("its next iterator is the one that it was asked with"),
             _ if self.was_out_of_order => Some("its records are not in order"),
@@ -90,52 +84,6 @@ fn put_in_order(records: &mut Vec<Record>) -> bool {
             && one.partition_key == before.partition_key
     });
     !is_in_order || records.len() < count
-}
-
-/// How sure a reader is that nothing comes any more.
-///
-/// A service that does not name the children (older stand-ins) says that a shard ends with one empty reply only, and
-/// so does one that went wrong in the middle of a backlog. Hence it is asked again with the same iterator: what leads
-/// on then was not the end. And an iterator of its own behind the last record has to lead nowhere too. A lag is no word
-/// against it: some (Kinesalite and its kin) tell the time since the shard was closed.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Signs {
-    /// How often in a row the iterator at hand has led nowhere.
-    in_a_row: u8,
-    /// Whether another one has done so, of a shard that is closed.
-    is_known: bool,
-    /// Up to when the shard was read, in silence, before that.
-    read_to: Option<Timestamp>,
-}
-
-impl Signs {
-    /// So often in a row an iterator leads nowhere that is of no more use. Where one reply of five is odd, one of a
-    /// hundred gets here in error.
-    const ENOUGH: u8 = 3;
-
-    /// The iterator at hand is new, or leads on.
-    pub(super) fn leads_on(&mut self) {
-        self.in_a_row = 0;
-    }
-
-    /// The iterator at hand has led nowhere, and brought nothing new; says whether it is of any more use.
-    pub(super) fn may_lead_on(&mut self) -> bool {
-        self.in_a_row += 1;
-        self.in_a_row < Self::ENOUGH
-    }
-
-    /// The shard has no record up to this time, and goes on. What was said of its end before it was read so far
-    /// is over: it may be silent for days, and have records behind that.
-    pub(super) fn goes_on(&mut self, read_to: Timestamp) {
-        if !self.is_known || self.read_to.is_none_or(|before| read_to >= before + STEP_BACK) {
-            (self.is_known, self.read_to) = (false, self.read_to.max(Some(read_to)));
-        }
-    }
-
-    /// An iterator of a closed shard leads nowhere; says whether the shard has ended.
-    pub(super) fn add(&mut self) -> bool {
-        replace(&mut self.is_known, true)
-    }
 }
 
 #[cfg(test)]
@@ -195,32 +143,5 @@ mod tests {
         assert!(!twins.was_out_of_order && twins.records.len() == 2);
         let twice = reply(&[("9", "a"), ("9", "a")], None, false);
         assert!(twice.was_out_of_order && twice.records.len() == 1);
-    }
-
-    #[test]
-    fn an_iterator_is_asked_again_before_it_counts_for_nothing() {
-        let mut signs = Signs::default();
-        assert_eq!([0; 3].map(|_| signs.may_lead_on()), [true, true, false]);
-        signs.leads_on();
-        assert!(signs.may_lead_on() && signs.may_lead_on());
-        signs.leads_on();
-        assert!(signs.may_lead_on(), "in a row");
-    }
-
-    #[test]
-    fn a_closed_shard_has_ended_where_two_iterators_lead_nowhere() {
-        let mut signs = Signs::default();
-        assert_eq!([signs.add(), signs.add()], [false, true]);
-    }
-
-    #[test]
-    fn what_was_said_of_the_end_is_over_where_the_shard_is_read_further() {
-        for (behind, has_ended) in [(50, true), (159, true), (160, false)] {
-            let mut signs = Signs::default();
-            signs.goes_on(Timestamp::from_secs(100));
-            assert!(!signs.add());
-            signs.goes_on(Timestamp::from_secs(behind));
-            assert_eq!(signs.add(), has_ended, "{behind}");
-        }
     }
 }

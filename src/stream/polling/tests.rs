@@ -18,7 +18,7 @@ impl StreamFacts for Facts {
         server_time.unwrap_or_else(|| self.0.wall())
     }
 
-    fn has_kept(&self, _: Timestamp, _: Timestamp) {}
+    fn record_read(&self, _: Timestamp, _: Timestamp) {}
 
     fn retention(&self) -> Option<Duration> {
         None
@@ -47,7 +47,8 @@ fn open(
         after: None,
         past_retention: None,
         is_closed: false,
-        known: Arc::new(Facts(clock.clone())),
+        partial: None,
+        facts: Arc::new(Facts(clock.clone())),
     };
     let shard = stream.shards()[0].as_str().into();
     source

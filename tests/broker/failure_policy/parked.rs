@@ -112,7 +112,10 @@ async fn parked_keys_without_a_destination_block_their_shard_and_say_so() {
     scene.table.edit(&bad, Change { parked, ..Change::default() }).await;
     let broker = scene.noting(HORIZON);
     let error = broker.run(Run::lasting(secs(30))).await.unwrap_err().to_string();
-    assert!(error.contains("`parked`") && error.contains("LEASEHOLD_ON_FAILURE"), "{error}");
+    assert!(
+        error.contains("`leasehold parked`") && error.contains("LEASEHOLD_ON_FAILURE"),
+        "{error}"
+    );
     assert_eq!(scene.notes.of(&bad), ["a"]);
     assert_eq!(scene.notes.of(&good).len(), 3);
     assert_eq!(scene.table.checkpoint(&bad).await.as_deref(), Some("1"));
@@ -251,9 +254,10 @@ async fn a_run_that_stops_does_all_of_its_last_batch_whatever_is_parked_of_it() 
 
 #[tokio::test(start_paused = true)]
 async fn where_no_more_keys_can_be_parked_it_is_told_what_helps() {
-    for (already, records, remedy) in
-        [(99, 2, "already; release some"), (0, 101, "already; handle fewer records in a batch")]
-    {
+    for (already, records, remedy) in [
+        (99, 2, "already; redrive and release some"),
+        (0, 101, "already; lower LEASEHOLD_BATCH_SIZE"),
+    ] {
         let scene = Scene::new(1);
         let shard = scene.shard(0);
         for n in 0..records {

@@ -91,7 +91,7 @@ async fn a_release_that_hangs_does_not_hold_the_run_beyond_its_deadline() {
     let began = Instant::now();
     let (error, summary) = failed(scene.noting(HORIZON).run(Run::lasting(secs(20))).await);
     assert!(began.elapsed() <= secs(20), "{:?}", began.elapsed());
-    assert!(error.contains(&hung) && error.contains("runs out"), "{error}");
+    assert!(error.contains(&hung) && error.contains("will expire"), "{error}");
     assert_eq!(summary.shards[0].outcome, Outcome::Failed);
     assert_eq!(scene.table.row(&good).await.owner, None, "the other one is given back");
     assert_eq!(scene.table.checkpoint(&hung).await.as_deref(), Some("3"), "by its last renewal");

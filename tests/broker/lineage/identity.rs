@@ -60,8 +60,11 @@ async fn a_stream_that_was_deleted_and_created_anew_is_refused_until_its_rows_ar
     for _ in 0..2 {
         let result = broker.run(anew.once()).await;
         let Err(Error::Failed { failures, summary }) = result else { panic!("{result:?}") };
-        assert!(failures[0].to_string().contains("deleted and created anew"), "{failures:?}");
-        assert!(failures[0].to_string().contains(&format!("\"{STREAM}:\"")), "{failures:?}");
+        assert!(failures[0].to_string().contains("deleted and recreated"), "{failures:?}");
+        assert!(
+            failures[0].to_string().contains("leasehold reset --to trim_horizon"),
+            "{failures:?}"
+        );
         assert_eq!(summary.records, 0);
     }
     assert_eq!(anew.notes.take().len(), 0);
@@ -78,7 +81,7 @@ async fn a_time_of_creation_that_was_not_stored_at_first_is_filled_in() {
     tokio::time::advance(secs(60)).await;
     let anew = Scene { stream: MemoryStream::new(name(), 1, scene.clock.clone()), ..scene };
     let error = anew.noting(Position::Latest).run(anew.once()).await.unwrap_err();
-    assert!(error.to_string().contains("created anew"), "{error}");
+    assert!(error.to_string().contains("recreated"), "{error}");
 }
 
 /// Which stream the scene's table says that its rows are of.

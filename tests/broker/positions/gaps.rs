@@ -266,7 +266,7 @@ async fn a_window_that_the_stream_no_longer_has_is_no_success() {
     };
     for (hours, on_gap) in [(1, OnGap::Continue), (2, OnGap::Fail)] {
         let error = replay(hours, on_gap).run(scene.once()).await.unwrap_err().to_string();
-        assert!(error.contains("is gone") && error.contains("START_AT"), "{error}");
+        assert!(error.contains("have expired") && error.contains("START_AT"), "{error}");
     }
     let summary = replay(2, OnGap::Continue).run(scene.once()).await.unwrap();
     assert_eq!((summary.gaps, scene.notes.take()), (1, vec!["3".to_owned()]));

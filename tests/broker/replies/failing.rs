@@ -34,10 +34,10 @@ async fn a_run_that_could_not_read_on_from_the_second_page_has_failed() {
     for kind in KINDS {
         let (result, log) = failing(kind, 3, 900).await;
         let Err(Error::Failed { failures, summary }) = result else { panic!("{result:?}") };
-        assert!(failures[0].to_string().contains("in vain for the last 89"), "{failures:?}");
+        assert!(failures[0].to_string().contains("failing for the last 89"), "{failures:?}");
         assert!(failures[0].to_string().contains("no luck"), "{failures:?}");
         assert_eq!((summary.records, summary.shards[0].behind_ms), (1, None), "{kind:?}");
-        let lines = log.lines().filter(|line| line.contains("trying again")).count();
+        let lines = log.lines().filter(|line| line.contains("call_failing")).count();
         assert!((13..=16).contains(&lines), "{kind:?}: once a minute: {lines} lines");
     }
 }

@@ -160,6 +160,6 @@ async fn a_page_that_repeats_for_ever_is_told_in_the_end() {
     });
     let result = service.noting(&scene).run(Run::lasting(secs(300))).await;
     let Err(Error::Failed { failures, .. }) = result else { panic!("{result:?}") };
-    assert!(failures[0].to_string().contains("gives nothing new"), "{failures:?}");
+    assert!(failures[0].to_string().contains("returns no new records"), "{failures:?}");
     assert_eq!(service.calls("iterator"), 5, "it is opened anew each minute");
 }

@@ -258,7 +258,7 @@ async fn a_stream_is_asked_which_it_is_as_often_as_by_the_runs_of_a_schedule() {
     };
     let (result, ()) = tokio::join!(broker.run(run), operator);
     let failures = failures(result);
-    assert!(failures[0].contains("payments was deleted and created anew"), "{failures:?}");
+    assert!(failures[0].contains("payments was deleted and recreated"), "{failures:?}");
 }
 
 /// Nothing is seen of it any more, but somebody has taken it before.

@@ -4,14 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Involvement, View};
+use super::{Ownership, ShardState};
+use crate::engine::timing::CLAIM_BACKOFF;
 use crate::lease::OwnerId;
 use crate::time::Timestamp;
-
-/// An owner that has denied a claim is left alone for this long, and for twice as long each time ...
-const FIRST: Duration = Duration::from_secs(10);
-/// ... up to this. It is forgotten when it has not denied one for as long again.
-const LONGEST: Duration = Duration::from_secs(300);
 
 /// What this run has asked for, and who has denied it.
 ///
@@ -64,12 +60,12 @@ impl Denials {
         &mut self,
         me: &OwnerId,
         now: Timestamp,
-        view: impl Fn(&str) -> Option<&'a View>,
+        state: impl Fn(&str) -> Option<&'a ShardState>,
     ) {
         let mut denied = Vec::new();
         let mut granted = Vec::new();
         self.asked.retain(|shard, holder| {
-            match view(shard).map(|view| answer(view, holder, me, now)) {
+            match state(shard).map(|state| answer(state, holder, me, now)) {
                 Some(ClaimAnswer::None) => true,
                 Some(ClaimAnswer::Denied) => {
                     denied.push(holder.clone());
@@ -88,11 +84,11 @@ impl Denials {
             self.denied.remove(&owner);
         }
         for owner in denied {
-            let longer = |denial: &Denial| (denial.wait * 2).min(LONGEST);
-            let wait = self.denied.get(&owner).map_or(FIRST, longer);
+            let longer = |denial: &Denial| (denial.wait * 2).min(CLAIM_BACKOFF.1);
+            let wait = self.denied.get(&owner).map_or(CLAIM_BACKOFF.0, longer);
             self.denied.insert(owner, Denial { wait, until: now + wait, holdings: None });
         }
-        self.denied.retain(|_, denial| now < denial.until + LONGEST);
+        self.denied.retain(|_, denial| now < denial.until + CLAIM_BACKOFF.1);
     }
 }
 
@@ -103,11 +99,11 @@ enum ClaimAnswer {
     Denied,
 }
 
-fn answer(view: &View, holder: &OwnerId, me: &OwnerId, now: Timestamp) -> ClaimAnswer {
-    if view.ours == Involvement::Claiming {
+fn answer(state: &ShardState, holder: &OwnerId, me: &OwnerId, now: Timestamp) -> ClaimAnswer {
+    if state.ownership == Ownership::Claiming {
         return ClaimAnswer::None;
     }
-    let Some((at, row)) = view.last_look() else { return ClaimAnswer::None };
+    let Some((at, row)) = state.last_read() else { return ClaimAnswer::None };
     let still_held = row.as_ref().filter(|row| row.is_live(*at) && row.is_owned_by(holder));
     match still_held {
         None => ClaimAnswer::Granted,

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{
-    Candidate, ENDING, GRACE, Involvement, SAME_OWNERS, SOON, Situation, TAKE, TAKES, View,
+use super::{Candidate, Eligibility, Ownership, ShardState, Situation, TAKES};
+use crate::engine::timing::{
+    ACQUIRE_ROUND, FREE_GRACE, OWNERS_SETTLED, RETRY_IMMINENT, RUN_ENDING,
 };
 use crate::lease::{Claim, OwnerId, Row};
 use crate::time::Timestamp;
@@ -25,7 +26,7 @@ struct Other<'a> {
 impl Other<'_> {
     /// Whether it counts in `k`: not if it ends soon.
     fn counts(&self, now: Timestamp) -> bool {
-        !matches!(self.ends, Some(Some(at)) if at <= now + ENDING)
+        !matches!(self.ends, Some(Some(at)) if at <= now + RUN_ENDING)
     }
 
     fn may_be_claimed_from(&self, now: Timestamp) -> bool {
@@ -33,17 +34,20 @@ impl Other<'_> {
     }
 }
 
-/// Until when a shard that has failed is left alone, unless that is over in a moment.
-fn rests(view: &View, now: Timestamp) -> Option<Timestamp> {
-    view.again_at(now).filter(|at| *at > now + SOON)
+/// Whether a shard has failed, and its retry is not imminent.
+fn is_resting(eligibility: &Eligibility, now: Timestamp) -> bool {
+    matches!(eligibility, Eligibility::Backoff { until, .. } if *until > now + RETRY_IMMINENT)
 }
 
-/// Whether a run with empty hands waits for a shard that nobody holds. While that rests, one does at the
-/// most: the run that has failed on it last, if it can still use it then, and in a relay none, as the next one
-/// to start tries it (§failed-shards-rest).
-fn is_waited_for(view: &View, situation: &Situation<'_>) -> bool {
-    let is_its_own = |at| situation.relay.is_none() && view.retry_at == Some(at);
-    rests(view, situation.now).is_none_or(|at| is_its_own(at) && situation.leaves_enough(at))
+/// Whether an idle run waits for a free shard. Only the run that last failed on a resting shard waits for it, and none
+/// in a relay, where the next run to start retries it (§failed-shards-rest).
+fn is_waited_for(eligibility: &Eligibility, situation: &Situation<'_>) -> bool {
+    match eligibility {
+        Eligibility::Backoff { until, is_own } if is_resting(eligibility, situation.now) => {
+            *is_own && situation.relay.is_none() && situation.leaves_enough(*until)
+        }
+        other => !other.is_excluded(),
+    }
 }
 
 /// The shares of one stream (§fair-share).
@@ -64,7 +68,7 @@ pub(super) struct Tally<'a> {
     /// Other free rows, in the order in which they are to be tried.
     free: Vec<Candidate<'a>>,
     /// Live leases of others.
-    live: Vec<(&'a View, &'a Row)>,
+    live: Vec<(&'a ShardState, &'a Row)>,
     /// Something is not known yet, or may be taken a little later.
     unsettled: bool,
 }
@@ -79,22 +83,22 @@ impl<'a> Tally<'a> {
     }
 
     fn count(&mut self, situation: &Situation<'a>, candidate: Candidate<'a>) {
-        let (view, now, me) = (candidate.view, situation.now, situation.me);
-        match &view.ours {
-            Involvement::No => {}
-            Involvement::Taking | Involvement::Claiming | Involvement::Held => {
+        let (state, now, me) = (candidate.state, situation.now, situation.me);
+        match &state.ownership {
+            Ownership::None => {}
+            Ownership::Acquiring | Ownership::Claiming | Ownership::Held => {
                 (self.n, self.mine) = (self.n + 1, self.mine + 1);
                 return;
             }
-            Involvement::Giving(claimant) => {
+            Ownership::HandingOver(claimant) => {
                 (self.n, self.given) = (self.n + 1, self.given + 1);
                 self.owners.entry(claimant).or_default().has += 1;
                 return;
             }
         }
-        let Some((seen_at, row)) = view.last_look() else {
+        let Some((seen_at, row)) = state.last_read() else {
             self.n += 1;
-            self.unsettled |= !view.barred && is_waited_for(view, situation);
+            self.unsettled |= is_waited_for(&state.eligibility(now), situation);
             return;
         };
         let row = row.as_ref();
@@ -115,8 +119,9 @@ impl<'a> Tally<'a> {
         situation: &Situation<'_>,
     ) {
         let (now, me) = (situation.now, situation.me);
-        if !candidate.view.barred {
-            self.live.push((candidate.view, row));
+        let eligibility = candidate.state.eligibility(now);
+        if !eligibility.is_excluded() {
+            self.live.push((candidate.state, row));
         }
         let Some(plan) = row.announcement() else { return };
         self.n += 1;
@@ -125,7 +130,7 @@ impl<'a> Tally<'a> {
         match claim {
             None => {
                 (owner.has, owner.holds) = (owner.has + 1, owner.holds + 1);
-                if candidate.view.may_be_asked_for(now) {
+                if eligibility == Eligibility::Ready {
                     owner.claimable.push(candidate.shard);
                 }
             }
@@ -140,18 +145,18 @@ impl<'a> Tally<'a> {
         claim: Option<&'a Claim>,
         situation: &Situation<'_>,
     ) {
-        let view = candidate.view;
+        let eligibility = candidate.state.eligibility(situation.now);
         // Shares are of what can be read.
-        self.n += usize::from(rests(view, situation.now).is_none());
+        self.n += usize::from(!is_resting(&eligibility, situation.now));
         match claim {
             Some(claim) if claim.by != *situation.me => {
                 self.owners.entry(&claim.by).or_default().has += 1;
                 self.unsettled = true;
             }
-            _ if view.barred => {}
+            _ if eligibility.is_excluded() => {}
             _ => {
-                self.unsettled |= is_waited_for(view, situation);
-                if view.again_at(situation.now).is_some() {
+                self.unsettled |= is_waited_for(&eligibility, situation);
+                if matches!(eligibility, Eligibility::Backoff { .. }) {
                     return;
                 }
                 let list = if claim.is_some() { &mut self.promised } else { &mut self.free };
@@ -191,10 +196,10 @@ impl<'a> Tally<'a> {
         let first = self.first_of_a_relay(situation);
         // The heir of a relay takes all: it needs a while for a thousand.
         let takes = if situation.relay.is_some() { self.n / TAKES } else { 0 };
-        let grace = GRACE + TAKE * takes as u32;
+        let grace = FREE_GRACE + ACQUIRE_ROUND * takes as u32;
         let is_due = |candidate: &&Candidate<'_>| {
             let leftover = |since| since + grace <= situation.now;
-            first == Some(candidate.shard) || candidate.view.free_since.is_some_and(leftover)
+            first == Some(candidate.shard) || candidate.state.free_since.is_some_and(leftover)
         };
         // What is being given is held until the batch at hand has ended.
         let most = situation.max_shards.unwrap_or(usize::MAX);
@@ -218,7 +223,7 @@ impl<'a> Tally<'a> {
         taking: usize,
     ) -> Vec<(Arc<str>, OwnerId)> {
         let now = situation.now;
-        let ends_soon = situation.stop_at.is_some_and(|at| at <= now + ENDING);
+        let ends_soon = situation.stop_at.is_some_and(|at| at <= now + RUN_ENDING);
         let left_free = taking < self.free.len() + self.promised.len();
         let asks = situation.relay.is_none() && !situation.catches_up;
         if !asks || !situation.fresh || ends_soon || left_free {
@@ -227,7 +232,7 @@ impl<'a> Tally<'a> {
         let k = self.k(now);
         let (least, most) = (self.n / k, self.n.div_ceil(k));
         // What goes beyond the least share may be too much as soon as one more owner is seen.
-        let is_settled = situation.same_since + SAME_OWNERS <= now;
+        let is_settled = situation.same_since + OWNERS_SETTLED <= now;
         let mut has = self.mine + self.claimed + taking;
         let cap = situation.max_shards.unwrap_or(usize::MAX);
         let mut others: Vec<(usize, &OwnerId, std::slice::Iter<'_, &Arc<str>>)> = self
@@ -265,13 +270,13 @@ impl<'a> Tally<'a> {
             || self.unsettled
             || self.claimed > 0
             || self.has_a_share_coming(situation)
-            || self.live.iter().any(|(view, row)| match row.announcement() {
-                Some(plan) if view.foreign_expiry.is_none() => plan.at.is_some_and(|at| {
+            || self.live.iter().any(|(state, row)| match row.announcement() {
+                Some(plan) if state.foreign_expiry.is_none() => plan.at.is_some_and(|at| {
                     let soon = situation.relay.is_none_or(|ahead| at <= now + ahead);
                     soon && situation.leaves_enough(at)
                 }),
                 // A lease that announces nothing is waited for once: until the expiry first seen.
-                _ => view.foreign_expiry.is_some_and(|first| {
+                _ => state.foreign_expiry.is_some_and(|first| {
                     row.expiry.is_some_and(|expiry| expiry <= first)
                         && situation.leaves_enough(first)
                 }),
@@ -280,7 +285,7 @@ impl<'a> Tally<'a> {
 
     /// Whether this run has asked for a shard that it does not hold yet.
     pub(super) fn has_claims_out(&self, situation: &Situation<'_>) -> bool {
-        let is_out = |candidate: &Candidate<'_>| candidate.view.ours == Involvement::Claiming;
+        let is_out = |candidate: &Candidate<'_>| candidate.state.ownership == Ownership::Claiming;
         self.claimed > 0 || situation.candidates.iter().any(is_out)
     }
 
@@ -301,7 +306,7 @@ impl<'a> Tally<'a> {
     /// Whether there are enough shards for this run to get one by claims.
     fn has_a_share_coming(&self, situation: &Situation<'_>) -> bool {
         let now = situation.now;
-        let enough_left = situation.stop_at.is_none_or(|at| at > now + ENDING);
+        let enough_left = situation.stop_at.is_none_or(|at| at > now + RUN_ENDING);
         let claimable = self.owners.values().any(|owner| owner.may_be_claimed_from(now));
         let asks = situation.relay.is_none() && !situation.catches_up;
         asks && enough_left && claimable && self.n / self.k(now) >= 1

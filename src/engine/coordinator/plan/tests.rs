@@ -20,7 +20,7 @@ fn at(from_now: f64) -> Timestamp {
 /// A world of rows, as seen by one run that began at `NOW` and stops 60 s later.
 struct World {
     me: OwnerId,
-    views: Vec<(Arc<str>, View)>,
+    states: Vec<(Arc<str>, ShardState)>,
     started: Timestamp,
     looked: Timestamp,
     stop_at: Timestamp,
@@ -36,18 +36,18 @@ struct World {
 impl World {
     fn new(rows: Vec<Option<Row>>) -> Self {
         let me = OwnerId::from(ME);
-        let view = |(index, row): (usize, Option<Row>)| {
-            let mut view = View::default();
-            view.saw(NOW, row, &me);
-            (Arc::from(format!("{index}")), view)
+        let state = |(index, row): (usize, Option<Row>)| {
+            let mut state = ShardState::default();
+            state.observe(NOW, row, &me);
+            (Arc::from(format!("{index}")), state)
         };
-        let views = rows.into_iter().enumerate().map(view).collect();
+        let states = rows.into_iter().enumerate().map(state).collect();
         let stop_at = NOW + secs(60.0);
         let (started, looked, moved, fresh) = (NOW, NOW, NOW, true);
         let (relay, max_shards, catches_up, denials) = (None, None, false, Denials::default());
         World {
             me,
-            views,
+            states,
             started,
             looked,
             stop_at,
@@ -63,7 +63,7 @@ impl World {
 
     fn decide_at<T>(&self, now: Timestamp, decide: impl FnOnce(&Situation<'_>) -> T) -> T {
         let candidates: Vec<_> =
-            self.views.iter().map(|(shard, view)| Candidate { shard, view }).collect();
+            self.states.iter().map(|(shard, state)| Candidate { shard, state }).collect();
         decide(&Situation {
             now,
             me: &self.me,
@@ -111,8 +111,8 @@ fn foreign(expiry: f64) -> Option<Row> {
 
 fn look(plan: &Plan) -> (f64, String) {
     match &plan.next {
-        Step::Look(at, LookScope::All) => (at.since(NOW).as_secs_f64(), "all".to_owned()),
-        Step::Look(at, LookScope::Rows(rows)) => (at.since(NOW).as_secs_f64(), rows.concat()),
+        Step::Scan(at, ScanScope::All) => (at.since(NOW).as_secs_f64(), "all".to_owned()),
+        Step::Scan(at, ScanScope::Rows(rows)) => (at.since(NOW).as_secs_f64(), rows.concat()),
         Step::Wait => (0.0, "wait".to_owned()),
         Step::Leave => (0.0, "leave".to_owned()),
     }
@@ -171,8 +171,8 @@ fn an_owner_grants_what_it_has_beyond_its_share_and_what_others_have_given_it_co
         Some(Row { claim, ..Row::default() })
     };
     let mut world = World::new(vec![None, None, given(), given()]);
-    for (_, view) in &mut world.views[..2] {
-        view.ours = Involvement::Held;
+    for (_, state) in &mut world.states[..2] {
+        state.ownership = Ownership::Held;
     }
     let claimant = OwnerId::from("claimant");
     assert_eq!(world.decide_at(NOW, |situation| grants(situation, [&claimant].into_iter())), 2);
@@ -191,18 +191,18 @@ fn max_shards_caps_and_a_full_run_does_not_look_at_rows() {
 #[test]
 fn looks_at_all_rows_come_every_second_for_ten_and_then_every_thirty() {
     let mut world = World::new(vec![held("other", 9.0, Some(50.0)), None]);
-    world.views[1].1.ours = Involvement::Held;
+    world.states[1].1.ownership = Ownership::Held;
     assert_eq!(look(&world.plan_at(NOW)), (1.0, "all".to_owned()));
     (world.started, world.moved) = (NOW - secs(10.0), NOW - secs(10.0));
     assert_eq!(look(&world.plan_at(NOW)), (9.02, "0".to_owned()), "when its lease runs out");
-    world.views[0].1.saw(NOW, held("other", 90.0, None), &world.me);
+    world.states[0].1.observe(NOW, held("other", 90.0, None), &world.me);
     assert_eq!(look(&world.plan_at(NOW)), (30.0, "all".to_owned()));
 }
 
 #[test]
 fn an_announced_release_is_looked_for_until_the_row_changes() {
     let mut world = World::new(vec![held("other", 9.0, Some(5.0)), None]);
-    world.views[1].1.ours = Involvement::Held;
+    world.states[1].1.ownership = Ownership::Held;
     (world.started, world.moved) = (NOW - secs(10.0), NOW - secs(10.0));
     assert_eq!(look(&world.plan_at(NOW)), (4.85, "0".to_owned()));
     let late = world.plan_at(NOW + secs(7.0));
@@ -230,14 +230,14 @@ fn a_lease_that_announces_nothing_is_waited_for_once() {
     let mut world = World::new(vec![foreign(9.0)]);
     assert_ne!(world.plan_at(NOW).next, Step::Leave);
     let me = world.me.clone();
-    world.views[0].1.saw(NOW + secs(9.0), foreign(18.0), &me);
+    world.states[0].1.observe(NOW + secs(9.0), foreign(18.0), &me);
     assert_eq!(world.plan_at(NOW + secs(9.0)).next, Step::Leave, "it was renewed");
 }
 
 #[test]
 fn a_shard_that_this_run_is_done_with_is_not_taken_again() {
     let mut world = World::new(vec![None]);
-    world.views[0].1.barred = true;
+    world.states[0].1.defer(Eligibility::DoneForRun);
     let plan = world.plan_at(NOW);
     assert_eq!((plan.take.len(), plan.next), (0, Step::Leave));
 }
@@ -245,7 +245,7 @@ fn a_shard_that_this_run_is_done_with_is_not_taken_again() {
 #[test]
 fn a_take_that_failed_is_tried_again_later() {
     let mut world = World::new(vec![None]);
-    world.views[0].1.retry_at = Some(NOW + secs(2.0));
+    world.states[0].1.defer(Eligibility::backoff(NOW + secs(2.0)));
     let plan = world.plan_at(NOW);
     assert_eq!((plan.take.len(), look(&plan)), (0, (1.0, "all".to_owned())));
     assert_eq!(world.take_at(NOW + secs(2.0)), "0");
@@ -261,7 +261,7 @@ fn failed(again_in: f64) -> Option<Row> {
 fn a_shard_that_another_run_has_failed_on_is_left_alone_until_it_is_due() {
     let mut world = World::new(vec![failed(40.0), None]);
     assert_eq!(world.take_at(NOW), "1");
-    world.views[1].1.ours = Involvement::Held;
+    world.states[1].1.ownership = Ownership::Held;
     (world.started, world.moved) = (NOW - secs(10.0), NOW - secs(10.0));
     (world.looked, world.fresh) = (NOW + secs(20.0), false);
     assert_eq!(look(&world.plan_at(NOW + secs(20.0))), (40.0, "0".to_owned()));
@@ -271,19 +271,19 @@ fn a_shard_that_another_run_has_failed_on_is_left_alone_until_it_is_due() {
 /// A run that holds all it may looks at no row for as long as it lasts.
 #[test]
 fn a_failure_that_was_seen_long_ago_is_not_told() {
-    let mut view = View::default();
-    view.saw(NOW, failed(40.0), &ME.into());
-    assert!(view.failed_with(at(54.0)).is_some());
-    assert_eq!(view.failed_with(at(56.0)), None, "somebody has tried it since");
-    view.saw(at(56.0), failed(40.0), &ME.into());
-    assert!(view.failed_with(at(56.0)).is_some(), "nobody has");
+    let mut state = ShardState::default();
+    state.observe(NOW, failed(40.0), &ME.into());
+    assert!(state.stored_failure(at(54.0)).is_some());
+    assert_eq!(state.stored_failure(at(56.0)), None, "somebody has tried it since");
+    state.observe(at(56.0), failed(40.0), &ME.into());
+    assert!(state.stored_failure(at(56.0)).is_some(), "nobody has");
 }
 
 #[test]
 fn nobody_but_the_run_that_has_failed_last_stays_for_a_shard_and_in_a_relay_nobody_does() {
     let stays = |own: Option<f64>, relay: Option<f64>| {
         let mut world = World::new(vec![failed(40.0)]);
-        world.views[0].1.retry_at = own.map(at);
+        world.states[0].1.defer(own.map(at).map_or(Eligibility::Ready, Eligibility::backoff));
         world.relay = relay.map(secs);
         world.plan_at(NOW).next != Step::Leave
     };
@@ -302,10 +302,10 @@ fn a_run_with_empty_hands_waits_for_no_try_that_it_has_no_time_left_for() {
     for is_seen in [true, false] {
         let stays = |again_in: f64| {
             let mut world = World::new(vec![failed(again_in)]);
-            let view = &mut world.views[0].1;
-            view.retry_at = Some(at(again_in));
+            let state = &mut world.states[0].1;
+            state.defer(Eligibility::backoff(at(again_in)));
             if !is_seen {
-                view.forget();
+                state.forget_row();
             }
             world.plan_at(NOW).next != Step::Leave
         };
@@ -318,8 +318,8 @@ fn a_run_with_empty_hands_waits_for_no_try_that_it_has_no_time_left_for() {
 #[test]
 fn nobody_asks_for_a_shard_that_it_would_not_take_yet() {
     let mut world = World::new(vec![held("other", 9.0, Some(50.0)); 8]);
-    for (_, view) in &mut world.views {
-        view.retry_at = Some(NOW + secs(20.0));
+    for (_, state) in &mut world.states {
+        state.defer(Eligibility::backoff(NOW + secs(20.0)));
     }
     assert_eq!(world.plan_at(NOW).claim, []);
     assert_eq!(world.plan_at(NOW + secs(20.0)).claim.len(), 1);
@@ -331,11 +331,11 @@ fn in_a_relay_one_run_takes_everything() {
     let mut world = World::new(vec![None, None, None]);
     world.relay = Some(secs(75.0));
     assert_eq!(world.take_at(NOW), "0");
-    world.views[0].1.ours = Involvement::Held;
+    world.states[0].1.ownership = Ownership::Held;
     assert_eq!(world.take_at(NOW), "12");
-    world.views[0].1.ours = Involvement::No;
+    world.states[0].1.ownership = Ownership::None;
     let me = world.me.clone();
-    world.views[0].1.saw(NOW, held("other", 9.0, Some(800.0)), &me);
+    world.states[0].1.observe(NOW, held("other", 9.0, Some(800.0)), &me);
     assert_eq!(world.take_at(NOW), "");
     assert_eq!(world.take_at(NOW + secs(0.5)), "12", "the other does not want them");
 }
@@ -371,9 +371,9 @@ fn in_a_relay_the_next_run_takes_over_at_once_beside_one_that_is_full() {
 fn a_shard_that_is_being_given_counts_for_the_most_that_a_run_may_hold() {
     let mut world = World::new(vec![None, None, None]);
     world.max_shards = Some(2);
-    world.views[0].1.ours = Involvement::Giving("other".into());
+    world.states[0].1.ownership = Ownership::HandingOver("other".into());
     assert_eq!(world.take_at(NOW), "1");
-    world.views[1].1.ours = Involvement::Held;
+    world.states[1].1.ownership = Ownership::Held;
     assert_eq!(look(&world.plan_at(NOW)), (0.0, "wait".to_owned()));
 }
 
@@ -384,11 +384,11 @@ fn a_run_that_is_short_looks_at_all_rows_only_where_it_could_claim_then() {
         |n| [vec![held("ending", 90.0, Some(1.0)); 8], vec![held("other", 90.0, Some(50.0)); n]];
     for (others, expected) in [(3, 30.0), (4, 2.3)] {
         let mut world = World::new([vec![None; 2], rows(others).concat()].concat());
-        for (_, view) in &mut world.views[..2] {
-            view.ours = Involvement::Held;
+        for (_, state) in &mut world.states[..2] {
+            state.ownership = Ownership::Held;
         }
-        for (_, view) in &mut world.views[2..10] {
-            view.barred = true;
+        for (_, state) in &mut world.states[2..10] {
+            state.defer(Eligibility::DoneForRun);
         }
         (world.started, world.moved, world.fresh) = (NOW - secs(10.0), NOW - secs(10.0), false);
         assert_eq!(look(&world.plan_at(NOW + secs(2.0))), (expected, "all".to_owned()));
@@ -408,9 +408,9 @@ fn all_rows_are_looked_at_again_200_ms_after_a_claim_whatever_comes_back_meanwhi
     };
     let (me, asked) = (world.me.clone(), plan.claim[0].0.clone());
     world.moved = NOW + secs(0.01);
-    for (shard, view) in &mut world.views {
+    for (shard, state) in &mut world.states {
         if *shard == asked {
-            view.saw(NOW + secs(0.01), claimed(held("other", 9.0, Some(50.0))), &me);
+            state.observe(NOW + secs(0.01), claimed(held("other", 9.0, Some(50.0))), &me);
         }
     }
     world.fresh = false;

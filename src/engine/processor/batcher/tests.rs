@@ -10,7 +10,6 @@ use crate::engine::processor::lanes::{Inlet, Lanes};
 use crate::handler::Count;
 use crate::record::kpl::{self, Unpacked};
 use crate::record::{Aggregate, SequenceNumber};
-use crate::run::Run;
 
 /// What a reader tells, and whether there is a page to wait for behind it.
 enum Input {
@@ -80,7 +79,6 @@ fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
         size,
         window: Duration::from_secs(window),
         flush_at: None,
-        longest: None,
         filter: None,
         handler: Arc::new(Count),
         counters: Arc::default(),
@@ -299,47 +297,6 @@ async fn the_end_of_the_reader_ends_the_wait() {
     drop(sender);
     assert_eq!(lengths(batcher.next().await), Some(3));
     assert_eq!(lengths(batcher.next().await), None);
-}
-
-/// The settings of a run that lasts so long.
-fn run(time: Duration) -> RunSettings {
-    let run = Run::lasting(time);
-    RunSettings::new(&run, run.ends().as_ref())
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_batch_goes_early_enough_for_a_call() {
-    let (secs, millis) = (Duration::from_secs, Duration::from_millis);
-    for (time, call, expected) in [
-        (secs(75), Some(secs(30)), millis(42_500)),
-        (secs(75), None, secs(35)),
-        (secs(75), Some(millis(10)), secs(69)),
-        (secs(3), None, millis(900)),
-        (secs(3), Some(secs(1)), millis(1_400)),
-        (secs(3), Some(secs(1 << 40)), Duration::ZERO),
-    ] {
-        let now = Instant::now();
-        let flush_at = run(time).flush_at(call).unwrap();
-        assert_eq!(flush_at.saturating_duration_since(now), expected, "{time:?} {call:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn how_long_a_call_needs_is_learnt_from_the_longest_of_late() {
-    let secs = Duration::from_secs;
-    let mut batcher = batcher(lane().1, 10, 300);
-    let (run, now) = (run(secs(100)), Instant::now());
-    assert!(batcher.fits(Some(secs(1))), "nothing is known");
-    for (call, flush_at) in [(secs(5), 87_500), (secs(20), 57_500), (secs(5), 62_500)] {
-        batcher.took(call, &run);
-        assert_eq!(batcher.flush_at, Some(now + Duration::from_millis(flush_at)));
-    }
-    assert!(batcher.fits(Some(secs(18))) && batcher.fits(None));
-    assert!(!batcher.fits(Some(secs(17))), "it would be cut off");
-    (0..30).for_each(|_| batcher.took(secs(5), &run));
-    assert!(batcher.fits(Some(secs(5))), "that was a hiccup");
-    batcher.window = Duration::ZERO;
-    assert!(batcher.fits(Some(secs(4))), "it has waited for nothing");
 }
 
 #[tokio::test(start_paused = true)]

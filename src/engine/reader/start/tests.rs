@@ -5,8 +5,8 @@ const OPENED: Timestamp = Timestamp::from_secs(1_000);
 const NOW: Timestamp = Timestamp::from_secs(1_000_000);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-fn terms(start_at: Position) -> Terms {
-    Terms {
+fn terms(start_at: Position) -> StartTerms {
+    StartTerms {
         start_at,
         until: None,
         deaggregate: true,
@@ -41,7 +41,7 @@ fn progress(checkpoint: Option<&str>, iterator: Option<u64>, empty: Option<u64>)
     row
 }
 
-fn begun(row: &Row, start_at: Position) -> Beginning {
+fn begun(row: &Row, start_at: Position) -> StartPosition {
     begin(row, Inherited::Nothing, &terms(start_at)).unwrap()
 }
 
@@ -203,7 +203,7 @@ fn a_shard_that_was_read_so_far_is_done_unless_its_checkpoint_was_moved() {
     if let Some(progress) = &mut row.resume {
         progress.value.read_until = Some(seconds_ago(100));
     }
-    let until = |secs| Terms { until: Some(seconds_ago(secs)), ..terms(Position::Latest) };
+    let until = |secs| StartTerms { until: Some(seconds_ago(secs)), ..terms(Position::Latest) };
     assert_eq!(begin(&row, Inherited::Nothing, &until(100)), None);
     assert_eq!(begin(&row, Inherited::Nothing, &until(101)), None);
     assert!(begin(&row, Inherited::Nothing, &until(99)).is_some(), "a later end");
@@ -224,7 +224,7 @@ fn a_shard_without_a_checkpoint_was_read_so_far_by_a_read_that_began_as_this_one
                 (read.time(), Some(seconds_ago(100)));
         }
         for start_at in beginnings {
-            let terms = Terms { until: Some(seconds_ago(100)), ..terms(start_at) };
+            let terms = StartTerms { until: Some(seconds_ago(100)), ..terms(start_at) };
             let is_done = begin(&row, Inherited::Nothing, &terms).is_none();
             assert_eq!(is_done, read == start_at, "{read:?} {start_at:?}");
         }
@@ -246,7 +246,7 @@ fn a_position_is_past_retention_if_all_that_is_known_of_it_is() {
         let row = Row { checkpoint_at: done.map(seconds_ago), ..progress(Some("17"), None, empty) };
         let found = begun(&row, Position::Latest).past_retention;
         assert_eq!(found, expected.map(seconds_ago), "{done:?} {empty:?}");
-        let fallback = Terms { retention: None, ..terms(Position::Latest) };
+        let fallback = StartTerms { retention: None, ..terms(Position::Latest) };
         assert_eq!(begin(&row, Inherited::Nothing, &fallback).unwrap().past_retention, None);
     }
 }
@@ -300,16 +300,16 @@ fn a_shard_that_is_said_to_be_read_up_to_a_time_to_come_is_read_from_its_checkpo
 #[test]
 fn a_shard_that_nobody_has_read_may_have_lost_what_came_since_the_stream_was_opened() {
     let (latest, horizon) = (terms(Position::Latest), terms(Position::TrimHorizon));
-    let past = |row: &Row, inherited, terms: &Terms| {
+    let past = |row: &Row, inherited, terms: &StartTerms| {
         begin(row, inherited, terms).unwrap().past_retention == Some(OPENED)
     };
     for terms in [latest, horizon, terms(Position::AtTimestamp(seconds_ago(90_000)))] {
         assert!(past(&row(None), Inherited::Nothing, &terms));
         assert!(past(&row(None), Inherited::Beginning, &terms), "its parent is gone, too");
-        assert!(!past(&row(None), Inherited::Beginning, &Terms { is_young: true, ..terms }));
+        assert!(!past(&row(None), Inherited::Beginning, &StartTerms { is_young: true, ..terms }));
         let opened_at = seconds_ago(DAY.as_secs());
-        assert!(!past(&row(None), Inherited::Nothing, &Terms { opened_at, ..terms }));
-        assert!(!past(&row(None), Inherited::Nothing, &Terms { retention: None, ..terms }));
+        assert!(!past(&row(None), Inherited::Nothing, &StartTerms { opened_at, ..terms }));
+        assert!(!past(&row(None), Inherited::Nothing, &StartTerms { retention: None, ..terms }));
     }
     let lately = terms(Position::AtTimestamp(seconds_ago(60)));
     assert!(!past(&row(None), Inherited::Nothing, &lately), "nothing older is wanted");
@@ -339,7 +339,7 @@ fn an_operators_time_wins_over_all_but_a_checkpoint() {
 /// §gap-is-counted, where a service gives milliseconds for seconds.
 #[test]
 fn a_creation_time_in_the_future_hides_no_gap() {
-    let terms = Terms { created_at: Some(NOW + 1_000 * DAY), ..terms(Position::Latest) };
+    let terms = StartTerms { created_at: Some(NOW + 1_000 * DAY), ..terms(Position::Latest) };
     for row in [row(None), Row { start_at: Some(OPENED), ..row(None) }] {
         assert_eq!(begin(&row, Inherited::Nothing, &terms).unwrap().past_retention, Some(OPENED));
     }

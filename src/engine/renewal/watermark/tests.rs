@@ -61,7 +61,7 @@ fn resume(watermark: &Watermark) -> Option<(String, Option<i64>)> {
 #[test]
 fn how_far_a_shard_is_read_is_told_without_a_bookmark_too() {
     let mut watermark = Watermark::default();
-    watermark.reached(Reached { bookmark: None, ..reached(0, 7, true) });
+    watermark.note_position(Reached { bookmark: None, ..note_position(0, 7, true) });
     let resume = watermark.standing().progress.unwrap().resume.unwrap();
     let at = Some(Timestamp::from_secs(7));
     assert_eq!((resume.iterator, resume.empty_at, resume.told_at), (None, at, at));
@@ -86,11 +86,11 @@ fn the_mark_stays_before_a_record_that_was_left_out() {
     let items = items(&[0, 0, 2, 0]);
     for order in [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0], [2, 0, 4, 3, 1]] {
         let mut mark = Watermark::default();
-        mark.reached(reached(1, 10, false));
-        mark.leave_out(2);
-        mark.leave_out(3);
+        mark.note_position(reached(1, 10, false));
+        mark.stop_before(2);
+        mark.stop_before(3);
         for n in order {
-            mark.tried(2, tries(1));
+            mark.set_attempts(2, tries(1));
             done(&mut mark, &items[n..=n]);
         }
         assert_eq!((checkpoint(&mark), partial(&mark)), (Some("2".into()), None), "{order:?}");
@@ -98,7 +98,7 @@ fn the_mark_stays_before_a_record_that_was_left_out() {
         assert_eq!((mark.next, mark.above.len()), (5, 0), "all are done with");
     }
     let mut mark = Watermark::default();
-    mark.leave_out(2);
+    mark.stop_before(2);
     done(&mut mark, &items);
     assert_eq!(checkpoint(&mark), Some("2".into()), "all in one batch");
 }
@@ -107,9 +107,9 @@ fn the_mark_stays_before_a_record_that_was_left_out() {
 fn tries_belong_to_what_follows_the_mark() {
     let items = items(&[0, 0, 0]);
     let progress = Progress { attempts: Some(tries(2)), ..Progress::default() };
-    let mut mark = Watermark::opened(None, progress, BTreeSet::new());
+    let mut mark = Watermark::new(None, progress, BTreeSet::new());
     assert_eq!(mark.attempts(0).tries, 2, "of an earlier run");
-    mark.tried(2, tries(1));
+    mark.set_attempts(2, tries(1));
     assert_eq!(mark.standing().progress.unwrap().attempts.unwrap().tries, 2);
     done(&mut mark, &items[..1]);
     assert_eq!(mark.standing().progress.unwrap().attempts, None);
@@ -159,16 +159,20 @@ fn that_a_run_had_no_time_for_what_follows_the_mark_is_told_until_it_rises() {
     let attempts = |mark: &Watermark| mark.standing().progress.unwrap().attempts;
     let [first, second, third] = [10, 20, 30].map(Timestamp::from_secs);
     let mut mark = Watermark::default();
-    assert_eq!([mark.leave(first), mark.leave(second)], [first; 2], "two lanes of one run");
+    assert_eq!(
+        [mark.note_no_time(first), mark.note_no_time(second)],
+        [first; 2],
+        "two lanes of one run"
+    );
     let progress = Progress { attempts: attempts(&mark), ..Progress::default() };
-    let mut mark = Watermark::opened(None, progress, BTreeSet::new());
+    let mut mark = Watermark::new(None, progress, BTreeSet::new());
     assert_eq!(mark.attempts(0), Attempts::default(), "no try was made");
-    mark.tried(0, tries(1));
-    assert_eq!(mark.leave(third), first);
+    mark.set_attempts(0, tries(1));
+    assert_eq!(mark.note_no_time(third), first);
     assert_eq!(attempts(&mark), Some(Attempts { left_at: Some(first), ..tries(1) }));
     done(&mut mark, &items(&[0]));
     assert_eq!(attempts(&mark), None);
-    assert_eq!(mark.leave(third), third);
+    assert_eq!(mark.note_no_time(third), third);
 }
 
 #[test]
@@ -178,12 +182,12 @@ fn since_when_the_first_record_waits_is_told_until_the_checkpoint_passes_it() {
     let [begun, arrived] = [10, 20].map(Timestamp::from_secs);
     let begins = Resume { waits_since: Some(begun), ..Resume::default() };
     let progress = Progress { resume: Some(begins), ..Progress::default() };
-    let mut mark = Watermark::opened(None, progress, BTreeSet::new());
-    mark.reached(reached(0, 11, false));
+    let mut mark = Watermark::new(None, progress, BTreeSet::new());
+    mark.note_position(reached(0, 11, false));
     assert_eq!(waits(&mark), Some(begun), "nothing was read, and there may be more");
-    mark.reached(reached(0, 9, true));
+    mark.note_position(reached(0, 9, true));
     assert_eq!(waits(&mark), Some(begun), "it was read up to a time before that");
-    mark.begins_with(0, arrived);
+    mark.note_page_start(0, arrived);
     let items = items(&[2, 0]);
     done(&mut mark, &items[..1]);
     assert_eq!(waits(&mark), Some(arrived), "inside an aggregate");
@@ -191,8 +195,8 @@ fn since_when_the_first_record_waits_is_told_until_the_checkpoint_passes_it() {
     assert_eq!(waits(&mark), None);
 
     let mut mark = Watermark::default();
-    mark.begins_with(0, begun);
-    mark.reached(reached(0, 11, true));
+    mark.note_page_start(0, begun);
+    mark.note_position(reached(0, 11, true));
     assert_eq!(
         (waits(&mark), resume(&mark)),
         (None, Some(("11".into(), Some(11)))),
@@ -210,12 +214,12 @@ fn a_record_that_comes_shows_that_the_shard_was_not_at_its_end() {
     };
     for is_done_first in [true, false] {
         let mut mark = Watermark::default();
-        mark.reached(reached(1, 10, true));
+        mark.note_position(reached(1, 10, true));
         if is_done_first {
             done(&mut mark, &items[..1]);
             assert_eq!(state(&mark), (true, false));
         }
-        mark.begins_with(1, Timestamp::from_secs(2));
+        mark.note_page_start(1, Timestamp::from_secs(2));
         if !is_done_first {
             done(&mut mark, &items[..1]);
         }
@@ -228,8 +232,8 @@ fn a_record_that_comes_shows_that_the_shard_was_not_at_its_end() {
 fn since_when_a_record_waits_that_was_left_out_is_that_of_the_first() {
     let mut mark = Watermark::default();
     for secs in [10, 20] {
-        mark.begins_with(0, Timestamp::from_secs(secs));
-        mark.leave_out(0);
+        mark.note_page_start(0, Timestamp::from_secs(secs));
+        mark.stop_before(0);
     }
     let resume = mark.standing().progress.unwrap().resume.unwrap();
     assert_eq!(resume.waits_since, Some(Timestamp::from_secs(10)));
@@ -241,11 +245,11 @@ fn what_was_told_is_void_where_records_are_lost() {
     let partial = Partial { sequence: SequenceNumber::parse("2").unwrap(), done: 2 };
     let attempts = Attempts { left_at: Some(Timestamp::from_secs(1)), ..tries(2) };
     let progress = Progress { partial: Some(partial), attempts: Some(attempts), resume: None };
-    let mut mark = Watermark::opened(None, progress.clone(), BTreeSet::new());
-    mark.lack(0);
+    let mut mark = Watermark::new(None, progress.clone(), BTreeSet::new());
+    mark.skip_gap(0);
     assert_eq!((mark.attempts(0), mark.standing().progress), (tries(0), Some(Progress::default())));
-    let mut mark = Watermark::opened(None, progress.clone(), BTreeSet::new());
-    mark.lack(1);
+    let mut mark = Watermark::new(None, progress.clone(), BTreeSet::new());
+    mark.skip_gap(1);
     assert_eq!(mark.standing().progress, Some(progress), "the gap is behind them");
 }
 
@@ -254,11 +258,11 @@ fn an_iterator_is_stored_only_where_everything_before_it_is_done() {
     // §resume
     let items = items(&[0, 0]);
     let mut mark = Watermark::default();
-    mark.reached(reached(0, 10, true));
+    mark.note_position(reached(0, 10, true));
     assert_eq!(resume(&mark), Some(("10".into(), Some(10))));
-    mark.reached(reached(0, 11, false));
+    mark.note_position(reached(0, 11, false));
     assert_eq!(resume(&mark), Some(("11".into(), Some(10))), "behind, but still nothing read");
-    mark.reached(reached(2, 12, false));
+    mark.note_position(reached(2, 12, false));
     assert_eq!(resume(&mark), Some(("11".into(), Some(10))), "nothing of the page is done");
     done(&mut mark, &items[..1]);
     assert_eq!(resume(&mark), None);
@@ -271,12 +275,12 @@ fn an_iterator_is_stored_only_where_everything_before_it_is_done() {
 #[test]
 fn a_key_stays_parked_until_the_row_no_longer_has_it() {
     let keys = |text: &str| text.chars().map(String::from).collect::<BTreeSet<_>>();
-    let mut mark = Watermark::opened(None, Progress::default(), keys("a"));
+    let mut mark = Watermark::new(None, Progress::default(), keys("a"));
     assert!(mark.park(keys("b"), 2) && !mark.park(keys("c"), 2));
     let written = mark.standing().parked.unwrap();
     assert_eq!(written, keys("ab"));
     assert!(mark.park(keys("c"), 9), "while that was written");
-    mark.row_parks(&written, &keys("b"));
+    mark.sync_parked(&written, &keys("b"));
     assert_eq!(*mark.parked(), keys("bc"), "somebody released a");
 }
 

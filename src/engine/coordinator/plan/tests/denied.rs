@@ -10,14 +10,14 @@ fn after_a_claim(shows: impl Fn(Row) -> Row) -> World {
     world.denials.asks("0".into(), "fullest".into());
     let row = shows(held("fullest", 90.0, Some(50.0)).unwrap());
     let me = world.me.clone();
-    world.views[0].1.saw(NOW, Some(row), &me);
+    world.states[0].1.observe(NOW, Some(row), &me);
     judge(&mut world, NOW);
     world
 }
 
 fn judge(world: &mut World, now: Timestamp) {
-    let World { denials, views, me, .. } = world;
-    denials.judge(me, now, |shard| Some(&views.iter().find(|(id, _)| **id == *shard)?.1));
+    let World { denials, states, me, .. } = world;
+    denials.judge(me, now, |shard| Some(&states.iter().find(|(id, _)| **id == *shard)?.1));
     let others = world.plan_at(now).others;
     world.denials.saw(&others);
 }
@@ -52,7 +52,7 @@ fn an_owner_that_has_got_more_since_it_denied_a_claim_is_asked_again() {
     let mut world = after_a_claim(|row| row);
     let me = world.me.clone();
     assert_eq!(asked(&world, NOW), "next");
-    world.views[8].1.saw(NOW, held("fullest", 90.0, Some(50.0)), &me);
+    world.states[8].1.observe(NOW, held("fullest", 90.0, Some(50.0)), &me);
     assert_eq!(asked(&world, NOW), "fullest");
 }
 
@@ -74,8 +74,9 @@ fn an_owner_that_has_not_answered_or_that_gives_the_shard_is_no_denier() {
 fn a_shard_that_was_given_away_is_not_claimed_back_for_five_minutes() {
     let mut world = World::new(vec![held("other", 900.0, None); 8]);
     world.stop_at = NOW + secs(3600.0);
-    for (_, view) in &mut world.views {
-        view.given_at = Some(NOW);
+    for (_, state) in &mut world.states {
+        state
+            .defer(Eligibility::HandedOver { until: NOW + crate::engine::timing::CLAIM_BACKOFF.1 });
     }
     assert_eq!(world.plan_at(NOW + secs(299.0)).claim, []);
     assert_eq!(world.plan_at(NOW + secs(300.0)).claim.len(), 1);

@@ -1,0 +1,113 @@
+//! Decides whether a handler call fits in what is left of a run (§call-fits-the-run). Pure.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::context::RunSettings;
+use super::timing::BATCH_LINGER;
+
+/// How long one lane's calls are expected to take.
+///
+/// Each lane learns for itself. Its first call may repeat one that the previous run cut off, so it must not be judged
+/// by other lanes' quick calls.
+#[derive(Clone, Debug)]
+pub(crate) struct CallTime {
+    /// The time that the handler says it needs.
+    declared: Option<Duration>,
+    /// The longest recent successful call.
+    longest: Option<Duration>,
+    run: RunSettings,
+}
+
+impl CallTime {
+    pub(crate) fn new(declared: Option<Duration>, run: &RunSettings) -> Self {
+        Self { declared, longest: None, run: run.clone() }
+    }
+
+    /// Records a successful call. An outlier is forgotten over a few dozen calls.
+    pub(crate) fn record(&mut self, call: Duration) {
+        self.longest = self.longest.map(|longest| longest * 7 / 8).max(Some(call));
+    }
+
+    /// The longest recent successful call, if there was one.
+    pub(crate) fn longest(&self) -> Option<Duration> {
+        self.longest
+    }
+
+    /// The time to set aside for a call. An unknown call gets half of the run. If that is not enough the run fails,
+    /// so that the call is not cut off silently in run after run.
+    fn allowance(&self) -> Option<Duration> {
+        let measured = self.longest.map(|longest| 2 * longest);
+        self.declared.or(measured).or(self.run.total.map(|total| total / 2))
+    }
+
+    /// Whether an optional call can safely start with this much time `left`.
+    pub(crate) fn surely_fits(&self, left: Option<Duration>) -> bool {
+        left.is_none_or(|left| self.allowance().is_some_and(|allowance| allowance <= left))
+    }
+
+    /// Whether a call has a chance to finish. A handler that declares its time checks that itself, per request.
+    pub(crate) fn may_fit(&self, left: Option<Duration>) -> bool {
+        self.declared.is_some() || left.is_none_or(|left| self.longest <= Some(left))
+    }
+
+    /// When a batch must stop waiting for more records, so that its call still fits.
+    pub(crate) fn flush_at(&self) -> Option<Instant> {
+        let (total, stop_at, cancel_at) = (self.run.total?, self.run.stop_at?, self.run.cancel_at?);
+        let latest = cancel_at.checked_sub(self.allowance()?);
+        let early = latest.and_then(|at| at.min(stop_at).checked_sub(BATCH_LINGER.min(total / 10)));
+        Some(early.unwrap_or_else(Instant::now))
+    }
+
+    /// When to release the stream's shards: once no call of the declared time fits, they are of use only to other runs.
+    /// A call that needs over half of the run may never fit, and the run stays so that it can report that.
+    pub(crate) fn stop_at(&self) -> Option<Instant> {
+        let call =
+            self.declared.filter(|call| Some(*call) <= self.run.total.map(|total| total / 2));
+        let latest = self.run.cancel_at.zip(call).and_then(|(at, call)| at.checked_sub(call));
+        self.run.stop_at.map(|stop_at| latest.map_or(stop_at, |latest| latest.min(stop_at)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run::Run;
+
+    fn call_time(run_length: Duration, declared: Option<Duration>) -> CallTime {
+        let run = Run::lasting(run_length);
+        CallTime::new(declared, &RunSettings::new(&run, run.ends().as_ref()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_is_flushed_early_enough_for_a_call() {
+        let (secs, millis) = (Duration::from_secs, Duration::from_millis);
+        for (time, call, expected) in [
+            (secs(75), Some(secs(30)), millis(42_500)),
+            (secs(75), None, secs(35)),
+            (secs(75), Some(millis(10)), secs(69)),
+            (secs(3), None, millis(900)),
+            (secs(3), Some(secs(1)), millis(1_400)),
+            (secs(3), Some(secs(1 << 40)), Duration::ZERO),
+        ] {
+            let flush_at = call_time(time, call).flush_at().unwrap();
+            assert_eq!(flush_at - Instant::now(), expected, "{time:?} {call:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_of_a_call_is_learnt_from_the_longest_recent_one() {
+        let secs = Duration::from_secs;
+        let (mut time, now) = (call_time(secs(100), None), Instant::now());
+        assert!(time.may_fit(Some(secs(1))), "nothing is known");
+        for (call, flush_at) in [(secs(5), 87_500), (secs(20), 57_500), (secs(5), 62_500)] {
+            time.record(call);
+            assert_eq!(time.flush_at(), Some(now + Duration::from_millis(flush_at)));
+        }
+        assert!(time.may_fit(Some(secs(18))) && time.may_fit(None));
+        assert!(!time.may_fit(Some(secs(17))), "it would be cut off");
+        (0..30).for_each(|_| time.record(secs(5)));
+        assert!(time.may_fit(Some(secs(5))), "that was an outlier");
+    }
+}

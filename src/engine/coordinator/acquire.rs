@@ -1,0 +1,59 @@
+//! The acquisition of one lease.
+
+use tokio::time::sleep;
+
+use crate::backoff::Backoff;
+use crate::engine::context::Context;
+use crate::engine::timing::WRITE_BACKOFF;
+use crate::error::problem::{Cause, Problem};
+use crate::lease::{Acquire, Row, StoreError, StoreErrorKind};
+use crate::panics;
+use crate::time::{Moment, Timestamp};
+
+/// A throttled acquisition was not applied, and is attempted up to this many times.
+const ATTEMPTS: u32 = 40;
+
+/// The answer to an acquisition.
+pub(super) struct Acquisition {
+    /// When it was sent, by the host's and by the store's clock. The lease counts from then.
+    pub(super) sent: Moment,
+    pub(super) at: Timestamp,
+    pub(super) result: Acquire,
+}
+
+/// Attempts to acquire a shard whose row was last `seen` like this.
+pub(super) async fn acquire(
+    context: &Context,
+    shard: &str,
+    seen: Option<Row>,
+) -> Result<Acquisition, Problem> {
+    let (key, mut backoff) = (context.shard_key(shard), Backoff::between(WRITE_BACKOFF));
+    let _permit = context.capacity.admit_lease_write().await;
+    let attempt = || {
+        catch_store_panic(async {
+            let (sent, at) = (Moment::now(&*context.clock), context.store.now());
+            let result =
+                context.store.acquire(&key, &context.owner, seen.as_ref(), context.releases_at());
+            Ok(Acquisition { sent, at, result: result.await? })
+        })
+    };
+    for _ in 1..ATTEMPTS {
+        match attempt().await {
+            Err(problem) if is_throttled(&problem) && !context.phases.stop.is_cancelled() => {}
+            result => return result,
+        }
+        sleep(backoff.next()).await;
+    }
+    attempt().await
+}
+
+fn is_throttled(problem: &Problem) -> bool {
+    matches!(problem.cause(), Cause::Store(error) if error.kind() == StoreErrorKind::Throttled)
+}
+
+/// Turns a panic around a store call into an error. The store's own panics are caught closer to it.
+pub(super) async fn catch_store_panic<T>(
+    work: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, Problem> {
+    panics::catch_panic("leasehold itself, or the clock,", work).await?.map_err(Problem::from)
+}

@@ -1,0 +1,132 @@
+//! Retries the calls that concern a whole stream, and tracks their failures.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use tokio::time::{Instant, sleep};
+
+use crate::backoff::Backoff;
+use crate::engine::context::Context;
+use crate::engine::failure::FailureTracker;
+use crate::engine::timing::{LASTING_FAILURE, STREAM_CALL_BACKOFF};
+use crate::error::problem::Problem;
+use crate::lease::{LeaseKey, StoreError, StoreErrorKind};
+use crate::stream::{SourceError, SourceErrorKind, StreamName};
+use crate::sync::lock;
+
+/// A call, by its service and action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Call {
+    Kinesis(&'static str),
+    Table(&'static str),
+}
+
+impl Call {
+    pub(super) const DESCRIBE: Self = Self::Kinesis("DescribeStreamSummary");
+    pub(super) const LIST_SHARDS: Self = Self::Kinesis("ListShards");
+    pub(super) const READ_STREAM_ROW: Self = Self::Table("GetItem");
+    pub(super) const WRITE_STREAM_ROW: Self = Self::Table("UpdateItem");
+    pub(super) const READ_ROWS: Self = Self::Table("BatchGetItem");
+}
+
+/// The stream-wide calls of one session.
+pub(super) struct StreamCalls {
+    stream: StreamName,
+    key: LeaseKey,
+    /// While the stream is being opened: the call in progress, and its start.
+    opening: Mutex<Option<(Call, Instant)>>,
+    failures: Mutex<BTreeMap<Call, FailureTracker>>,
+}
+
+impl StreamCalls {
+    pub(super) fn new(context: &Context) -> Self {
+        let opening = Some((Call::DESCRIBE, Instant::now())).into();
+        Self {
+            stream: context.stream.clone(),
+            key: context.stream_key(),
+            opening,
+            failures: Mutex::default(),
+        }
+    }
+
+    /// From now on, a call that is merely unanswered at the end of the run is no failure.
+    pub(super) fn end_opening(&self) {
+        *lock(&self.opening) = None;
+    }
+
+    pub(super) fn begin(&self, call: Call) {
+        if let Some(opening) = &mut *lock(&self.opening) {
+            *opening = (call, Instant::now());
+        }
+    }
+
+    /// Records and logs a failure that will be retried.
+    pub(super) fn fail(&self, call: Call, error: impl Into<Problem>) {
+        let mut failures = lock(&self.failures);
+        let tracker = failures.entry(call).or_default();
+        tracker.record(error);
+        tracker.log();
+    }
+
+    pub(super) fn succeed(&self, call: Call) {
+        if lock(&self.failures).remove(&call).is_some() {
+            tracing::info!(
+                event = "call_recovered",
+                ?call,
+                "a call that was failing has succeeded"
+            );
+        }
+    }
+
+    /// Repeats `attempt` until it succeeds, or fails with an error that is not transient.
+    pub(super) async fn retry<T, E: Into<Problem>, F: Future<Output = Result<T, E>>>(
+        &self,
+        call: Call,
+        attempt: impl Fn() -> F,
+        is_transient: impl Fn(&E) -> bool,
+    ) -> Result<T, Problem> {
+        self.begin(call);
+        let mut backoff = Backoff::between(STREAM_CALL_BACKOFF);
+        loop {
+            match attempt().await {
+                Err(error) if is_transient(&error) => self.fail(call, error),
+                result => return result.map_err(Into::into).inspect(|_| self.succeed(call)),
+            }
+            sleep(backoff.next()).await;
+        }
+    }
+
+    /// What kept the stream from being read when the run stopped: the opening, or the oldest lasting failure. A run
+    /// that `is_early`, because it was told to stop, is not blamed for an opening that had only just begun.
+    pub(super) fn failure(&self, is_early: bool) -> Option<Problem> {
+        let failures = lock(&self.failures);
+        let opening = lock(&self.opening)
+            .filter(|(_, since)| !is_early || since.elapsed() >= LASTING_FAILURE);
+        let Some((call, _)) = opening else {
+            return failures.values().max_by_key(|tracker| tracker.age())?.lasting(LASTING_FAILURE);
+        };
+        let latest = failures.get(&call).and_then(FailureTracker::problem).cloned();
+        Some(latest.unwrap_or_else(|| self.timed_out(call)))
+    }
+
+    fn timed_out(&self, call: Call) -> Problem {
+        let Self { stream, key, .. } = self;
+        let text = |what: String, service: &str| {
+            format!(
+                "the run ended before {what} was answered: check that {service} can be reached from here \
+                 (from a VPC: through a NAT gateway or an endpoint), or give the run more time"
+            )
+        };
+        let what = match call {
+            Call::Kinesis(action) => {
+                let text = text(format!("{action} on stream {stream}"), "Kinesis");
+                return SourceError::new(SourceErrorKind::Unavailable, text).into();
+            }
+            Call::READ_ROWS => {
+                format!("BatchGetItem for the lease table's rows of stream {stream}")
+            }
+            Call::Table(action) => format!("{action} for the lease table's row \"{key}\""),
+        };
+        StoreError::new(StoreErrorKind::Unavailable, text(what, "DynamoDB")).into()
+    }
+}

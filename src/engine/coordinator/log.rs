@@ -1,0 +1,44 @@
+//! The two lines of the log that `leasehold timeline` reads for each lease (§log-tells-who-read).
+
+use crate::engine::context::Context;
+use crate::engine::reader::start::StartPosition;
+use crate::engine::worker::ShardReport;
+use crate::error::problem::Problem;
+use crate::lease::{Row, Taken};
+use crate::summary::Outcome;
+use crate::time::Timestamp;
+
+/// `before` is the row as it was seen last.
+pub(super) fn acquired(
+    context: &Context,
+    shard: &str,
+    start: &StartPosition,
+    taken: &Taken,
+    before: Option<&Row>,
+) {
+    let expired = before.filter(|row| taken.had_expired && !row.is_owned_by(&context.owner));
+    tracing::info!(
+        event = "lease_acquired", %shard, from = ?start.origin, start = ?start.start, iterator = start.iterator.is_some(),
+        after_expiry = taken.had_expired, expired_ms = expired.and_then(|row| age_ms(context, row.expiry?)),
+        lag_ms = lag_ms(context, &taken.row), "acquired lease"
+    );
+}
+
+pub(super) fn ended(context: &Context, report: &ShardReport) {
+    let ShardReport { shard, outcome, records, checkpoint, error, row, .. } = report;
+    let error = error.as_ref().map(Problem::text);
+    let lag_ms = row.as_ref().and_then(|row| lag_ms(context, row));
+    if *outcome == Outcome::Lost {
+        tracing::warn!(event = "lease_ended", %shard, ?outcome, records, checkpoint, error, lag_ms, "lost lease");
+    } else {
+        tracing::info!(event = "lease_ended", %shard, ?outcome, records, checkpoint, error, lag_ms, "lease ended");
+    }
+}
+
+fn lag_ms(context: &Context, row: &Row) -> Option<u64> {
+    age_ms(context, row.done_to().filter(|_| !row.is_finished())?)
+}
+
+fn age_ms(context: &Context, at: Timestamp) -> Option<u64> {
+    context.store.now().since(at).as_millis().try_into().ok()
+}

@@ -1,0 +1,181 @@
+//! Collects what became of each shard of a stream, for the run's summary (§one-account).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::engine::timing::LONGEST_RUN;
+use crate::engine::worker::ShardReport;
+use crate::error::problem::Problem;
+use crate::lease::Row;
+use crate::panics::Panicked;
+use crate::summary::{Outcome, Reason, ShardSummary};
+
+/// What became of a stream in a run.
+#[derive(Debug)]
+pub(crate) struct StreamReport {
+    pub(crate) reason: Reason,
+    pub(crate) shards: Vec<ShardSummary>,
+    /// The number of shards that are omitted because they have expired.
+    pub(crate) gone: u64,
+    /// Why the whole stream could not be read.
+    pub(crate) error: Option<Problem>,
+    /// Whether a handler blocks its thread and cannot be cancelled.
+    pub(crate) stuck: bool,
+}
+
+impl StreamReport {
+    /// The report after a panic of the coordinator. Its workers may still be running.
+    pub(crate) fn broken(panicked: Panicked) -> Self {
+        let (reason, error) = (Reason::Failed, Some(panicked.into()));
+        Self { reason, shards: Vec::new(), gone: 0, error, stuck: true }
+    }
+
+    /// Whether the run ends with an error because of this stream.
+    pub(crate) fn has_failed(&self) -> bool {
+        let failed =
+            |shard: &ShardSummary| shard.outcome == Outcome::Failed && shard.error.is_some();
+        self.error.is_some() || self.shards.iter().any(failed)
+    }
+}
+
+/// The outcomes of one stream's shards in one run.
+#[derive(Debug, Default)]
+pub(super) struct Outcomes {
+    stream: String,
+    shards: BTreeMap<Arc<str>, ShardOutcome>,
+    gone: u64,
+    /// Whether any worker has caught up, run out of time, or been unable to cancel its handler.
+    caught_up: bool,
+    had_no_time: bool,
+    stuck: bool,
+}
+
+#[derive(Debug)]
+struct ShardOutcome {
+    summary: ShardSummary,
+    since: Instant,
+    /// Whether the shard went to a claimant, which reports any failure itself.
+    is_handed_over: bool,
+}
+
+impl ShardOutcome {
+    fn has_failed(&self) -> bool {
+        self.summary.outcome == Outcome::Failed
+    }
+
+    /// Whether a scheduled run would have ended, and reported it, by now.
+    fn is_old(&self) -> bool {
+        self.since.elapsed() >= LONGEST_RUN
+    }
+}
+
+impl Outcomes {
+    pub(super) fn new(stream: &str) -> Self {
+        Self { stream: stream.to_owned(), ..Self::default() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.shards.len()
+    }
+
+    /// Forgets shards that have left the stream, so that a service does not keep them all.
+    pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+        let before = self.shards.len();
+        self.shards.retain(|shard, entry| exists(shard) || !entry.is_old());
+        self.gone += (before - self.shards.len()) as u64;
+    }
+
+    /// Excuses the failures on shards that others now read or have finished, if they were handed over or are old.
+    pub(super) fn pass_on(&mut self, is_others: impl Fn(&str) -> bool) {
+        for (shard, entry) in self.shards.iter_mut().filter(|(_, entry)| entry.has_failed()) {
+            if (entry.is_handed_over || entry.is_old()) && is_others(shard) {
+                let outcome = if entry.is_handed_over { Outcome::Released } else { Outcome::Lost };
+                (entry.summary.outcome, entry.summary.error) = (outcome, None);
+            }
+        }
+    }
+
+    /// Adds a worker's report. A shard may be held several times.
+    pub(super) fn add(&mut self, report: ShardReport, is_handed_over: bool) {
+        self.caught_up |= report.caught_up;
+        self.had_no_time |= report.had_no_time && !report.was_asked;
+        self.stuck |= report.stuck;
+        let ShardReport { shard, outcome, from, records, checkpoint, behind_ms, error, .. } =
+            report;
+        // A retry that was stopped before it read anything does not clear a failure.
+        let is_void = outcome == Outcome::Released && records == 0 && behind_ms.is_none();
+        if let Some(failed) =
+            self.shards.get_mut(&shard).filter(|entry| is_void && entry.has_failed())
+        {
+            failed.is_handed_over = is_handed_over;
+            return;
+        }
+        let entry = self.set(&shard, outcome);
+        entry.is_handed_over = is_handed_over;
+        let summary = &mut entry.summary;
+        summary.from = summary.from.or(from);
+        summary.records += records;
+        summary.checkpoint = checkpoint.or(summary.checkpoint.take());
+        (summary.behind_ms, summary.error) = (behind_ms, error);
+    }
+
+    pub(super) fn fail(&mut self, shard: &Arc<str>, problem: Problem) {
+        self.set(shard, Outcome::Failed).summary.error = Some(problem);
+    }
+
+    /// Adds another run's failure. This run's own is more useful.
+    pub(super) fn fail_unless_failed(&mut self, shard: &Arc<str>, problem: Problem) {
+        if !self.shards.get(shard).is_some_and(ShardOutcome::has_failed) {
+            self.fail(shard, problem);
+        }
+    }
+
+    /// Adds a readable shard, if this run has never held it.
+    pub(super) fn add_left(&mut self, shard: &Arc<str>, row: Option<&Row>, behind_ms: Option<u64>) {
+        if !self.shards.contains_key(shard) {
+            let summary = &mut self.set(shard, Outcome::Left).summary;
+            summary.checkpoint =
+                row.and_then(|row| row.checkpoint.as_ref()).map(ToString::to_string);
+            summary.behind_ms = behind_ms;
+        }
+    }
+
+    pub(super) fn had_no_time(&self) -> bool {
+        self.had_no_time
+    }
+
+    /// The reason of a run that exits because it has nothing to wait for.
+    pub(super) fn reason_to_leave(&self) -> Reason {
+        match (self.caught_up, self.had_no_time) {
+            (true, _) => Reason::CaughtUp,
+            (false, true) => Reason::Deadline,
+            (false, false) => Reason::NothingToTake,
+        }
+    }
+
+    pub(super) fn report(self, end: Result<Reason, Problem>) -> StreamReport {
+        let shards = self.shards.into_values().map(|entry| entry.summary).collect();
+        let reason = end.as_ref().map_or(Reason::Failed, |reason| *reason);
+        StreamReport { reason, shards, gone: self.gone, error: end.err(), stuck: self.stuck }
+    }
+
+    fn set(&mut self, shard: &Arc<str>, outcome: Outcome) -> &mut ShardOutcome {
+        let now = Instant::now();
+        let summary = || ShardSummary {
+            stream: self.stream.clone(),
+            shard: shard.to_string(),
+            outcome,
+            from: None,
+            records: 0,
+            checkpoint: None,
+            behind_ms: None,
+            error: None,
+        };
+        let new = || ShardOutcome { summary: summary(), since: now, is_handed_over: false };
+        let entry = self.shards.entry(shard.clone()).or_insert_with(new);
+        (entry.summary.outcome, entry.since) = (outcome, now);
+        entry
+    }
+}

@@ -1,0 +1,139 @@
+//! Keeps the history that the pure [`plan`] depends on, and assembles its input.
+
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+
+use super::claims::Claims;
+use super::plan::{self, Candidate, Plan, Situation};
+use super::siblings::Membership;
+use super::table::ShardTable;
+use super::workers::Workers;
+use crate::engine::context::Context;
+use crate::engine::failure::FailureTracker;
+use crate::engine::timing::{FINISHED_SCAN, PLAN_INTERVAL};
+use crate::lease::{OwnerId, StoreError};
+
+/// The planning state of one session.
+pub(super) struct Planner {
+    started: Instant,
+    /// When the last full scan returned, and whether it succeeded and no plan has been made since.
+    scanned_at: Instant,
+    is_fresh: bool,
+    /// For the log only. What fails a run is a row that stays unreadable.
+    scan_failures: FailureTracker,
+    /// When the finished rows were last scanned.
+    pub(super) reviewed_at: Instant,
+    /// The other owners in the last full scan, and since when they have been the same.
+    owners: (BTreeSet<OwnerId>, Instant),
+    pub(super) earliest_plan: Instant,
+    pub(super) rng: fastrand::Rng,
+}
+
+impl Planner {
+    pub(super) fn new(seed: u64) -> Self {
+        let now = Instant::now();
+        Self {
+            started: now,
+            scanned_at: now,
+            is_fresh: false,
+            scan_failures: FailureTracker::default(),
+            reviewed_at: now,
+            owners: (BTreeSet::new(), now),
+            earliest_plan: now,
+            rng: fastrand::Rng::with_seed(seed),
+        }
+    }
+
+    pub(super) fn review_at(&self) -> Instant {
+        self.reviewed_at + FINISHED_SCAN
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.owners.0.len()
+    }
+
+    pub(super) fn note_scan(&mut self, is_full_scan: bool, failure: Option<StoreError>) {
+        if is_full_scan {
+            (self.scanned_at, self.is_fresh) = (Instant::now(), failure.is_none());
+        }
+        match failure {
+            None => self.scan_failures = FailureTracker::default(),
+            Some(error) if is_full_scan => {
+                self.scan_failures.record(error);
+                self.scan_failures.log();
+            }
+            Some(_) => {}
+        }
+    }
+
+    pub(super) fn plan(
+        &mut self,
+        context: &Context,
+        membership: &Membership,
+        shards: &ShardTable,
+        workers: &Workers,
+        claims: &mut Claims,
+    ) -> Plan {
+        let mut candidates = shards.candidates();
+        self.rng.shuffle(&mut candidates);
+        let plan = plan::plan(&self.situation(context, membership, workers, claims, &candidates));
+        let now = Instant::now();
+        self.earliest_plan = now + PLAN_INTERVAL.mul_f64(candidates.len() as f64 / 1_000.0);
+        claims.denials.saw(&plan.others);
+        if std::mem::take(&mut self.is_fresh) {
+            let owners: BTreeSet<_> = plan.others.iter().map(|(owner, _)| owner.clone()).collect();
+            claims.note_owners(&owners);
+            if owners != self.owners.0 {
+                self.owners = (owners, now);
+            }
+        }
+        plan
+    }
+
+    /// How many claims this run can grant.
+    pub(super) fn spare(
+        &self,
+        context: &Context,
+        membership: &Membership,
+        shards: &ShardTable,
+        workers: &Workers,
+        claims: &Claims,
+    ) -> usize {
+        let candidates = shards.candidates();
+        plan::grants(
+            &self.situation(context, membership, workers, claims, &candidates),
+            claims.live_owners(),
+        )
+    }
+
+    fn situation<'a>(
+        &self,
+        context: &'a Context,
+        membership: &Membership,
+        workers: &Workers,
+        claims: &'a Claims,
+        candidates: &'a [Candidate<'a>],
+    ) -> Situation<'a> {
+        let (run, now) = (&context.run, context.store.now());
+        Situation {
+            now,
+            me: &context.owner,
+            started: now - self.started.elapsed(),
+            stop_at: context.releases_at(),
+            total: run.total,
+            stays: run.is_service(),
+            relay: run.relay,
+            elsewhere: membership.elsewhere(),
+            max_shards: workers.limit(),
+            looked: now - self.scanned_at.elapsed(),
+            fresh: self.is_fresh,
+            moved: now - claims.active_at.elapsed(),
+            same_since: now - self.owners.1.elapsed(),
+            catches_up: run.stop_when_caught_up
+                || (workers.outcomes.had_no_time() && !run.outlasts_others()),
+            denials: &claims.denials,
+            candidates,
+        }
+    }
+}

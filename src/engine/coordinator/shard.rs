@@ -1,0 +1,204 @@
+//! What a run knows of one shard: its row, whether the run holds it, and whether it may acquire it.
+
+use crate::engine::failure::FailureTracker;
+use crate::engine::timing::{LONGEST_RUN, RELEASE_OVERDUE, ROW_READ_BACKOFF};
+use crate::error::problem::Problem;
+use crate::lease::{FAILED_AGAIN, OwnerId, ReleasePlan, Row, ShardFailure};
+use crate::time::Timestamp;
+
+/// This run's part in a shard's lease.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Ownership {
+    #[default]
+    None,
+    Acquiring,
+    /// The write of a claim is in flight.
+    Claiming,
+    Held,
+    /// It holds the lease, and finishes a batch before it releases to this claimant.
+    HandingOver(OwnerId),
+}
+
+/// Whether this run may acquire or claim a shard now, and if not, why.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Eligibility {
+    #[default]
+    Ready,
+    /// This run gave it to a claimant. It may acquire it if it is free, but does not claim it back yet.
+    HandedOver { until: Timestamp },
+    /// The last attempt failed: this run's own, or that of another run which stored its failure in the row.
+    Backoff { until: Timestamp, is_own: bool },
+    /// The last scan could not read the row.
+    Unreadable { retry_at: Timestamp },
+    /// The row is malformed, and must be corrected first.
+    InvalidRow(Problem),
+    /// The row was deleted under this run. It is not recreated for as long as a scheduled run lasts.
+    RowDeleted { at: Timestamp },
+    /// This run has caught up with the shard, or has no time left for it.
+    DoneForRun,
+}
+
+impl Eligibility {
+    /// The backoff after a failure of this run.
+    pub(super) fn backoff(until: Timestamp) -> Self {
+        Self::Backoff { until, is_own: true }
+    }
+
+    /// Whether waiting is pointless, because only an operator or another run can continue.
+    pub(super) fn is_excluded(&self) -> bool {
+        matches!(self, Self::InvalidRow(_) | Self::RowDeleted { .. } | Self::DoneForRun)
+    }
+}
+
+/// A warning about a shard's place in the lineage. Each is logged once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LineageWarning {
+    Expired,
+    PresumedFinished,
+    Unlisted,
+}
+
+/// A run's state for one shard.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ShardState {
+    pub(super) ownership: Ownership,
+    /// When the last successful read was sent, and the row that it found. `None` if there is none, or it is outdated.
+    seen: Option<(Timestamp, Option<Row>)>,
+    /// This run's own reason to wait. [`Self::eligibility`] adds those that follow from the row.
+    deferral: Eligibility,
+    pub(super) read_failure: FailureTracker,
+    reread_at: Timestamp,
+    pub(super) acquire_failure: FailureTracker,
+    /// Since when the lease has been seen free.
+    pub(super) free_since: Option<Timestamp>,
+    /// The first expiry seen of a live lease that announces no release.
+    pub(super) foreign_expiry: Option<Timestamp>,
+    /// When any run was last known to hold it. For the metrics only.
+    pub(super) held_at: Option<Timestamp>,
+    /// Whether the pending acquisition replaces an expired owner. If its reply is lost, the row no longer shows that.
+    pub(super) from_expired: bool,
+    /// Whether the shard has left the listing since the last scan of its row.
+    pub(super) has_left_listing: bool,
+    pub(super) warning: Option<LineageWarning>,
+}
+
+impl ShardState {
+    pub(super) fn eligibility(&self, now: Timestamp) -> Eligibility {
+        let stored = self.row().and_then(|row| row.rests_until(now));
+        match (&self.deferral, stored) {
+            (deferral, _) if deferral.is_excluded() => deferral.clone(),
+            (Eligibility::Backoff { until, .. }, _) if *until > now && Some(*until) >= stored => {
+                self.deferral.clone()
+            }
+            (_, Some(until)) => Eligibility::Backoff { until, is_own: false },
+            _ if self.is_unreadable() => Eligibility::Unreadable { retry_at: self.reread_at },
+            (Eligibility::HandedOver { until }, _) if *until > now => self.deferral.clone(),
+            _ => Eligibility::Ready,
+        }
+    }
+
+    pub(super) fn defer(&mut self, reason: Eligibility) {
+        self.deferral = reason;
+    }
+
+    /// Applies the row that a call found which was sent `at` that time.
+    pub(super) fn observe(&mut self, at: Timestamp, row: Option<Row>, me: &OwnerId) {
+        match self.deferral {
+            Eligibility::RowDeleted { at: deleted }
+                if at >= deleted + LONGEST_RUN || (row.is_some() && at > deleted) =>
+            {
+                self.deferral = Eligibility::Ready;
+            }
+            Eligibility::InvalidRow(_) => self.deferral = Eligibility::Ready,
+            _ => {}
+        }
+        if let Some(row) = row.as_ref().filter(|row| row.is_live(at) && !row.is_owned_by(me)) {
+            let is_current =
+                |plan: &ReleasePlan| plan.at.is_none_or(|release| at < release + RELEASE_OVERDUE);
+            let is_foreign = !row.announcement().is_some_and(is_current);
+            self.foreign_expiry = self.foreign_expiry.or(row.expiry).filter(|_| is_foreign);
+            (self.free_since, self.held_at) = (None, Some(at));
+            self.acquire_failure.clear();
+        } else {
+            (self.free_since, self.foreign_expiry) = (self.free_since.or(Some(at)), None);
+        }
+        self.seen = Some((at, row));
+        self.read_failure.clear();
+    }
+
+    /// Records a failed read. The earlier row is kept, because a pending acquisition may still need it.
+    pub(super) fn fail_read(&mut self, problem: Problem, now: Timestamp) {
+        self.read_failure.record(problem);
+        self.reread_at =
+            now + self.read_failure.span().clamp(ROW_READ_BACKOFF.0, ROW_READ_BACKOFF.1);
+    }
+
+    /// Discards the row, which is outdated.
+    pub(super) fn forget_row(&mut self) {
+        (self.seen, self.free_since) = (None, None);
+        self.read_failure.clear();
+    }
+
+    /// Notes that an acquisition is sent, conditional on the row as last seen.
+    pub(super) fn begin_acquisition(&mut self, me: &OwnerId) {
+        self.ownership = Ownership::Acquiring;
+        let owner = self.row().and_then(|row| row.owner.as_ref());
+        self.from_expired = owner.is_some_and(|owner| owner != me || self.from_expired);
+    }
+
+    /// Notes that the acquisition was answered.
+    pub(super) fn end_acquisition(&mut self, ownership: Ownership) {
+        self.ownership = ownership;
+        self.acquire_failure.clear();
+    }
+
+    /// The state to carry into a new session, if there is any.
+    pub(super) fn carried_over(self) -> Option<Self> {
+        let ownership = if self.is_held() { Ownership::Held } else { Ownership::None };
+        let Self { from_expired, acquire_failure, .. } = self;
+        let matters =
+            ownership == Ownership::Held || from_expired || acquire_failure.problem().is_some();
+        matters.then(|| Self { ownership, from_expired, acquire_failure, ..Self::default() })
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        matches!(self.ownership, Ownership::Held | Ownership::HandingOver(_))
+    }
+
+    pub(super) fn is_unreadable(&self) -> bool {
+        self.read_failure.problem().is_some()
+    }
+
+    /// Whether the row may be read again, which is not right after a failure.
+    pub(super) fn is_reread_due(&self, now: Timestamp) -> bool {
+        !self.is_unreadable() || self.reread_at <= now
+    }
+
+    /// Why the row is invalid, if it is.
+    pub(super) fn invalid(&self) -> Option<&Problem> {
+        if let Eligibility::InvalidRow(problem) = &self.deferral { Some(problem) } else { None }
+    }
+
+    /// When the last read was sent and what it found, unless it failed.
+    pub(super) fn last_read(&self) -> Option<&(Timestamp, Option<Row>)> {
+        self.seen.as_ref().filter(|_| !self.is_unreadable())
+    }
+
+    /// The row as last seen.
+    pub(super) fn row(&self) -> Option<&Row> {
+        self.seen.as_ref()?.1.as_ref()
+    }
+
+    /// The failure stored in the row, unless the row was read so long ago that the shard may have been retried since.
+    pub(super) fn stored_failure(&self, now: Timestamp) -> Option<&ShardFailure> {
+        let (at, row) = self.seen.as_ref()?;
+        row.as_ref()?.failed_with().filter(|_| now <= *at + FAILED_AGAIN)
+    }
+
+    /// Whether any run, including this one, was reading the shard when it was last seen.
+    pub(super) fn has_reader(&self) -> bool {
+        let is_live =
+            self.seen.as_ref().zip(self.row()).is_some_and(|((at, _), row)| row.is_live(*at));
+        is_live || self.is_held() || self.ownership == Ownership::Acquiring
+    }
+}

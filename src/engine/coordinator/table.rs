@@ -1,0 +1,337 @@
+//! A run's view of all shards of a stream: their lineage, their rows as last seen, and its own state for each.
+
+mod problems;
+mod unread;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::lineage::{Doubt, Lineage, Marks, Rows};
+use super::plan::Candidate;
+use super::scan::Scan;
+use super::shard::{Eligibility, LineageWarning, Ownership, ShardState};
+use crate::engine::context::Context;
+use crate::engine::reader::start::Inherited;
+use crate::engine::timing::LEAST_RETENTION;
+use crate::engine::visits::visit;
+use crate::lease::{OwnerId, Row, StoreError};
+use crate::position::{Window, is_ahead};
+use crate::stream::Shard;
+use crate::time::Timestamp;
+
+/// The shards of a stream as one session knows them.
+#[derive(Debug, Default)]
+pub(super) struct ShardTable {
+    lineage: Lineage,
+    states: BTreeMap<Arc<str>, ShardState>,
+    /// Derived from the lineage and the states by [`Self::settle`]: which shards may be read, and those in whose lease
+    /// this run has a part.
+    marks: Marks,
+    ours: BTreeSet<Arc<str>>,
+    /// The states that may have changed since then.
+    changed: BTreeSet<Arc<str>>,
+    /// Parents that were seen finished before a child was seen reset, and so may have been reset too.
+    maybe_reopened: BTreeSet<Arc<str>>,
+    /// The window of a bounded read.
+    window: Option<Window>,
+}
+
+/// The rows as last seen, judged at a time.
+struct SeenRows<'a>(&'a BTreeMap<Arc<str>, ShardState>, Timestamp);
+
+impl Rows for SeenRows<'_> {
+    fn row(&self, shard: &str) -> Option<&Row> {
+        self.0.get(shard)?.row()
+    }
+
+    fn is_unread(&self, shard: &str) -> bool {
+        self.0.get(shard).is_some_and(ShardState::is_unreadable)
+    }
+
+    /// An invalid row counts as none.
+    fn is_known(&self, shard: &str) -> bool {
+        self.0
+            .get(shard)
+            .is_some_and(|state| state.last_read().is_some() || state.invalid().is_some())
+    }
+
+    fn stays(&self, shard: &str) -> bool {
+        let is_recent = |at: Timestamp| at + LEAST_RETENTION >= self.1 && !is_ahead(at, self.1);
+        self.is_read(shard) || self.row(shard).and_then(Row::done_to).is_some_and(is_recent)
+    }
+
+    fn is_read(&self, shard: &str) -> bool {
+        self.0.get(shard).is_some_and(ShardState::has_reader)
+    }
+}
+
+impl ShardTable {
+    pub(super) fn new(context: &Context) -> Self {
+        let lineage = Lineage::doubting(Doubt::of_a_run(context.run.total));
+        Self { window: context.read.window(), lineage, ..Self::default() }
+    }
+
+    /// Takes over what still matters of the previous session's states.
+    pub(super) fn inherit(&mut self, previous: Self) {
+        let carry = |(shard, state): (_, ShardState)| Some((shard, state.carried_over()?));
+        self.states = previous.states.into_iter().filter_map(carry).collect();
+        self.changed.extend(self.states.keys().cloned());
+    }
+
+    /// A shard's state, to change it.
+    pub(super) fn state(&mut self, shard: &Arc<str>) -> &mut ShardState {
+        self.changed.insert(shard.clone());
+        self.states.entry(shard.clone()).or_default()
+    }
+
+    pub(super) fn get(&self, shard: &str) -> Option<&ShardState> {
+        self.states.get(shard)
+    }
+
+    pub(super) fn row(&self, shard: &str) -> Option<&Row> {
+        self.get(shard)?.row()
+    }
+
+    /// Updates what is derived from the states. Call it before asking about several shards.
+    pub(super) fn settle(&mut self, now: Timestamp) {
+        let changed = std::mem::take(&mut self.changed);
+        for shard in &changed {
+            match self.get(shard).is_some_and(|state| state.ownership != Ownership::None) {
+                true => self.ours.insert(shard.clone()),
+                false => self.ours.remove(shard),
+            };
+        }
+        self.marks.renew(&self.lineage, &SeenRows(&self.states, now), self.window, changed.iter());
+    }
+
+    /// Applies a listing that was `sent` at that instant, and has just returned.
+    pub(super) fn update_listing(&mut self, context: &Context, shards: Vec<Shard>, sent: Instant) {
+        let (before, now) = (self.lineage.forgotten_parents().clone(), context.store.now());
+        let lineage = std::mem::take(&mut self.lineage);
+        self.lineage =
+            lineage.renewed(shards, (sent, Instant::now()), &SeenRows(&self.states, now));
+        let (lineage, parents) = (&self.lineage, self.lineage.forgotten_parents());
+        for shard in lineage.listed() {
+            let state = self.states.entry(shard.clone()).or_default();
+            state.warning.take_if(|warning| *warning == LineageWarning::Unlisted);
+        }
+        for parent in parents.difference(&before) {
+            let state = self.states.entry(parent.clone()).or_default();
+            state.has_left_listing = true;
+            state.acquire_failure.clear();
+        }
+        // A service must not keep every shard that it has ever seen.
+        let exists = |shard: &Arc<str>| lineage.is_known(shard) || parents.contains(shard);
+        self.states.retain(|shard, state| exists(shard) || state.ownership != Ownership::None);
+        self.maybe_reopened.retain(exists);
+        context.counters.lags.keep(|shard| lineage.is_listed(shard));
+        self.marks = Marks::new(lineage, &SeenRows(&self.states, now), self.window);
+        self.log_warnings(context);
+    }
+
+    /// Applies a scan.
+    pub(super) fn apply(&mut self, context: &Context, scan: Scan) {
+        for (shard, row) in &scan.rows {
+            self.notice_reset(shard, row.as_ref().ok().and_then(Option::as_ref));
+        }
+        for (shard, row) in scan.rows {
+            if !row.as_ref().is_err_and(StoreError::is_transient) {
+                self.maybe_reopened.remove(&shard);
+            }
+            self.state(&shard).has_left_listing = false;
+            match row {
+                Ok(row) => self.apply_row(context, &shard, scan.at, row),
+                // Only an operator reopens a finished shard, and a later scan will notice that.
+                Err(error) if error.is_transient() && self.is_done(&shard) => {}
+                Err(error) if error.is_transient() => {
+                    tracing::debug!(%shard, %error, "failed to read row");
+                    self.state(&shard).fail_read(error.into(), context.store.now());
+                }
+                Err(error) => {
+                    let state = self.state(&shard);
+                    if state.invalid().is_none() {
+                        tracing::error!(event = "invalid_row", %shard, %error, "skipping shard with an invalid lease row");
+                    }
+                    state.forget_row();
+                    state.defer(Eligibility::InvalidRow(error.into()));
+                }
+            }
+        }
+        self.log_warnings(context);
+    }
+
+    fn apply_row(&mut self, context: &Context, shard: &Arc<str>, at: Timestamp, row: Option<Row>) {
+        if self.lineage.is_listed(shard)
+            && !row.as_ref().is_some_and(|row| self.is_window_read(row))
+        {
+            context.counters.lags.saw(shard, row.as_ref(), at);
+        }
+        let is_live = row.as_ref().is_some_and(|row| row.is_live(at));
+        self.state(shard).observe(at, row, &context.owner);
+        if self.is_done(shard) {
+            self.state(shard).acquire_failure.clear();
+        }
+        if is_live || self.is_done(shard) {
+            context.counters.unread.remove(shard);
+        }
+    }
+
+    /// Applies the row that a write returned.
+    pub(super) fn observe(
+        &mut self,
+        shard: &Arc<str>,
+        at: Timestamp,
+        row: Option<Row>,
+        me: &OwnerId,
+    ) {
+        self.notice_reset(shard, row.as_ref());
+        self.state(shard).observe(at, row, me);
+    }
+
+    /// A run that was frozen or cut off may have missed the whole pause around a reset (§edits-behind-a-pause).
+    fn notice_reset(&mut self, shard: &str, row: Option<&Row>) {
+        if !row.is_some_and(Row::is_newly_reset) || self.row(shard) == row {
+            return;
+        }
+        let has_no_row = |parent: &str| {
+            matches!(self.get(parent).and_then(ShardState::last_read), Some((_, None)))
+        };
+        let done =
+            self.lineage.parents(shard).filter(|parent| self.is_done(parent) || has_no_row(parent));
+        let done: Vec<Arc<str>> = done.map(Arc::from).collect();
+        self.maybe_reopened.extend(done);
+    }
+
+    /// Notes that an acquisition is sent, and returns the row that it is conditional on.
+    pub(super) fn begin_acquisition(&mut self, shard: &Arc<str>, context: &Context) -> Option<Row> {
+        // Now, because the parents' rows may look different when the reply comes.
+        self.changed.extend(self.lineage.parents(shard).map(Arc::from));
+        self.lineage.begins(shard, &SeenRows(&self.states, context.store.now()));
+        self.state(shard).begin_acquisition(&context.owner);
+        self.row(shard).cloned()
+    }
+
+    /// Whether a parent's row must be read again before the shard is acquired.
+    pub(super) fn may_have_reopened_parent(&self, shard: &str) -> bool {
+        !self.maybe_reopened.is_empty()
+            && self.lineage.parents(shard).any(|parent| self.maybe_reopened.contains(parent))
+    }
+
+    /// The rows of unlisted or possibly reopened parents that must be read before any child starts.
+    pub(super) fn parents_to_read(&self, now: Timestamp) -> Vec<Arc<str>> {
+        let is_due = |parent: &&Arc<str>| {
+            let is_known = SeenRows(&self.states, now).is_known(parent);
+            self.get(parent).is_none_or(|state| {
+                (state.has_left_listing || !is_known) && state.is_reread_due(now)
+            })
+        };
+        let unlisted = self.lineage.forgotten_parents().difference(&self.maybe_reopened);
+        unlisted.filter(is_due).chain(&self.maybe_reopened).cloned().collect()
+    }
+
+    /// Whether children wait because such a row could not be read.
+    pub(super) fn waits_for_a_parent(&self) -> bool {
+        let is_unreadable =
+            |parent: &Arc<str>| self.get(parent).is_some_and(ShardState::is_unreadable);
+        self.lineage.forgotten_parents().iter().any(is_unreadable)
+            || !self.maybe_reopened.is_empty()
+    }
+
+    /// The rows of a full scan.
+    pub(super) fn unfinished_of_others(&self) -> Vec<Arc<str>> {
+        self.not_ours().filter(|shard| !self.is_done(shard)).cloned().collect()
+    }
+
+    /// The listed shards that a full scan omits because they are done.
+    pub(super) fn finished(&self) -> Vec<Arc<str>> {
+        self.not_ours()
+            .filter(|shard| self.is_done(shard) && self.lineage.is_listed(shard))
+            .cloned()
+            .collect()
+    }
+
+    fn not_ours(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.states
+            .iter()
+            .filter(|(_, state)| state.ownership == Ownership::None)
+            .map(|(shard, _)| shard)
+    }
+
+    fn is_done(&self, shard: &str) -> bool {
+        self.row(shard).is_some_and(|row| row.is_finished() || self.is_window_read(row))
+    }
+
+    fn is_window_read(&self, row: &Row) -> bool {
+        self.window.is_some_and(|window| row.is_read(window))
+    }
+
+    /// Whether this is a bounded read, and all of it is done.
+    pub(super) fn is_window_done(&self) -> bool {
+        let is_valid = |shard: &Arc<str>| self.get(shard).and_then(ShardState::invalid).is_none();
+        self.window.is_some() && self.marks.is_all_read() && self.lineage.listed().all(is_valid)
+    }
+
+    /// Whether the shard was last seen done, or held by another owner.
+    pub(super) fn is_others(&self, shard: &str, now: Timestamp, me: &OwnerId) -> bool {
+        self.is_done(shard)
+            || self.row(shard).is_some_and(|row| row.is_live(now) && !row.is_owned_by(me))
+    }
+
+    /// The listed, unfinished shards whose parents are finished.
+    pub(super) fn readable(&self) -> &BTreeSet<Arc<str>> {
+        self.marks.open()
+    }
+
+    /// The shards to plan for: the readable ones, and this run's.
+    pub(super) fn candidates(&self) -> Vec<Candidate<'_>> {
+        let candidate = |shard| {
+            visit();
+            let state = self.states.get::<Arc<str>>(shard)?;
+            let is_skipped = state.invalid().is_some() || self.may_have_reopened_parent(shard);
+            (state.ownership != Ownership::None || !is_skipped)
+                .then_some(Candidate { shard, state })
+        };
+        self.readable().union(&self.ours).filter_map(candidate).collect()
+    }
+
+    /// The shards about which the last listing was incomplete.
+    pub(super) fn in_question(&self) -> BTreeSet<Arc<str>> {
+        self.marks.in_question()
+    }
+
+    /// The start position that the shard inherits from its ancestors.
+    pub(super) fn inherited(&self, shard: &str) -> Inherited {
+        self.lineage.inherited(shard, &SeenRows(&self.states, Timestamp::default()))
+    }
+
+    /// Whether the shard is younger than the stream's oldest records.
+    pub(super) fn is_young(&self, shard: &str, now: Timestamp) -> bool {
+        self.lineage.is_young(shard, &SeenRows(&self.states, now))
+    }
+
+    /// The parked keys of a shard with this row. A new shard inherits its parents'.
+    pub(super) fn parked(&self, shard: &str, row: &Row) -> BTreeSet<String> {
+        let parents = self.lineage.parents(shard).filter(|_| row.inherits_parked());
+        let rows = parents.filter_map(|parent| self.row(parent)).chain([row]);
+        rows.flat_map(|row| row.parked.iter().flatten().cloned()).collect()
+    }
+
+    pub(super) fn listing(&self, shard: &str) -> Option<&Shard> {
+        self.lineage.listing(shard)
+    }
+
+    /// Whether the shard is listed, or was and may still exist.
+    pub(super) fn is_known(&self, shard: &str) -> bool {
+        self.lineage.is_known(shard)
+    }
+
+    pub(super) fn listed(&self) -> usize {
+        self.lineage.listed().count()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.lineage.len() + self.states.len() + self.maybe_reopened.len()
+    }
+}

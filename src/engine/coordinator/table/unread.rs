@@ -1,0 +1,54 @@
+//! Finds the shards that no run reads (§unread-shards). For the metrics only.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::ShardTable;
+use crate::engine::context::RunSettings;
+use crate::engine::coordinator::shard::ShardState;
+use crate::engine::timing::TWO_TICKS;
+use crate::time::Timestamp;
+
+impl ShardTable {
+    /// The readable shards that have long had no reader, right after a full scan. None was expected before `opened_at`.
+    pub(crate) fn without_reader(
+        &self,
+        run: &RunSettings,
+        opened_at: Timestamp,
+        now: Timestamp,
+    ) -> BTreeSet<Arc<str>> {
+        let tolerated = TWO_TICKS.max(run.relay.unwrap_or_default());
+        let needs_reader = |state: &ShardState| {
+            let has_caught_up = run.stop_when_caught_up
+                && state.eligibility(now).is_excluded()
+                && state.invalid().is_none();
+            // §unknown-is-not-absent
+            !state.is_held() && !has_caught_up && !state.is_unreadable()
+        };
+        let is_overdue = |shard: &str| {
+            // A child could not be read before its parents ended.
+            let family = self.lineage.parents(shard).chain([shard]);
+            let times = family.filter_map(|shard| last_activity(self.get(shard)?, now));
+            now.since(times.fold(opened_at, Timestamp::max)) >= tolerated
+        };
+        let unread =
+            |shard: &&Arc<str>| self.get(shard).is_some_and(needs_reader) && is_overdue(shard);
+        self.readable().iter().filter(unread).cloned().collect()
+    }
+}
+
+/// The latest time at which the shard is known to have had a reader. Under a live lease that is in the future.
+///
+/// A row does not say when it was released, but that was after every time in it.
+fn last_activity(state: &ShardState, now: Timestamp) -> Option<Timestamp> {
+    let Some(row) = state.row() else { return state.held_at };
+    let read_at = row
+        .resume
+        .as_ref()
+        .and_then(|resume| resume.value.iterator.as_ref())
+        .map(|issued| issued.at);
+    let retry_at = row.failed_with().map(|failure| failure.again_at);
+    let times = [row.expiry, read_at, retry_at, row.done_to()].into_iter().flatten();
+    // A later time comes from a wrong clock or a manual edit, and would hide the shard until then.
+    times.filter(|at| *at <= now + TWO_TICKS).max().max(state.held_at)
+}

@@ -1,0 +1,39 @@
+//! The age of a shard's stored position, which decides whether a gap is suspected when the shard is opened. Pure.
+
+use crate::engine::reader::start::StartTerms;
+use crate::lease::{Resume, Row};
+use crate::position::is_ahead;
+use crate::time::Timestamp;
+
+/// The time up to which the shard is done, if its position is older than the retention.
+pub(crate) fn expired_position(
+    row: &Row,
+    resume: &Resume,
+    terms: &StartTerms,
+) -> Option<Timestamp> {
+    let position = row.passed_at().max(resume.empty_at).or(resume.waits_since)?;
+    // The record that waits after the position may still be there.
+    let done_at = position.max(resume.waits_since.unwrap_or(position));
+    (position < terms.now - terms.retention?).then_some(done_at)
+}
+
+/// Since when the records of a shard without a position have been waiting, if it is to be read `since` a time.
+///
+/// That is normally now. If no row shows that an old shard was ever read, they have waited since the stream was opened.
+pub(crate) fn waiting_since(row: &Row, since: Option<Timestamp>, terms: &StartTerms) -> Timestamp {
+    // The epoch stands for the trim horizon. Nothing arrived before the stream was created.
+    let time = since.filter(|since| *since > Timestamp::default());
+    let created_at = terms.created_at.filter(|at| time.is_some() && !is_ahead(*at, terms.now));
+    if row.is_newly_reset() {
+        return time.max(created_at).unwrap_or(terms.now);
+    }
+    let since = since.max(created_at);
+    let Some(retention) = terms.retention else { return terms.now };
+    // A replay wants everything from its start. What had expired before the stream was opened is reported then.
+    let is_replay =
+        |since: &Timestamp| terms.until.is_some() && *since >= terms.opened_at - retention;
+    let wanted_from = since.filter(is_replay).or(since.max(Some(terms.opened_at)));
+    let is_unread = !row.is_begun_by_us() && !terms.is_young;
+    let expired = wanted_from.filter(|from| is_unread && *from < terms.now - retention);
+    expired.map_or(terms.now, |from| from.min(terms.opened_at))
+}

@@ -1,0 +1,208 @@
+//! The retry loop of one batch: calls the handler until every record is done or given up.
+
+use std::mem::replace;
+use std::pin::pin;
+
+use tokio::time::Instant;
+
+use super::call::{BatchFailure, Called, call, place, warn_while_pending};
+use super::item::Items;
+use super::suspect::PreparedCall;
+use super::work::{Failed, Work};
+use super::{ProcessEnd, Processor};
+use crate::backoff::Backoff;
+use crate::destination::GivenUp;
+use crate::engine::recovery::CrashRecovery;
+use crate::engine::timing::{HANDLER_BACKOFF, LONGEST_RUN, REJECTION_BACKOFF};
+use crate::engine::worker::HeldShard;
+use crate::error::problem::{Cause, Problem};
+use crate::handler::{Batch, FailureKind, HandlerError};
+use crate::lease::Attempts;
+use crate::record::Record;
+use crate::subscription::failure::Remedy;
+
+/// The waits after a failed attempt, and after a rejected call, which is no attempt.
+struct Backoffs {
+    failed: Backoff,
+    rejected: Backoff,
+}
+
+impl Processor {
+    /// Handles `items` until all are done or given up. `is_apart` means that other records lie between them.
+    pub(super) async fn handle_part(
+        &mut self,
+        items: Items,
+        is_apart: bool,
+    ) -> Result<(), ProcessEnd> {
+        let mut work = Work::new(items, |records| self.batch_of(records));
+        work.is_apart = is_apart;
+        let result = self.retry_until_done(&mut work).await;
+        if let (Some(attempts @ Attempts { unended: 2.., .. }), Err(_)) =
+            (self.attempts(&work), &result)
+        {
+            self.set_attempts(&mut work, CrashRecovery::after_delay(attempts));
+        }
+        result.map_err(|end| match (end, work.problem) {
+            // The run has ended before a retry could succeed.
+            (ProcessEnd::Stopped | ProcessEnd::CutShort(_), Some(failed)) => {
+                ProcessEnd::NoTime(failed.error)
+            }
+            (end, _) => end,
+        })
+    }
+
+    async fn retry_until_done(&mut self, work: &mut Work) -> Result<(), ProcessEnd> {
+        let (failed, rejected) =
+            (Backoff::between(HANDLER_BACKOFF), Backoff::between(REJECTION_BACKOFF));
+        let (mut backoffs, mut has_begun) = (Backoffs { failed, rejected }, false);
+        while work.next().is_some() {
+            // Whether to continue after an interrupted wait is decided below.
+            let _ = self.unless_stopped(self.shard.context.capacity.yield_to_lease_writes()).await;
+            self.check_lease()?;
+            // A batch that was ready at the stop gets one call.
+            if replace(&mut has_begun, true) && self.stop.is_cancelled() {
+                return Err(ProcessEnd::Stopped);
+            }
+            let before = self.attempts(work).unwrap_or_default();
+            work.cut(before.size);
+            if !self.give_up_if_due(work, before).await? {
+                let call = self.prepare_call(work, before).await?;
+                self.attempt(work, call, &mut backoffs).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes one call for the next records, and acts on its result.
+    async fn attempt(
+        &mut self,
+        work: &mut Work,
+        mut call: PreparedCall,
+        backoffs: &mut Backoffs,
+    ) -> Result<(), ProcessEnd> {
+        let batch = work.batch(|records| self.batch_of(records));
+        let (called, done) = match work.broken() {
+            Some(reason) => {
+                let kind = FailureKind::Hopeless(GivenUp::BrokenAggregate);
+                (Called::Failed(BatchFailure::of_all(kind, HandlerError::new(reason), 1)), 0)
+            }
+            None => self.call_handler(&batch, self.unrecord_after_timeout(work, &call)).await,
+        };
+        self.complete(work, &batch[..done]);
+        if done > 0 {
+            backoffs.failed.reset();
+            call.before = Attempts::default();
+        }
+        let left = &batch[done..];
+        match called {
+            Called::Unwanted => Err(self.cut_off(work, &batch, done, call.before)),
+            Called::Failed(failure) if !left.is_empty() => {
+                self.retry_or_give_up(work, (&batch, done), call, failure, backoffs).await
+            }
+            Called::NotStarted if !left.is_empty() => {
+                self.set_attempts(work, call.before);
+                self.finish_call(call.slot, false).await;
+                // An earlier failure of these records is the more useful error.
+                Err(if work.problem.is_some() {
+                    ProcessEnd::Stopped
+                } else {
+                    self.not_started(&batch, left)
+                })
+            }
+            Called::Done | Called::Failed(..) | Called::NotStarted => {
+                self.finish_call(call.slot, false).await;
+                Ok(())
+            }
+        }
+    }
+
+    /// Advances the watermark over the first records of `work`, and counts them.
+    fn complete(&self, work: &mut Work, done: &[Record]) {
+        let HeldShard { context, lease, records, .. } = &*self.shard;
+        lease.watermark().done(work.marks().iter().copied().zip(done));
+        work.done(done.len());
+        records.add(done.len() as u64);
+        context.counters.records.add(done.len() as u64);
+        context.counters.bytes.add(done.iter().map(|record| record.data.len() as u64).sum());
+    }
+
+    /// Acts on a call that failed after the first `done` records of its batch.
+    async fn retry_or_give_up(
+        &mut self,
+        work: &mut Work,
+        (batch, done): (&Batch, usize),
+        PreparedCall { mut before, undo, slot }: PreparedCall,
+        BatchFailure { kind, error, begun, records }: BatchFailure,
+        backoffs: &mut Backoffs,
+    ) -> Result<(), ProcessEnd> {
+        let is_rejected = kind == FailureKind::NotTried;
+        let undo = undo.filter(|_| is_rejected);
+        if let Some((attempts, end)) = undo {
+            work.join(end);
+            self.recovery.iter_mut().for_each(CrashRecovery::record_next);
+            before = if done == 0 { attempts } else { before };
+        }
+        let len = if is_rejected { work.records().len() } else { begun };
+        let (attempts, remedy) = self.policy().failed(kind, before, len);
+        self.set_attempts(work, attempts);
+        self.finish_call(slot, undo.is_some()).await;
+        self.shard.context.counters.failed_records.add(records as u64);
+        let (text, backoff) = if is_rejected {
+            // No shard or record is named, so that identical failures are grouped.
+            (format!("nothing is handled: {}", error.text()), &mut backoffs.rejected)
+        } else {
+            backoffs.rejected.reset();
+            let (which, shard) = (place(&batch[done..][..begun]), &self.shard.id);
+            (
+                format!("the handler failed on {which} of {shard}: {}", error.text()),
+                &mut backoffs.failed,
+            )
+        };
+        let failed =
+            Failed { error: Problem::new(Cause::Handler(error), text), reply: batch.reply() };
+        match remedy {
+            Remedy::GiveUp(reason) => {
+                work.cut(attempts.size);
+                self.give_up(work, reason, attempts, Some(failed)).await
+            }
+            Remedy::Again(len) => {
+                work.cut(u32::try_from(len).ok());
+                self.shard.context.counters.retries.add(1);
+                let (tries, problem) = (attempts.tries, failed.error.text());
+                tracing::warn!(event = "batch_failed", tries, problem, "a batch failed; retrying");
+                self.back_off(backoff.next(), &failed.error).await?;
+                work.problem = Some(failed);
+                Ok(())
+            }
+        }
+    }
+
+    /// Calls the handler and measures the call. `beside` runs at most as long as the call.
+    async fn call_handler(
+        &mut self,
+        batch: &Batch,
+        beside: impl Future<Output = ()>,
+    ) -> (Called, usize) {
+        let HeldShard { context, lease, .. } = &*self.shard;
+        // A batch that has waited for its window is not started only to be cut off.
+        if !context.read.batching_window.is_zero() && !self.call_time.may_fit(batch.time_left()) {
+            return (Called::NotStarted, 0);
+        }
+        let (began, long) =
+            (Instant::now(), LONGEST_RUN.max(context.declared_call_time.unwrap_or_default()));
+        let calling = call(&*context.handler, batch, lease.token());
+        let mut calling = pin!(warn_while_pending("the handler", batch, long, calling));
+        let called = tokio::select! {
+            biased;
+            called = &mut calling => called,
+            () = beside => calling.await,
+        };
+        let took = began.elapsed();
+        // A failed call says nothing about how long the work takes.
+        if let Called::Done = called.0 {
+            self.call_time.record(took);
+        }
+        context.counters.handler_ms.add(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
+        called
+    }
+}

@@ -1,0 +1,94 @@
+//! Decides whether running out of time counts as an attempt, or fails the run (§only-work-is-a-try).
+
+use std::time::Duration;
+
+use super::call::{begun, place};
+use super::work::Work;
+use super::{ProcessEnd, Processor};
+use crate::error::problem::{Cause, Problem};
+use crate::handler::{Batch, HandlerError};
+use crate::lease::Attempts;
+use crate::record::Record;
+use crate::time::Timestamp;
+
+impl Processor {
+    /// Judges a cancelled call. One that had half of a usual run will not finish in the next run either, so it counts
+    /// as an attempt. In a shorter run it counts only if an earlier run has cut it off too.
+    pub(super) fn cut_off(
+        &self,
+        work: &mut Work,
+        batch: &Batch,
+        done: usize,
+        before: Attempts,
+    ) -> ProcessEnd {
+        self.set_attempts(work, before);
+        let (context, end) = (&self.shard.context, self.cancelled());
+        let begun = begun(&*context.handler, batch, done);
+        if end != ProcessEnd::Stopped || begun == 0 {
+            return end;
+        }
+        let lasted = batch.at_work();
+        let problem = no_time(format!(
+            "the handler did not finish {} before the run's deadline, and had {} ms for that; the \
+             remaining records are left for the next run",
+            place(&batch[done..][..begun]),
+            lasted.as_millis()
+        ));
+        let had_half = |run: Option<Duration>| run.is_some_and(|run| lasted >= run / 2);
+        // A run without a deadline was stopped from outside, which says nothing about the call.
+        if had_half(context.run.total) {
+            if had_half(context.run.usual)
+                || (self.note_no_time().is_some() && before.size.is_some())
+            {
+                self.set_attempts(work, self.policy().tried(before, begun).0);
+                return ProcessEnd::Failed(problem);
+            }
+            // The size distinguishes this from records that were never started.
+            self.set_attempts(work, Attempts { size: u32::try_from(begun).ok(), ..before });
+        }
+        ProcessEnd::CutShort(problem)
+    }
+
+    /// Notes in the row that the next records lacked time. Returns when an earlier run noted the same, if one did.
+    fn note_no_time(&self) -> Option<Timestamp> {
+        let (now, began) = (self.shard.context.store.now(), self.shard.context.run.began);
+        let first = self.shard.lease.watermark().note_no_time(now);
+        (first <= now - began.elapsed()).then_some(first)
+    }
+
+    /// Judges records that were not started for lack of time. The run fails if no run is likely to have enough.
+    pub(super) fn not_started(&self, batch: &Batch, records: &[Record]) -> ProcessEnd {
+        let earlier = self.note_no_time();
+        let Some((left, usual)) = batch.time_left().zip(self.shard.context.run.usual) else {
+            if self.stop.is_cancelled() {
+                return ProcessEnd::Stopped;
+            }
+            let text = "the handler began nothing, though the run has no end";
+            return ProcessEnd::Failed(Problem::new(Cause::Handler(HandlerError::new(text)), text));
+        };
+        let (left_ms, total_ms) = (left.as_millis(), usual.as_millis());
+        if left > usual * 3 / 4 {
+            return ProcessEnd::Failed(no_time(format!(
+                "the handler began nothing, though {left_ms} of the {total_ms} ms that a run has were left: it needs \
+                 more time than a run has (see LEASEHOLD_TARGET_TIMEOUT_MS and the function's timeout)"
+            )));
+        }
+        let problem = format!(
+            "the handler did not begin {} of {}, as only {left_ms} of the {total_ms} ms that a run has were left",
+            place(records),
+            self.shard.id
+        );
+        // A lane that has made a call in this run has started whatever the earlier run left to it.
+        match earlier.filter(|_| self.call_time.longest().is_none()) {
+            None => ProcessEnd::CutShort(no_time(format!("{problem}; the next run will"))),
+            Some(at) => ProcessEnd::NoTime(no_time(format!(
+                "{problem}, and the run before had too little time too, at {at}: make runs longer, or the \
+                 handler's calls shorter (LEASEHOLD_TARGET_TIMEOUT_MS)"
+            ))),
+        }
+    }
+}
+
+fn no_time(text: String) -> Problem {
+    Problem::new(Cause::NoTime, text)
+}

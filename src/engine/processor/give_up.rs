@@ -1,0 +1,254 @@
+//! Gives records up: writes them to the on-failure destination, and only then passes them (§written-before-passed).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::call::{place, warn_while_pending};
+use super::work::{Failed, Work};
+use super::{ProcessEnd, Processor};
+use crate::backoff::Backoff;
+use crate::destination::{
+    DestinationError, DestinationErrorKind, ErasedDestination, FailedBatch, GivenUp,
+};
+use crate::engine::timing::{LONGEST_RUN, REJECTION_BACKOFF};
+use crate::engine::worker::HeldShard;
+use crate::error::problem::{Cause, Problem};
+use crate::lease::Attempts;
+use crate::panics::catch_panic;
+use crate::record::Record;
+
+/// The most parked keys of a shard. A row holds 400 KB.
+const MOST_PARKED: usize = 100;
+
+impl Processor {
+    /// Gives up the next records without a call if they are too old, have no attempts left or have a parked key.
+    /// Returns whether it did.
+    pub(super) async fn give_up_if_due(
+        &mut self,
+        work: &mut Work,
+        before: Attempts,
+    ) -> Result<bool, ProcessEnd> {
+        let old = self.policy().too_old(work.records(), self.shard.context.store.now());
+        let reason = if old > 0 {
+            work.cut(u32::try_from(old).ok());
+            GivenUp::RecordAgeExceeded
+        } else if self.policy().used_up(before) {
+            // An earlier run ended between the last attempt and the write to the destination.
+            GivenUp::RetryAttemptsExhausted
+        } else if self.cut_at_parked(work) {
+            return self
+                .give_up(work, GivenUp::KeyParked, Attempts::default(), None)
+                .await
+                .map(|()| true);
+        } else {
+            return Ok(false);
+        };
+        let next = work.marks().last().map(|last| last.index + 1);
+        let (count, failed) = (work.records().len(), work.problem.take());
+        self.give_up(work, reason, before, failed).await?;
+        // The attempts may cover more records than this part, or this batch.
+        let rest = without_first(before, count);
+        match (rest.size, work.index(), next) {
+            (Some(1..), Some(_), _) => self.set_attempts(work, rest),
+            (Some(1..), None, Some(next)) if self.batcher.lanes() == 1 => {
+                self.shard.lease.watermark().set_attempts(next, rest);
+            }
+            _ => {}
+        }
+        Ok(true)
+    }
+
+    /// Gives up the next part of `work`, and retries until that succeeds.
+    pub(super) async fn give_up(
+        &mut self,
+        work: &mut Work,
+        reason: GivenUp,
+        mut attempts: Attempts,
+        last_call: Option<Failed>,
+    ) -> Result<(), ProcessEnd> {
+        self.yield_priority();
+        let mut failed = self.failed_batch(work, reason, attempts, last_call);
+        let Some(destination) = self.policy().destination.clone() else {
+            return self.retry_blocked(|| Err(self.no_destination(&failed.records))).await;
+        };
+        let parks = self.policy().parks
+            && !matches!(reason, GivenUp::KeyParked | GivenUp::RecordAgeExceeded);
+        let keys = |records: &[Record]| -> BTreeSet<String> {
+            records
+                .iter()
+                .filter(|_| parks)
+                .filter_map(|record| record.partition_key.clone())
+                .collect()
+        };
+        self.retry_blocked(|| self.check_room(&failed.records, &keys(&failed.records))).await?;
+        let mut backoff = Backoff::between(REJECTION_BACKOFF);
+        loop {
+            let put = self.put(&*destination, &failed).await?;
+            let all = failed.records.len();
+            let written = &failed.records
+                [..put.as_ref().map_or_else(|error| error.done().min(all), |()| all)];
+            if !written.is_empty() {
+                // Keys are parked only now. Otherwise a successor would take these records for later ones of their keys.
+                self.retry_blocked(|| self.pass(work, written, keys(written))).await?;
+                self.report_given_up(&failed, written);
+                work.done(written.len());
+                backoff.reset();
+            }
+            let (done, Some(error)) = (written.len(), put.err().filter(|_| written.len() < all))
+            else {
+                return Ok(());
+            };
+            if done > 0 && attempts.size.is_some() {
+                // The next run must give up the rest for the same attempts.
+                attempts = without_first(attempts, done);
+                self.set_attempts(work, attempts);
+            }
+            failed.records = failed.records[done..].into();
+            self.report_blocked(&unwritten(&failed, error), &mut backoff).await?;
+        }
+    }
+
+    fn failed_batch(
+        &self,
+        work: &Work,
+        reason: GivenUp,
+        attempts: Attempts,
+        last_call: Option<Failed>,
+    ) -> FailedBatch {
+        let HeldShard { context, stream, id, .. } = &*self.shard;
+        FailedBatch {
+            stream: context.stream.clone(),
+            stream_arn: stream.arn.clone(),
+            namespace: context.read.namespace.as_deref().map(Arc::from),
+            shard: id.clone(),
+            reason,
+            attempts: attempts.all(),
+            error: last_call.as_ref().map(|failed| failed.error.text().into()),
+            invocation: context.invocation.clone(),
+            owner: context.owner.clone(),
+            function: context.handler.function_arn(&stream.arn).map(Arc::from),
+            reply: last_call.and_then(|failed| failed.reply),
+            at: context.store.now(),
+            records: work.records().into(),
+        }
+    }
+
+    /// Makes one call to the destination.
+    async fn put(
+        &self,
+        destination: &dyn ErasedDestination,
+        failed: &FailedBatch,
+    ) -> Result<Result<(), DestinationError>, ProcessEnd> {
+        self.check_lease()?;
+        let name = "the on-failure destination";
+        let put = catch_panic(name, async { destination.put(failed).await });
+        let fatal = |kind, text: String| {
+            ProcessEnd::Failed(unwritten(failed, DestinationError::new(kind, text)))
+        };
+        tokio::select! {
+            biased;
+            () = self.shard.lease.cancelled() => Err(match self.cancelled() {
+                ProcessEnd::Stopped => {
+                    fatal(DestinationErrorKind::Unavailable, "it did not answer before the run's deadline".into())
+                }
+                end => end,
+            }),
+            put = warn_while_pending(name, &failed.records, LONGEST_RUN, put) => {
+                put.map_err(|panicked| fatal(DestinationErrorKind::Destination, panicked.to_string()))
+            }
+        }
+    }
+
+    /// Parks the keys of the first records of `work` and marks them as done, in one step. Another lane may have taken
+    /// the last places since they were checked.
+    fn pass(&self, work: &Work, records: &[Record], keys: BTreeSet<String>) -> Result<(), Problem> {
+        let (mut watermark, count) = (self.shard.lease.watermark(), keys.len());
+        if count > 0 && !watermark.park(keys, MOST_PARKED) {
+            return Err(self.too_many_keys(records, count, watermark.parked().len()));
+        }
+        watermark.done(work.marks().iter().copied().zip(records));
+        Ok(())
+    }
+
+    fn check_room(&self, records: &[Record], keys: &BTreeSet<String>) -> Result<(), Problem> {
+        let parked = self.shard.lease.watermark().parked();
+        let fits = keys.is_empty() || parked.union(keys).count() <= MOST_PARKED;
+        if fits { Ok(()) } else { Err(self.too_many_keys(records, keys.len(), parked.len())) }
+    }
+
+    /// Repeats a step that fails until an operator acts.
+    async fn retry_blocked(
+        &self,
+        step: impl Fn() -> Result<(), Problem>,
+    ) -> Result<(), ProcessEnd> {
+        let mut backoff = Backoff::between(REJECTION_BACKOFF);
+        while let Err(problem) = step() {
+            self.report_blocked(&problem, &mut backoff).await?;
+        }
+        Ok(())
+    }
+
+    async fn report_blocked(
+        &self,
+        problem: &Problem,
+        backoff: &mut Backoff,
+    ) -> Result<(), ProcessEnd> {
+        tracing::error!(
+            event = "give_up_failed",
+            problem = problem.text(),
+            "failed to give records up; retrying"
+        );
+        self.back_off(backoff.next(), problem).await
+    }
+
+    fn report_given_up(&self, failed: &FailedBatch, records: &[Record]) {
+        tracing::error!(
+            event = "records_given_up", records = records.len(), which = place(records), reason = %failed.reason,
+            tries = failed.attempts, problem = failed.error.as_deref(),
+            "records were given up, and passed to the on-failure destination"
+        );
+        self.shard.context.counters.given_up.add(records.len() as u64);
+    }
+
+    fn too_many_keys(&self, records: &[Record], keys: usize, parked: usize) -> Problem {
+        let smaller = if keys > MOST_PARKED { "lower LEASEHOLD_BATCH_SIZE, and " } else { "" };
+        blocked(format!(
+            "{} of {} can be given up only if their keys are parked, and that would be more than \
+             {MOST_PARKED}: {keys} beside the {parked} that are parked already; {smaller}redrive and release \
+             some keys (`leasehold parked`)",
+            place(records),
+            self.shard.id,
+        ))
+    }
+
+    /// An earlier run, which had a destination, has parked the keys of these records.
+    fn no_destination(&self, records: &[Record]) -> Problem {
+        blocked(format!(
+            "the keys of {} of {} are parked, and there is no on-failure destination to write them to: \
+             set LEASEHOLD_ON_FAILURE, or release the keys (`leasehold parked`)",
+            place(records),
+            self.shard.id
+        ))
+    }
+}
+
+/// The attempts of the records that remain after the first `count`.
+fn without_first(attempts: Attempts, count: usize) -> Attempts {
+    let count = u32::try_from(count).unwrap_or(u32::MAX);
+    Attempts { size: attempts.size.map(|size| size.saturating_sub(count)), ..attempts }
+}
+
+fn unwritten(failed: &FailedBatch, error: DestinationError) -> Problem {
+    let FailedBatch { records, shard, reason, .. } = failed;
+    let text = format!(
+        "{} of {shard} are to be given up ({reason}) and could not be written to their destination, so \
+         the shard is blocked: {error}",
+        place(records)
+    );
+    Problem::new(Cause::Destination(error), text)
+}
+
+fn blocked(text: String) -> Problem {
+    let error = DestinationError::new(DestinationErrorKind::Destination, text.as_str());
+    Problem::new(Cause::Destination(error), text)
+}

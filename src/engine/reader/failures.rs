@@ -1,0 +1,141 @@
+//! Classifies a reader's failures, and decides which of them fail the run (§told-as-it-happens).
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::engine::failure::FailureTracker;
+use crate::engine::timing::{LASTING_CONTENTION, LASTING_FAILURE, LONGEST_RUN};
+use crate::engine::worker::HeldShard;
+use crate::error::problem::{Cause, Problem};
+use crate::stream::{Onward, Retrieved, SourceError, SourceErrorKind};
+
+/// The failures of one reader since its last good page.
+pub(super) struct ReadFailures {
+    shard: Arc<HeldShard>,
+    pub(super) tracker: FailureTracker,
+    /// Whether any page has arrived.
+    pub(super) has_read: bool,
+    called: Instant,
+    /// When a malformed reply was last logged.
+    warned_at: Option<Instant>,
+}
+
+/// Whether other readers cause this failure, by using the shard's quota or the memory.
+fn is_contention(problem: &Problem) -> bool {
+    match problem.cause() {
+        Cause::Source(error) => error.kind() == SourceErrorKind::Throttled,
+        cause => matches!(cause, Cause::NoMemory),
+    }
+}
+
+impl ReadFailures {
+    pub(super) fn new(shard: Arc<HeldShard>) -> Self {
+        let tracker = FailureTracker::default();
+        Self { shard, tracker, has_read: false, called: Instant::now(), warned_at: None }
+    }
+
+    pub(super) fn start_call(&mut self) {
+        self.called = Instant::now();
+    }
+
+    /// Records a failed call. Returns the error if it cannot be retried.
+    pub(super) fn record(&mut self, error: SourceError) -> Result<(), SourceError> {
+        let kind = error.kind();
+        if !error.is_transient() && kind != SourceErrorKind::ExpiredIterator {
+            return Err(error);
+        }
+        self.shard.context.counters.throttled.add((kind == SourceErrorKind::Throttled).into());
+        self.add(error);
+        if kind != SourceErrorKind::ExpiredIterator {
+            self.log();
+        }
+        Ok(())
+    }
+
+    /// Records that the reader is still waiting for memory. That is normal unless it is `starved` by other shards.
+    pub(super) fn record_memory_wait(&mut self, is_starved: bool) {
+        if !is_starved {
+            self.tracker.clear();
+            return;
+        }
+        let text = format!(
+            "{} cannot be read: other shards have filled the read-ahead buffer; check for stalled \
+             handlers, or raise the memory (MemorySize, LEASEHOLD_MEMORY_MB or Broker::read_ahead)",
+            self.shard
+        );
+        self.tracker.record(Problem::new(Cause::NoMemory, text));
+        self.log();
+    }
+
+    /// Ends the failure if a page makes progress, and records a malformed reply.
+    pub(super) fn observe(&mut self, page: &Retrieved) {
+        if page.records.last().map(|record| &record.sequence) > page.after.as_ref() {
+            self.tracker.clear();
+        }
+        if let Some(what) = page.malformed {
+            self.shard.context.counters.malformed_replies.add(1);
+            if self.warned_at.is_none_or(|at| at.elapsed() >= LONGEST_RUN) {
+                self.warned_at = Some(Instant::now());
+                tracing::warn!(
+                    event = "malformed_reply",
+                    what,
+                    "Kinesis sent a malformed reply; continuing after the last record"
+                );
+            }
+            let text = format!("reading {} gave a malformed reply: {what}", self.shard);
+            self.add(SourceError::new(SourceErrorKind::Unavailable, text));
+        }
+        if page.onward != Onward::Unclear {
+            self.tracker.clear();
+        }
+    }
+
+    fn add(&mut self, error: SourceError) {
+        // Once pages have arrived, one slow call is no lasting failure.
+        let began = if self.has_read { Instant::now() } else { self.called };
+        self.tracker.record_since(began, error);
+    }
+
+    fn log(&mut self) {
+        let is_contention = self.tracker.problem().is_some_and(is_contention);
+        if !is_contention || self.tracker.age() >= LASTING_CONTENTION {
+            self.tracker.log();
+        }
+    }
+
+    /// The error for a shard that makes no progress although its calls succeed.
+    pub(super) fn stall(&self, behind_ms: Option<u64>) -> Problem {
+        let text = format!(
+            "{} returns no new records, and its lag of {} ms does not fall even after reopening: \
+             check that its position is within the stream's retention",
+            self.shard,
+            behind_ms.unwrap_or_default()
+        );
+        SourceError::new(SourceErrorKind::Shard, text).into()
+    }
+
+    /// The failure that has lasted until the reader stopped, if any. `unanswered` is the call that was in flight.
+    pub(super) fn lasting(&self, unanswered: Option<(&'static str, Instant)>) -> Option<Problem> {
+        let run = &self.shard.context.run;
+        let unread = run.scaled(LASTING_FAILURE, 2);
+        if let Some(problem) = self.tracker.problem() {
+            return self.tracker.lasting(match problem.cause() {
+                Cause::Source(_) if !self.has_read => unread,
+                _ if is_contention(problem) => {
+                    run.scaled(LASTING_CONTENTION, 2).max(LASTING_FAILURE)
+                }
+                _ => LASTING_FAILURE,
+            });
+        }
+        let (call, since) = unanswered?;
+        let slow = run.total.map_or(LASTING_CONTENTION, |total| total / 2).max(2 * LASTING_FAILURE);
+        let (shard, waited) = (&self.shard, since.elapsed());
+        let text = format!(
+            "{call} on {shard} had no answer for {} ms when the run ended",
+            waited.as_millis()
+        );
+        let is_lasting = waited >= if self.has_read { slow } else { unread };
+        is_lasting.then(|| SourceError::new(SourceErrorKind::Unavailable, text).into())
+    }
+}

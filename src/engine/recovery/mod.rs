@@ -1,0 +1,205 @@
+//! Finds the batch that crashes its process, without blaming others (§counted-ahead).
+//!
+//! A crashed process cannot say what it was handling. So after an expired lease, calls are written to the row before
+//! they start, and taken back when they return. What happens to a batch then depends only on its count of calls that
+//! never returned:
+//!
+//! | Crashes | The batch |
+//! |---|---|
+//! | 0 | runs beside other shards' calls. |
+//! | 1 | runs first and alone in the process, so that the next crash is its own. |
+//! | 2 or more | is delayed, so that other shards progress. It runs alone if a retry limit may give it up. |
+//!
+//! A batch that was delayed, and whose run then ended normally, has its crashes converted to ordinary attempts, except
+//! for one. The next run thus starts with it, and a slow batch gets a whole run.
+
+mod isolation;
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tokio_util::sync::DropGuard;
+
+use self::isolation::Ticket;
+pub(crate) use self::isolation::{CallSlot, Isolation};
+use super::context::Context;
+use super::processor::lanes::Lanes;
+use super::timing::{CRASH_DELAY, ISOLATION_TIMEOUT, LONGEST_RUN};
+use crate::lease::{Attempts, LEASE_DURATION, Taken};
+use crate::subscription::failure::FailurePolicy;
+
+/// What to do before a call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct CallPlan {
+    pub(super) delay: Option<Duration>,
+    /// Whether no other call of the process may run beside it.
+    pub(super) is_alone: bool,
+    /// The attempts to store first, which stand if the process crashes.
+    pub(super) record: Option<Attempts>,
+}
+
+/// The recovery of one shard. It handles one batch at a time until it is dropped.
+#[derive(Debug)]
+pub(super) struct CrashRecovery {
+    /// The calls so far, and the next one to record. The 1st, 2nd, 3rd, 5th, 9th … are recorded, so that a few crashes
+    /// bring the checkpoint to the culprit at the cost of a few writes.
+    calls: u64,
+    next_recorded: u64,
+    acquired: Instant,
+    /// When the first batch arrived, not counting waits for other shards.
+    began: Option<Instant>,
+    /// The lanes in which the crashed owner may have worked.
+    lanes: u32,
+    _single_lane: DropGuard,
+    /// Makes other shards wait for this one's first call.
+    priority: Option<Ticket>,
+}
+
+impl CrashRecovery {
+    /// Starts recovery if the previous owner may have crashed. `attempts` are those of the first batch.
+    pub(super) fn start(
+        context: &Context,
+        taken: &Taken,
+        attempts: Attempts,
+        lanes: &Lanes,
+    ) -> Option<Self> {
+        let stored = taken.row.progress().attempts.unwrap_or_default();
+        if !taken.had_expired && stored.unended == 0 {
+            return None;
+        }
+        let policy = &context.read.failure;
+        let a_batch = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
+        // Without a retry limit the culprit is never given up, so it need not be found exactly.
+        let (crashed_lanes, page) = match policy.retries {
+            None => (1, a_batch),
+            Some(_) => (context.read.lanes.get(), a_batch.saturating_mul(10)),
+        };
+        let goes_first = attempts.unended < 2 && policy.may_have_crashed(attempts);
+        let priority = goes_first.then(|| context.isolation.reserve());
+        Some(Self::new(crashed_lanes, lanes.one_by_one(page), priority))
+    }
+
+    fn new(lanes: usize, single_lane: DropGuard, priority: Option<Ticket>) -> Self {
+        let (lanes, acquired) = (u32::try_from(lanes).unwrap_or(u32::MAX), Instant::now());
+        Self {
+            calls: 0,
+            next_recorded: 0,
+            acquired,
+            began: None,
+            lanes,
+            _single_lane: single_lane,
+            priority,
+        }
+    }
+
+    /// Plans the next call, of `len` records with these attempts. `spare` is the time that the run has beyond the call.
+    pub(super) fn plan_call(
+        &mut self,
+        policy: &FailurePolicy,
+        attempts: Attempts,
+        len: usize,
+        spare: Option<Duration>,
+    ) -> CallPlan {
+        let number = self.calls;
+        self.calls += 1;
+        if number != self.next_recorded {
+            return CallPlan::default();
+        }
+        self.next_recorded = (2 * number).max(1);
+        let longest = spare.map_or(ISOLATION_TIMEOUT, |spare| ISOLATION_TIMEOUT.min(spare / 2));
+        let doublings = attempts.unended.checked_sub(2).filter(|_| number == 0);
+        let delay = doublings.map(|n| CRASH_DELAY.saturating_mul(1 << n.min(10)).min(longest));
+        let needs_proof = policy.retries.is_some() || attempts.unended < 2;
+        let is_alone = needs_proof && policy.may_have_crashed(attempts);
+        CallPlan { delay, is_alone, record: Some(policy.started(attempts, len)) }
+    }
+
+    /// The attempts to store for a delayed batch when its run ends without a crash.
+    pub(super) fn after_delay(attempts: Attempts) -> Attempts {
+        let converted = attempts.unended.saturating_sub(1);
+        let tries = attempts.tries.saturating_add(converted);
+        Attempts { tries, unended: attempts.unended - converted, ..attempts }
+    }
+
+    /// Records the next call too, because the last one never reached the handler's work.
+    pub(super) fn record_next(&mut self) {
+        self.next_recorded = self.calls;
+    }
+
+    /// Lets other shards start their calls.
+    pub(super) fn yield_priority(&mut self) {
+        self.priority = None;
+    }
+
+    /// Starts the clock, at the first batch.
+    pub(super) fn begin(&mut self) {
+        self.began.get_or_insert_with(Instant::now);
+    }
+
+    /// Takes a wait for other shards off the clock.
+    pub(super) fn exclude(&mut self, wait: Duration) {
+        self.began = self.began.map(|began| began + wait);
+    }
+
+    /// Whether the records that arrive now are too new to have caused the crash.
+    pub(super) fn has_expired(&self) -> bool {
+        self.acquired.elapsed() >= LONGEST_RUN
+    }
+
+    /// Whether this run has covered all that the crashed owner could have reached after its last renewal: a lease and
+    /// the `longest` call, in each lane.
+    pub(super) fn is_complete(&self, longest: Duration) -> bool {
+        let time = (LEASE_DURATION + longest).saturating_mul(self.lanes).min(LONGEST_RUN);
+        self.began.is_some_and(|began| began.elapsed() >= time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+
+    fn recovery(lanes: usize) -> CrashRecovery {
+        CrashRecovery::new(lanes, CancellationToken::new().drop_guard(), None)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn recovery_is_complete_when_one_lane_has_done_the_work_of_all() {
+        let secs = Duration::from_secs;
+        for (lanes, call, expected) in [(1, 0, 10), (10, 2, 120), (10, 600, 900)] {
+            let mut recovery = recovery(lanes);
+            advance(secs(1_000)).await;
+            assert!(!recovery.is_complete(secs(call)), "nothing was handled yet");
+            recovery.begin();
+            advance(secs(expected - 1)).await;
+            assert!(!recovery.is_complete(secs(call)));
+            advance(secs(1)).await;
+            assert!(recovery.is_complete(secs(call)), "{lanes} lanes, calls of {call} s");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn records_that_arrive_long_after_the_acquisition_are_not_suspected() {
+        let recovery = recovery(1);
+        advance(LONGEST_RUN).await;
+        assert!(recovery.has_expired());
+    }
+
+    /// §counted-ahead
+    #[tokio::test]
+    async fn the_plan_depends_only_on_the_count_of_crashes() {
+        let policy = FailurePolicy { retries: Some(9), ..FailurePolicy::default() };
+        let plan = |attempts| {
+            let plan = recovery(1).plan_call(&policy, attempts, 1, Some(Duration::from_secs(100)));
+            (plan.delay.map(|delay| delay.as_secs()), plan.is_alone)
+        };
+        let crashes = |unended| Attempts { unended, ..Attempts::default() };
+        let expected =
+            [(None, false), (None, true), (Some(15), true), (Some(30), true), (Some(50), true)];
+        assert_eq!([0, 1, 2, 3, 4].map(crashes).map(plan), expected);
+        let survived = CrashRecovery::after_delay(crashes(4));
+        assert_eq!((plan(survived), survived.all()), ((None, true), 4));
+    }
+}

@@ -1,0 +1,178 @@
+//! The state of a held lease, shared by its reader, its processors and its renewal task.
+
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
+
+use super::watermark::Watermark;
+use crate::lease::{FENCE_AFTER, ShardFailure, Standing};
+use crate::sync::lock;
+use crate::time::{Moment, SharedClock};
+
+/// A held lease: its fence, and the progress to store with the next write.
+pub(crate) struct HeldLease {
+    clock: SharedClock,
+    /// Cancelled when the lease is lost or the run cancels its handlers.
+    work: CancellationToken,
+    watermark: Mutex<Watermark>,
+    state: Mutex<HeldState>,
+    flush_requested: Notify,
+    /// Not a `watch` channel, which wakes tasks in a random order: simulated histories must be repeatable.
+    written: Notify,
+}
+
+struct HeldState {
+    /// When the last applied acquisition or renewal was sent.
+    renewed: Moment,
+    is_lost: bool,
+    failure: Option<ShardFailure>,
+    /// The number of flushes requested, and of those that a write has covered.
+    requested: u64,
+    flushed: u64,
+}
+
+impl HeldLease {
+    /// A lease whose acquisition was `sent` at that moment. Work on it ends with `cancel`, or when it is lost.
+    pub(crate) fn new(
+        clock: SharedClock,
+        sent: Moment,
+        cancel: &CancellationToken,
+        watermark: Watermark,
+    ) -> Self {
+        let state =
+            HeldState { renewed: sent, is_lost: false, failure: None, requested: 0, flushed: 0 };
+        Self {
+            clock,
+            work: cancel.child_token(),
+            watermark: watermark.into(),
+            state: state.into(),
+            flush_requested: Notify::new(),
+            written: Notify::new(),
+        }
+    }
+
+    pub(crate) fn watermark(&self) -> MutexGuard<'_, Watermark> {
+        lock(&self.watermark)
+    }
+
+    /// A token that is cancelled when work on the shard must end.
+    pub(crate) fn token(&self) -> &CancellationToken {
+        &self.work
+    }
+
+    /// Completes when work on the shard must end.
+    pub(crate) fn cancelled(&self) -> WaitForCancellationFuture<'_> {
+        self.work.cancelled()
+    }
+
+    /// Whether work may continue. Check this before each side effect: a thawed process finds its fence here, before
+    /// any timer has fired.
+    pub(crate) fn may_work(&self) -> bool {
+        !self.work.is_cancelled() && !self.is_lost() && self.until_fence() > Duration::ZERO
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        lock(&self.state).is_lost
+    }
+
+    /// Marks the lease as lost, which stops all work on the shard.
+    pub(super) fn lose(&self) {
+        lock(&self.state).is_lost = true;
+        self.work.cancel();
+    }
+
+    /// When the last applied renewal was sent.
+    pub(super) fn renewed_at(&self) -> Instant {
+        lock(&self.state).renewed.monotonic()
+    }
+
+    /// The time left until the owner must stop by itself.
+    pub(super) fn until_fence(&self) -> Duration {
+        let renewed = lock(&self.state).renewed;
+        FENCE_AFTER.saturating_sub(renewed.elapsed(&*self.clock))
+    }
+
+    /// Sets the failure to store with the release.
+    pub(crate) fn set_failure(&self, failure: ShardFailure) {
+        lock(&self.state).failure = Some(failure);
+    }
+
+    /// The values for the next write, and the number of flushes that it covers.
+    pub(super) fn snapshot(&self) -> (Standing, u64) {
+        let state = lock(&self.state);
+        (
+            Standing { failure: state.failure.clone(), ..self.watermark().standing() },
+            state.requested,
+        )
+    }
+
+    /// Records an applied renewal that was `sent` at that moment and covers so many flushes.
+    pub(super) fn confirm(&self, sent: Moment, flushed: u64) {
+        let mut state = lock(&self.state);
+        (state.renewed, state.flushed) = (sent, flushed);
+        self.written.notify_waiters();
+    }
+
+    /// Has the watermark stored now, and waits until it is.
+    pub(crate) async fn flush(&self) {
+        let number = {
+            let mut state = lock(&self.state);
+            state.requested += 1;
+            state.requested
+        };
+        self.flush_requested.notify_one();
+        loop {
+            // Before the check, so that a write right after it is not missed.
+            let written = self.written.notified();
+            if lock(&self.state).flushed >= number {
+                return;
+            }
+            written.await;
+        }
+    }
+
+    pub(super) async fn flush_requested(&self) {
+        self.flush_requested.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::time::{TestClock, Timestamp};
+
+    #[tokio::test(start_paused = true)]
+    async fn work_ends_at_the_fence_by_either_clock() {
+        let clock = TestClock::starting_at(Timestamp::from_secs(1));
+        let held = HeldLease::new(
+            clock.clone(),
+            Moment::now(&*clock),
+            &CancellationToken::new(),
+            Watermark::default(),
+        );
+        tokio::time::advance(Duration::from_millis(7_499)).await;
+        assert!(held.may_work());
+        tokio::time::advance(Duration::from_millis(1)).await;
+        assert!(!held.may_work(), "7.5 s after the send of the last renewal");
+
+        held.confirm(Moment::now(&*clock), 0);
+        assert!(held.may_work());
+        clock.stop_monotonic(true);
+        tokio::time::advance(Duration::from_secs(8)).await;
+        assert!(!held.may_work(), "the monotonic clock stood still, the wall clock did not");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_lease_stays_lost() {
+        let clock = TestClock::starting_at(Timestamp::from_secs(1));
+        let run = CancellationToken::new();
+        let held = HeldLease::new(clock.clone(), Moment::now(&*clock), &run, Watermark::default());
+        held.lose();
+        held.confirm(Moment::now(&*clock), 0);
+        assert!(!held.may_work() && held.token().is_cancelled());
+        assert!(!run.is_cancelled(), "other shards go on");
+    }
+}

@@ -1,0 +1,177 @@
+//! The engine's timing constants, and the relations between them.
+//!
+//! The lease's own times are public, in [`crate::lease`]. A pair is the first and the longest wait of a backoff.
+
+use std::time::Duration;
+
+use crate::lease::{CLAIM_DURATION, FAILED_AGAIN, FENCE_AFTER, LEASE_DURATION, RENEWAL_INTERVAL};
+
+const fn secs(secs: u64) -> Duration {
+    Duration::from_secs(secs)
+}
+
+const fn millis(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// Fails the build unless the first duration is shorter than the second.
+macro_rules! shorter {
+    ($short:expr, $long:expr, $why:literal) => {
+        const _: () = assert!($short.as_millis() < $long.as_millis(), $why);
+    };
+}
+
+// Runs
+
+/// The longest scheduled run. A run's local decisions expire after this, so a service behaves like successive runs.
+pub(crate) const LONGEST_RUN: Duration = crate::time::SCHEDULED;
+/// The longest gap between two ticks of a schedule of every minute.
+pub(crate) const TWO_TICKS: Duration = secs(120);
+/// A run waits for a shard or a stream only if this much time would be left to use it.
+pub(crate) const USEFUL_TIME: Duration = secs(10);
+/// How long a cancelled processor gets to finish before its thread counts as blocked.
+pub(crate) const JOIN_TIMEOUT: Duration = millis(100);
+
+// Failures
+
+/// A failure fails the run once it has lasted this long. Any run's last call may fail by chance.
+pub(crate) const LASTING_FAILURE: Duration = secs(5);
+/// The same for contention, which others cause and which often passes: throttled reads, or a full buffer.
+pub(crate) const LASTING_CONTENTION: Duration = secs(60);
+/// A failure or a wait that continues is logged again after this long.
+pub(crate) const LOG_INTERVAL: Duration = secs(60);
+/// The delay before an acquisition is retried after a transient error.
+pub(crate) const ACQUIRE_RETRY: Duration = secs(1);
+/// The delay before a failed stream is opened again.
+pub(crate) const STREAM_RETRY: Duration = secs(60);
+/// Calls for a whole stream.
+pub(crate) const STREAM_CALL_BACKOFF: (Duration, Duration) = (millis(100), secs(2));
+/// Reads of a single row.
+pub(crate) const ROW_READ_BACKOFF: (Duration, Duration) = (millis(100), secs(1));
+/// `GetRecords` and `GetShardIterator`.
+pub(crate) const READ_BACKOFF: (Duration, Duration) = (millis(200), secs(3));
+/// Handler calls that failed on their records.
+pub(crate) const HANDLER_BACKOFF: (Duration, Duration) = (millis(200), secs(15));
+/// Calls that a handler's dependency or the destination rejected, whatever the records.
+pub(crate) const REJECTION_BACKOFF: (Duration, Duration) = (secs(2), secs(30));
+
+// Lease writes
+
+/// The timeout of one write.
+pub(crate) const WRITE_TIMEOUT: Duration = millis(1_500);
+/// Short, so that some forty attempts fit before the fence. If the table throttles seven writes in ten, one renewal in
+/// a million is lost.
+pub(crate) const WRITE_BACKOFF: (Duration, Duration) = (millis(50), millis(150));
+/// Renewals start together at multiples of this. Only a lease's first renewal is early.
+pub(crate) const RENEWAL_TICK: Duration = secs(1);
+/// How often the fence is checked between renewals, in case a suspension has stopped the monotonic clock.
+pub(crate) const FENCE_CHECK: Duration = millis(500);
+
+shorter!(
+    RENEWAL_INTERVAL.saturating_add(WRITE_TIMEOUT.saturating_mul(2)),
+    FENCE_AFTER,
+    "a renewal that hangs twice can still succeed"
+);
+const _: () = assert!(RENEWAL_INTERVAL.as_millis().is_multiple_of(RENEWAL_TICK.as_millis()));
+
+// Scans of the lease table
+
+/// The interval of full scans while shares may still change ...
+pub(crate) const FAST_SCAN: Duration = secs(1);
+/// ... which is for this long after the run's start or a claim.
+pub(crate) const FAST_SCAN_PERIOD: Duration = secs(10);
+/// The interval of full scans otherwise.
+pub(crate) const SLOW_SCAN: Duration = secs(30);
+/// The interval of scans of finished rows, which an operator may have reset.
+pub(crate) const FINISHED_SCAN: Duration = secs(300);
+/// A row is polled at this interval, from this long before its announced release.
+pub(crate) const RELEASE_POLL: Duration = millis(150);
+/// An announced release that is this late no longer counts as announced.
+pub(crate) const RELEASE_OVERDUE: Duration = secs(5);
+/// A row is read this long after its lease expires.
+pub(crate) const AFTER_EXPIRY: Duration = millis(20);
+/// The interval at which a free row is read while it is left to other runs ...
+pub(crate) const FREE_POLL: Duration = millis(300);
+/// ... which is for this long. After that any run acquires it, whatever its share.
+pub(crate) const FREE_GRACE: Duration = millis(500);
+/// In a relay the grace grows by this for each round of acquisitions that the successor needs.
+pub(crate) const ACQUIRE_ROUND: Duration = millis(50);
+/// Rows that are due within this time of each other are read in one call.
+pub(crate) const SCAN_COALESCING: Duration = millis(50);
+/// A shard whose retry is due within this time counts as readable.
+pub(crate) const RETRY_IMMINENT: Duration = secs(2);
+/// The least time between two plans, per thousand shards. Planning after each event would be quadratic.
+pub(crate) const PLAN_INTERVAL: Duration = millis(50);
+/// The interval at which the stream's row is read. A pause must be noticed within 5 s (§pause).
+pub(crate) const PAUSE_POLL: Duration = millis(4_500);
+/// Failed reads of that row. Every stream of every run makes them, so they must not add to an overload.
+pub(crate) const PAUSE_BACKOFF: (Duration, Duration) = (millis(250), PAUSE_POLL);
+
+shorter!(FREE_POLL, FREE_GRACE, "a free row is read again within its grace");
+shorter!(FAILED_AGAIN, STREAM_RETRY, "failed shards are due when their stream is reopened");
+
+// Claims
+
+/// The interval at which claimed rows are read.
+pub(crate) const CLAIM_POLL: Duration = millis(200);
+/// Runs that start together have all seen each other after this long.
+pub(crate) const OWNERS_SETTLED: Duration = secs(1);
+/// An owner counts as alive for this long after it was last seen.
+pub(crate) const OWNER_ALIVE: Duration = secs(12);
+/// A run this close to its end neither claims nor is claimed from, and has no share.
+pub(crate) const RUN_ENDING: Duration = secs(15);
+/// Claims on an owner that has denied one. A shard that was handed over is not claimed back for the longest wait.
+pub(crate) const CLAIM_BACKOFF: (Duration, Duration) = (secs(10), secs(300));
+
+shorter!(LEASE_DURATION, OWNER_ALIVE, "an owner is remembered for as long as its lease lasts");
+shorter!(CLAIM_DURATION, RUN_ENDING, "a claim is answered before either run ends");
+
+// Shard listings
+
+/// The interval of listings. Each comes up to a tenth earlier, so that runs do not list together.
+pub(crate) const LISTING_INTERVAL: Duration = secs(60);
+/// An incomplete listing is repeated after this long, doubling each time.
+pub(crate) const LISTING_RETRY: Duration = millis(200);
+/// How stale a listing may be. A shard counts as unlisted once listings this far apart omit it.
+pub(crate) const LISTING_STALENESS: Duration = secs(5);
+
+// Reading
+
+/// A shard serves five reads a second.
+pub(crate) const READ_INTERVAL: Duration = millis(200);
+/// A stored iterator is used up to this age.
+pub(crate) const STORED_ITERATOR_AGE: Duration = secs(240);
+/// An iterator is replaced at this age, before memory is reserved for a read that would fail.
+pub(crate) const ITERATOR_AGE: Duration = secs(270);
+/// A shard that returns no records, and whose lag does not fall, is reopened after this long.
+pub(crate) const STALL_TIMEOUT: Duration = secs(60);
+/// The most that one interval between replies adds to a stall. A single long silence is a throttle or a freeze.
+pub(crate) const STALL_STEP: Duration = secs(20);
+/// The least time between two checks for a retention gap. A backlog read from the horizon stays near it for a while.
+pub(crate) const GAP_CHECK: Duration = secs(10);
+/// Kinesis reports its clock in whole seconds, and rejects positions ahead of it.
+pub(crate) const CLOCK_RESOLUTION: Duration = secs(1);
+/// How far arrival times may step back along a shard.
+pub(crate) const ARRIVAL_SKEW: Duration = secs(60);
+/// How long after its arrival a record may first become readable. Half an hour has been
+/// [reported](https://github.com/aws/aws-sdk-java/issues/1522).
+pub(crate) const LATE_VISIBILITY: Duration = secs(3_600);
+/// The shortest [retention](https://docs.aws.amazon.com/kinesis/latest/APIReference/API_DecreaseStreamRetentionPeriod.html).
+pub(crate) const LEAST_RETENTION: Duration = secs(24 * 3_600);
+
+shorter!(STORED_ITERATOR_AGE, ITERATOR_AGE, "a stored iterator is not replaced at once");
+shorter!(ITERATOR_AGE, secs(300), "Kinesis expires iterators after five minutes");
+shorter!(STALL_STEP, STALL_TIMEOUT, "a stall takes several replies");
+
+// Handling
+
+/// How long a batch without a window waits for a page that is on its way.
+pub(crate) const BATCH_LINGER: Duration = secs(1);
+/// When a shard is released, slow lanes get this long to catch up with the others.
+pub(crate) const LANE_DRAIN: Duration = secs(3);
+/// The delay of a batch that has crashed two processes. It doubles with each further crash.
+pub(crate) const CRASH_DELAY: Duration = secs(15);
+/// The longest that crash recovery delays a call. Another call may never end.
+pub(crate) const ISOLATION_TIMEOUT: Duration = secs(300);
+
+shorter!(ISOLATION_TIMEOUT.saturating_mul(2), LONGEST_RUN, "a delayed call fits in half a run");

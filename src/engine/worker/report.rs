@@ -1,0 +1,242 @@
+//! How the work on a shard ended, and what is told of it.
+
+use std::sync::Arc;
+
+use crate::engine::processor::ProcessEnd;
+use crate::engine::reader::{Read, ReadEnd};
+use crate::engine::renewal::{Fate, LeaseEnd};
+use crate::error::problem::{Cause, Problem};
+use crate::lease::Row;
+use crate::panics::Panicked;
+use crate::stream::SourceErrorKind;
+use crate::summary::{Origin, Outcome};
+
+/// What is told of a shard whose handler is at work for good.
+const STUCK: &str = "the handler blocks its thread and could not be cancelled: its shard is not released, and \
+     the process must end";
+
+/// What became of a shard.
+#[derive(Debug)]
+pub(crate) struct ShardReport {
+    pub(crate) shard: Arc<str>,
+    pub(crate) outcome: Outcome,
+    pub(crate) from: Option<Origin>,
+    pub(crate) records: u64,
+    pub(crate) checkpoint: Option<String>,
+    pub(crate) behind_ms: Option<u64>,
+    pub(crate) error: Option<Problem>,
+    /// Whether the shard had nothing new, and is not to be read again in this run.
+    pub(crate) caught_up: bool,
+    /// A handler call did not come to an end and could not be cancelled: it blocks its thread.
+    pub(crate) stuck: bool,
+    /// What went wrong is wrong with the whole stream: it may not be read, say.
+    pub(crate) is_of_stream: bool,
+    /// Its row was deleted under this run.
+    pub(crate) row_deleted: bool,
+    /// Whether it was given back because the run stopped, or somebody claimed it.
+    pub(crate) was_asked: bool,
+    /// Whether it was given back because too little time was left for it.
+    pub(crate) had_no_time: bool,
+    /// The row as it was left, where that is known.
+    pub(crate) row: Option<Row>,
+}
+
+impl ShardReport {
+    /// The report of a worker that did not live to give one.
+    pub(crate) fn failed(shard: Arc<str>, error: Problem) -> Self {
+        Self {
+            shard,
+            outcome: Outcome::Failed,
+            from: None,
+            records: 0,
+            checkpoint: None,
+            behind_ms: None,
+            error: Some(error),
+            caught_up: false,
+            stuck: false,
+            is_of_stream: false,
+            row_deleted: false,
+            was_asked: false,
+            had_no_time: false,
+            row: None,
+        }
+    }
+}
+
+/// How reading and handling ended.
+#[derive(Default)]
+pub(super) struct WorkEnd {
+    pub(super) read: Option<Result<Read, Panicked>>,
+    /// `None` if the handler could not be joined (or there was nothing to do).
+    pub(super) processed: Option<ProcessEnd>,
+    pub(super) records: u64,
+}
+
+impl WorkEnd {
+    fn read(&self) -> Option<&Read> {
+        self.read.as_ref()?.as_ref().ok()
+    }
+
+    pub(super) fn read_end(&self) -> Option<&ReadEnd> {
+        self.read().map(|read| &read.end)
+    }
+
+    /// How reading ended, if all that was read is done.
+    fn drained(&self) -> Option<&ReadEnd> {
+        let processed = self.processed.as_ref()?;
+        self.read_end().filter(|_| *processed == ProcessEnd::Drained)
+    }
+
+    /// Whether the shard is closed and all of it is done.
+    pub(super) fn finished(&self) -> bool {
+        matches!(self.drained(), Some(ReadEnd::Closed))
+    }
+
+    /// Whether all is done that the subscription wants of the shard.
+    pub(super) fn read_until(&self) -> bool {
+        matches!(self.drained(), Some(ReadEnd::Until { .. }))
+    }
+
+    fn caught_up(&self) -> bool {
+        matches!(self.read_end(), Some(ReadEnd::CaughtUp))
+    }
+
+    /// Whether the whole stream cannot be read.
+    fn is_of_stream(&self) -> bool {
+        matches!(self.read_end(), Some(ReadEnd::Failed(error))
+            if error.kind() == SourceErrorKind::Stream)
+    }
+
+    /// What the reader has failed on.
+    fn unreadable(&self) -> Option<Problem> {
+        match &self.read {
+            Some(Ok(Read { end: ReadEnd::Failed(error), .. })) => Some(error.clone().into()),
+            Some(Err(panicked)) => Some(panicked.clone().into()),
+            _ => None,
+        }
+    }
+
+    /// What the work on this shard has failed with, if the stream can be read otherwise.
+    pub(super) fn of_the_shard(&self) -> Option<Problem> {
+        self.problem().filter(|_| !self.is_of_stream())
+    }
+
+    /// Whether the handler was only cut short by the run's deadline: told, but no failure.
+    fn excused(&self) -> bool {
+        matches!(&self.processed, Some(ProcessEnd::CutShort(_))) && self.had_no_time()
+    }
+
+    /// Whether all that was wrong is that the run had no time left.
+    pub(super) fn had_no_time(&self) -> bool {
+        let is_late =
+            matches!(&self.processed, Some(ProcessEnd::NoTime(_) | ProcessEnd::CutShort(_)));
+        is_late && self.unreadable().is_none()
+    }
+
+    /// What the reader or the handler failed on.
+    fn problem(&self) -> Option<Problem> {
+        let handler = match &self.processed {
+            Some(
+                ProcessEnd::Failed(problem)
+                | ProcessEnd::CutShort(problem)
+                | ProcessEnd::NoTime(problem),
+            ) => Some(problem.clone()),
+            _ => None,
+        };
+        let unread = || match self.read() {
+            // A run in which no read succeeded is no success.
+            Some(Read { end: ReadEnd::Stopped, unread, .. }) => unread.clone(),
+            _ => None,
+        };
+        // That it cannot be read says more than that time was short.
+        self.unreadable().or(handler).or_else(unread)
+    }
+}
+
+/// What the work on a shard has come to, and what of it is told.
+pub(super) fn report(
+    shard: Arc<str>,
+    from: Option<Origin>,
+    done: WorkEnd,
+    ending: LeaseEnd,
+) -> ShardReport {
+    let stuck = done.processed.is_none();
+    let stuck_problem = stuck.then(|| Problem::new(Cause::StuckThread, STUCK));
+    let finished_manually =
+        ending.fate == Fate::Edited && ending.row.as_ref().is_some_and(Row::is_finished);
+    let error = match ending.fate {
+        Fate::Edited if finished_manually => stuck_problem,
+        Fate::Lost | Fate::Deleted | Fate::Edited => {
+            stuck_problem.or(ending.error).or_else(|| done.problem())
+        }
+        Fate::Released | Fate::Abandoned => {
+            stuck_problem.or_else(|| done.problem()).or(ending.error)
+        }
+    };
+    let outcome = match ending.fate {
+        Fate::Edited if finished_manually && !stuck => Outcome::Finished,
+        Fate::Lost | Fate::Edited if !stuck => Outcome::Lost,
+        Fate::Deleted => Outcome::Failed,
+        Fate::Released if done.excused() => Outcome::Released,
+        _ if error.is_some() => Outcome::Failed,
+        _ if from.is_none() || done.finished() || done.read_until() => Outcome::Finished,
+        // A frozen process woke at its fence, and then read the reply to its renewal: nobody has done the rest.
+        _ if done.processed == Some(ProcessEnd::Lost) => Outcome::Lost,
+        _ => Outcome::Released,
+    };
+    ShardReport {
+        shard,
+        outcome,
+        from,
+        records: done.records,
+        checkpoint: ending.checkpoint,
+        behind_ms: done.read().and_then(|read| read.behind_ms),
+        error,
+        caught_up: done.caught_up(),
+        stuck,
+        is_of_stream: done.is_of_stream(),
+        row_deleted: ending.fate == Fate::Deleted,
+        was_asked: false,
+        had_no_time: done.had_no_time(),
+        row: ending.row,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stream::SourceError;
+
+    /// It is not done with for this run: another try may come to it at once.
+    #[test]
+    fn a_shard_that_a_thawed_process_gave_back_undone_was_lost() {
+        let outcome = |processed| {
+            let read = Read { end: ReadEnd::CaughtUp, behind_ms: None, unread: None };
+            let done = WorkEnd { read: Some(Ok(read)), processed: Some(processed), records: 0 };
+            let ending =
+                LeaseEnd { fate: Fate::Released, checkpoint: None, row: None, error: None };
+            report("shard".into(), Some(Origin::Checkpoint), done, ending).outcome
+        };
+        assert_eq!(outcome(ProcessEnd::Lost), Outcome::Lost);
+        assert_eq!(outcome(ProcessEnd::Drained), Outcome::Released);
+    }
+
+    #[test]
+    fn a_read_that_has_failed_is_told_before_a_lack_of_time() {
+        let late = || Problem::new(Cause::NoTime, "there was no time");
+        for processed in [ProcessEnd::NoTime(late()), ProcessEnd::CutShort(late())] {
+            let read = |end| Some(Ok(Read { end, behind_ms: None, unread: None }));
+            let done =
+                WorkEnd { read: read(ReadEnd::Stopped), processed: Some(processed), records: 0 };
+            assert_eq!((done.problem(), done.had_no_time()), (Some(late()), true));
+
+            let error = SourceError::new(SourceErrorKind::Shard, "it cannot be read");
+            let done = WorkEnd { read: read(ReadEnd::Failed(error.clone())), ..done };
+            assert_eq!(done.of_the_shard(), Some(error.into()));
+            assert!(
+                !done.had_no_time() && !done.excused(),
+                "the shard rests, and the run has failed"
+            );
+        }
+    }
+}
