@@ -29,8 +29,7 @@ use self::cpu::{CpuClock, CpuMeter};
 pub(crate) use self::leases::LeaseCount;
 pub(crate) use self::ticks::Ticks;
 
-/// The memory at which a function has one vCPU, in MB.
-pub(crate) const MB_PER_VCPU: u32 = 1_769;
+pub(crate) use crate::vcpu::MB_PER_VCPU;
 
 /// The leases that a run holds at most, per MB. At 0.4 ms of CPU for a renewal, these use half of the quota. A CPU
 /// that is four times slower still renews each before its fence.

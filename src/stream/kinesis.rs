@@ -403,7 +403,7 @@ fn record(read: types::Record) -> Result<Record, NotASequenceNumber> {
         // Kinesis itself takes no empty key: where a stand-in sends one, there was none.
         partition_key: read.partition_key.filter(|key| !key.is_empty()),
         data: read.data.into_bytes(),
-        arrived_at: read.approximate_arrival_timestamp.as_ref().and_then(timestamp),
+        arrived_at: read.approximate_arrival_timestamp.as_ref().and_then(record::arrival_time),
     })
 }
 

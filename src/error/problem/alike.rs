@@ -90,8 +90,8 @@ fn kind(failed: &Failure) -> (bool, String) {
 /// What stands before the number of a record.
 const RECORDS: [&str; 3] = ["the record ", " records from ", "… to "];
 
-/// What stands before a time that was waited for in vain: it is another one for each shard.
-const TIMES: [&str; 3] = ["in vain for the last ", " had no answer for ", " was cancelled after "];
+/// What stands before a duration, which differs for each shard.
+const TIMES: [&str; 3] = ["failing for the last ", " had no answer for ", " was cancelled after "];
 
 /// Whether a number between these texts says which records of a shard it is about, how many, or for how long.
 fn is_counted(before: &str, after: &str) -> bool {
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn how_long_it_lasted_makes_no_difference() {
         for told_of in [
-            |time| format!("in vain for the last {time} s of the run: it was throttled"),
+            |time| format!("failing for the last {time} s of the run: it was throttled"),
             |time| format!("GetRecords had no answer for {time} ms when the run ended"),
             |time| format!("the handler did not finish and was cancelled after {time} ms"),
         ] {

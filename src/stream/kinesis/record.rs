@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::record::{Record, SequenceNumber};
+use crate::time::Timestamp;
 
 /// The record that `text` starts with, and the text after it; `None`: it is incomplete or unusual.
 pub(super) fn parse_record(text: &[u8]) -> Option<(Record, &[u8])> {
@@ -21,6 +22,12 @@ pub(super) fn parse_record(text: &[u8]) -> Option<(Record, &[u8])> {
     let compact = split_compact(members).and_then(|(fields, rest)| Some((fields.decode()?, rest)));
     // Without a closing brace the record is incomplete, as it is at the end of most chunks.
     compact.or_else(|| memchr(b'}', text).and_then(|_| parse_any(text)))
+}
+
+/// A record's arrival time. Kinesis sends whole milliseconds as a floating-point number, which is often slightly less,
+/// so it is rounded to the microsecond first. Rounding further could place a record after its real arrival.
+pub(super) fn arrival_time(time: &DateTime) -> Option<Timestamp> {
+    super::timestamp(&DateTime::from_nanos(time.as_nanos() + 500).ok()?)
 }
 
 /// The members of a record, without JSON escapes.
@@ -41,7 +48,7 @@ impl RecordFields<'_> {
             sub_sequence: None,
             partition_key: self.partition_key.filter(|key| !key.is_empty()).map(str::to_owned),
             data: base64_simd::STANDARD.decode_to_vec(self.data?).ok()?.into(),
-            arrived_at: super::timestamp(&DateTime::from_secs_f64(secs)),
+            arrived_at: arrival_time(&DateTime::from_secs_f64(secs)),
         })
     }
 }
@@ -108,4 +115,20 @@ fn parse_any(text: &[u8]) -> Option<(Record, &[u8])> {
         arrived_at: Some(json.approximate_arrival_timestamp.get()),
     };
     Some((fields.decode()?, &text[values.byte_offset()..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_millisecond_of_an_arrival_time_is_kept() {
+        for (millis, space) in (0..1_000).flat_map(|millis| [(millis, ""), (millis, " ")]) {
+            let json = format!(
+                r#"{{{space}"SequenceNumber":"1","Data":"","ApproximateArrivalTimestamp":1.700000000{millis:03}E9}}"#
+            );
+            let (record, _) = parse_record(json.as_bytes()).unwrap();
+            assert_eq!(record.arrived_at, Some(Timestamp::from_millis(1_700_000_000_000 + millis)));
+        }
+    }
 }
