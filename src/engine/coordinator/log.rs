@@ -1,4 +1,4 @@
-//! The two lines of the log that `leasehold timeline` reads for each lease (§log-tells-who-read).
+//! The two log lines that `leasehold timeline` reads for each lease (§log-tells-who-read).
 
 use crate::engine::context::Context;
 use crate::engine::reader::start::StartPosition;
@@ -8,7 +8,7 @@ use crate::lease::{Row, Taken};
 use crate::summary::Outcome;
 use crate::time::Timestamp;
 
-/// `before` is the row as it was seen last.
+/// Logs an acquired lease. `before` is the last row seen before the acquisition.
 pub(super) fn acquired(
     context: &Context,
     shard: &str,

@@ -9,29 +9,29 @@ use tokio::time::Instant;
 
 use crate::stream::{KinesisApi, SourceError, StreamName};
 
-/// What the readers of a stream know of closed shards.
+/// The cache, shared by all readers of a stream.
 #[derive(Debug, Default)]
 pub(in crate::stream) struct ClosedShards(Mutex<LastListing>);
 
 #[derive(Debug, Default)]
 struct LastListing {
-    /// When the newest listing was asked for.
+    /// When the newest listing was requested.
     asked: Option<Instant>,
     closed: BTreeSet<String>,
 }
 
 impl ClosedShards {
-    /// Whether the listing shows that the shard is closed, after a reply that came at `since`. One that
-    /// lacks the shard does not. May be dropped at any await.
+    /// Whether the listing shows that the shard is closed, for a reply received at `since`. A shard
+    /// missing from the listing does not count as closed. Cancellation safe.
     pub(in crate::stream) async fn contains(
         &self,
         shard: &str,
         since: Instant,
         (source, stream): (&dyn KinesisApi, &StreamName),
     ) -> Result<bool, SourceError> {
-        // Held while the listing is asked for: who comes meanwhile waits for that one.
+        // The lock is held during the request, so that concurrent callers wait for the same listing.
         let mut listed = self.0.lock().await;
-        // What is closed stays so.
+        // A closed shard never reopens.
         if listed.closed.contains(shard) {
             return Ok(true);
         }
