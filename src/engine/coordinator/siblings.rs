@@ -1,5 +1,5 @@
-//! The streams of a run, as far as one has to know of the others: a stream that has ended for the moment is read
-//! again only as long as the run goes on with others; and in a relay one run is to get them all (§one-heir).
+//! The state that a run's streams share. A stopped stream starts a new session only while the run continues with other
+//! streams, and at a handover one successor should get all streams (§one-heir).
 
 use std::sync::Arc;
 
@@ -7,123 +7,120 @@ use tokio::sync::watch;
 
 /// The streams of a run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SiblingStreams(Arc<watch::Sender<Vec<Seat>>>);
+pub(crate) struct SiblingStreams(Arc<watch::Sender<Vec<StreamSlot>>>);
 
-/// What is known of one of them.
+/// The state of one stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Seat {
+struct StreamSlot {
     is_read: bool,
-    /// Whether the run works on a shard of it.
+    /// Whether the run is working on one of its shards.
     works: bool,
-    /// Whether others hold shards of it, go on doing so, and may take more.
-    is_others: bool,
-    /// Whether it has nothing to take, nor to wait for.
+    /// Whether other runs hold some of its shards, will keep running, and may acquire more.
+    held_by_others: bool,
+    /// Whether it has no shard to acquire or wait for.
     is_idle: bool,
 }
 
-/// The place of a stream among them. It is read until it leaves or is dropped.
+/// One stream's handle on the shared state. The stream counts as being read until it leaves or this is dropped.
 #[derive(Debug)]
 pub(crate) struct Membership {
-    company: SiblingStreams,
+    siblings: SiblingStreams,
     index: usize,
 }
 
-/// What a run has to do with its other streams.
+/// A summary of the run's other streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Elsewhere {
-    /// It works on one.
+    /// The run is working on one of them.
     pub(crate) works: bool,
-    /// It has something to do with one, or waits for that.
+    /// One of them is being read and is not idle.
     pub(crate) stays: bool,
-    /// Who gets this stream is decided there: there is something to do with an earlier one, or others work on
-    /// one.
+    /// Another stream decides which run gets this one: an earlier stream is not idle, or other runs work on one.
     pub(crate) decides: bool,
 }
 
 impl Elsewhere {
-    /// As the stream of this index sees it.
-    fn than(index: usize, seats: &[Seat]) -> Self {
-        let others = seats.iter().enumerate().filter(|(other, _)| *other != index);
-        others.fold(Self::default(), |elsewhere, (other, seat)| {
-            let stays = seat.is_read && !seat.is_idle;
+    /// Summarises all streams except the one at `index`.
+    fn excluding(index: usize, slots: &[StreamSlot]) -> Self {
+        let others = slots.iter().enumerate().filter(|(other, _)| *other != index);
+        others.fold(Self::default(), |elsewhere, (other, slot)| {
+            let stays = slot.is_read && !slot.is_idle;
             Self {
-                works: elsewhere.works || seat.works,
+                works: elsewhere.works || slot.works,
                 stays: elsewhere.stays || stays,
-                decides: elsewhere.decides || seat.is_others || (stays && other < index),
+                decides: elsewhere.decides || slot.held_by_others || (stays && other < index),
             }
         })
     }
 }
 
-/// Whether the run works on any stream.
-pub(crate) struct Activity(watch::Receiver<Vec<Seat>>);
+/// Watches whether the run is working on any stream.
+pub(crate) struct Activity(watch::Receiver<Vec<StreamSlot>>);
 
 impl SiblingStreams {
-    /// One more stream is to be read.
+    /// Registers a stream as being read.
     pub(crate) fn membership(&self) -> Membership {
         let mut index = 0;
-        self.0.send_modify(|seats| {
-            index = seats.len();
-            seats.push(Seat { is_read: true, ..Seat::default() });
+        self.0.send_modify(|slots| {
+            index = slots.len();
+            slots.push(StreamSlot { is_read: true, ..StreamSlot::default() });
         });
-        Membership { company: self.clone(), index }
+        Membership { siblings: self.clone(), index }
     }
 }
 
 impl Membership {
-    fn change(&self, change: impl FnOnce(&mut Seat)) {
-        self.company.0.send_if_modified(|seats| {
-            let seat = &mut seats[self.index];
-            let before = *seat;
-            change(seat);
-            *seat != before
+    fn change(&self, change: impl FnOnce(&mut StreamSlot)) {
+        self.siblings.0.send_if_modified(|slots| {
+            let slot = &mut slots[self.index];
+            let before = *slot;
+            change(slot);
+            *slot != before
         });
     }
 
-    /// The stream is read.
+    /// Marks the stream as being read again.
     pub(crate) fn take(&self) {
-        self.change(|seat| seat.is_read = true);
+        self.change(|slot| slot.is_read = true);
     }
 
-    /// The stream is not read for now.
+    /// Marks the stream as not being read.
     pub(crate) fn leave(&self) {
-        self.change(|seat| *seat = Seat::default());
+        self.change(|slot| *slot = StreamSlot::default());
     }
 
-    /// Whether the run works on a shard of the stream.
+    /// Records whether the run is working on a shard of the stream.
     pub(crate) fn works(&self, works: bool) {
-        self.change(|seat| seat.works = works);
+        self.change(|slot| slot.works = works);
     }
 
-    /// What a plan for the stream has shown: whether others hold shards of it, go on doing so, and may take
-    /// more; and whether there is nothing to take, nor to wait for.
-    pub(crate) fn plans(&self, is_others: bool, is_idle: bool) {
-        self.change(|seat| (seat.is_others, seat.is_idle) = (is_others, is_idle));
+    /// Records the result of the latest plan. See [`StreamSlot`] for the two flags.
+    pub(crate) fn plans(&self, held_by_others: bool, is_idle: bool) {
+        self.change(|slot| (slot.held_by_others, slot.is_idle) = (held_by_others, is_idle));
     }
 
-    /// What the run has to do with its other streams.
     pub(crate) fn elsewhere(&self) -> Elsewhere {
-        Elsewhere::than(self.index, &self.company.0.borrow())
+        Elsewhere::excluding(self.index, &self.siblings.0.borrow())
     }
 
-    /// Waits until that is no longer as it is now.
+    /// Waits until the summary of the other streams changes.
     pub(crate) fn news(&self) -> impl Future<Output = ()> + Send + use<> {
         let (index, now) = (self.index, self.elsewhere());
-        let mut seats = self.company.0.subscribe();
-        // Never closed: the sender is in the place.
-        async move { drop(seats.wait_for(|seats| Elsewhere::than(index, seats) != now).await) }
+        let mut slots = self.siblings.0.subscribe();
+        // The channel stays open, because the membership holds the sender.
+        async move { drop(slots.wait_for(|slots| Elsewhere::excluding(index, slots) != now).await) }
     }
 
-    /// Whether the run works on any stream, from now on.
+    /// Subscribes to whether the run is working on any stream.
     pub(crate) fn work(&self) -> Activity {
-        Activity(self.company.0.subscribe())
+        Activity(self.siblings.0.subscribe())
     }
 
     /// Waits until no stream is read.
     pub(crate) async fn nobody_is_left(&self) {
-        // Never closed: the sender is here.
-        let is_empty = |seats: &Vec<Seat>| !seats.iter().any(|seat| seat.is_read);
-        let _ = self.company.0.subscribe().wait_for(is_empty).await;
+        // The channel stays open, because `self` holds the sender.
+        let is_empty = |slots: &Vec<StreamSlot>| !slots.iter().any(|slot| slot.is_read);
+        let _ = self.siblings.0.subscribe().wait_for(is_empty).await;
     }
 }
 
@@ -134,10 +131,10 @@ impl Drop for Membership {
 }
 
 impl Activity {
-    /// Waits until it does, or does not; says whether that can still come.
+    /// Waits until the run's activity equals `works`. Returns `false` if the channel closed first.
     pub(crate) async fn is(&mut self, works: bool) -> bool {
-        let any = |seats: &Vec<Seat>| seats.iter().any(|seat| seat.works);
-        self.0.wait_for(|seats| any(seats) == works).await.is_ok()
+        let any = |slots: &Vec<StreamSlot>| slots.iter().any(|slot| slot.works);
+        self.0.wait_for(|slots| any(slots) == works).await.is_ok()
     }
 }
 
@@ -149,8 +146,8 @@ mod tests {
 
     #[test]
     fn a_stream_waits_only_as_long_as_another_is_read() {
-        let company = SiblingStreams::default();
-        let [one, other, third] = [(); 3].map(|()| company.membership());
+        let siblings = SiblingStreams::default();
+        let [one, other, third] = [(); 3].map(|()| siblings.membership());
         drop(third);
         one.leave();
         one.leave();
@@ -166,8 +163,8 @@ mod tests {
     /// §one-heir
     #[test]
     fn the_first_stream_that_is_read_decides_who_gets_all_of_them() {
-        let company = SiblingStreams::default();
-        let [one, other] = [(); 2].map(|()| company.membership());
+        let siblings = SiblingStreams::default();
+        let [one, other] = [(); 2].map(|()| siblings.membership());
         let of = |membership: &Membership| {
             (membership.elsewhere().works, membership.elsewhere().decides)
         };
@@ -181,11 +178,11 @@ mod tests {
         assert!(one.elsewhere().decides && !one.elsewhere().stays);
     }
 
-    /// All of it is a foreign service's, say, or held by runs that are full: the others are still to have one heir.
+    /// For example, a foreign service or full runs hold all its shards. The other streams still need one successor.
     #[test]
-    fn a_stream_with_nothing_to_take_decides_nothing() {
-        let company = SiblingStreams::default();
-        let [one, other] = [(); 2].map(|()| company.membership());
+    fn a_stream_with_nothing_to_acquire_decides_nothing() {
+        let siblings = SiblingStreams::default();
+        let [one, other] = [(); 2].map(|()| siblings.membership());
         assert!(other.elsewhere().decides);
         one.plans(false, true);
         assert!(!other.elsewhere().decides && !one.elsewhere().decides);

@@ -1,5 +1,5 @@
-//! Lanes end abreast (§done-stays-done): what one has done beyond another is handed over again by whoever reads
-//! the shard next.
+//! Brings a shard's lanes to the same position before a release (§done-stays-done). Records that one lane has finished
+//! ahead of another would be delivered again by the next owner.
 
 use std::mem::replace;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,39 +12,39 @@ use crate::engine::processor::batcher::Ready;
 use crate::engine::processor::item::Items;
 use crate::engine::timing::LANE_DRAIN;
 
-/// Up to where the lanes of a shard have begun.
+/// The furthest item that any lane of a shard has started.
 #[derive(Debug, Default)]
 pub(crate) struct Front(AtomicU64);
 
 impl Front {
-    /// A lane ends with something undone: the shard is done up to there, whatever the others do.
+    /// A lane ended with unfinished records. The checkpoint cannot pass them, so draining is pointless.
     const BROKEN: u64 = u64::MAX;
 
-    /// A lane begins a batch that ends before the item of this number.
+    /// Records that a lane has started a batch that ends before item `end`.
     pub(super) fn begun(&self, end: u64) {
         self.0.fetch_max(end, Ordering::AcqRel);
     }
 
-    /// What a lane has begun came to this.
+    /// Records the result of a lane's work.
     pub(super) fn ended(&self, worked: &Result<(), ProcessEnd>) {
         if worked.is_err() {
             self.begun(Self::BROKEN);
         }
     }
 
-    /// The number of the item that a lane need not go beyond; `None`: nothing comes of it.
+    /// The item at which lanes may stop, or `None` if draining is pointless.
     fn goal(&self) -> Option<u64> {
         Some(self.0.load(Ordering::Acquire)).filter(|front| *front != Self::BROKEN)
     }
 }
 
-/// What is left to a lane once the shard is given back.
+/// The state of one lane while its shard is being released.
 #[derive(Debug)]
 pub(crate) struct Drain {
     since: Instant,
-    /// What waited to fill when that was so has gone.
+    /// Whether the partly filled batch has been considered for a flush.
     has_flushed: bool,
-    /// Something was left to the next owner: whatever comes behind it would overtake it.
+    /// Items were left to the next owner, so handling later ones would break the order.
     is_over: bool,
 }
 
@@ -53,13 +53,13 @@ impl Drain {
         Self { since: Instant::now(), has_flushed: false, is_over: false }
     }
 
-    /// Up to where a lane still begins what comes next; `None`: nothing more comes of it.
+    /// The item at which this lane stops, or `None` if it must start nothing more.
     fn goal(&self, front: &Front) -> Option<u64> {
         front.goal().filter(|_| !self.is_over)
     }
 
-    /// What it begins of these. What it leaves is not overtaken, though other lanes may raise the goal yet.
-    fn begins(&mut self, items: Items, goal: u64) -> Option<Items> {
+    /// Keeps the items before `goal`. If any are cut off, the drain ends, even if other lanes raise the goal later.
+    fn take_before(&mut self, items: Items, goal: u64) -> Option<Items> {
         let all = items.len();
         let items = items.before(goal);
         self.is_over = items.len() < all;
@@ -88,7 +88,7 @@ impl Processor {
         let goal = drain.goal(&self.front)?;
         // The reader has stopped, so only records that were already read can come.
         match timeout_at(until, self.batcher.next()).await.ok()?? {
-            Ready::Batch(items) => drain.begins(items, goal).map(Ready::Batch),
+            Ready::Batch(items) => drain.take_before(items, goal).map(Ready::Batch),
             passed @ Ready::Passed(_) => Some(passed),
         }
     }
@@ -105,15 +105,15 @@ mod tests {
         Items::Good { marks, records: numbers.map(plain).collect() }
     }
 
-    /// §in-order: another lane may have gone on in the same moment.
+    /// §in-order: another lane may advance at the same moment.
     #[tokio::test]
-    async fn what_a_lane_has_left_is_not_overtaken_though_others_go_further() {
-        let (mut ending, front) = (Drain::now(), Front::default());
+    async fn a_lane_that_left_items_stops_even_if_others_advance() {
+        let (mut drain, front) = (Drain::now(), Front::default());
         front.begun(8);
-        let goal = ending.goal(&front).unwrap();
-        assert_eq!(ending.begins(items(0..5), goal).unwrap().len(), 5);
-        assert_eq!(ending.begins(items(5..10), goal).unwrap().len(), 3);
+        let goal = drain.goal(&front).unwrap();
+        assert_eq!(drain.take_before(items(0..5), goal).unwrap().len(), 5);
+        assert_eq!(drain.take_before(items(5..10), goal).unwrap().len(), 3);
         front.begun(20);
-        assert_eq!(ending.goal(&front), None);
+        assert_eq!(drain.goal(&front), None);
     }
 }

@@ -1,8 +1,8 @@
-//! The gate in front of a shard's processors: once it is shut, none of them does anything more.
+//! A gate for a shard's processors: once it is shut, none of them is polled again.
 //!
-//! Handlers run on threads that they may block. A task whose handler blocks its thread cannot be joined, and
-//! nor can one that finds no thread, because the handlers of other shards block them all. The first is at
-//! work on its shard still, which must not be given back; the second never will be again.
+//! Handlers may block their threads. A task cannot be joined if its handler blocks, or if other shards' handlers block
+//! every thread. The first is still working on its shard, which must not be released. The second can be barred from
+//! running again, which makes a release safe.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -15,7 +15,7 @@ pub(crate) struct Gate(Mutex<GateState>);
 
 #[derive(Debug, Default)]
 struct GateState {
-    /// How many are being polled now.
+    /// The number of processors being polled.
     inside: usize,
     is_shut: bool,
 }
@@ -26,7 +26,7 @@ impl Gate {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets `work` go on as long as the gate is open; `None`: it was shut before the work had ended.
+    /// Polls `work` while the gate is open. Returns `None` if the gate was shut before `work` finished.
     pub(crate) async fn admit<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         let admitted = poll_fn(|context| match self.enter() {
@@ -36,23 +36,24 @@ impl Gate {
         admitted.await
     }
 
-    fn enter(&self) -> Option<Inside<'_>> {
+    fn enter(&self) -> Option<PollGuard<'_>> {
         let mut state = self.state();
         if state.is_shut {
             return None;
         }
         state.inside += 1;
-        Some(Inside(self))
+        Some(PollGuard(self))
     }
 
-    /// Shuts the gate unless somebody is inside: then one of them may block its thread.
+    /// Shuts the gate unless a processor is being polled, and so may be blocking its thread. Returns whether it is
+    /// shut.
     pub(crate) fn shut_if_nobody_is_inside(&self) -> bool {
         let mut state = self.state();
         state.is_shut |= state.inside == 0;
         state.is_shut
     }
 
-    /// Shuts the gate; says whether somebody is inside still.
+    /// Shuts the gate. Returns whether a processor is still being polled.
     pub(crate) fn shut(&self) -> bool {
         let mut state = self.state();
         state.is_shut = true;
@@ -60,10 +61,10 @@ impl Gate {
     }
 }
 
-/// Somebody is inside, until this is dropped: a panic leaves too.
-struct Inside<'a>(&'a Gate);
+/// Counts a processor as being polled until dropped, which also covers a panic.
+struct PollGuard<'a>(&'a Gate);
 
-impl Drop for Inside<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
         self.0.state().inside -= 1;
     }
@@ -79,7 +80,7 @@ mod tests {
     use crate::panics::catch_panic;
 
     #[tokio::test]
-    async fn what_waits_is_shut_out_for_good() {
+    async fn a_waiting_task_is_never_polled_after_the_gate_shuts() {
         let gate = Arc::new(Gate::default());
         let (go_on, waits) = oneshot::channel::<()>();
         let guarded = gate.clone();
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_is_inside_holds_the_gate_open() {
+    async fn a_task_being_polled_keeps_the_gate_open() {
         let gate = Gate::default();
         let seen = gate.admit(async { gate.shut_if_nobody_is_inside() }).await;
         assert_eq!(seen, Some(false));

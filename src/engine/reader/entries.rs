@@ -1,5 +1,5 @@
-//! What is done with the records of a page before they are handled: those that are done or not wanted are dropped,
-//! aggregates are opened (§aggregates-opened), and what is left is numbered. Pure.
+//! Prepares a page's records for handling: drops finished and unwanted ones, unpacks aggregates (§aggregates-opened),
+//! and numbers the rest. Pure.
 
 use crate::engine::processor::item::{Disposition, Item};
 use crate::engine::processor::lanes::Entry;
@@ -10,36 +10,36 @@ use crate::record::kpl::{self, Unpacked, Users};
 use crate::record::{HashRange, Record, SequenceNumber};
 use crate::time::Timestamp;
 
-/// Makes entries of records.
+/// Turns records into entries.
 #[derive(Debug)]
 pub(super) struct Sieve {
-    /// What arrived before this is not wanted.
+    /// Records that arrived before this time are dropped.
     pub(super) not_before: Option<Timestamp>,
-    /// The end of the read, if it has one.
+    /// The end of a bounded read.
     pub(super) until: Option<Until>,
     pub(super) opens_aggregates: bool,
-    /// What earlier runs have done of an aggregate behind the checkpoint.
+    /// How much of an aggregate after the checkpoint earlier runs have finished.
     pub(super) partial: Option<Partial>,
-    /// Which records the shard takes, if the listing told.
+    /// The shard's hash key range, if the listing had it.
     pub(super) hash_range: Option<HashRange>,
     /// The number of the next item.
     pub(super) next: u64,
 }
 
-/// What is to be handled of a page.
+/// The entries of one page.
 #[derive(Debug, Default)]
 pub(super) struct Sifted {
     pub(super) entries: Vec<Entry>,
-    /// When the first of its records arrived.
+    /// The arrival time of the first record.
     pub(super) begins_at: Option<Timestamp>,
-    /// The number of the item in front of which a record is left out for its arrival time.
+    /// The number of the first item after a record that a bounded read excluded by its arrival time.
     pub(super) left_out: Option<u64>,
-    /// How many user records are of other shards, by their keys: of an aggregate from before a reshard.
+    /// The number of user records whose keys belong to other shards, in aggregates built before a reshard.
     pub(super) outside: u64,
 }
 
 impl Sieve {
-    /// Sifts a page, of which all that is at or before `after` is done.
+    /// Converts a page. Records at or before `after` are already done.
     pub(super) fn sift(
         &mut self,
         mut records: Vec<Record>,
@@ -48,22 +48,22 @@ impl Sieve {
         self.drop_unwanted(&mut records, after);
         let begins_at = records.first().and_then(|first| first.arrived_at);
         let mut sifted = Sifted { begins_at, ..Sifted::default() };
-        let behind = self.until.as_mut().and_then(|until| until.cut(&mut records));
+        let after_cut = self.until.as_mut().and_then(|until| until.cut(&mut records));
         self.number(records, &mut sifted);
-        if let Some(behind) = behind {
+        if let Some(after_cut) = after_cut {
             sifted.left_out = Some(self.next);
-            self.number(behind, &mut sifted);
+            self.number(after_cut, &mut sifted);
         }
         sifted
     }
 
-    /// Whether there is a record that was left out.
+    /// Whether a bounded read has excluded any record.
     pub(super) fn leaves_out(&self) -> bool {
         self.until.is_some_and(|until| until.has_left_out())
     }
 
-    /// Drops what is at or before the position, and what arrived before the time asked for, whatever the
-    /// service sends (§behind-the-checkpoint).
+    /// Drops records at or before `after`, or older than `not_before`, even if the service returns them
+    /// (§behind-the-checkpoint).
     fn drop_unwanted(&self, records: &mut Vec<Record>, after: Option<&SequenceNumber>) {
         let is_old = |record: &Record| {
             after.is_some_and(|after| record.sequence <= *after)
@@ -75,7 +75,7 @@ impl Sieve {
         }
     }
 
-    /// Numbers records, and opens aggregates.
+    /// Numbers records and unpacks aggregates.
     fn number(&mut self, records: Vec<Record>, sifted: &mut Sifted) {
         if !(self.opens_aggregates && records.iter().any(kpl::may_be_aggregate)) {
             let index = self.next;
