@@ -23,6 +23,7 @@ use crate::engine::capacity::{Capacity, CpuSpan};
 use crate::engine::context::{Context, Phases, RunSettings};
 use crate::engine::coordinator::{Membership, SiblingStreams, StreamReport, supervise};
 use crate::engine::recovery::Isolation;
+use crate::engine::target::Target;
 use crate::error::Error;
 use crate::handler::{ErasedHandler, Handler};
 use crate::lease::{Guarded, LeaseStore, OwnerId};
@@ -73,6 +74,8 @@ pub struct Broker {
     capacity: Capacity,
     isolation: Isolation,
     subscriptions: Vec<(Subscription, Arc<dyn ErasedHandler>)>,
+    /// One for each subscription. Those that share a handler share it too.
+    targets: Vec<Arc<Target>>,
     observers: Vec<Observer>,
     handlers: Option<Handle>,
 }
@@ -89,6 +92,7 @@ impl Broker {
             capacity: Capacity::default(),
             isolation: Isolation::default(),
             subscriptions: Vec::new(),
+            targets: Vec::new(),
             observers: Vec::new(),
             handlers: None,
         }
@@ -157,6 +161,7 @@ impl Broker {
     /// namespaces.
     pub fn subscribe(mut self, subscription: Subscription, handler: impl Handler) -> Self {
         self.subscriptions.push((subscription, Arc::new(handler)));
+        self.targets.push(Arc::default());
         self
     }
 
@@ -169,6 +174,7 @@ impl Broker {
         let handler: Arc<dyn ErasedHandler> = Arc::new(handler);
         let with = |subscription| (subscription, handler.clone());
         self.subscriptions.extend(subscriptions.into_iter().map(with));
+        self.targets.resize(self.subscriptions.len(), Arc::default());
         self
     }
 
@@ -275,9 +281,13 @@ impl Broker {
                 .is_none_or(|names| names.iter().any(|name| name.may_be(&subscription.stream)))
         };
         let handlers = handlers::runtime(self.handlers.as_ref());
-        let chosen = self.subscriptions.iter().filter(|(subscription, _)| wanted(subscription));
+        let chosen = self
+            .subscriptions
+            .iter()
+            .zip(&self.targets)
+            .filter(|((subscription, _), _)| wanted(subscription));
         let contexts: Vec<_> = chosen
-            .map(|(subscription, handler)| {
+            .map(|((subscription, handler), target)| {
                 let counters = Arc::new(Counters::default());
                 let store = Arc::new(Guarded::new(self.store.clone(), &subscription.stream));
                 Arc::new(Context {
@@ -291,6 +301,7 @@ impl Broker {
                     budget: self.budget.clone(),
                     capacity: self.capacity.clone(),
                     isolation: self.isolation.clone(),
+                    target: target.clone(),
                     stream: subscription.stream.clone(),
                     invocation: run.name.as_str().into(),
                     owner: owner.clone(),

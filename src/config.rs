@@ -34,7 +34,7 @@ use crate::filter::Filter;
 use crate::limit::Limit;
 use crate::metrics::Monitoring;
 use crate::position::{OnGap, Position};
-use crate::run::{MARGIN, MAX_SHARDS, RELAY, Run};
+use crate::run::{IDLE_EXIT, MARGIN, MAX_SHARDS, RELAY, Run};
 use crate::stream::StreamName;
 use crate::subscription::{
     BATCH_SIZE, BATCHING_WINDOW, MAXIMUM_RECORD_AGE, MAXIMUM_RETRY_ATTEMPTS,
@@ -263,6 +263,7 @@ fn run_settings(vars: &mut EnvReader) -> Run {
     vars.read_into(&mut run.margin, MARGIN.name, |text| MARGIN.time(text));
     vars.read_into(&mut run.relay, RELAY.name, |text| RELAY.time(text).map(Some));
     vars.read_into(&mut run.max_shards, MAX_SHARDS.name, |text| MAX_SHARDS.number(text).map(Some));
+    vars.read_into(&mut run.idle_exit, IDLE_EXIT.name, |text| IDLE_EXIT.time(text).map(Some));
     vars.read_into(&mut run.stop_when_caught_up, "STOP_WHEN_CAUGHT_UP", boolean);
     run
 }
@@ -324,6 +325,13 @@ fn read_settings(vars: &mut EnvReader) -> ReadSettings {
     vars.read_into(&mut read.pages.poll, POLL.name, |text| POLL.time(text));
     vars.read_into(&mut read.pages.share, "READ_SHARE", read_share);
     vars.read_into(&mut read.pages.is_paced, "PACE_READS", boolean);
+    vars.read_into(&mut read.redacts_errors, "ERROR_DETAIL", |text| {
+        match text.to_ascii_lowercase().as_str() {
+            "full" => Ok(false),
+            "type" => Ok(true),
+            _ => Err("give full or type".to_owned()),
+        }
+    });
     read
 }
 

@@ -46,6 +46,11 @@ macro_rules! counters {
             pub(crate) failures: Counter,
             /// Whether the stream's row showed a pause when it was read last.
             pub(crate) is_paused: AtomicBool,
+            /// The time in handlers, which `handler_ms` follows.
+            handler_micros: Counter,
+            /// Whether an unreadable payload, and a call that outlasts its timeout, have been logged.
+            pub(crate) warned_of_payload: AtomicBool,
+            pub(crate) warned_of_timeout: AtomicBool,
             pub(crate) lags: Lags,
             pub(crate) unread: UnreadShards,
         }
@@ -59,6 +64,13 @@ impl Counters {
         self.taken.add(1);
         self.most_held.0.fetch_max(self.held(), Ordering::Relaxed);
         self.unread.remove(shard);
+    }
+
+    /// Adds a handler call. Calls shorter than a millisecond add up.
+    pub(crate) fn add_handler_time(&self, took: Duration) {
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let before = self.handler_micros.0.fetch_add(micros, Ordering::Relaxed);
+        self.handler_ms.add(before.saturating_add(micros) / 1_000 - before / 1_000);
     }
 
     /// How many leases are held now.
@@ -123,6 +135,13 @@ impl Lags {
 mod tests {
     use super::*;
     use crate::lease::{Behind, Checkpoint, Resume};
+
+    #[test]
+    fn handler_calls_shorter_than_a_millisecond_add_up() {
+        let counters = Counters::default();
+        (0..1_000).for_each(|_| counters.add_handler_time(Duration::from_micros(300)));
+        assert_eq!(counters.handler_ms.get(), 300);
+    }
 
     /// A run that holds all it may looks at no others' rows, for as long as it lasts.
     #[tokio::test(start_paused = true)]

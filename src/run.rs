@@ -31,6 +31,8 @@ pub(crate) const MARGIN: Limit =
 
 pub(crate) const RELAY: Limit = Limit::millis("RELAY_MS", "Run::relay", 1..=LONGEST_MS);
 
+pub(crate) const IDLE_EXIT: Limit = Limit::millis("IDLE_EXIT_MS", "Run::idle_exit", 1..=LONGEST_MS);
+
 pub(crate) const MAX_SHARDS: Limit =
     Limit::count("MAX_SHARDS", "Run::max_shards", "shards", 1..=1_000_000);
 
@@ -50,6 +52,8 @@ pub struct Run {
     pub(crate) stop_when_caught_up: bool,
     pub(crate) max_shards: Option<NonZeroUsize>,
     pub(crate) relay: Option<Duration>,
+    pub(crate) idle_exit: Option<Duration>,
+    pub(crate) recovers: bool,
     pub(crate) streams: Option<Vec<StreamName>>,
     /// `None`: drawn anew for each run, also of those that are clones of this one.
     pub(crate) seed: Option<u64>,
@@ -78,6 +82,8 @@ impl Run {
             stop_when_caught_up: false,
             max_shards: None,
             relay: None,
+            idle_exit: None,
+            recovers: false,
             streams: None,
             seed: None,
         }
@@ -155,6 +161,19 @@ impl Run {
         self
     }
 
+    /// Ends the run once its shards are read to their tips and no record has arrived for this long: 1 ms to a day.
+    pub fn idle_exit(mut self, silence: Duration) -> Self {
+        self.idle_exit = Some(silence);
+        self
+    }
+
+    /// Makes this a recovery run, for use after a crash. It waits for the leases that it first sees to expire, and
+    /// acquires them. If they are renewed instead, it ends.
+    pub fn recover(mut self, recover: bool) -> Self {
+        self.recovers = recover;
+        self
+    }
+
     /// Reads only these of the broker's streams.
     pub fn streams(mut self, streams: Vec<StreamName>) -> Self {
         self.streams = Some(streams);
@@ -177,6 +196,7 @@ impl Run {
     pub(crate) fn check(&self) -> Vec<Wrong> {
         let all = [
             MARGIN.check_time(self.margin),
+            self.idle_exit.and_then(|silence| IDLE_EXIT.check_time(silence)),
             self.relay.and_then(|ahead| RELAY.check_time(ahead)),
             self.max_shards.and_then(|most| MAX_SHARDS.check(most.get())),
             // A row with such an owner makes no sense to anybody.

@@ -81,6 +81,8 @@ pub(crate) struct ReadSettings {
     /// How many batches of one shard are handled at once.
     pub(crate) lanes: NonZeroUsize,
     pub(crate) failure: FailurePolicy,
+    /// Whether only the type of a handler's error is logged and stored.
+    pub(crate) redacts_errors: bool,
 }
 
 impl Default for ReadSettings {
@@ -97,6 +99,7 @@ impl Default for ReadSettings {
             deaggregate: None,
             lanes: NonZeroUsize::MIN,
             failure: FailurePolicy::default(),
+            redacts_errors: false,
         }
     }
 }
@@ -234,6 +237,13 @@ impl Subscription {
     /// its own partition key and sub-sequence number, and a shard can resume in the middle of an aggregate.
     pub fn deaggregate(mut self, deaggregate: bool) -> Self {
         self.read.deaggregate = Some(deaggregate);
+        self
+    }
+
+    /// Keeps only the type of a handler's error in logs, rows and failure documents, since its message may quote a
+    /// payload.
+    pub fn redact_errors(mut self, redact: bool) -> Self {
+        self.read.redacts_errors = redact;
         self
     }
 

@@ -28,6 +28,8 @@ pub enum Reason {
     Paused,
     /// The stream could not be read. The run's error gives the cause.
     Failed,
+    /// No record had arrived for the time set by [`Run::idle_exit`](crate::Run::idle_exit).
+    Idle,
 }
 
 /// The outcome of a shard in a run.

@@ -106,6 +106,22 @@ fn nothing_speaks_of_what_a_reader_does_not_have() {
     }
 }
 
+/// Operators search for a line by its `event`, whatever its wording.
+#[test]
+fn every_log_line_has_an_event() {
+    let mut lines = 0;
+    for (path, text) in texts().iter().filter(|(path, _)| path.starts_with("src")) {
+        let code = &text[..text.len() - tests(path, text).len()];
+        for level in ["tracing::info!(", "tracing::warn!(", "tracing::error!("] {
+            for call in code.split(level).skip(1).filter_map(|rest| rest.split(");").next()) {
+                assert!(call.contains("event = "), "{}: {level}{call})", path.display());
+                lines += 1;
+            }
+        }
+    }
+    assert!(lines > 30, "{lines}");
+}
+
 /// The first column of the table of modules.
 #[test]
 fn every_module_on_the_map_is_there() {

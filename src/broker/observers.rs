@@ -63,7 +63,7 @@ impl Observer {
                 if let Err(problem) = observed
                     && !std::mem::replace(&mut is_broken, true)
                 {
-                    tracing::warn!(%problem, "metrics are lost: see what Broker::observe was given");
+                    tracing::warn!(event = "observer_failed", %problem, "metrics are lost: check the function passed to Broker::observe");
                 }
             }
             if is_over {
@@ -101,7 +101,8 @@ impl Observers {
         let all = async { while self.0.join_next().await.is_some() {} };
         if timeout_at(end, all).await.is_err() {
             tracing::warn!(
-                "metrics may be lost: what Broker::observe was given does not come to an end"
+                event = "observer_blocked",
+                "metrics may be lost: the function passed to Broker::observe does not return"
             );
         }
     }

@@ -17,6 +17,10 @@ use crate::time::{Clock, InvalidTime, SystemClock, parse_relative};
 pub(super) enum StreamCommand {
     /// Show the owner, lease, checkpoint and lag of each shard
     Status(StatusArguments),
+    /// Print the records that block a shard
+    Inspect(InspectArguments),
+    /// Save the records that block a shard for a redrive, and move past them
+    Skip(SkipArguments),
     /// Make all runs finish their batches and release their shards
     Pause {
         /// Return when no shard is held
@@ -86,6 +90,41 @@ pub(super) struct StatusArguments {
     /// Print one line of JSON for each stream
     #[arg(long)]
     pub(super) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct InspectArguments {
+    /// The shard's id or number
+    #[arg(value_parser = shard)]
+    pub(super) shard: String,
+    /// Print this many of the next records instead, even if the shard is not blocked
+    #[arg(long, value_name = "COUNT", value_parser = records)]
+    pub(super) records: Option<usize>,
+    /// Print one line of JSON for each record, with its whole payload in base64
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct SkipArguments {
+    /// The shard's id or number
+    #[arg(value_parser = shard)]
+    pub(super) shard: String,
+    /// Skip only this many of the first blocking records
+    #[arg(long, value_name = "COUNT", value_parser = records)]
+    pub(super) records: Option<usize>,
+    /// Save to this new file (default: LEASEHOLD_ON_FAILURE, or a file in the current directory)
+    #[arg(long, short, value_name = "FILE")]
+    pub(super) output: Option<PathBuf>,
+    /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
+    #[arg(long, value_name = "ACCOUNT", value_parser = account)]
+    pub(super) bucket_owner: Option<String>,
+    /// How long to wait for the owner to finish its call
+    #[arg(long, default_value = "120", value_name = "SECONDS", value_parser = seconds)]
+    pub(super) timeout: Duration,
+    /// Do not ask first
+    #[arg(long, short)]
+    pub(super) yes: bool,
 }
 
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! Runs a command that works on the lease table.
 
 use super::args::StreamCommand;
-use super::commands::reposition;
+use super::commands::{blocked, reposition};
 use super::session::Session;
 use super::top::GlobalArguments;
 use super::{check, commands, redrive, watch};
@@ -19,6 +19,8 @@ pub(super) async fn on_stream(
     let session = &Session::open(global, handler).await?;
     match command {
         StreamCommand::Status(arguments) => watch::status(session, &arguments).await,
+        StreamCommand::Inspect(arguments) => blocked::inspect(session, arguments).await,
+        StreamCommand::Skip(arguments) => blocked::skip(session, arguments).await,
         StreamCommand::Pause { wait, timeout } => {
             commands::pause(session, wait.then_some(timeout)).await
         }

@@ -135,7 +135,8 @@ async fn handle(
     batch_size: usize,
 ) -> Result<(), ToolError> {
     file.into_iter().for_each(create_private);
-    let handler = session.handler.build(session.target_timeout, &session.aws);
+    let reports = session.reports_batch_item_failures();
+    let handler = session.handler.build(session.target_timeout, reports, &session.aws);
     let display = ProgressDisplay::start("Handling the first batch");
     let (mut batches, mut records) = (0, 0);
     while let Some(batch) = redrive.step((&handler, batch_size), file).await? {

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use console::{Style, measure_text_width, style};
 
 use super::text::{count, printable, short_shard, span, table};
+use crate::lease::blocked::BlockedBy;
 use crate::lease::{LEASE_DURATION, LeaseKey};
-use crate::operator::status::{ShardState, ShardStatus, StreamStatus};
+use crate::operator::status::{BlockedStatus, LeaseState, ShardStatus, StreamStatus};
 use crate::time::Timestamp;
 
 const HEADER: [&str; 8] = ["SHARD", "STATE", "OWNER", "LEASE", "CHECKPOINT", "AGE", "LAG", "NOTE"];
@@ -44,19 +45,20 @@ pub(super) struct Screen {
 
 pub(super) fn render(stream: &StreamStatus, screen: Screen) -> Vec<String> {
     let mut lines = heading(stream);
-    let is_shown = |shard: &&ShardStatus| screen.all || shard.state != ShardState::Finished;
+    let is_shown = |shard: &&ShardStatus| screen.all || shard.state != LeaseState::Finished;
     let mut shards: Vec<_> = stream.shards.iter().filter(is_shown).collect();
     let room = screen.lines.saturating_sub(lines.len() + 1);
     let mut hidden = 0;
     if shards.len() > room {
         // By whole minutes, or healthy shards would change places with every frame.
         shards.sort_by_key(|shard| {
-            (shard.state, shard.attempts == 0, Reverse(shard.lag_ms.map(|ms| ms / LAG_YELLOW)))
+            let lag = Reverse(shard.lag_ms.map(|ms| ms / LAG_YELLOW));
+            (shard.blocked.is_none(), shard.state, shard.attempts == 0, lag)
         });
         hidden = shards.split_off(room.saturating_sub(1)).len();
     }
     let bars = if screen.columns >= WIDE { 10 } else { 5 };
-    let mut rows: Vec<_> = shards.iter().map(|shard| row(shard, bars)).collect();
+    let mut rows: Vec<_> = shards.iter().map(|shard| row(shard, bars, stream.at)).collect();
     make_room_for_lag(&mut rows, screen.columns);
     lines.extend(table(HEADER, &rows));
     lines.extend((hidden > 0).then(|| style(format!("… and {hidden} more")).dim().to_string()));
@@ -82,10 +84,10 @@ fn heading(stream: &StreamStatus) -> Vec<String> {
     for shard in &stream.shards {
         *states.entry(shard.state).or_default() += 1;
     }
-    let held = stream.shards.iter().filter(|shard| shard.state == ShardState::Held);
+    let held = stream.shards.iter().filter(|shard| shard.state == LeaseState::Held);
     let runs = held.map(|shard| &shard.owner).collect::<BTreeSet<_>>().len();
     let states = states.into_iter().map(|(state, shards)| match state {
-        ShardState::Held => format!("{shards} {} by {}", word(state), count(runs, "run")),
+        LeaseState::Held => format!("{shards} {} by {}", word(state), count(runs, "run")),
         _ => format!("{shards} {}", word(state)),
     });
     let name = LeaseKey::stream(stream.namespace.as_deref(), &stream.stream);
@@ -118,11 +120,16 @@ fn heading(stream: &StreamStatus) -> Vec<String> {
         _ => None,
     };
     lines.extend(warning.map(|text| style(text).yellow().bold().to_string()));
+    let blocked: Vec<_> = stream.shards.iter().filter(|shard| shard.blocked.is_some()).collect();
+    lines.extend(blocked.first().map(|first| {
+        let (shards, first) = (count(blocked.len(), "shard"), short_shard(&first.shard));
+        style(format!("{shards} BLOCKED: see `leasehold inspect {first}`")).red().bold().to_string()
+    }));
     lines.push(String::new());
     lines
 }
 
-fn row(shard: &ShardStatus, bars: usize) -> [String; 8] {
+fn row(shard: &ShardStatus, bars: usize, now: Timestamp) -> [String; 8] {
     let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| style("-").dim().to_string());
     let lease = |ms: i64| match ms {
         ..0 => style(format!("{} ago", span(ms))).red().to_string(),
@@ -140,23 +147,50 @@ fn row(shard: &ShardStatus, bars: usize) -> [String; 8] {
         let part = (ms as f64 / 1_000.0).ln_1p() / (LAG_FULL / 1_000.0).ln_1p();
         format!("{} {:<3}", bar(part, bars, &lag_style(ms)), span(ms))
     };
-    let tail = |text: &str| match text.len() {
-        length if length > SHOWN + 1 => format!("…{}", &text[length - SHOWN..]),
-        _ => text.to_owned(),
-    };
     [
         short_shard(&shard.shard),
-        word(shard.state),
+        shard.blocked.as_ref().map_or_else(|| word(shard.state), |it| blocked_word(it.cause)),
         or_dash(shard.owner.as_deref().map(owner)),
         or_dash(shard.expires_in_ms.map(lease)),
         or_dash(shard.checkpoint.as_deref().map(tail)),
         or_dash(shard.age_ms.map(span)),
         or_dash(shard.lag_ms.map(lag)),
-        printable(&notes(shard).join("; ")),
+        printable(&notes(shard, now).join("; ")),
     ]
 }
 
-fn notes(shard: &ShardStatus) -> Vec<String> {
+/// The last digits of a sequence number.
+fn tail(text: &str) -> String {
+    match text.len() {
+        length if length > SHOWN + 1 => format!("…{}", &text[length - SHOWN..]),
+        _ => text.to_owned(),
+    }
+}
+
+fn blocked_word(cause: BlockedBy) -> String {
+    let word = match cause {
+        BlockedBy::Records | BlockedBy::Destination => "blocked",
+        BlockedBy::Throttled => "throttled",
+        BlockedBy::Unreachable => "unreachable",
+    };
+    style(word).red().bold().to_string()
+}
+
+fn blocked_note(blocked: &BlockedStatus, now: Timestamp) -> String {
+    let BlockedStatus { since, cause, error, first, last, records } = blocked;
+    let range = match first == last {
+        true => tail(first.as_str()),
+        false => format!("{} to {}", tail(first.as_str()), tail(last.as_str())),
+    };
+    let by = match cause {
+        BlockedBy::Records => format!(" by {} ({range})", count(*records as usize, "record")),
+        BlockedBy::Destination => " by the on-failure destination".to_owned(),
+        BlockedBy::Throttled | BlockedBy::Unreachable => String::new(),
+    };
+    format!("for {}{by}: {error}", span(now.as_millis().saturating_sub(since.as_millis()).max(0)))
+}
+
+fn notes(shard: &ShardStatus, now: Timestamp) -> Vec<String> {
     let parents: Vec<_> = shard.waits_for.iter().map(|id| short_shard(id)).collect();
     let start = |time: Timestamp| match time.as_millis() {
         0 => "starts at the oldest record".to_owned(),
@@ -164,14 +198,15 @@ fn notes(shard: &ShardStatus) -> Vec<String> {
     };
     let is_overdue = shard.expires_in_ms.is_some_and(|ms| (0..RENEWAL_OVERDUE).contains(&ms));
     let notes = [
+        shard.blocked.as_ref().map(|blocked| blocked_note(blocked, now)),
         is_overdue.then(|| "renewal overdue".to_owned()),
         (!parents.is_empty()).then(|| format!("waits for {}", parents.join(", "))),
         (shard.attempts > 0).then(|| count(shard.attempts as usize, "failed attempt")),
         (!shard.parked.is_empty()).then(|| count(shard.parked.len(), "parked key")),
-        (shard.closed && shard.state != ShardState::Finished).then(|| "closed".to_owned()),
+        (shard.closed && shard.state != LeaseState::Finished).then(|| "closed".to_owned()),
         shard.claimed_by.as_deref().map(|by| format!("claimed by {}", owner(by))),
         shard.start_at.map(start),
-        shard.error.clone(),
+        shard.error.clone().filter(|_| shard.blocked.is_none()),
     ];
     notes.into_iter().flatten().collect()
 }
@@ -183,13 +218,13 @@ fn owner(id: &str) -> String {
     printable(&name.chars().take(shown).collect::<String>())
 }
 
-fn word(state: ShardState) -> String {
+fn word(state: LeaseState) -> String {
     let word = style(<&str>::from(state));
     match state {
-        ShardState::Invalid | ShardState::Failed | ShardState::Expired => word.red(),
-        ShardState::Free => word.yellow(),
-        ShardState::Held => word.green(),
-        ShardState::Waiting | ShardState::Finished => word.dim(),
+        LeaseState::Invalid | LeaseState::Failed | LeaseState::Expired => word.red(),
+        LeaseState::Free => word.yellow(),
+        LeaseState::Held => word.green(),
+        LeaseState::Waiting | LeaseState::Finished => word.dim(),
     }
     .to_string()
 }
@@ -214,7 +249,7 @@ mod tests {
     fn held(number: u32) -> ShardStatus {
         ShardStatus {
             shard: format!("shardId-{number:012}"),
-            state: ShardState::Held,
+            state: LeaseState::Held,
             closed: false,
             owner: Some("8f14e45f-ceea-467f-a0e6-1c2b3d4e5f60/0123".to_owned()),
             owner_cpu_percent: Some(42),
@@ -229,7 +264,32 @@ mod tests {
             attempts: 0,
             parked: Vec::new(),
             error: None,
+            blocked: None,
         }
+    }
+
+    #[test]
+    fn a_blocked_shard_shows_its_cause_and_a_throttled_one_blames_no_record() {
+        let now = Timestamp::from_secs(200);
+        let cells = |cause| {
+            let (since, error) = (Timestamp::from_secs(75), "bad\x1b".to_owned());
+            let blocked = Some(BlockedStatus {
+                since,
+                cause,
+                error,
+                first: 7.into(),
+                last: 9.into(),
+                records: 3,
+            });
+            let [_, state, .., note] = row(&ShardStatus { blocked, ..held(0) }, 5, now);
+            format!("{} {note}", console::strip_ansi_codes(&state))
+        };
+        assert_eq!(
+            cells(BlockedBy::Records),
+            r"blocked for 2m05s by 3 records (7 to 9): bad\u{1b}"
+        );
+        assert_eq!(cells(BlockedBy::Throttled), r"throttled for 2m05s: bad\u{1b}");
+        assert_eq!(cells(BlockedBy::Unreachable), r"unreachable for 2m05s: bad\u{1b}");
     }
 
     #[test]
@@ -237,7 +297,7 @@ mod tests {
         let mut shards: Vec<_> = (0..1_000).map(held).collect();
         let error = Some("bad\x1b[2J".to_owned());
         shards[700] = ShardStatus {
-            state: ShardState::Failed,
+            state: LeaseState::Failed,
             owner: None,
             expires_in_ms: None,
             error,

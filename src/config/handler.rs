@@ -30,14 +30,8 @@ pub enum HandlerSetting {
 }
 
 impl HandlerSetting {
-    /// Creates the handler, which reads `batchItemFailures` if it invokes a function. Makes no calls.
-    #[cfg(feature = "cli")]
-    pub(crate) fn build(&self, target_timeout: Option<Duration>, aws: &SdkConfig) -> AnyHandler {
-        self.build_with(target_timeout, true, aws)
-    }
-
     /// Creates the handler. Makes no calls.
-    pub(crate) fn build_with(
+    pub(crate) fn build(
         &self,
         target_timeout: Option<Duration>,
         reports_batch_item_failures: bool,

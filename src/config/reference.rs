@@ -216,6 +216,19 @@ const SETTINGS: &[SettingDoc] = &[
         "End the run once it has read all records that existed when it started.",
     ),
     number(
+        &crate::run::IDLE_EXIT,
+        Unset,
+        "End the run once its shards are read to their tips and no record has arrived for this long. The first \
+         record after a silence then waits for the next tick.",
+    ),
+    text(
+        "ERROR_DETAIL",
+        "`full`, `type`",
+        Is("full"),
+        "With `type`, logs, rows and failure documents keep only the type of a handler's error, since its message \
+         may quote a payload.",
+    ),
+    number(
         &TARGET_TIMEOUT,
         Unset,
         "The timeout of the function that `lambda:` invokes. When a run has less time left than this, it \

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use crate::counters::Counters;
-use crate::lease::Update;
+use crate::lease::{Annotation, Update};
 use crate::lease::{
     Attributes, Change, Condition, LeaseKey, LeaseStore, StoreError, StoreErrorKind,
 };
@@ -63,5 +63,16 @@ impl LeaseStore for Metered {
     ) -> Result<Update, StoreError> {
         self.counters.lease_writes.add(1);
         self.watch(self.store.update(key, condition, change).await)
+    }
+
+    async fn update_annotated(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+        annotations: &[Annotation],
+    ) -> Result<Update, StoreError> {
+        self.counters.lease_writes.add(1);
+        self.watch(self.store.update_annotated(key, condition, change, annotations).await)
     }
 }

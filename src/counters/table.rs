@@ -17,6 +17,8 @@ macro_rules! counted {
             bytes [] "Bytes" "Bytes";
             /// Records that the filter excluded. They are checkpointed too, but counted only here.
             filtered [] "FilteredRecords" "Count";
+            /// Those of the filtered records whose payload is not JSON, so that a `data` filter could not read it.
+            filter_unreadable [];
             /// Records that a handler failed on, counted once per attempt.
             failed_records [] "FailedRecords" "Count";
             /// Records that were given up and sent to the on-failure destination.

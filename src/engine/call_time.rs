@@ -52,6 +52,18 @@ impl CallTime {
         self.declared.is_some() || left.is_none_or(|left| self.longest <= Some(left))
     }
 
+    /// Whether a call that cannot be cancelled may start, if the `longest` so far took this long. Half of the run is
+    /// always enough, so that an inferred time never stops delivery.
+    pub(crate) fn remote_call_fits(
+        &self,
+        longest: Option<Duration>,
+        left: Option<Duration>,
+    ) -> bool {
+        longest
+            .zip(left)
+            .is_none_or(|(longest, left)| self.run.scaled(longest + longest / 4, 2) <= left)
+    }
+
     /// When a batch must stop waiting for more records, so that its call still fits.
     pub(crate) fn flush_at(&self) -> Option<Instant> {
         let (total, stop_at, cancel_at) = (self.run.total?, self.run.stop_at?, self.run.cancel_at?);

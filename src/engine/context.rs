@@ -13,6 +13,7 @@ use crate::engine::budget::Budget;
 use crate::engine::call_time::CallTime;
 use crate::engine::capacity::Capacity;
 use crate::engine::recovery::Isolation;
+use crate::engine::target::Target;
 use crate::engine::timing::LONGEST_RUN;
 use crate::handler::ErasedHandler;
 use crate::lease::{LeaseKey, LeaseStore, OwnerId};
@@ -56,6 +57,8 @@ pub(crate) struct RunSettings {
     pub(crate) max_shards: Option<NonZeroUsize>,
     pub(crate) relay: Option<Duration>,
     pub(crate) stop_when_caught_up: bool,
+    pub(crate) idle_exit: Option<Duration>,
+    pub(crate) recovers: bool,
     /// The planned length of this run.
     pub(crate) total: Option<Duration>,
     /// The usual length of the runs that follow it.
@@ -78,6 +81,8 @@ impl RunSettings {
             max_shards: run.max_shards,
             relay: run.relay,
             stop_when_caught_up: run.stop_when_caught_up,
+            idle_exit: run.idle_exit,
+            recovers: run.recovers,
             total,
             usual: total.map(|total| total.max(run.usual.unwrap_or_default())),
             stop_at: ends.map(|ends| ends.stop),
@@ -123,6 +128,7 @@ pub(crate) struct Context {
     pub(crate) budget: Arc<Budget>,
     pub(crate) capacity: Capacity,
     pub(crate) isolation: Isolation,
+    pub(crate) target: Arc<Target>,
     pub(crate) stream: StreamName,
     pub(crate) invocation: Arc<str>,
     pub(crate) owner: OwnerId,

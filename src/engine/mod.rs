@@ -15,6 +15,7 @@ pub(crate) mod processor;
 mod reader;
 pub(crate) mod recovery;
 mod renewal;
+pub(crate) mod target;
 pub(crate) mod timing;
 mod visits;
 mod worker;

@@ -19,11 +19,11 @@ pub(crate) struct OpenStream {
     pub(crate) opened_at: Timestamp,
     /// Provides the time if Kinesis does not.
     store: Arc<dyn LeaseStore>,
-    described: Mutex<Described>,
+    described: Mutex<LatestDescription>,
 }
 
 /// The stream's latest description.
-struct Described {
+struct LatestDescription {
     at: Instant,
     row: StreamRow,
     horizon: Option<Horizon>,
@@ -31,7 +31,7 @@ struct Described {
     largest_record: Option<usize>,
 }
 
-impl Described {
+impl LatestDescription {
     fn new(description: &StreamDescription, row: StreamRow, at: Instant, now: Timestamp) -> Self {
         let StreamDescription { server_time, largest_record, .. } = *description;
         let horizon =
@@ -51,13 +51,18 @@ impl OpenStream {
         let arn = row.arn.as_deref().unwrap_or_default().into();
         let opened_at = row.opened_at.unwrap_or_default();
         let now = description.server_time.unwrap_or_else(|| store.now());
-        Self { arn, opened_at, store, described: Described::new(description, row, at, now).into() }
+        Self {
+            arn,
+            opened_at,
+            store,
+            described: LatestDescription::new(description, row, at, now).into(),
+        }
     }
 
     /// Replaces the description with a newer one.
     pub(crate) fn update(&self, description: &StreamDescription, row: StreamRow, at: Instant) {
         let now = description.server_time.unwrap_or_else(|| self.store.now());
-        *lock(&self.described) = Described::new(description, row, at, now);
+        *lock(&self.described) = LatestDescription::new(description, row, at, now);
     }
 
     /// The stream's row as of the latest description.

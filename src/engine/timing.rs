@@ -29,6 +29,8 @@ pub(crate) const LONGEST_RUN: Duration = crate::time::SCHEDULED;
 pub(crate) const TWO_TICKS: Duration = secs(120);
 /// A run waits for a shard or a stream only if this much time would be left to use it.
 pub(crate) const USEFUL_TIME: Duration = secs(10);
+/// How often a run with an idle exit checks for silence. Longer than the polls of rows, which it must not postpone.
+pub(crate) const IDLE_CHECK: Duration = millis(500);
 /// How long a cancelled processor gets to finish before its thread counts as blocked.
 pub(crate) const JOIN_TIMEOUT: Duration = millis(100);
 
@@ -107,6 +109,7 @@ pub(crate) const PAUSE_POLL: Duration = millis(4_500);
 /// Failed reads of that row. Every stream of every run makes them, so they must not add to an overload.
 pub(crate) const PAUSE_BACKOFF: (Duration, Duration) = (millis(250), PAUSE_POLL);
 
+shorter!(CLAIM_POLL, IDLE_CHECK, "a check restarts the wait for a poll");
 shorter!(FREE_POLL, FREE_GRACE, "a free row is read again within its grace");
 shorter!(FAILED_AGAIN, STREAM_RETRY, "failed shards are due when their stream is reopened");
 
@@ -169,6 +172,10 @@ shorter!(STALL_STEP, STALL_TIMEOUT, "a stall takes several replies");
 pub(crate) const BATCH_LINGER: Duration = secs(1);
 /// When a shard is released, slow lanes get this long to catch up with the others.
 pub(crate) const LANE_DRAIN: Duration = secs(3);
+/// A throttled target's concurrency limit is raised at most this often ...
+pub(crate) const LIMIT_RAISE: Duration = secs(2);
+/// ... and dropped after this long without throttling.
+pub(crate) const LIMIT_LIFETIME: Duration = secs(60);
 /// The delay of a batch that has crashed two processes. It doubles with each further crash.
 pub(crate) const CRASH_DELAY: Duration = secs(15);
 /// The longest that crash recovery delays a call. Another call may never end.

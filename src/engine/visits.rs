@@ -1,7 +1,7 @@
-//! Counts how often a shard is looked at for the sake of all, to make a plan or to share memory: what grows
-//! faster than the stream is found by a test without a clock.
+//! Counts the shards visited by stream-wide work, such as planning and sharing memory. This lets a test detect
+//! superlinear cost without measuring time.
 
-/// A shard is looked at.
+/// Counts one visit to a shard. Does nothing outside tests.
 #[inline]
 pub(crate) fn visit() {
     #[cfg(test)]
@@ -22,10 +22,10 @@ mod tests {
         pub(crate) static VISITS: Cell<usize> = const { Cell::new(0) };
     }
 
-    /// Shards that are open where many are listed.
+    /// The number of open shards in the test that lists many closed ones.
     const OPEN: usize = 8;
 
-    /// Memory enough for any page; and less than a record for each shard.
+    /// Memory budgets: `PLENTY` fits any page, and `SHORT` is less than one record per shard.
     const PLENTY: usize = 1 << 30;
     const SHORT: usize = DATA.len() / 4;
     const DATA: &[u8] = &[b'.'; 64 << 10];
@@ -40,13 +40,13 @@ mod tests {
 
     fn put(stream: &MemoryStream, shards: &[String]) {
         for (number, shard) in shards.iter().enumerate() {
-            // What needs little does not ask who needs more, and has waited longer.
+            // Mix the sizes: a small request does not check for larger ones that have waited longer.
             let size = if number % 2 == 0 { DATA.len() } else { DATA.len() / 16 };
             stream.put(shard, "key", &DATA[..size]).unwrap();
         }
     }
 
-    /// Reads one record of each shard, each in a while of its own: how often a shard is looked at.
+    /// Reads one record from each shard, with varying handler durations. Returns the average visits per shard.
     async fn visits(stream: MemoryStream, clock: Arc<TestClock>, memory: usize) -> usize {
         let shards = stream.shards().len();
         let handler = |batch: Batch| {

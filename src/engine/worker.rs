@@ -5,7 +5,7 @@ mod report;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -30,11 +30,13 @@ use super::renewal::{ClaimSeen, Fate, LeaseEnd, Renewer};
 use super::timing::JOIN_TIMEOUT;
 use crate::counters::Counter;
 use crate::error::problem::{Cause, Problem};
+use crate::lease::blocked::Blocked;
 use crate::lease::{FAILED_AGAIN, ShardFailure, Taken};
 use crate::panics::{Panicked, catch_panic};
 use crate::record::HashRange;
 use crate::stream::Consumer;
-use crate::time::{Moment, at};
+use crate::sync::lock;
+use crate::time::{Moment, Timestamp, at};
 use crate::words::{ONE_NAME, cut};
 
 const NO_THREAD: &str = "the handlers of other shards block all handler threads, so this shard's never ran; \
@@ -51,6 +53,26 @@ pub(super) struct HeldShard {
     pub(super) is_closed: bool,
     /// The records handled under this lease.
     pub(super) records: Counter,
+    /// Whether an earlier owner has failed on, or crashed during, the first records.
+    pub(super) has_failed_before: bool,
+    pub(super) activity: Mutex<ShardActivity>,
+}
+
+/// What the reader has seen, for the idle exit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ShardActivity {
+    /// When the newest record arrived, or the stream was first opened.
+    pub(super) last_arrival: Timestamp,
+    /// The index of the next item, if the shard was last seen to have no more records.
+    pub(super) tip: Option<u64>,
+}
+
+impl HeldShard {
+    /// Since when no record has arrived, if the shard is at its tip and all its records are done.
+    pub(super) fn idle_since(&self) -> Option<Timestamp> {
+        let ShardActivity { last_arrival, tip } = *lock(&self.activity);
+        (tip == Some(self.lease.watermark().next_index())).then_some(last_arrival)
+    }
 }
 
 impl fmt::Display for HeldShard {
@@ -102,6 +124,8 @@ pub(super) struct Worker {
     pub(super) hash_range: Option<HashRange>,
     pub(super) is_closed: bool,
     pub(super) taken: Taken,
+    /// What the row says blocks the shard.
+    pub(super) blocked: Option<Blocked>,
     /// When the acquisition was sent. The lease counts from then.
     pub(super) sent: Moment,
     /// `None` if nothing is left to read.
@@ -112,8 +136,12 @@ pub(super) struct Worker {
 
 impl Worker {
     /// Reads, handles and renews, and finally releases the shard.
-    pub(super) async fn work(self) -> ShardReport {
-        let shard = Arc::new(self.held_shard());
+    pub(super) async fn work(mut self, shard: Arc<HeldShard>) -> ShardReport {
+        if let Some(blocked) = self.blocked.take() {
+            shard.lease.set_blocked(0, blocked);
+            // It is removed once the shard progresses.
+            self.taken.lease.annotations = vec![Blocked::removal()];
+        }
         let renewer = Renewer {
             shard: shard.clone(),
             lease: self.taken.lease.clone(),
@@ -144,7 +172,8 @@ impl Worker {
         ShardReport { was_asked: self.control.is_releasing(), is_of_stream, ..report }
     }
 
-    fn held_shard(&self) -> HeldShard {
+    /// The state to pass to [`Self::work`].
+    pub(super) fn held_shard(&self) -> HeldShard {
         let (since, mut progress) = match &self.start {
             Some(start) => (start.since, start.progress.clone()),
             None => (None, self.taken.row.progress()),
@@ -154,6 +183,9 @@ impl Worker {
             // This process lost the lease during the last call, and did not crash.
             attempts.unended = attempts.unended.saturating_sub(1);
         }
+        let has_failed_before =
+            progress.attempts.is_some_and(|attempts| attempts.tries > 0 || attempts.unended > 1);
+        let last_arrival = self.taken.row.passed_at().unwrap_or(self.stream.opened_at);
         let watermark = Watermark::new(since, progress, self.parked.clone());
         let Context { clock, phases, .. } = &*self.context;
         HeldShard {
@@ -164,6 +196,8 @@ impl Worker {
             hash_range: self.hash_range,
             is_closed: self.is_closed,
             records: Counter::default(),
+            has_failed_before,
+            activity: ShardActivity { last_arrival, tip: None }.into(),
         }
     }
 

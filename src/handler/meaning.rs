@@ -254,7 +254,7 @@ mod tests {
             (failed(Report::from(throttled())), "while writing"),
             (failed(Report::from(std::io::Error::other(throttled()))), "while writing"),
         ] {
-            assert_eq!((error.kind(), error.text()), (FailureKind::NotTried, text));
+            assert_eq!((error.kind(), error.text()), (FailureKind::Throttled, text));
         }
         let large = failed(boxed(HandlerError::too_large("2 MiB").into_error()));
         assert_eq!(large.kind(), FailureKind::Hopeless(GivenUp::RecordTooLarge));
@@ -316,7 +316,7 @@ mod tests {
         let single = each(|_| async { Ok(write().await?) });
         for error in [whole.handle(batch([plain(1)])).await, single.handle(batch([plain(1)])).await]
         {
-            assert_eq!(error.unwrap_err().kind(), FailureKind::NotTried);
+            assert_eq!(error.unwrap_err().kind(), FailureKind::Throttled);
         }
     }
 

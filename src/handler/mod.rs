@@ -84,6 +84,8 @@ pub(crate) enum FailureKind {
     Partly,
     /// Nobody has worked on it: what the handler needs cannot be had, or asks for fewer calls. No try.
     NotTried,
+    /// Like `NotTried`, and fewer concurrent calls may help.
+    Throttled,
     /// There are more records than can be handled together: no try, and fewer come next.
     TooMany,
     /// No try of the first record that is not done can ever succeed.
@@ -104,9 +106,10 @@ impl HandlerError {
         Self::of(text, FailureKind::Failed)
     }
 
-    /// Reports that a dependency is throttled or overloaded. Treated like [`HandlerError::unavailable`].
+    /// Reports that a dependency is throttled or overloaded. Treated like [`HandlerError::unavailable`], except that
+    /// if other calls are running, shards take turns at a lower concurrency instead of backing off.
     pub fn throttled(text: impl Into<String>) -> Self {
-        Self::of(text, FailureKind::NotTried)
+        Self::of(text, FailureKind::Throttled)
     }
 
     /// Reports that the records were not processed because a dependency is unavailable: it is missing, denies access,
@@ -152,11 +155,12 @@ impl HandlerError {
 
     /// Drops all text that could quote a payload. The kind of failure stays, and so does the error's type if it is
     /// known: a Lambda function's `errorType`, or the Rust type that `?` converted.
-    #[cfg_attr(not(test), allow(dead_code, reason = "no setting enables it yet"))]
     pub(crate) fn type_only(self) -> Self {
         let what = match self.0.kind {
             FailureKind::Failed | FailureKind::Partly => "the handler failed",
-            FailureKind::NotTried => "a dependency of the handler is throttled or unavailable",
+            FailureKind::NotTried | FailureKind::Throttled => {
+                "a dependency of the handler is throttled or unavailable"
+            }
             FailureKind::TooMany => "the batch is too large for the handler",
             FailureKind::Hopeless(_) => "the record can never be handled",
         };

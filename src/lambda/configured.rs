@@ -21,7 +21,7 @@ pub async fn run_configured() -> Result<(), Error> {
         let broker = move |env: &Environment| {
             let reports = env.config().reports_batch_item_failures;
             let broker =
-                env.broker(handler.build_with(target_timeout, reports, env.aws_for_handlers()))?;
+                env.broker(handler.build(target_timeout, reports, env.aws_for_handlers()))?;
             Ok(if is_small { broker.handlers_on(runtime_with_one_thread()) } else { broker })
         };
         Function::new(config, move |env| ready(broker(&env)))

@@ -26,6 +26,7 @@ const MAX_VALUE_BYTES: usize = 64 * 1024;
 pub(super) struct Narrowed {
     pub(super) run: Option<Duration>,
     pub(super) stop_when_caught_up: Option<bool>,
+    pub(super) recover: Option<bool>,
     pub(super) max_shards: Option<NonZeroUsize>,
     pub(super) streams: Option<Vec<StreamName>>,
 }
@@ -51,6 +52,7 @@ impl Narrowed {
         let narrowed = Self {
             run: keys.read("run_ms", "a number of milliseconds of at least 1", millis),
             stop_when_caught_up: keys.read("stop_when_caught_up", "true or false", Value::as_bool),
+            recover: keys.read("recover", "true or false", Value::as_bool),
             max_shards: keys.read("max_shards", "a number of at least 1", count),
             streams: keys.read("streams", "a list of stream names or ARNs", names),
         };
@@ -68,6 +70,7 @@ impl Narrowed {
             stop_when_caught_up: run.stop_when_caught_up || self.stop_when_caught_up == Some(true),
             max_shards: self.max_shards.into_iter().chain(run.max_shards).min(),
             streams: self.streams,
+            recovers: self.recover == Some(true),
             ..run
         }
     }

@@ -306,9 +306,20 @@ impl LeaseStore for DynamoLeaseStore {
         condition: &Condition,
         change: &Change,
     ) -> Result<Update, StoreError> {
+        self.update_annotated(key, condition, change, &[]).await
+    }
+
+    async fn update_annotated(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+        annotations: &[super::Annotation],
+    ) -> Result<Update, StoreError> {
         self.check_clock(key).await?;
         let send = || {
             let mut expression = Expression::write(condition, change);
+            annotations.iter().for_each(|(name, edit)| expression.edit(name, edit));
             if let Some((name, edit)) = load_edit(change, || self.capacity.cpu_percent()) {
                 expression.edit(name, &edit);
             }

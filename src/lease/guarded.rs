@@ -92,6 +92,17 @@ impl LeaseStore for Guarded {
     ) -> Result<Update, StoreError> {
         self.guard(async { self.store.update(key, condition, change).await }).await
     }
+
+    async fn update_annotated(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+        annotations: &[super::Annotation],
+    ) -> Result<Update, StoreError> {
+        self.guard(async { self.store.update_annotated(key, condition, change, annotations).await })
+            .await
+    }
 }
 
 #[cfg(test)]

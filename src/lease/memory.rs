@@ -67,6 +67,16 @@ impl LeaseStore for MemoryLeaseStore {
         condition: &Condition,
         change: &Change,
     ) -> Result<Update, StoreError> {
+        self.update_annotated(key, condition, change, &[]).await
+    }
+
+    async fn update_annotated(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+        annotations: &[super::Annotation],
+    ) -> Result<Update, StoreError> {
         let mut table = self.table();
         let row = table.get(key);
         if !condition.holds(row) {
@@ -74,6 +84,7 @@ impl LeaseStore for MemoryLeaseStore {
         }
         let mut row = row.cloned().unwrap_or_default();
         change.apply(&mut row);
+        annotations.iter().for_each(|(name, edit)| edit.clone().apply(name, &mut row));
         table.insert(key.clone(), row.clone());
         Ok(Update::Applied(row))
     }

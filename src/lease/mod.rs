@@ -7,6 +7,7 @@
 //! in the repository's `docs/internals/rules.md`.
 
 mod attributes;
+pub(crate) mod blocked;
 mod claim;
 mod condition;
 #[cfg(any(test, feature = "test-util"))]
@@ -75,6 +76,12 @@ pub const CLAIM_DURATION: Duration = Duration::from_secs(10);
 /// run scheduled a minute after the failed one finds the retry due.
 pub const FAILED_AGAIN: Duration = Duration::from_secs(55);
 
+/// The start of the owner id of the operator's tool, whose claims are always granted.
+pub(crate) const OPERATOR_PREFIX: &str = "leasehold-operator-";
+
+/// An edit of an informational attribute, which the protocol does not depend on: see [`LeaseStore::update_annotated`].
+pub type Annotation = (&'static str, Edit<Value>);
+
 /// The result of a conditional write.
 ///
 /// Deliberately exhaustive: a write is either applied or rejected.
@@ -95,7 +102,7 @@ pub enum Update<R = Attributes> {
 ///
 /// Row decoding and the lease operations (`acquire`, `renew`, `checkpoint`, `release`) are provided methods, for code
 /// that uses a store directly. A broker calls only [`name`](Self::name), [`now`](Self::now), [`read`](Self::read) and
-/// [`update`](Self::update), so overriding the others does not affect it. Check your store with the [`conformance`]
+/// the two `update` methods, so overriding the others does not affect it. Check your store with the [`conformance`]
 /// suite (feature `test-util`).
 #[async_trait]
 pub trait LeaseStore: Send + Sync + 'static {
@@ -130,6 +137,22 @@ pub trait LeaseStore: Send + Sync + 'static {
         change: &Change,
     ) -> Result<Update, StoreError>;
 
+    /// Like [`update`](Self::update), but also applies `annotations` in the same write. They tell operators why a shard
+    /// is blocked. By default they are dropped.
+    ///
+    /// # Errors
+    /// See [`update`](Self::update).
+    async fn update_annotated(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+        annotations: &[Annotation],
+    ) -> Result<Update, StoreError> {
+        let _ = annotations;
+        self.update(key, condition, change).await
+    }
+
     /// Reads and decodes shard rows, using [`read`](Self::read). A malformed row yields an error of kind
     /// [`StoreErrorKind::Row`] in its place.
     ///
@@ -153,7 +176,7 @@ pub trait LeaseStore: Send + Sync + 'static {
         condition: &Condition,
         change: &Change,
     ) -> Result<Update<Row>, StoreError> {
-        rows::write(self, key, condition, change).await
+        rows::write(self, key, condition, change, &[]).await
     }
 
     /// Reads a stream's own row. Returns an empty row if it does not exist.
@@ -242,5 +265,15 @@ impl<S: LeaseStore + ?Sized> LeaseStore for Box<S> {
         change: &Change,
     ) -> Result<Update, StoreError> {
         (**self).update(key, condition, change).await
+    }
+
+    async fn update_annotated(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+        annotations: &[Annotation],
+    ) -> Result<Update, StoreError> {
+        (**self).update_annotated(key, condition, change, annotations).await
     }
 }

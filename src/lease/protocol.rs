@@ -16,10 +16,10 @@
 use std::collections::BTreeSet;
 
 use super::row::can_take;
+use super::{Annotation, LeaseStore, OwnerId, rows};
 use super::{
     Behind, Change, Checkpoint, Claim, Condition, Edit, FENCE_AFTER, LEASE_DURATION, LeaseKey,
 };
-use super::{LeaseStore, OwnerId};
 use super::{ReleasePlan, Row, Standing, StoreError, StoreErrorKind, Update};
 use crate::time::Timestamp;
 
@@ -42,6 +42,8 @@ pub struct Lease {
     sent: Vec<Fingerprint>,
     /// What the next renewal says to a claim on the shard.
     answer: Edit<Claim>,
+    /// Sent with every write.
+    pub(crate) annotations: Vec<Annotation>,
 }
 
 impl Lease {
@@ -230,6 +232,7 @@ pub async fn acquire<S: LeaseStore + ?Sized>(
             unsettled: None,
             sent: Vec::new(),
             answer: Edit::Leave,
+            annotations: Vec::new(),
         };
         return Ok(Acquire::Taken(Box::new(Taken { lease, row, had_expired, was_own })));
     }
@@ -364,7 +367,11 @@ async fn write<S: LeaseStore + ?Sized>(
             checkpoint: lease.row.checkpoint.clone(),
         };
         lease.sends(&change);
-        match store.write(&lease.key, &condition, &change).await? {
+        let written = match lease.annotations.as_slice() {
+            [] => store.write(&lease.key, &condition, &change).await,
+            annotations => rows::write(store, &lease.key, &condition, &change, annotations).await,
+        };
+        match written? {
             Update::Applied(row) => {
                 lease.saw(&row);
                 return Ok(Hold::Kept(Box::new(row)));

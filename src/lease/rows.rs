@@ -45,8 +45,13 @@ pub(super) async fn write<S: LeaseStore + ?Sized>(
     key: &LeaseKey,
     condition: &Condition,
     change: &Change,
+    annotations: &[super::Annotation],
 ) -> Result<Update<Row>, StoreError> {
-    let refused = match store.update(key, condition, change).await? {
+    let written = match annotations {
+        [] => store.update(key, condition, change),
+        _ => store.update_annotated(key, condition, change, annotations),
+    };
+    let refused = match written.await? {
         Update::Applied(found) => return row(store, key, &found).map(Update::Applied),
         Update::Refused(Some(found)) => Some(found),
         Update::Refused(None) => read_one(store, key).await?,

@@ -77,6 +77,22 @@ pub(super) fn reposition(
     }
 }
 
+/// Moves a free shard forward: to `checkpoint` if one is given, and into the next aggregate if `partial` says so.
+/// Unlike [`reposition`], it keeps the time at which the shard started, which its children inherit.
+pub(super) fn pass(
+    row: &Row,
+    checkpoint: Option<(SequenceNumber, Option<Timestamp>)>,
+    partial: Option<Partial>,
+) -> Change {
+    let Some((sequence, arrived_at)) = checkpoint else {
+        let partial = partial.map(|value| Behind { checkpoint: row.checkpoint.clone(), value });
+        let (attempts, failure) = (Edit::Remove, Edit::Remove);
+        return Change { partial: exactly(partial), attempts, failure, ..free(row) };
+    };
+    let moved = reposition(row, &Place::After(sequence, arrived_at), partial, BTreeSet::new());
+    Change { since: Edit::Leave, start_at: Edit::Leave, ..moved }
+}
+
 /// Removes the owner, and leaves the position.
 pub(super) fn free(row: &Row) -> Change {
     Change {

@@ -29,6 +29,8 @@ pub(crate) enum MoveEffect {
     Unknown(ToolError),
 }
 
+type AssessedMoves = Vec<(Move, MoveEffect)>;
+
 impl Move {
     /// Whether the new position is after this user record.
     fn passes(&self, record: &Record) -> bool {
@@ -93,9 +95,9 @@ impl Survey {
     /// If the effect of a move is unknown.
     pub(crate) fn rewind_only(
         &self,
-        planned: Vec<(Move, MoveEffect)>,
-    ) -> Result<(Vec<(Move, MoveEffect)>, Vec<String>), ToolError> {
-        let (mut moves, mut unmoved) = (Vec::<(Move, MoveEffect)>::new(), Vec::new());
+        planned: AssessedMoves,
+    ) -> Result<(AssessedMoves, Vec<String>), ToolError> {
+        let (mut moves, mut unmoved) = (AssessedMoves::new(), Vec::new());
         for (planned, effect) in planned {
             let shard = planned.shard.clone();
             match effect {
@@ -124,11 +126,7 @@ impl Survey {
 
 impl Operator {
     /// Pairs each move with its effect. A shard is read only if its move could skip records.
-    pub(crate) async fn assess(
-        &self,
-        survey: &Survey,
-        moves: Vec<Move>,
-    ) -> Vec<(Move, MoveEffect)> {
+    pub(crate) async fn assess(&self, survey: &Survey, moves: Vec<Move>) -> AssessedMoves {
         let assessed = stream::iter(moves).map(|planned| async move {
             let effect = self.effect(survey, &planned).await;
             (planned, effect)

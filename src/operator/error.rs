@@ -9,6 +9,7 @@ use aws_smithy_runtime_api::client::result::SdkError;
 use aws_smithy_types::error::metadata::ProvideErrorMetadata;
 
 use crate::aws::{Meaning, SdkFailure};
+use crate::destination::DestinationError;
 use crate::lease::{StoreError, StoreErrorKind};
 use crate::stream::SourceError;
 
@@ -107,6 +108,12 @@ impl From<SourceError> for ToolError {
     fn from(error: SourceError) -> Self {
         let is_transient = error.is_transient();
         Self { is_transient, ..Self::of_engine(error.to_string(), error.meaning, "--stream") }
+    }
+}
+
+impl From<DestinationError> for ToolError {
+    fn from(error: DestinationError) -> Self {
+        Self { is_transient: error.is_transient(), ..Self::new(Exit::Failed, error.to_string()) }
     }
 }
 

@@ -5,6 +5,7 @@
 //!      │
 //!      ├─────▶ reset, import, snapshot ─ moves ┐  plan, assess the effect, write during a pause
 //!      ├─────▶ leases: release, unpark ────────┼─▶ edits (pure) ──▶ one conditional write a row
+//!      ├─────▶ blockage ──▶ skip ──────────────┤
 //!      ├─────▶ pause ──────────────────────────┘
 //!      └─────▶ clean, redrive                    check: the function's calls, without their effects
 //! ```
@@ -12,6 +13,7 @@
 //! Nothing here prints, or knows of arguments: `cli` does.
 
 mod backlog;
+pub(crate) mod blockage;
 pub(crate) mod check;
 pub(crate) mod clean;
 pub(crate) mod edits;
@@ -28,6 +30,7 @@ mod recreated;
 pub(crate) mod redrive;
 pub(crate) mod reset;
 mod seek;
+pub(crate) mod skip;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod survey;

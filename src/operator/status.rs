@@ -1,20 +1,22 @@
 //! What `status` shows of a survey. Pure. The fields are those of `--json`, which docs/tool.md describes.
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::Operator;
 use super::paused::PauseState;
 use super::survey::Survey;
 use crate::engine::coordinator::lineage::Rows;
 use crate::lease::Row;
+use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::lease::load::owner_cpu_percent;
+use crate::record::SequenceNumber;
 use crate::stream::Shard;
 use crate::time::Timestamp;
 
 /// The state of a shard; what needs attention most comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(into = "&str")]
-pub(crate) enum ShardState {
+pub(crate) enum LeaseState {
     Invalid,
     Failed,
     Expired,
@@ -24,16 +26,16 @@ pub(crate) enum ShardState {
     Finished,
 }
 
-impl From<ShardState> for &str {
-    fn from(state: ShardState) -> Self {
+impl From<LeaseState> for &str {
+    fn from(state: LeaseState) -> Self {
         match state {
-            ShardState::Invalid => "invalid",
-            ShardState::Failed => "failed",
-            ShardState::Expired => "expired",
-            ShardState::Free => "free",
-            ShardState::Held => "held",
-            ShardState::Waiting => "waiting",
-            ShardState::Finished => "finished",
+            LeaseState::Invalid => "invalid",
+            LeaseState::Failed => "failed",
+            LeaseState::Expired => "expired",
+            LeaseState::Free => "free",
+            LeaseState::Held => "held",
+            LeaseState::Waiting => "waiting",
+            LeaseState::Finished => "finished",
         }
     }
 }
@@ -52,7 +54,7 @@ pub(crate) struct StreamStatus {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ShardStatus {
     pub(crate) shard: String,
-    pub(crate) state: ShardState,
+    pub(crate) state: LeaseState,
     pub(crate) closed: bool,
     pub(crate) owner: Option<String>,
     pub(crate) owner_cpu_percent: Option<u64>,
@@ -67,6 +69,34 @@ pub(crate) struct ShardStatus {
     pub(crate) attempts: u32,
     pub(crate) parked: Vec<String>,
     pub(crate) error: Option<String>,
+    pub(crate) blocked: Option<BlockedStatus>,
+}
+
+/// Why a shard makes no progress.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct BlockedStatus {
+    pub(crate) since: Timestamp,
+    #[serde(serialize_with = "cause_name")]
+    pub(crate) cause: BlockedBy,
+    pub(crate) error: String,
+    pub(crate) first: SequenceNumber,
+    pub(crate) last: SequenceNumber,
+    pub(crate) records: u32,
+}
+
+impl From<Blocked> for BlockedStatus {
+    fn from(Blocked { since, cause, error, first, last, records, .. }: Blocked) -> Self {
+        Self { since, cause, error, first, last, records }
+    }
+}
+
+fn cause_name<S: Serializer>(cause: &BlockedBy, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(match cause {
+        BlockedBy::Records => "records",
+        BlockedBy::Throttled => "throttled",
+        BlockedBy::Unreachable => "unreachable",
+        BlockedBy::Destination => "destination",
+    })
 }
 
 impl Operator {
@@ -92,13 +122,13 @@ fn of_shard(survey: &Survey, shard: &Shard) -> ShardStatus {
         |parent: &&str| !is_finished && survey.is_in_stream(parent) && !survey.is_finished(parent);
     let waits_for: Vec<_> = shard.parents().filter(holds_up).map(str::to_owned).collect();
     let state = match row {
-        _ if invalid.is_some() => ShardState::Invalid,
-        _ if is_finished => ShardState::Finished,
-        row if row.is_live(now) => ShardState::Held,
-        _ if !waits_for.is_empty() => ShardState::Waiting,
-        row if row.owner.is_some() => ShardState::Expired,
-        row if row.failed_with().is_some() => ShardState::Failed,
-        _ => ShardState::Free,
+        _ if invalid.is_some() => LeaseState::Invalid,
+        _ if is_finished => LeaseState::Finished,
+        row if row.is_live(now) => LeaseState::Held,
+        _ if !waits_for.is_empty() => LeaseState::Waiting,
+        row if row.owner.is_some() => LeaseState::Expired,
+        row if row.failed_with().is_some() => LeaseState::Failed,
+        _ => LeaseState::Free,
     };
     let start_at = row.start_at.filter(|_| row.checkpoint.is_none());
     let done_to = row.done_to().or(start_at.filter(|time| *time > Timestamp::default()));
@@ -125,5 +155,6 @@ fn of_shard(survey: &Survey, shard: &Shard) -> ShardStatus {
         attempts: row.progress().attempts.map_or(0, |attempts| attempts.tries),
         parked: row.parked.iter().flatten().cloned().collect(),
         error: invalid.or_else(|| row.failed_with().map(|failure| failure.why.clone())),
+        blocked: survey.blocked(&shard.id).map(Into::into),
     }
 }

@@ -4,6 +4,7 @@ mod effects;
 mod import;
 mod redrive;
 mod reset;
+mod skip;
 mod steering;
 
 use std::sync::Mutex;
@@ -93,10 +94,20 @@ impl LeaseStore for TableLink {
         condition: &Condition,
         change: &Change,
     ) -> Result<Update, StoreError> {
+        self.update_annotated(key, condition, change, &[]).await
+    }
+
+    async fn update_annotated(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+        annotations: &[crate::lease::Annotation],
+    ) -> Result<Update, StoreError> {
         let lost = || StoreError::new(StoreErrorKind::Unavailable, "no reply");
         let left = self.writes_left.lock().unwrap().checked_sub(1).ok_or_else(lost)?;
         self.cut_after(left);
-        match self.table.update(key, condition, change).await? {
+        match self.table.update_annotated(key, condition, change, annotations).await? {
             Update::Applied(_) if self.loses_replies.load(Ordering::SeqCst) => Err(lost()),
             update => Ok(update),
         }

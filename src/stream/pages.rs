@@ -1,6 +1,4 @@
-//! What is asked of a way to read shards, and what it gives: their pages.
-//!
-//! Nothing here knows how they are come by.
+//! The interface for reading shards page by page, independent of how the pages are fetched.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,34 +14,33 @@ use crate::engine::gap::Gap;
 use crate::record::{Record, SequenceNumber};
 use crate::time::Timestamp;
 
-/// A stream as one run reads it. Kinesis has two ways: its shards are polled, or they send what they have (enhanced
-/// fan-out).
+/// One run's access to a stream. Kinesis offers two ways to read: polling, and push (enhanced fan-out).
 pub(crate) trait Consumer: Send + Sync {
-    /// Opens a shard. Nothing is called before its first page is asked for.
+    /// Opens a shard. Makes no call until the first page is requested.
     fn open(&self, shard: &Arc<str>, from: Opening) -> Box<dyn Pages>;
 }
 
-/// What is known of a stream by now.
+/// The current knowledge about a stream.
 pub(crate) trait StreamFacts: Send + Sync {
-    /// The time by the service's clock, when a reply came that has reported it.
+    /// The current time by the service's clock. `server_time` is the time in the reply just received, if any.
     fn now(&self, server_time: Option<Timestamp>) -> Timestamp;
 
-    /// How long it has kept its records, if it told.
+    /// The stream's retention period, if reported.
     fn retention(&self) -> Option<Duration>;
 
     /// Notes that a record of this arrival time was read at `now`, and so has not expired.
     fn record_read(&self, arrived_at: Timestamp, now: Timestamp);
 }
 
-/// Where the reading of a shard begins.
+/// Where to start reading a shard.
 pub(crate) struct Opening {
-    /// Exactly here, if that is still of use: the [bookmark](Pages::bookmark) of an earlier run ...
+    /// An earlier run's [bookmark](Pages::bookmark), which resumes at the exact position if it is still valid.
     pub(crate) bookmark: Option<String>,
-    /// ... or else here.
+    /// Where to start without a valid `bookmark`.
     pub(crate) start: Start,
-    /// Up to here all is done.
+    /// Records up to and including this one are done.
     pub(crate) after: Option<SequenceNumber>,
-    /// The time of the position, where the stream no longer reaches back to it.
+    /// The position's time, if it is older than the stream's retention.
     pub(crate) past_retention: Option<Timestamp>,
     /// Whether the shard was listed as closed.
     pub(crate) is_closed: bool,
@@ -52,71 +49,70 @@ pub(crate) struct Opening {
     pub(crate) facts: Arc<dyn StreamFacts>,
 }
 
-/// Completes when a page may be fetched, and says how large it may be.
+/// Resolves to the page's size limit once a page may be fetched.
 pub(crate) type Room<'a> = Pin<&'a mut (dyn Future<Output = PageBound> + Send)>;
 
 /// The pages of a shard.
 #[async_trait]
 pub(crate) trait Pages: Send {
-    /// Waits for the next page, as long as is fitting. There is `room` to be waited for, once, before it is
-    /// fetched.
+    /// Waits as long as pacing requires, then returns the next page. Must await `room` once before fetching it.
     ///
     /// # Errors
-    /// Of a call that failed. It is told, and the next page asked for at once, where that may help: if the error
-    /// is transient, or the iterator had expired.
+    /// Returns the error of a failed call. The caller reports it, and immediately requests the next page if the error
+    /// is transient or the iterator expired.
     async fn next(&mut self, room: Room<'_>) -> Result<Retrieved, SourceError>;
 
-    /// What a later run may go on with behind the last page, in words of its own; `None`: it opens the shard.
+    /// An opaque token with which a later run can resume after the last page. With `None`, that run reopens the shard.
     fn bookmark(&self) -> Option<String> {
         None
     }
 
-    /// The call that has no answer yet, and when it was made.
+    /// The name and start time of the call in flight, if any.
     fn unanswered(&self) -> Option<(&'static str, Instant)> {
         None
     }
 
-    /// Whether the shard did not get on, wherever it was opened.
+    /// Whether reading makes no progress, wherever the shard is reopened.
     fn is_stalled(&self) -> bool {
         false
     }
 }
 
-/// What was retrieved of a shard: a page, as far as the service's words are believed.
+/// A validated page of a shard.
 #[derive(Debug)]
 pub(crate) struct Retrieved {
-    /// The records, in order and each once.
+    /// The records, in order and without duplicates.
     pub(crate) records: Vec<Record>,
-    /// Roughly what they cost in memory.
+    /// Their approximate size in memory.
     pub(crate) size: PageBytes,
     /// The part of the reply that did not fit in memory, and is read again.
     pub(crate) overflow: Option<Overflow>,
-    /// What is at or before this was retrieved before, or is done.
+    /// Records up to and including this one were already retrieved, or are done.
     pub(crate) after: Option<SequenceNumber>,
-    /// What the stream may have lost in front of them.
+    /// A possible loss of records before this page.
     pub(crate) gap: Option<Gap>,
     /// How far behind the tip the page ends, in milliseconds; `None`: unknown.
     pub(crate) behind_ms: Option<u64>,
-    /// Up to when the shard is read by now, if that is known.
+    /// The time up to which the shard has been read, if known.
     pub(crate) read_to: Option<ReadTo>,
-    /// When the page came, by the service's clock.
+    /// When the page was received, by the service's clock.
     pub(crate) at: Timestamp,
     pub(crate) onward: Onward,
-    /// When more can be had of what the shard has already; `None`: it is not known to have more.
+    /// When more of the shard's backlog can be fetched; `None` if it has no known backlog.
     pub(crate) more: Option<Instant>,
     /// Why the reply is malformed, if it is.
     pub(crate) malformed: Option<&'static str>,
 }
 
-/// How a shard goes on behind a page.
+/// The shard's state after a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Onward {
-    /// With what arrives.
+    /// New records may arrive.
     Open,
-    /// With what is left of it: it is closed.
+    /// The shard is closed, but has more pages.
     Closed,
-    /// Not at all: it is closed, and this was its last page.
+    /// The shard is closed, and this was its last page.
     Ended,
-    /// The reply did not tell: the next page is to show it.
+    /// The reply was inconclusive; the next page should settle it.
     Unclear,
 }

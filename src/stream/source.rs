@@ -1,7 +1,7 @@
-//! Where records come from.
+//! The source of a broker's records.
 //!
-//! A [`Source`] tells of a stream, and makes the [`Consumer`] that reads it in a run: [`Polling`] is the one that
-//! there is. From there on nobody knows how a shard's pages are come by.
+//! A [`Source`] describes a stream, and creates the [`Consumer`] that reads it during a run. [`Polling`] is the only
+//! implementation. The code that uses a consumer does not depend on how pages are fetched.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,14 +21,14 @@ pub struct Source {
     account: AccountPace,
 }
 
-/// How a stream's pages are come by.
+/// The settings for fetching a stream's pages.
 #[derive(Clone, Debug)]
 pub(crate) struct PageSettings {
-    /// How long a shard that has nothing new is left alone.
+    /// The polling interval of a shard that has no new records.
     pub(crate) poll: Duration,
-    /// The part of what a shard serves that may be used: over 0, at most 1.
+    /// The fraction of a shard's read throughput that may be used: above 0, at most 1.
     pub(crate) share: f64,
-    /// Whether reads keep to the shard's quota before the service has throttled one.
+    /// Whether reads stay within the shard's quota even before the service throttles one.
     pub(crate) is_paced: bool,
 }
 
@@ -46,7 +46,7 @@ impl From<aws_sdk_kinesis::Client> for Source {
 }
 
 impl Source {
-    /// Tells which stream this is, at the pace of the account.
+    /// Describes the stream, within the account's rate limit.
     pub(crate) async fn describe(
         &self,
         stream: &StreamName,
@@ -54,12 +54,12 @@ impl Source {
         self.account.call(self.api.describe(stream)).await
     }
 
-    /// Lists all of its shards.
     pub(crate) async fn list_shards(&self, stream: &StreamName) -> Result<Vec<Shard>, SourceError> {
         self.api.list_shards(stream).await
     }
 
-    /// What reads a stream in a run that lasts so long, if it has an end, and may end where nothing is new.
+    /// Creates the consumer for one run. `lasts` is the run's duration, if limited. `ends_at_tip` means that the run
+    /// may end once it has caught up.
     pub(crate) fn consumer(
         &self,
         stream: &StreamName,

@@ -59,7 +59,9 @@ impl FailurePolicy {
         len: usize,
     ) -> (Attempts, Remedy) {
         match (kind, &self.destination) {
-            (FailureKind::NotTried | FailureKind::Partly, _) => (attempts, Remedy::Again(len)),
+            (FailureKind::NotTried | FailureKind::Throttled | FailureKind::Partly, _) => {
+                (attempts, Remedy::Again(len))
+            }
             // Whether batches are bisected is about what is wrong with a record. Here nothing is.
             (FailureKind::TooMany, _) if len > 1 => {
                 let half = len.div_ceil(2);

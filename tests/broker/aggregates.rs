@@ -294,8 +294,8 @@ async fn user_records_that_are_done_stay_done_when_another_of_their_aggregate_is
         };
         let given_up = failing_on_the_fifth(handler, bisects).await;
         let case = (requests_of, bisects);
-        assert_eq!(given_up, [if bisects { "4" } else { "4 5 6 7 8 9" }], "{case:?}");
-        let rest = (0..10).filter(|n| *n < 4 || bisects && *n > 4).map(|n: u64| n.to_string());
+        assert_eq!(given_up, ["4"], "{case:?}");
+        let rest = (0..10).filter(|n| *n != 4).map(|n: u64| n.to_string());
         assert_eq!(*handled.lock().unwrap(), rest.collect::<Vec<_>>(), "each once, {case:?}");
     }
 }

@@ -272,9 +272,15 @@ async fn a_signature_that_stays_refused_is_told_within_seconds() {
         let began = Instant::now();
         let replies = [Reply::Fails(403, code, "who")];
         let error = of_kinesis("GetRecords", &replies).await.unwrap_err().to_string();
-        assert!(error.contains("found no good AWS credentials") && error.contains(code), "{error}");
+        assert!(
+            error.contains("found no valid AWS credentials") && error.contains(code),
+            "{error}"
+        );
         let error = of_dynamo("UpdateItem", &replies).await.unwrap_err().to_string();
-        assert!(error.contains("found no good AWS credentials") && error.contains(code), "{error}");
+        assert!(
+            error.contains("found no valid AWS credentials") && error.contains(code),
+            "{error}"
+        );
         let took = began.elapsed();
         // Two seconds, and one for a write, which its caller gives up after 1.5 s.
         assert!((Duration::from_secs(2)..=Duration::from_secs(3)).contains(&took), "{took:?}");

@@ -6,6 +6,7 @@ mod deaths;
 mod given_up;
 mod gone;
 mod lanes;
+mod ordinary_days;
 mod parked;
 mod suspects;
 mod tries;

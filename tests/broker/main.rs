@@ -9,6 +9,7 @@ mod errors;
 mod failure_policy;
 mod fairness;
 mod faults;
+mod leaving;
 mod limits;
 mod lineage;
 mod long_calls;

@@ -186,7 +186,7 @@ async fn keys_that_stay_refused_end_the_run_within_seconds() {
         world.function(BINARY, STREAM, TABLE).env("LEASEHOLD_HANDLER", "count").spawn().await;
     let error = function.invoke(Invocation::default().within(secs(60))).await.unwrap_err();
     let line = error.message.lines().next().unwrap_or_default();
-    assert!(line.contains("found no good AWS credentials") && line.contains("clock"), "{line}");
+    assert!(line.contains("found no valid AWS credentials") && line.contains("clock"), "{line}");
     let (_, summary) = error.message.split_once("summary: ").expect("it has one");
     let summary: Value = serde_json::from_str(summary).expect("JSON");
     assert!(summary["duration_ms"].as_u64().is_some_and(|took| took < 30_000), "{summary:#}");

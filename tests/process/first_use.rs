@@ -61,7 +61,7 @@ async fn a_short_run_beside_a_producer_catches_up_and_logs_what_it_did() {
     let log = log(&function, "the run is over").await;
     assert!(log.iter().any(|line| line["summary"] == summary), "an object: {log:?}");
     let debug: Vec<_> = log.iter().filter(|line| line["level"] == "DEBUG").collect();
-    for message in ["listed", "looked at all rows", "read a page"] {
+    for message in ["listed", "scanned all rows", "read a page"] {
         assert!(debug.iter().any(|line| line["message"] == message), "{message}");
     }
     for line in debug {

@@ -252,8 +252,9 @@ async fn the_lambda_handler_moves_the_checkpoint_to_just_before_the_first_failur
     let run = function.invoke(Invocation::default());
     until("more tries within the run", async || target.calls() >= 3).await;
     function.terminate();
-    let error = run.await.unwrap_err();
-    assert!(error.message.contains(&bad), "{error}");
+    // The failure has lasted for under a second, so it is left to the next run.
+    let shard = run.await.unwrap()["shards"][0].to_string();
+    assert!(shard.contains(&bad) && shard.contains("released"), "{shard}");
     let rows: BTreeMap<_, _> = world.dynamo.rows(TABLE).await;
     let row = rows.iter().find(|(key, _)| key.contains(':')).unwrap().1;
     assert_eq!(row["checkpoint"].as_s().unwrap(), &sequences[19]);

@@ -6,10 +6,10 @@ use crate::config::{Config, HandlerSetting};
 use crate::subscription::ReadSettings;
 
 impl Session {
-    /// The read settings with this one variable applied. An invalid value is reported and ignored, because the
+    /// The settings with this one variable applied, if it is set. An invalid value is reported and ignored, because the
     /// function may be of a later release.
-    pub(in crate::cli) fn setting(&self, name: &str) -> ReadSettings {
-        let Some(value) = self.variables.get(name) else { return ReadSettings::default() };
+    fn config_with(&self, name: &str) -> Option<Config> {
+        let value = self.variables.get(name)?;
         // The other two only make the set valid.
         let variables = [
             (name, value.as_str()),
@@ -17,9 +17,19 @@ impl Session {
             ("LEASEHOLD_ON_FAILURE", "discard"),
         ];
         let config = Config::from_vars(variables.map(|(name, value)| (name.into(), value.into())));
-        let config = config.inspect_err(|error| warn(format!("ignoring {name}: {error}")));
-        let subscription = config.ok().and_then(|mut config| config.subscriptions.pop());
+        config.inspect_err(|error| warn(format!("ignoring {name}: {error}"))).ok()
+    }
+
+    /// The default read settings, with this one variable applied.
+    pub(in crate::cli) fn setting(&self, name: &str) -> ReadSettings {
+        let subscription = self.config_with(name).and_then(|mut config| config.subscriptions.pop());
         subscription.map(|subscription| subscription.read).unwrap_or_default()
+    }
+
+    /// Whether `batchItemFailures` in the target's reply counts.
+    pub(in crate::cli) fn reports_batch_item_failures(&self) -> bool {
+        let config = self.config_with("LEASEHOLD_REPORT_BATCH_ITEM_FAILURES");
+        config.is_none_or(|config| config.reports_batch_item_failures)
     }
 
     /// Whether the function takes KPL aggregates apart.

@@ -31,7 +31,7 @@ pub(super) enum EventKind {
         expired_ms: Option<i64>,
         lag_ms: Option<i64>,
     },
-    Blocked(LaneKey, Box<Blockage>),
+    Blocked(LaneKey, Box<BlockedInterval>),
     Unblocked(LaneKey),
     Ended(ShardResult),
     /// Any other line of the run.
@@ -60,7 +60,7 @@ pub(super) struct LaneKey {
 
 /// Why a held shard makes no progress.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Blockage {
+pub(super) struct BlockedInterval {
     /// When it began, possibly in an earlier run.
     pub(super) since: i64,
     /// `records`, `throttled`, `unreachable`, `destination`, or a word of a later release.
@@ -71,7 +71,7 @@ pub(super) struct Blockage {
     pub(super) records: Option<u64>,
 }
 
-impl Blockage {
+impl BlockedInterval {
     /// Whether the handler fails on the records, as opposed to not receiving them.
     pub(super) fn is_records(&self) -> bool {
         self.cause == "records"
@@ -141,9 +141,9 @@ fn line(entry: &Value) -> Option<LogEvent> {
     Some(LogEvent { at: time(&entry["timestamp"])?, kind, run: text(field(entry, "invocation"))? })
 }
 
-fn blockage(entry: &Value) -> Option<Blockage> {
+fn blockage(entry: &Value) -> Option<BlockedInterval> {
     let sequence = |name| text(field(entry, name));
-    Some(Blockage {
+    Some(BlockedInterval {
         since: time(field(entry, "since")).or_else(|| time(&entry["timestamp"]))?,
         cause: text(field(entry, "cause"))?,
         error: field(entry, "error").as_str().map(|error| cut(error, ONE_ERROR)),

@@ -1,6 +1,6 @@
 //! The words and numbers of the picture.
 
-use super::event::{Blockage, HoldingEnd};
+use super::event::{BlockedInterval, HoldingEnd};
 use super::model::{Holding, LoggedRun, Period, RunEnd, Timeline, hand_overs, unread};
 use crate::cli::text::count;
 use crate::time::Timestamp;
@@ -87,7 +87,7 @@ pub(super) fn holding(shard: &str, held: &Holding) -> String {
 }
 
 /// A word or two for a blocked bar.
-pub(super) fn blocked_name(blockage: &Blockage) -> String {
+pub(super) fn blocked_name(blockage: &BlockedInterval) -> String {
     match blockage.cause.as_str() {
         "records" => "blocked",
         "destination" => "destination fails",
@@ -97,7 +97,7 @@ pub(super) fn blocked_name(blockage: &Blockage) -> String {
 }
 
 /// Lines that describe a blockage: its cause and start, its error, and its records.
-pub(super) fn blockage(blockage: &Blockage) -> Vec<String> {
+pub(super) fn blockage(blockage: &BlockedInterval) -> Vec<String> {
     let cause = match blockage.cause.as_str() {
         "records" => "the handler fails on these records",
         "throttled" => "the target is throttled",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::event::{Blockage, HoldingEnd, LaneKey};
+use super::event::{BlockedInterval, HoldingEnd, LaneKey};
 use crate::cli::text::short_shard;
 
 /// From one time to another, in epoch milliseconds.
@@ -82,12 +82,12 @@ pub(super) struct Holding {
     /// Known from a summary alone: it lay somewhere within `period`, which is that of the run.
     pub(super) is_approximate: bool,
     /// When it was blocked, in order. A period that no line has ended lasts until `i64::MAX`.
-    pub(super) blocked: Vec<(Period, Box<Blockage>)>,
+    pub(super) blocked: Vec<(Period, Box<BlockedInterval>)>,
 }
 
 impl Holding {
     /// The blocked periods, limited to the holding.
-    pub(super) fn blocked_periods(&self) -> impl Iterator<Item = (Period, &Blockage)> {
+    pub(super) fn blocked_periods(&self) -> impl Iterator<Item = (Period, &BlockedInterval)> {
         let within = |at: i64| at.min(self.period.to).max(self.period.from);
         let clipped =
             move |period: &Period| Period { from: within(period.from), to: within(period.to) };

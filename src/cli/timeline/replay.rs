@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::event::{Blockage, EventKind, HoldingEnd, LaneKey, LogEvent, ShardResult};
+use super::event::{BlockedInterval, EventKind, HoldingEnd, LaneKey, LogEvent, ShardResult};
 use super::model::{Holding, LaneFilter, LoggedRun, Period, RunEnd, Timeline, merge};
 use crate::lease::LEASE_DURATION;
 
@@ -112,7 +112,7 @@ impl LogReplay<'_> {
         lane.push(open(run, Period { from: at, to: at }));
     }
 
-    fn blocked(&mut self, run: usize, at: i64, key: LaneKey, blockage: Box<Blockage>) {
+    fn blocked(&mut self, run: usize, at: i64, key: LaneKey, blockage: Box<BlockedInterval>) {
         let lane = self.timeline.lanes.entry(key.clone()).or_default();
         if own_holding(lane, run).is_none() {
             // The log starts after the lease was acquired.

@@ -26,7 +26,7 @@ pub(super) enum ClaimEvent {
         shard: Arc<str>,
         holder: OwnerId,
         at: Timestamp,
-        result: Result<(bool, Option<Row>), Problem>,
+        result: Box<Result<(bool, Option<Row>), Problem>>,
     },
     /// Another run claims one of this run's shards.
     Received(ClaimSeen),
@@ -103,7 +103,7 @@ impl Claims {
             let (at, key) = (context.store.now(), context.shard_key(&shard));
             let ours = Claim { by: context.owner.clone(), until: at + CLAIM_DURATION };
             let result = catch_store_panic(claim(&*context.store, &key, &holder, &ours)).await;
-            ClaimEvent::Written { shard, holder, at, result }
+            ClaimEvent::Written { shard, holder, at, result: Box::new(result) }
         };
         self.writes.spawn(writing.in_current_span());
     }
@@ -126,7 +126,7 @@ impl Claims {
             }
             ClaimEvent::Written { shard, holder, at, result } => {
                 shards.state(&shard).ownership = Ownership::None;
-                match result {
+                match *result {
                     Ok((is_in_place, row)) => {
                         shards.observe(&shard, at, row, &context.owner);
                         if is_in_place {

@@ -1,21 +1,20 @@
-//! Parents before children (§parents-first).
+//! Tracks shard ancestry, so that parents are read before their children (§parents-first).
 //!
-//! # What proves a shard done
+//! # When a shard is finished
 //!
-//! Its own row, by `SHARD_END`, and nothing else where it has a row: one without that is not done,
-//! whatever stands below it. Where it is known to have none (a finished parent's row may have been
-//! deleted: no reason to replay it), a row of one of ours below it shows that somebody went on behind
-//! it; such a shard is told of, as nobody can tell any more whether all of it was handled. A child that
-//! this run has begun in doubt (its parent was listed away, and not known to be done) proves nothing,
-//! nor does what stands below it.
+//! A shard with a row is finished only if that row says `SHARD_END`, whatever the state of its descendants. A shard
+//! known to have no row is presumed finished once leasehold has started a descendant, because deleting a finished
+//! parent's row must not cause a replay. This is logged, since it is no longer possible to verify that every record was
+//! handled. If this run started a child while the parent was unlisted and not known to be finished, neither that child
+//! nor its descendants count as evidence.
 //!
-//! # What proves a shard gone
+//! # When a shard has expired
 //!
-//! Nothing but time. A listing may lack a shard that is there; so a shard that is lacking holds its
-//! children up until listings some seconds apart, and all between them, have lacked it. It is not gone
-//! then either if somebody reads it, or if it was there in the last day: its row tells of a time since, or
-//! this run has seen it listed as open. No stream keeps its shards for less; that this one keeps them for
-//! longer says nothing, as what has left it stays away where its retention is raised.
+//! Only elapsed time shows that a shard has expired, because a listing can omit a shard that exists. A missing shard
+//! blocks its children until consecutive listings spanning several seconds have all omitted it. Even then it has not
+//! expired if it is being read, or if it existed within the last day: its row has a timestamp that recent, or this run
+//! saw it listed as open. One day is the minimum retention of any stream. The stream's actual retention is not used,
+//! because raising it does not restore shards that have already expired.
 
 mod marks;
 
@@ -35,22 +34,22 @@ use crate::stream::Shard;
 /// The shards of a stream as last listed, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Lineage {
-    /// What was listed last, and what is lacking since and may still be there.
+    /// The shards in the last listing, plus those that have gone missing but may still exist.
     shards: BTreeMap<Arc<str>, Shard>,
     children: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
-    /// Parents that are no longer listed (past retention): their rows may still tell something.
+    /// Parents that are no longer listed (past retention). Their rows may still be relevant.
     forgotten: BTreeSet<Arc<str>>,
-    /// Shards, and parents of shards, that the last listing lacked.
+    /// Shards, and parents of shards, that were missing from the last listing.
     absent: BTreeMap<Arc<str>, Absence>,
-    /// Parents that were not known to be done when this run began a child of theirs.
-    passed: BTreeSet<Arc<str>>,
+    /// Parents that were not known to be finished when this run started one of their children.
+    bypassed: BTreeSet<Arc<str>>,
     doubt: Doubt,
 }
 
-/// What listings must show before they are believed that a shard is gone.
+/// The evidence required from listings before a missing shard is treated as expired.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Doubt {
-    /// How far those that confirm each other are apart.
+    /// The minimum time that the listings which omit the shard must span.
     confirmed_after: Duration,
 }
 
@@ -61,7 +60,7 @@ impl Default for Doubt {
 }
 
 impl Doubt {
-    /// That of a run that lasts so long: one that is over within seconds must come to a decision too.
+    /// The threshold for a run of this duration. It is lower for a short run, which must also reach a decision.
     pub(crate) fn of_a_run(total: Option<Duration>) -> Self {
         let confirmed_after =
             total.map_or(LISTING_STALENESS, |total| LISTING_STALENESS.min(total / 4));
@@ -69,24 +68,26 @@ impl Doubt {
     }
 }
 
-/// Listings in a row that have lacked a shard.
+/// A series of consecutive listings that omitted a shard.
 #[derive(Clone, Copy, Debug)]
 struct Absence {
-    /// When the first of them was answered, and the last was sent: in between each may have waited.
+    /// When the first listing was answered. Measuring from here to `sent` excludes any time that the calls were
+    /// delayed.
     answered: Instant,
+    /// When the latest listing was sent.
     sent: Instant,
-    /// Whether the shard took records when it was listed last.
+    /// Whether the shard was open when it was last listed.
     was_open: bool,
 }
 
 impl Absence {
-    fn lasts(&self) -> Duration {
+    fn duration(&self) -> Duration {
         self.sent.saturating_duration_since(self.answered)
     }
 }
 
 impl Lineage {
-    /// No shard yet, of which listings are believed like this.
+    /// Creates an empty lineage with this threshold for missing shards.
     pub(crate) fn doubting(doubt: Doubt) -> Self {
         Self { doubt, ..Self::default() }
     }
@@ -102,20 +103,20 @@ impl Lineage {
         }
     }
 
-    /// The lineage by a newer listing, which was sent and answered at these times. What was done and is
-    /// no longer listed is past retention for sure.
+    /// Applies a newer listing, which was sent and answered at these times. A finished shard that is no longer listed
+    /// is treated as expired at once.
     pub(crate) fn renewed(
         mut self,
         shards: Vec<Shard>,
         (sent, answered): (Instant, Instant),
         rows: &impl Rows,
     ) -> Self {
-        let passed = std::mem::take(&mut self.passed);
-        let mut newer = Self { passed, doubt: self.doubt, ..Self::default() };
+        let bypassed = std::mem::take(&mut self.bypassed);
+        let mut newer = Self { bypassed, doubt: self.doubt, ..Self::default() };
         for shard in shards {
             newer.add(shard);
         }
-        let lacking = |id: &str| Absence {
+        let absence_of = |id: &str| Absence {
             answered: self.absent.get(id).map_or(answered, |absence| absence.answered),
             sent,
             was_open: match self.absent.get(id) {
@@ -124,29 +125,32 @@ impl Lineage {
             },
         };
         for (id, shard) in &self.shards {
-            let absence = lacking(id);
+            let absence = absence_of(id);
             let is_done = || rows.row(id).is_some_and(Row::is_finished);
-            if !newer.shards.contains_key(id) && !is_done() && !self.outlasts(id, &absence, rows) {
+            if !newer.shards.contains_key(id)
+                && !is_done()
+                && !self.proves_expiry(id, &absence, rows)
+            {
                 newer.add(shard.clone());
                 newer.absent.insert(id.clone(), absence);
             }
         }
         let parents = newer.shards.values().flat_map(Shard::parents);
         newer.forgotten = parents.filter(|id| !newer.is_known(id)).map(Arc::from).collect();
-        newer.absent.extend(newer.forgotten.iter().map(|id| (id.clone(), lacking(id))));
+        newer.absent.extend(newer.forgotten.iter().map(|id| (id.clone(), absence_of(id))));
         let (shards, absent) = (&newer.shards, &newer.absent);
-        newer.passed.retain(|id| shards.contains_key(id) || absent.contains_key(id));
+        newer.bypassed.retain(|id| shards.contains_key(id) || absent.contains_key(id));
         newer
     }
 
-    /// The forgotten parents, and then all shards, each behind its parents.
-    fn in_order(&self) -> Vec<Arc<str>> {
+    /// The forgotten parents, followed by all known shards, each after its parents.
+    fn topological_order(&self) -> Vec<Arc<str>> {
         let mut order: Vec<_> = self.forgotten.iter().cloned().collect();
         let mut seen: BTreeSet<&str> = BTreeSet::new();
         for id in self.shards.keys() {
             let mut next = vec![(id, false)];
-            while let Some((id, is_behind_its_parents)) = next.pop() {
-                if is_behind_its_parents {
+            while let Some((id, parents_visited)) = next.pop() {
+                if parents_visited {
                     order.push(id.clone());
                 } else if seen.insert(id) {
                     next.push((id, true));
@@ -158,46 +162,47 @@ impl Lineage {
         order
     }
 
-    /// Whether a shard that is lacking like this is past retention, if it was not done: its row must have
-    /// been seen for that.
-    fn outlasts(&self, shard: &str, absence: &Absence, rows: &impl Rows) -> bool {
+    /// Whether this absence shows that an unfinished shard is past retention. The shard's row must have been read
+    /// first.
+    fn proves_expiry(&self, shard: &str, absence: &Absence, rows: &impl Rows) -> bool {
         let needed = if absence.was_open { LEAST_RETENTION } else { self.doubt.confirmed_after };
-        absence.lasts() >= needed && rows.is_known(shard) && !rows.stays(shard)
+        absence.duration() >= needed && rows.is_known(shard) && !rows.stays(shard)
     }
 
-    /// Whether listings have lacked the shard for long enough to be believed, and its row does not speak
-    /// against them.
-    fn is_gone(&self, shard: &str, rows: &impl Rows) -> bool {
-        self.absent.get(shard).is_some_and(|absence| self.outlasts(shard, absence, rows))
+    /// Whether the shard has been missing for long enough to count as expired, and its row does not contradict that.
+    fn is_expired(&self, shard: &str, rows: &impl Rows) -> bool {
+        self.absent.get(shard).is_some_and(|absence| self.proves_expiry(shard, absence, rows))
     }
 
-    /// This run is about to begin the shard. A parent that is not known to be done then is not proved done by it.
+    /// Records that this run is about to start the shard, so that the start is not later taken as evidence that a
+    /// missing, unfinished parent was finished.
     pub(crate) fn begins(&mut self, shard: &str, rows: &impl Rows) {
         let is_done = |parent: &str| rows.row(parent).is_some_and(Row::is_finished);
-        let is_passed = |parent: &&str| self.absent.contains_key(*parent) && !is_done(parent);
-        let passed: Vec<Arc<str>> = self.parents(shard).filter(is_passed).map(Arc::from).collect();
-        if !has_been_begun(shard, rows) {
-            self.passed.extend(passed);
+        let is_bypassed = |parent: &&str| self.absent.contains_key(*parent) && !is_done(parent);
+        let bypassed: Vec<Arc<str>> =
+            self.parents(shard).filter(is_bypassed).map(Arc::from).collect();
+        if !is_started(shard, rows) {
+            self.bypassed.extend(bypassed);
         }
     }
 
-    /// How much it remembers.
+    /// The total number of stored entries.
     pub(crate) fn len(&self) -> usize {
         let lines = self.shards.len() + self.children.len() + self.forgotten.len();
-        lines + self.absent.len() + self.passed.len()
+        lines + self.absent.len() + self.bypassed.len()
     }
 
-    /// The ids of all shards that are listed.
+    /// The ids of the shards in the last listing.
     pub(crate) fn listed(&self) -> impl Iterator<Item = &Arc<str>> {
         self.shards.keys().filter(|id| !self.absent.contains_key(*id))
     }
 
-    /// The shard as it was listed.
+    /// The listing entry of a known shard.
     pub(crate) fn listing(&self, shard: &str) -> Option<&Shard> {
         self.shards.get(shard)
     }
 
-    /// The shards that a known one goes on from.
+    /// The parents of a known shard, or none if the shard is unknown.
     pub(crate) fn parents(&self, shard: &str) -> impl Iterator<Item = &str> {
         self.shards.get(shard).into_iter().flat_map(Shard::parents)
     }
@@ -206,22 +211,22 @@ impl Lineage {
         self.children.get(shard).into_iter().flatten().map(|child| &**child)
     }
 
-    /// Whether the shard is listed.
+    /// Whether the shard was in the last listing.
     pub(crate) fn is_listed(&self, shard: &str) -> bool {
         self.shards.contains_key(shard) && !self.absent.contains_key(shard)
     }
 
-    /// Whether the shard is listed, or was and may still be there.
+    /// Whether the shard is listed, or was listed earlier and may still exist.
     pub(crate) fn is_known(&self, shard: &str) -> bool {
         self.shards.contains_key(shard)
     }
 
-    /// Parents that are no longer listed (past retention): their rows may still tell something.
+    /// Parents that are no longer listed (past retention). Their rows may still be relevant.
     pub(crate) fn forgotten_parents(&self) -> &BTreeSet<Arc<str>> {
         &self.forgotten
     }
 
-    /// Whether all children of a closed shard are listed: two of a split, or the one of a merge.
+    /// Whether all children of a closed shard are listed: two after a split, or one after a merge.
     fn has_all_its_children(&self, shard: &str) -> bool {
         let Some(children) = self.children.get(shard) else { return false };
         let is_merged = |child: &Arc<str>| {
@@ -230,14 +235,13 @@ impl Lineage {
         children.len() >= 2 || children.iter().any(is_merged)
     }
 
-    /// Whether the shard is younger than the oldest records that the stream still has: a shard that it came of has
-    /// not left the stream yet.
+    /// Whether the shard was created within the retention period, which is the case if a parent has not expired yet.
     pub(crate) fn is_young(&self, shard: &str, rows: &impl Rows) -> bool {
         self.parents(shard).any(|parent| self.is_known(parent) || rows.stays(parent))
     }
 
-    /// What a shard without a position of its own inherits: it goes on where the nearest ancestors
-    /// with a position ended, as far back as is known.
+    /// The start position for a shard without a checkpoint. It continues from its nearest ancestors that have one,
+    /// searching as far back as the lineage is known.
     pub(crate) fn inherited(&self, shard: &str, rows: &impl Rows) -> Inherited {
         let mut inherited = Inherited::Nothing;
         let mut seen = BTreeSet::new();
@@ -255,9 +259,9 @@ impl Lineage {
     }
 }
 
-/// Whether one of ours has begun the shard, as only what one of ours has written proves its parents
-/// done: a foreign service begins children, and gives them a checkpoint, whether or not they are.
-fn has_been_begun(shard: &str, rows: &impl Rows) -> bool {
+/// Whether leasehold has started the shard. Only its own writes show that the parents are finished, because a foreign
+/// consumer may start and checkpoint children before that.
+fn is_started(shard: &str, rows: &impl Rows) -> bool {
     rows.row(shard).is_some_and(Row::is_begun_by_us)
 }
 
@@ -283,28 +287,28 @@ impl<R: Rows> Rows for &R {
     }
 }
 
-/// The rows as last seen.
+/// The lease rows as last read.
 pub(crate) trait Rows {
-    /// The row of a shard, if it has one.
+    /// The shard's row, if it has one.
     fn row(&self, shard: &str) -> Option<&Row>;
 
-    /// Whether the last look could not read the row.
+    /// Whether the last scan failed to read the row.
     fn is_unread(&self, _shard: &str) -> bool {
         false
     }
 
-    /// Whether it is known that the shard has this row, or none.
+    /// Whether the result of `row` is confirmed, including the absence of a row.
     fn is_known(&self, _shard: &str) -> bool {
         true
     }
 
-    /// Whether the shard cannot have left the stream, whatever listings say: somebody reads it, or its row
-    /// tells of a time in the last day.
+    /// Whether the shard must still exist, regardless of listings: it is being read, or its row has a timestamp within
+    /// the last day.
     fn stays(&self, _shard: &str) -> bool {
         false
     }
 
-    /// Whether somebody reads the shard, as far as is known.
+    /// Whether any consumer is known to be reading the shard.
     fn is_read(&self, _shard: &str) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! When to list a stream's shards again (§listed-when-due).
+//! Schedules the listings of a stream's shards (§listed-when-due).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,59 +7,60 @@ use tokio::time::Instant;
 
 use crate::engine::timing::{LISTING_INTERVAL, LISTING_RETRY};
 
-/// How many listings are made for the same question, one right after the other.
-const TRIES: u32 = 6;
+/// The maximum number of listings sent in quick succession for the same unresolved shards.
+const MAX_ATTEMPTS: u32 = 6;
 
-/// When to list again.
+/// The schedule for listing shards.
 ///
-/// About once a minute, and at once when a shard's end is seen whose children are not known: one
-/// listing then, however many shards have ended, as its answer holds for all of them. A listing may lag
-/// behind the reshard that it should show: it is repeated for a while.
+/// Shards are listed about once a minute, and immediately when a shard ends whose children are unknown. One listing
+/// covers any number of ended shards. A listing can lag behind a reshard, so it is retried for a while.
 #[derive(Debug)]
 pub(crate) struct Listing {
-    /// When the next one is due in any case.
+    /// When the next periodic listing is due.
     regular: Instant,
-    /// When the last one was sent, and what was in question then.
+    /// When the last listing was sent.
     sent: Instant,
+    /// The shards that were unresolved at that time.
     asked: BTreeSet<Arc<str>>,
-    /// How many were sent for that.
-    tries: u32,
+    /// The number of listings sent for those shards.
+    attempts: u32,
 }
 
 impl Listing {
-    /// The first one is due at once.
+    /// Creates a schedule whose first listing is due immediately.
     pub(crate) fn new(now: Instant) -> Self {
-        Self { regular: now, sent: now, asked: BTreeSet::new(), tries: 0 }
+        Self { regular: now, sent: now, asked: BTreeSet::new(), attempts: 0 }
     }
 
-    /// When the last one was sent.
+    /// When the last listing was sent.
     pub(crate) fn sent(&self) -> Instant {
         self.sent
     }
 
-    /// When the next listing is due, with these shards in question.
+    /// When the next listing is due. `questions` holds the shards that the last listing left unresolved.
     pub(crate) fn due(&self, questions: &BTreeSet<Arc<str>>) -> Instant {
         if !questions.is_subset(&self.asked) {
             self.sent
         } else if self.expects(questions) {
-            self.regular.min(self.sent + LISTING_RETRY * 2u32.saturating_pow(self.tries - 1))
+            self.regular.min(self.sent + LISTING_RETRY * 2u32.saturating_pow(self.attempts - 1))
         } else {
             self.regular
         }
     }
 
-    /// Whether a listing that comes soon may answer the questions. A run does not leave before.
+    /// Whether an upcoming listing may resolve these shards. A run does not exit while this is true.
     pub(crate) fn expects(&self, questions: &BTreeSet<Arc<str>>) -> bool {
         let is_new = !questions.is_subset(&self.asked);
-        is_new || (!questions.is_empty() && self.tries < TRIES)
+        is_new || (!questions.is_empty() && self.attempts < MAX_ATTEMPTS)
     }
 
-    /// A listing is sent now; `chance` from 0 to 1 keeps runs from listing at the same time.
+    /// Records that a listing is being sent. `chance`, from 0 to 1, adds jitter so that runs do not list
+    /// simultaneously.
     pub(crate) fn send(&mut self, now: Instant, questions: BTreeSet<Arc<str>>, chance: f64) {
         if !questions.is_subset(&self.asked) {
-            self.tries = 0;
+            self.attempts = 0;
         }
-        self.tries += 1;
+        self.attempts += 1;
         (self.sent, self.asked) = (now, questions);
         self.regular = now + LISTING_INTERVAL.mul_f64(0.9 + 0.1 * chance);
     }

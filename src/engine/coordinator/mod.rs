@@ -46,10 +46,11 @@ use self::table::ShardTable;
 use self::workers::Workers;
 use super::context::Context;
 use super::open_stream::OpenStream;
-use super::timing::{LONGEST_RUN, ROW_READ_BACKOFF};
+use super::timing::{IDLE_CHECK, LONGEST_RUN, ROW_READ_BACKOFF};
 use crate::error::problem::Problem;
-use crate::lease::StoreError;
+use crate::lease::{OPERATOR_PREFIX, StoreError};
 use crate::panics::catch_panic;
+use crate::stream::StreamFacts;
 use crate::summary::Reason;
 
 /// Turns a panic in work for the whole stream into an error.
@@ -116,6 +117,9 @@ impl Coordinator<'_> {
                 tracing::info!(event = "window_finished", %until, "all records that arrived before this time are done");
                 return Ok(Reason::Finished);
             }
+            if self.is_idle(stream) {
+                return Ok(Reason::Idle);
+            }
             let (wait, scope) = match self.act() {
                 Step::Leave if !self.expects_shards() => {
                     return Ok(self.workers.outcomes.reason_to_leave());
@@ -123,7 +127,10 @@ impl Coordinator<'_> {
                 Step::Leave | Step::Wait => (LONGEST_RUN, None),
                 Step::Scan(at, scope) => (at.since(self.context.store.now()), Some(scope)),
             };
-            if let Some(scope) = self.wait(wait, scope, list_at, sibling_news).await {
+            if let Some(scope) = self
+                .wait(wait, scope, list_at.into_iter().chain(self.idle_check()).min(), sibling_news)
+                .await
+            {
                 self.scan(stream, scope).await?;
             }
         }
@@ -134,7 +141,7 @@ impl Coordinator<'_> {
         &mut self,
         time: Duration,
         scope: Option<ScanScope>,
-        list_at: Option<Instant>,
+        wake_at: Option<Instant>,
         sibling_news: impl Future<Output = ()>,
     ) -> Option<ScanScope> {
         let (relays, waits_for_parent) =
@@ -147,7 +154,7 @@ impl Coordinator<'_> {
         tokio::select! {
             biased;
             () = events => None,
-            () = crate::time::at(list_at) => None,
+            () = crate::time::at(wake_at) => None,
             () = sibling_news, if relays => None,
             () = sleep(ROW_READ_BACKOFF.1), if waits_for_parent => None,
             () = sleep_until(review_at) => {
@@ -157,6 +164,18 @@ impl Coordinator<'_> {
             }
             () = sleep(time) => scope,
         }
+    }
+
+    /// Whether the stream has been silent for long enough to end the run.
+    fn is_idle(&self, stream: &OpenStream) -> bool {
+        let Some(silence) = self.context.run.idle_exit else { return false };
+        let is_silent = |since| stream.now(None).since(since) >= silence;
+        self.workers.idle_since().is_some_and(is_silent) && !self.expects_shards()
+    }
+
+    /// When to check that again.
+    fn idle_check(&self) -> Option<Instant> {
+        self.context.run.idle_exit.map(|_| Instant::now() + IDLE_CHECK)
     }
 
     /// Makes a plan and starts what it asks for.
@@ -188,7 +207,9 @@ impl Coordinator<'_> {
             &self.claims,
         );
         for seen in self.claims.take_unanswered() {
-            spare -= usize::from(self.workers.answer(seen, spare > 0, &mut self.shards));
+            let grants = spare > 0 || seen.claim.by.as_str().starts_with(OPERATOR_PREFIX);
+            spare =
+                spare.saturating_sub(self.workers.answer(seen, grants, &mut self.shards).into());
         }
     }
 

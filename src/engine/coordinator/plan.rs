@@ -1,7 +1,7 @@
-//! Who takes what, and when to look again: pure decisions over the rows as last seen.
+//! Decides which shards to acquire or claim and when to scan next, as pure functions of the rows last read.
 //!
-//! The rules are those of "Sharing" in docs/internals/rules.md, whose numbers come from a simulation; the names in it
-//! are used here: `n` shards are to be shared, by `k` owners.
+//! The rules are under "Sharing" in docs/internals/rules.md, and their constants come from a simulation. As in that
+//! document, `n` is the number of shards to share and `k` the number of owners.
 
 mod denials;
 mod tally;
@@ -21,105 +21,105 @@ use crate::engine::timing::{
 use crate::lease::OwnerId;
 use crate::time::Timestamp;
 
-/// Takes in flight at once.
+/// The maximum number of concurrent acquisitions.
 pub(crate) const TAKES: usize = 16;
 
-/// A shard that may be taken: its parents are done, it is not.
+/// An unfinished shard whose parents are finished, and which may therefore be acquired.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Candidate<'a> {
     pub(crate) shard: &'a Arc<str>,
     pub(crate) state: &'a ShardState,
 }
 
-/// Everything that a plan depends on.
+/// The inputs to a plan.
 #[derive(Debug)]
 pub(crate) struct Situation<'a> {
     pub(crate) now: Timestamp,
     pub(crate) me: &'a OwnerId,
     pub(crate) started: Timestamp,
-    /// When this run gives its shards back; `None`: it has no end.
+    /// When this run releases its shards, or `None` if it has no deadline.
     pub(crate) stop_at: Option<Timestamp>,
-    /// How long the run was going to last, when it began.
+    /// The run's planned duration at its start.
     pub(crate) total: Option<Duration>,
-    /// Whether it never leaves by itself: a service.
+    /// Whether the run is a service, which never exits on its own.
     pub(crate) stays: bool,
+    /// Whether it waits only for the leases that it first saw to expire.
+    pub(crate) recovers: bool,
     pub(crate) relay: Option<Duration>,
-    /// What a run that relays has to do with its other streams.
+    /// The state of the run's other streams, which matters in a relay.
     pub(crate) elsewhere: Elsewhere,
     pub(crate) max_shards: Option<usize>,
-    /// When the last look at all rows was sent.
+    /// When the last full scan was sent.
     pub(crate) looked: Timestamp,
-    /// Whether this plan is made straight from it.
+    /// Whether this plan directly follows that scan.
     pub(crate) fresh: bool,
     /// When this run last saw, made or granted a claim.
     pub(crate) moved: Timestamp,
-    /// Since when this run has seen the same owners.
+    /// When the set of owners that this run sees last changed.
     pub(crate) same_since: Timestamp,
-    /// Whether it only catches up, or has too little time left for its handler: what others read is not worth
-    /// a hand-over.
+    /// Whether the run is only catching up, or has too little time left for its handler. In either case, a handover
+    /// from another run is not worthwhile.
     pub(crate) catches_up: bool,
-    /// Who has denied it a claim lately.
+    /// The owners that recently denied this run's claims.
     pub(crate) denials: &'a Denials,
-    /// The candidates, in the order in which they are to be tried: no shard is always last.
+    /// The candidates in the order to attempt them, which varies so that no shard is always last.
     pub(crate) candidates: &'a [Candidate<'a>],
 }
 
 impl Situation<'_> {
-    /// Whether the run relays, and works on another of its streams: whoever works on one gets the others too.
-    fn inherits(&self) -> bool {
+    /// Whether this is a relay run that works on another of its streams. A run that works on one stream gets them all.
+    fn works_on_another_stream(&self) -> bool {
         self.relay.is_some() && self.elsewhere.works
     }
 
-    /// Whether the run relays, and another of its streams keeps it: it may come to work on that.
-    fn goes_on(&self) -> bool {
+    /// Whether this is a relay run kept alive by another of its streams, which it may yet work on.
+    fn waits_on_another_stream(&self) -> bool {
         self.relay.is_some() && self.elsewhere.stays
     }
 
-    /// Whether enough is left of the run behind this time to work on what it waits for until then.
+    /// Whether a wait until `at` leaves the run enough time for useful work.
     fn leaves_enough(&self, at: Timestamp) -> bool {
         let enough = self.total.map_or(USEFUL_TIME, |total| USEFUL_TIME.min(total / 4));
         self.stop_at.is_none_or(|stop| at + enough < stop)
     }
 }
 
-/// What to look at next.
+/// The rows that a scan reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ScanScope {
-    /// All rows.
     All,
-    /// These rows.
     Rows(Vec<Arc<str>>),
 }
 
-/// What to do next.
+/// The coordinator's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Look again at this time.
+    /// Scan at this time.
     Scan(Timestamp, ScanScope),
-    /// Plan again when something under way has come back.
+    /// Plan again when an operation in progress completes.
     Wait,
-    /// There is nothing to take, nor to wait for.
+    /// Exit, because there is nothing to acquire or wait for.
     Leave,
 }
 
-/// A plan.
+/// The result of one round of planning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) take: Vec<Arc<str>>,
-    /// Shards to ask for, and who holds them.
+    /// The shards to claim, with their current owners.
     pub(crate) claim: Vec<(Arc<str>, OwnerId)>,
     pub(crate) next: Step,
-    /// The number of shards that it considered.
+    /// The number of shards considered.
     pub(crate) shards: usize,
-    /// The other owners that it counts, and how many shards each holds.
+    /// The other owners that count towards the shares, and how many shards each holds.
     pub(crate) others: Vec<(OwnerId, usize)>,
-    /// Whether one of them may take more.
+    /// Whether one of those owners can acquire more shards.
     pub(crate) is_others: bool,
-    /// Whether there is nothing to take, nor to wait for. A relay leaves all of its streams together.
+    /// Whether there is nothing to acquire or wait for. A relay run leaves all of its streams together.
     pub(crate) idle: bool,
 }
 
-/// Decides what to take, what to claim, and when to look again.
+/// Decides which shards to acquire and claim, and when to scan next.
 pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
     let tally = Tally::of(situation);
     let take = tally.choose(situation);
@@ -129,14 +129,14 @@ pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
     let idle = !busy && !tally.is_worth_waiting(situation);
     let full = situation.max_shards.is_some_and(|most| holds + take.len() >= most);
     let next = if full || take.len() > TAKES {
-        // Nothing can be taken, until a shard that it holds has ended; or not all at once.
+        // Either nothing can be acquired until a held shard ends, or there are too many to acquire at once.
         Step::Wait
-    } else if idle && !situation.goes_on() {
+    } else if idle && !situation.waits_on_another_stream() {
         Step::Leave
     } else if !claim.is_empty() {
         Step::Scan(situation.now + CLAIM_POLL, ScanScope::All)
     } else {
-        next_look(situation, &tally, &take)
+        next_scan(situation, &tally, &take)
     };
     let others = tally.others(situation.now).map(|(owner, has)| (owner.clone(), has)).collect();
     Plan {
@@ -150,8 +150,8 @@ pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
     }
 }
 
-/// How many claims an owner grants, straight from a look at all rows: not so many that they left it below the
-/// least share among the owners that it sees, those that it has heard of lately, and itself.
+/// The number of claims that an owner may grant, directly after a full scan. It keeps at least the minimum share,
+/// computed over itself, the owners in the scan, and those it has recently `heard_of`.
 pub(crate) fn grants<'a>(
     situation: &Situation<'a>,
     heard_of: impl Iterator<Item = &'a OwnerId>,
@@ -159,12 +159,12 @@ pub(crate) fn grants<'a>(
     let tally = Tally::of(situation);
     let live: BTreeSet<_> =
         tally.others(situation.now).map(|(owner, _)| owner).chain(heard_of).collect();
-    // What others have given it is as good as taken.
+    // Shards that other owners have released to this run count as acquired.
     (tally.mine + tally.promised.len()).saturating_sub(tally.n / (live.len() + 1))
 }
 
-/// When to look again, and at what (§looks-when-due).
-fn next_look(situation: &Situation<'_>, tally: &Tally<'_>, taking: &[Arc<str>]) -> Step {
+/// Decides when to scan next, and which rows (§looks-when-due).
+fn next_scan(situation: &Situation<'_>, tally: &Tally<'_>, taking: &[Arc<str>]) -> Step {
     let now = situation.now;
     let taking: BTreeSet<_> = taking.iter().collect();
     let others = situation.candidates.iter().filter(|candidate| {
@@ -177,11 +177,11 @@ fn next_look(situation: &Situation<'_>, tally: &Tally<'_>, taking: &[Arc<str>]) 
     let interval = if moving && !due.is_empty() { FAST_SCAN } else { SLOW_SCAN };
     let mut all = (situation.looked + interval).max(now);
     if situation.moved >= situation.looked && tally.has_claims_out(situation) {
-        // A claim was made since: it waits for the look behind it, whatever comes back meanwhile.
+        // A claim was made since the last scan. Schedule a scan after it, whichever operations complete meanwhile.
         all = all.min((situation.moved + CLAIM_POLL).max(now));
     }
     if tally.is_short(situation) && now > situation.looked + FAST_SCAN {
-        // Claims are made straight from a look at all rows.
+        // Claims are only made directly after a full scan.
         all = all.min(now + FREE_POLL);
     }
     match due.values().min() {
@@ -194,7 +194,7 @@ fn next_look(situation: &Situation<'_>, tally: &Tally<'_>, taking: &[Arc<str>]) 
     }
 }
 
-/// When a row that is not ours is due for a look of its own; `None`: it is left alone.
+/// When a row that this run does not hold should be reread individually, or `None` if it need not be.
 fn due(situation: &Situation<'_>, state: &ShardState) -> Option<Timestamp> {
     let now = situation.now;
     let earliest = match state.eligibility(now) {
@@ -209,7 +209,8 @@ fn due(situation: &Situation<'_>, state: &ShardState) -> Option<Timestamp> {
     let Some((seen_at, row)) = state.last_read() else { return Some(earliest) };
     let live = row.as_ref().filter(|row| row.is_live(*seen_at) && !row.is_owned_by(situation.me));
     let Some(row) = live else {
-        // Plans that are made meanwhile do not put it off: what was free is taken as left over after a while.
+        // Measured from the last read, so that replanning does not postpone it: a lease that stays free is eventually
+        // acquired as a leftover.
         return Some(earliest.max(*seen_at + FREE_POLL));
     };
     let mine = row.live_claim(now).filter(|claim| claim.by == *situation.me);

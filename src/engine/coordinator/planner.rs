@@ -123,6 +123,7 @@ impl Planner {
             stop_at: context.releases_at(),
             total: run.total,
             stays: run.is_service(),
+            recovers: run.recovers,
             relay: run.relay,
             elsewhere: membership.elsewhere(),
             max_shards: workers.limit(),
@@ -130,7 +131,9 @@ impl Planner {
             fresh: self.is_fresh,
             moved: now - claims.active_at.elapsed(),
             same_since: now - self.owners.1.elapsed(),
+            // A recovery run claims nothing from live owners.
             catches_up: run.stop_when_caught_up
+                || run.recovers
                 || (workers.outcomes.had_no_time() && !run.outlasts_others()),
             denials: &claims.denials,
             candidates,

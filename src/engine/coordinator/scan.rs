@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use crate::engine::context::Context;
-use crate::lease::{Row, StoreError, StoreErrorKind};
+use crate::lease::blocked::Blocked;
+use crate::lease::rows::row;
+use crate::lease::{Attributes, Row, StoreError, StoreErrorKind};
 use crate::time::Timestamp;
 
 /// A shard's row if it has one, or why it could not be read.
@@ -15,6 +17,8 @@ pub(super) struct Scan {
     /// When it was sent.
     pub(super) at: Timestamp,
     pub(super) rows: Vec<(Arc<str>, ScannedRow)>,
+    /// For each of those, what blocks the shard.
+    pub(super) blocked: Vec<Option<Blocked>>,
     /// Why no row at all could be read.
     pub(super) failure: Option<StoreError>,
 }
@@ -27,7 +31,7 @@ pub(super) struct Scan {
 pub(super) async fn read(context: &Context, shards: Vec<Arc<str>>) -> Result<Scan, StoreError> {
     let at = context.store.now();
     let keys: Vec<_> = shards.iter().map(|shard| context.shard_key(shard)).collect();
-    let read = if keys.is_empty() { Ok(Vec::new()) } else { context.store.rows(&keys).await };
+    let read = if keys.is_empty() { Ok(Vec::new()) } else { context.store.read(&keys).await };
     let (mut rows, failure) = match read {
         Ok(rows) => (rows, None),
         Err(error) if error.is_transient() => (Vec::new(), Some(error)),
@@ -37,5 +41,10 @@ pub(super) async fn read(context: &Context, shards: Vec<Arc<str>>) -> Result<Sca
         StoreError::new(StoreErrorKind::Unavailable, "the lease table did not answer for this row")
     };
     rows.resize_with(keys.len(), || Err(failure.clone().unwrap_or_else(omitted)));
-    Ok(Scan { at, rows: shards.into_iter().zip(rows).collect(), failure })
+    let blocked = rows.iter().map(|row| Blocked::of(row.as_ref().ok()?.as_ref()?)).collect();
+    let decode = |(key, found): (_, Result<Option<Attributes>, StoreError>)| {
+        found?.map(|found| row(&*context.store, key, &found)).transpose()
+    };
+    let rows = shards.into_iter().zip(keys.iter().zip(rows).map(decode)).collect();
+    Ok(Scan { at, rows, blocked, failure })
 }

@@ -3,6 +3,7 @@
 use crate::engine::failure::FailureTracker;
 use crate::engine::timing::{LONGEST_RUN, RELEASE_OVERDUE, ROW_READ_BACKOFF};
 use crate::error::problem::Problem;
+use crate::lease::blocked::Blocked;
 use crate::lease::{FAILED_AGAIN, OwnerId, ReleasePlan, Row, ShardFailure};
 use crate::time::Timestamp;
 
@@ -80,6 +81,10 @@ pub(crate) struct ShardState {
     /// Whether the shard has left the listing since the last scan of its row.
     pub(super) has_left_listing: bool,
     pub(super) warning: Option<LineageWarning>,
+    /// What blocks the shard, if the row as last seen came from a scan.
+    pub(super) blocked: Option<Blocked>,
+    /// The first expiry seen of a live lease. A recovery run waits until then.
+    pub(super) first_expiry: Option<Timestamp>,
 }
 
 impl ShardState {
@@ -118,11 +123,12 @@ impl ShardState {
             let is_foreign = !row.announcement().is_some_and(is_current);
             self.foreign_expiry = self.foreign_expiry.or(row.expiry).filter(|_| is_foreign);
             (self.free_since, self.held_at) = (None, Some(at));
+            self.first_expiry = self.first_expiry.or(row.expiry);
             self.acquire_failure.clear();
         } else {
             (self.free_since, self.foreign_expiry) = (self.free_since.or(Some(at)), None);
         }
-        self.seen = Some((at, row));
+        (self.seen, self.blocked) = (Some((at, row)), None);
         self.read_failure.clear();
     }
 

@@ -136,13 +136,16 @@ impl ShardTable {
         for (shard, row) in &scan.rows {
             self.notice_reset(shard, row.as_ref().ok().and_then(Option::as_ref));
         }
-        for (shard, row) in scan.rows {
+        for ((shard, row), blocked) in scan.rows.into_iter().zip(scan.blocked) {
             if !row.as_ref().is_err_and(StoreError::is_transient) {
                 self.maybe_reopened.remove(&shard);
             }
             self.state(&shard).has_left_listing = false;
             match row {
-                Ok(row) => self.apply_row(context, &shard, scan.at, row),
+                Ok(row) => {
+                    self.apply_row(context, &shard, scan.at, row);
+                    self.state(&shard).blocked = blocked;
+                }
                 // Only an operator reopens a finished shard, and a later scan will notice that.
                 Err(error) if error.is_transient() && self.is_done(&shard) => {}
                 Err(error) if error.is_transient() => {

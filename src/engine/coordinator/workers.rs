@@ -21,8 +21,9 @@ use crate::engine::open_stream::OpenStream;
 use crate::engine::reader::start::{StartTerms, begin};
 use crate::engine::renewal::ClaimSeen;
 use crate::engine::timing::{ACQUIRE_RETRY, CLAIM_BACKOFF};
-use crate::engine::worker::{Control, ShardReport, Worker};
+use crate::engine::worker::{Control, HeldShard, ShardReport, Worker};
 use crate::error::problem::{Cause, Problem};
+use crate::lease::blocked::Blocked;
 use crate::lease::{Acquire, FAILED_AGAIN, StoreErrorKind, Taken};
 use crate::panics::catch_panic;
 use crate::spans;
@@ -32,7 +33,7 @@ use crate::time::{Moment, Timestamp};
 
 pub(super) enum WorkerEvent {
     Acquired(Arc<str>, Result<Acquisition, Problem>),
-    Ended(ShardReport),
+    Ended(Box<ShardReport>),
 }
 
 /// The acquisitions and workers of one stream.
@@ -46,7 +47,7 @@ pub(super) struct Workers {
     queue: std::vec::IntoIter<Arc<str>>,
     acquiring: JoinSet<WorkerEvent>,
     running: JoinSet<WorkerEvent>,
-    controls: BTreeMap<Arc<str>, Control>,
+    controls: BTreeMap<Arc<str>, (Control, Arc<HeldShard>)>,
     leases: LeaseCount,
     pub(super) outcomes: Outcomes,
     /// An error that concerns the whole stream.
@@ -107,6 +108,13 @@ impl Workers {
         !self.is_working() && !self.is_acquiring()
     }
 
+    /// Since when no record has arrived, if this run holds shards and has nothing to do on any.
+    pub(super) fn idle_since(&self) -> Option<Timestamp> {
+        let times: Option<Vec<_>> =
+            self.controls.values().map(|(_, shard)| shard.idle_since()).collect();
+        times?.into_iter().max().filter(|_| !self.is_acquiring() && self.queue.len() == 0)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.controls.len() + self.outcomes.len()
     }
@@ -163,7 +171,7 @@ impl Workers {
         given: bool,
         shards: &mut ShardTable,
     ) -> bool {
-        let Some(control) = self.controls.get(&shard) else { return false };
+        let Some((control, _)) = self.controls.get(&shard) else { return false };
         tracing::info!(event = "shard_claimed", %shard, by = %claim.by, given, "another run has claimed the shard");
         if given {
             control.grant();
@@ -206,7 +214,7 @@ impl Workers {
             WorkerEvent::Acquired(shard, Err(problem)) => {
                 self.note_failure(&shard, problem, shards)
             }
-            WorkerEvent::Ended(report) => is_handed_over = self.note_end(report, shards),
+            WorkerEvent::Ended(report) => is_handed_over = self.note_end(*report, shards),
         }
         self.leases.set(self.running.len() + self.acquiring.len());
         is_handed_over
@@ -245,6 +253,8 @@ impl Workers {
         let context = self.context.clone();
         let state = shards.state(&id);
         taken.had_expired |= std::mem::take(&mut state.from_expired);
+        let is_unmoved = state.row().map(Blocked::position) == Some(Blocked::position(&taken.row));
+        let blocked = state.blocked.take().filter(|_| is_unmoved);
         state.end_acquisition(Ownership::Held);
         let terms = StartTerms {
             start_at: context.read.start_at,
@@ -262,7 +272,7 @@ impl Workers {
             log::acquired(&context, &id, start, &taken, shards.row(&id));
         }
         let control = Control::new(&context.phases.stop);
-        self.controls.insert(id.clone(), control.clone());
+
         let worker = Worker {
             context,
             consumer: self.consumer.clone(),
@@ -272,17 +282,24 @@ impl Workers {
             is_closed: shards.listing(&id).is_some_and(|shard| shard.closed),
             parked: shards.parked(&id, &taken.row),
             taken,
+            blocked,
             sent,
             start,
             control,
             claims,
         };
+        self.spawn(worker);
+    }
+
+    fn spawn(&mut self, worker: Worker) {
+        let (id, shard) = (worker.id.clone(), Arc::new(worker.held_shard()));
+        self.controls.insert(id.clone(), (worker.control.clone(), shard.clone()));
         let span = spans::shard(&id);
         let work = async move {
-            let report = catch_panic("the work on the shard", worker.work()).await;
-            WorkerEvent::Ended(
+            let report = catch_panic("the work on the shard", worker.work(shard)).await;
+            WorkerEvent::Ended(Box::new(
                 report.unwrap_or_else(|panicked| ShardReport::failed(id, panicked.into())),
-            )
+            ))
         };
         self.running.spawn(work.instrument(span));
     }

@@ -13,7 +13,8 @@ use super::{ProcessEnd, Processor};
 use crate::backoff::Backoff;
 use crate::destination::GivenUp;
 use crate::engine::recovery::CrashRecovery;
-use crate::engine::timing::{HANDLER_BACKOFF, LONGEST_RUN, REJECTION_BACKOFF};
+use crate::engine::target::CallTurn;
+use crate::engine::timing::{HANDLER_BACKOFF, LIMIT_LIFETIME, LONGEST_RUN, REJECTION_BACKOFF};
 use crate::engine::worker::HeldShard;
 use crate::error::problem::{Cause, Problem};
 use crate::handler::{Batch, FailureKind, HandlerError};
@@ -25,6 +26,26 @@ use crate::subscription::failure::Remedy;
 struct Backoffs {
     failed: Backoff,
     rejected: Backoff,
+    /// When the last call was throttled, if it was.
+    throttled_at: Option<Instant>,
+}
+
+impl Backoffs {
+    /// Ends a call's turn at the target. Returns whether its retry queues for another turn instead of backing off. A
+    /// batch that is throttled again although it had its turn is not competing with this process's other calls.
+    fn end_turn(&mut self, turn: Option<CallTurn>, called: &Called) -> bool {
+        let was_throttled =
+            self.throttled_at.take().is_some_and(|at| at.elapsed() < LIMIT_LIFETIME);
+        match (turn, called) {
+            (Some(turn), Called::Failed(failure)) if failure.kind == FailureKind::Throttled => {
+                self.throttled_at = Some(Instant::now());
+                return !was_throttled && turn.throttled();
+            }
+            (Some(turn), Called::Done) => turn.succeeded(),
+            _ => {}
+        }
+        false
+    }
 }
 
 impl Processor {
@@ -42,19 +63,14 @@ impl Processor {
         {
             self.set_attempts(&mut work, CrashRecovery::after_delay(attempts));
         }
-        result.map_err(|end| match (end, work.problem) {
-            // The run has ended before a retry could succeed.
-            (ProcessEnd::Stopped | ProcessEnd::CutShort(_), Some(failed)) => {
-                ProcessEnd::NoTime(failed.error)
-            }
-            (end, _) => end,
-        })
+        result.map_err(|end| self.end_with_failure(end))
     }
 
     async fn retry_until_done(&mut self, work: &mut Work) -> Result<(), ProcessEnd> {
         let (failed, rejected) =
             (Backoff::between(HANDLER_BACKOFF), Backoff::between(REJECTION_BACKOFF));
-        let (mut backoffs, mut has_begun) = (Backoffs { failed, rejected }, false);
+        let (mut backoffs, mut has_begun) =
+            (Backoffs { failed, rejected, throttled_at: None }, false);
         while work.next().is_some() {
             // Whether to continue after an interrupted wait is decided below.
             let _ = self.unless_stopped(self.shard.context.capacity.yield_to_lease_writes()).await;
@@ -66,7 +82,7 @@ impl Processor {
             let before = self.attempts(work).unwrap_or_default();
             work.cut(before.size);
             if !self.give_up_if_due(work, before).await? {
-                let call = self.prepare_call(work, before).await?;
+                let call = self.prepare_call(work, before, backoffs.throttled_at.is_some()).await?;
                 self.attempt(work, call, &mut backoffs).await?;
             }
         }
@@ -84,12 +100,21 @@ impl Processor {
         let (called, done) = match work.broken() {
             Some(reason) => {
                 let kind = FailureKind::Hopeless(GivenUp::BrokenAggregate);
-                (Called::Failed(BatchFailure::of_all(kind, HandlerError::new(reason), 1)), 0)
+                (
+                    Called::Failed(BatchFailure::of_all(
+                        kind,
+                        HandlerError::new(reason).payload_free(),
+                        1,
+                    )),
+                    0,
+                )
             }
             None => self.call_handler(&batch, self.unrecord_after_timeout(work, &call)).await,
         };
         self.complete(work, &batch[..done]);
+        let is_queued = backoffs.end_turn(call.turn.take(), &called);
         if done > 0 {
+            self.note_progress();
             backoffs.failed.reset();
             call.before = Attempts::default();
         }
@@ -97,7 +122,8 @@ impl Processor {
         match called {
             Called::Unwanted => Err(self.cut_off(work, &batch, done, call.before)),
             Called::Failed(failure) if !left.is_empty() => {
-                self.retry_or_give_up(work, (&batch, done), call, failure, backoffs).await
+                self.retry_or_give_up(work, (&batch, done), call, failure, (backoffs, is_queued))
+                    .await
             }
             Called::NotStarted if !left.is_empty() => {
                 self.set_attempts(work, call.before);
@@ -131,11 +157,12 @@ impl Processor {
         &mut self,
         work: &mut Work,
         (batch, done): (&Batch, usize),
-        PreparedCall { mut before, undo, slot }: PreparedCall,
+        PreparedCall { mut before, undo, slot, .. }: PreparedCall,
         BatchFailure { kind, error, begun, records }: BatchFailure,
-        backoffs: &mut Backoffs,
+        (backoffs, is_queued): (&mut Backoffs, bool),
     ) -> Result<(), ProcessEnd> {
-        let is_rejected = kind == FailureKind::NotTried;
+        let is_rejected = matches!(kind, FailureKind::NotTried | FailureKind::Throttled);
+        let error = if self.shard.context.read.redacts_errors { error.type_only() } else { error };
         let undo = undo.filter(|_| is_rejected);
         if let Some((attempts, end)) = undo {
             work.join(end);
@@ -163,14 +190,27 @@ impl Processor {
         match remedy {
             Remedy::GiveUp(reason) => {
                 work.cut(attempts.size);
+                backoff.reset();
                 self.give_up(work, reason, attempts, Some(failed)).await
             }
             Remedy::Again(len) => {
+                if len < begun {
+                    backoff.reset();
+                }
                 work.cut(u32::try_from(len).ok());
                 self.shard.context.counters.retries.add(1);
-                let (tries, problem) = (attempts.tries, failed.error.text());
-                tracing::warn!(event = "batch_failed", tries, problem, "a batch failed; retrying");
-                self.back_off(backoff.next(), &failed.error).await?;
+                if is_queued {
+                    self.note_failure(work, &failed.error);
+                } else {
+                    let (tries, problem) = (attempts.tries, failed.error.text());
+                    tracing::warn!(
+                        event = "batch_failed",
+                        tries,
+                        problem,
+                        "a batch failed; retrying"
+                    );
+                    self.back_off(work, backoff.next(), &failed.error).await?;
+                }
                 work.problem = Some(failed);
                 Ok(())
             }
@@ -184,6 +224,11 @@ impl Processor {
         beside: impl Future<Output = ()>,
     ) -> (Called, usize) {
         let HeldShard { context, lease, .. } = &*self.shard;
+        if self.is_remote()
+            && !self.call_time.remote_call_fits(context.target.longest_call(), batch.time_left())
+        {
+            return (Called::NotStarted, 0);
+        }
         // A batch that has waited for its window is not started only to be cut off.
         if !context.read.batching_window.is_zero() && !self.call_time.may_fit(batch.time_left()) {
             return (Called::NotStarted, 0);
@@ -202,7 +247,8 @@ impl Processor {
         if let Called::Done = called.0 {
             self.call_time.record(took);
         }
-        context.counters.handler_ms.add(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
+        context.counters.add_handler_time(took);
+        self.note_remote_call(batch, &called.0, took);
         called
     }
 }

@@ -1,16 +1,20 @@
-//! Cuts what was read into batches.
+//! Groups a lane's records into batches.
 //!
-//! A batch that is not full takes in what has been read already. Without a window it is handled then,
-//! unless the shard is behind and its next page is being fetched: it waits for that page, for a moment, and
-//! never for one that is not on its way. Where the reader pauses, backs off, or waits for memory, it says so,
-//! and the batch goes. Nor does it take in page after page for longer: there may be little in them for it.
+//! A batch is first filled with records that were already read. Without a batching window it is then dispatched, unless
+//! the shard is behind and its next page is being fetched. In that case it waits briefly for that page. It never waits
+//! for a page that is not on its way: the reader signals when it pauses, backs off or waits for memory, and the batch
+//! is dispatched. The same time limit applies across successive pages, which may each hold few records for the batch.
 //!
-//! With a window it waits until what comes first: it has all the records, or the bytes, that it may have;
-//! its oldest record has waited for so long; it takes the memory that the next page needs; or a later call
-//! might not come to its end in this run.
+//! With a batching window, a batch waits until one of these holds:
+//!
+//! - it has reached its record or byte limit;
+//! - its oldest record has waited for the whole window;
+//! - it holds memory that the next page needs;
+//! - a later handler call might not finish within this run.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,24 +30,24 @@ use crate::engine::context::Context;
 use crate::engine::renewal::watermark::Mark;
 use crate::engine::timing::BATCH_LINGER;
 use crate::esm;
-use crate::filter::Filter;
+use crate::filter::{Filter, FilterVerdict};
 use crate::handler::ErasedHandler;
 use crate::record::Record;
 use crate::time::at;
 
-/// How many records of other lanes are looked at before others may have the thread.
+/// How many records of other lanes are skipped before giving other tasks a chance to run.
 const LOOKS: usize = 1_000;
 
-/// The records of one lane that wait to be handled, in order.
+/// One lane's pending records, in order.
 pub(crate) struct Batcher {
     lane: Lane,
     waiting: VecDeque<Part>,
-    /// The batch that is being made.
+    /// The batch being built.
     batch: Items,
     payload: PayloadSize,
-    /// What the batch takes; while none is being made, what the last one did.
+    /// The memory held by the batch being built, or by the previous batch until the next one starts.
     memory: BatchMemory,
-    /// Since when it waits.
+    /// `None` while the batch is empty.
     since: Option<Since>,
     behind_ms: Option<u64>,
     size: usize,
@@ -54,12 +58,12 @@ pub(crate) struct Batcher {
     counters: Arc<Counters>,
 }
 
-/// How old the batch is that is being made.
+/// The age of the batch being built.
 #[derive(Clone, Copy, Debug)]
 struct Since {
     /// When its oldest record was read.
     read: Instant,
-    /// When that was put into it.
+    /// When that record was added to the batch.
     begun: Instant,
 }
 
@@ -69,7 +73,7 @@ impl Since {
     }
 }
 
-/// What was taken in of a page, and not looked at yet.
+/// The entries of a received page that have not been examined yet.
 #[derive(Debug)]
 struct Part {
     read_at: Instant,
@@ -77,7 +81,7 @@ struct Part {
     memory: Arc<PartMemory>,
 }
 
-/// How much a batch has, as it would be in the event of an event source mapping.
+/// A batch's size, measured as an event source mapping's payload.
 #[derive(Debug, Default)]
 struct PayloadSize {
     bytes: usize,
@@ -85,7 +89,7 @@ struct PayloadSize {
 }
 
 impl PayloadSize {
-    /// Whether the record has a place in the batch, too. The first one always has.
+    /// Counts `record` if it fits in the batch, and returns whether it does. The first record always fits.
     fn takes(&mut self, record: &Record) -> bool {
         let bytes = self.bytes + esm::size_of(record);
         self.is_full = self.bytes > 0 && bytes > esm::PAYLOAD_LIMIT;
@@ -96,27 +100,25 @@ impl PayloadSize {
     }
 }
 
-/// What comes next in a lane.
+/// A lane's next unit of work.
 #[derive(Debug)]
 pub(crate) enum Ready {
-    /// To be handled together.
     Batch(Items),
-    /// Nothing is to be done with these.
+    /// Items that skip the handler and count as done.
     Passed(Vec<Item>),
 }
 
-/// How long a batch waits for more.
+/// How long a batch waits for more records.
 #[derive(Debug)]
-enum Patience {
-    /// Not at all.
+enum BatchWait {
     None,
-    /// Until then; for ever, where there is no time.
+    /// Until this deadline, or indefinitely if there is none.
     Until(Option<Instant>),
 }
 
 impl Batcher {
-    /// Batches out of `lane`. One that is not full waits for more (`BatchSize` and
-    /// `MaximumBatchingWindowInSeconds` of the event source mapping).
+    /// Creates a batcher for `lane`. Its size and window correspond to the event source mapping's `BatchSize` and
+    /// `MaximumBatchingWindowInSeconds`.
     pub(crate) fn new(lane: Lane, context: &Context) -> Self {
         Self {
             lane,
@@ -145,7 +147,7 @@ impl Batcher {
         (self.batch.len() > 0).then(|| self.go())
     }
 
-    /// How many lanes the shard has.
+    /// The number of lanes that the last received page was divided among.
     pub(crate) fn lanes(&self) -> usize {
         self.lane.lanes()
     }
@@ -155,14 +157,13 @@ impl Batcher {
         self.behind_ms
     }
 
-    /// What comes next; `None` once the reader has ended and nothing is left. May be dropped at any
-    /// await.
+    /// Returns the next unit of work, or `None` once the reader has ended and nothing is left. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<Ready> {
         if self.batch.len() == 0 {
             self.memory.give_back();
         }
         loop {
-            // Nothing else here waits, where a page is always there.
+            // If a page is always ready, nothing else in this loop yields.
             consume_budget().await;
             let passed = self.fill();
             if !passed.is_empty() {
@@ -174,15 +175,15 @@ impl Batcher {
             if !self.waiting.is_empty() {
                 continue;
             }
-            // Looked at first: what was read before that was said is there.
+            // Read the status first, so that every page sent before it is already in the channel.
             let ahead = *self.lane.ahead.borrow_and_update();
             let page = match self.lane.pages.try_recv() {
                 Ok(page) => Some(page),
                 Err(TryRecvError::Disconnected) => None,
                 Err(TryRecvError::Empty) => match self.patience(ahead) {
-                    Patience::None => break,
-                    Patience::Until(until) => {
-                        // A batch that is being made would go.
+                    BatchWait::None => break,
+                    BatchWait::Until(until) => {
+                        // The lane is empty: with `waits` set, a pending batch would have been dispatched.
                         if ahead.waits {
                             self.lane.emptied.notify_one();
                         }
@@ -205,27 +206,26 @@ impl Batcher {
         (batch.len() > 0).then_some(Ready::Batch(batch))
     }
 
-    /// The batch goes as it is.
+    /// Takes the current batch, full or not.
     fn go(&mut self) -> Items {
         (self.since, self.payload) = (None, PayloadSize::default());
         std::mem::take(&mut self.batch)
     }
 
-    /// How long the batch waits for more.
-    fn patience(&self, ahead: Ahead) -> Patience {
+    fn patience(&self, ahead: Ahead) -> BatchWait {
         let waits = match self.window.is_zero() {
             true => ahead.coming,
-            // What it takes is less than there is room for: the next page is not small for its sake.
+            // Wait only while the batch holds less than the available room, so that it does not shrink the next page.
             false => self.memory.bytes() < ahead.room,
         };
         match self.since {
-            None => Patience::Until(None),
-            Some(since) if waits => Patience::Until(self.due(since)),
-            Some(_) => Patience::None,
+            None => BatchWait::Until(None),
+            Some(since) if waits => BatchWait::Until(self.due(since)),
+            Some(_) => BatchWait::None,
         }
     }
 
-    /// When a batch goes that waits, full or not.
+    /// The deadline for dispatching a waiting batch, full or not.
     fn due(&self, Since { read, begun }: Since) -> Option<Instant> {
         let window = match self.window.is_zero() {
             true => begun.checked_add(BATCH_LINGER),
@@ -234,14 +234,13 @@ impl Batcher {
         window.into_iter().chain(self.flush_at).min()
     }
 
-    /// Whether the batch is due, and had its time to take in what was there already.
+    /// Whether the batch is due, and has had time to collect the records that were already read.
     fn is_overdue(&self) -> bool {
         let is_due = |since| self.due(since).is_some_and(|due| due <= Instant::now());
         self.since.is_some_and(|since| since.begun.elapsed() >= BATCH_LINGER && is_due(since))
     }
 
-    /// Moves what waits into the batch, as much as it takes; what nothing is to be done with is given
-    /// out.
+    /// Moves pending items into the batch until it is complete. Returns the items that skip the handler.
     fn fill(&mut self) -> Vec<Item> {
         let (mut passed, mut looks) = (Vec::new(), LOOKS);
         while !self.is_complete() && passed.len() < self.size {
@@ -253,7 +252,7 @@ impl Batcher {
                 Disposition::Pass => passed.push(item),
                 Disposition::Handle if self.filter_out(&item.record) => passed.push(item),
                 Disposition::Handle | Disposition::Broken(_) => {
-                    // What has no place in this batch is the next one.
+                    // An item that does not fit starts the next batch.
                     if let Some(item) = self.put(item) {
                         self.put_back(item);
                         break;
@@ -266,16 +265,25 @@ impl Batcher {
         passed
     }
 
-    /// What the filter leaves out counts as done (§filtered-is-done).
+    /// Returns whether the filter drops `record`. Dropped records count as done (§filtered-is-done).
     fn filter_out(&self, record: &Record) -> bool {
-        let left_out = self.filter.as_ref().is_some_and(|filter| !filter.keeps(record));
-        if left_out {
-            self.counters.filtered.add(1);
+        let Some(filter) = &self.filter else { return false };
+        let verdict = filter.verdict(record);
+        if verdict == FilterVerdict::Unreadable {
+            self.counters.filter_unreadable.add(1);
+            if !self.counters.warned_of_payload.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    event = "filter_unreadable_payload", sequence = %record.sequence,
+                    "dropping records whose payload is not one JSON value, which a `data` filter cannot read; \
+                     if they are wanted, remove LEASEHOLD_FILTER and filter in the handler"
+                );
+            }
         }
-        left_out
+        self.counters.filtered.add((verdict != FilterVerdict::Matched).into());
+        verdict != FilterVerdict::Matched
     }
 
-    /// Takes as many records as there is room for, where they need no second look: nearly always.
+    /// The common fast path: moves as many records as fit, when none needs a filter or lane check.
     fn take_plain(&mut self) -> bool {
         let (None, 1) = (&self.filter, self.lane.lanes()) else { return false };
         let Some(part) = self.waiting.front_mut() else { return false };
@@ -303,8 +311,8 @@ impl Batcher {
         true
     }
 
-    /// Takes the next item of this lane, if there is one among the next so many. What is emptied stays in front
-    /// until the item has its place.
+    /// Takes this lane's next item, skipping at most `looks` items of other lanes. An emptied part stays at the front
+    /// until the item has been placed.
     fn take_one(&mut self, looks: &mut usize) -> Option<Item> {
         loop {
             self.drop_emptied();
@@ -323,7 +331,7 @@ impl Batcher {
         }
     }
 
-    /// Puts an item that was taken into the batch, or gives it back if it has no place there.
+    /// Adds `item` to the batch, or returns it if it does not fit.
     fn put(&mut self, mut item: Item) -> Option<Item> {
         if !self.window.is_zero() && !self.payload.takes(&item.record) {
             return Some(item);
@@ -332,7 +340,7 @@ impl Batcher {
             self.since.get_or_insert_with(|| Since::read(part.read_at));
             match self.filter {
                 None => self.memory.hold(&part.memory),
-                // Nearly all of the part may be left out.
+                // The filter may drop nearly all of the part, so hold memory only for this record.
                 Some(_) => {
                     let bytes = part.detach(&mut item.record);
                     self.memory.choose(&part.memory, bytes);
@@ -348,15 +356,15 @@ impl Batcher {
         }
     }
 
-    /// Drops parts of which nothing is left, and gives their memory back.
+    /// Drops empty parts, which releases their memory.
     fn drop_emptied(&mut self) {
         while self.waiting.front().is_some_and(|part| part.entries.is_empty()) {
             self.waiting.pop_front();
         }
     }
 
-    /// Whether the batch takes no more, as far as can be seen: behind what is left of an aggregate, which
-    /// may be nothing for this lane, there may be another end.
+    /// Whether the batch is known to be complete. It does not look past the rest of an aggregate, which may hold
+    /// nothing for this lane and be followed by an item that ends the batch.
     fn is_complete(&self) -> bool {
         let ends_there = || match self.waiting.front().and_then(|part| part.entries.front()) {
             Some(Entry::Item(item)) => matches!(item.what, Disposition::Broken(_)),
@@ -370,8 +378,8 @@ impl Batcher {
 }
 
 impl Part {
-    /// Frees a record, the last that was taken, from the aggregate that it is a slice of, unless it is most
-    /// of that. How many bytes it holds then.
+    /// Copies the record just taken out of its aggregate's buffer, unless it makes up most of that buffer. Returns the
+    /// number of bytes that the record then keeps alive.
     fn detach(&self, record: &mut Record) -> usize {
         match self.entries.front() {
             Some(Entry::Aggregate { users, .. }) if record.sub_sequence.is_some() => {

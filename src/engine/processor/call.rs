@@ -1,4 +1,4 @@
-//! One call of the handler, and what it came to.
+//! Calls the handler once and classifies the result.
 
 use std::collections::HashSet;
 use std::iter::repeat;
@@ -14,55 +14,55 @@ use crate::panics::text;
 use crate::record::{Record, SequenceNumber};
 use crate::time::with_reminders;
 
-/// What one call of the handler came to.
+/// The outcome of one handler call.
 #[derive(Debug)]
 pub(crate) enum Called {
     Done,
     Failed(BatchFailure),
     NotStarted,
-    /// The work on the shard is no longer wanted: the call was dropped.
+    /// Work on the shard was cancelled, and the call was dropped.
     Unwanted,
 }
 
-/// What a call has failed with.
+/// The failure of a handler call.
 #[derive(Debug)]
 pub(crate) struct BatchFailure {
     pub(crate) kind: FailureKind,
     pub(crate) error: HandlerError,
-    /// How many of the records that are not done were handled together.
+    /// How many of the unfinished records were handled together.
     pub(crate) begun: usize,
-    /// How many of them it has failed on.
+    /// How many of those failed.
     pub(crate) records: usize,
 }
 
 impl BatchFailure {
-    /// A failure that says nothing of single records, so many of which were handled together.
+    /// A failure that names no individual records. `begun` is the number that were handled together.
     pub(crate) fn of_all(kind: FailureKind, error: HandlerError, begun: usize) -> Self {
         let records = match kind {
             FailureKind::Failed | FailureKind::Partly => begun,
             FailureKind::Hopeless(_) => begun.min(1),
-            // There was nothing wrong with any, unless one alone is too much.
+            // No record is at fault, unless a single one is already too much.
             FailureKind::TooMany => usize::from(begun == 1),
-            FailureKind::NotTried => 0,
+            FailureKind::NotTried | FailureKind::Throttled => 0,
         };
         Self { kind, error, begun, records }
     }
 }
 
-/// How many records behind the first `done` the handler handles together: one at least, if any is left.
+/// How many records after the first `done` the handler processes together: at least one, if any remain.
 pub(crate) fn begun(handler: &dyn ErasedHandler, batch: &Batch, done: usize) -> usize {
     handler.together(batch, done).max(1).min(batch.len() - done)
 }
 
-/// Calls the handler once, and says how many of the first records are done: all that the handler has
-/// called done, whatever it says in the end.
+/// Calls the handler once. Returns the outcome and the number of leading records that are done. Records that the
+/// handler marked as done stay done, whatever it returns.
 pub(crate) async fn call(
     handler: &dyn ErasedHandler,
     batch: &Batch,
     wanted: &CancellationToken,
 ) -> (Called, usize) {
     batch.begins();
-    // In a future of its own: a handler may panic before it has one.
+    // The async block also catches a panic that occurs before the handler returns its future.
     let call = AssertUnwindSafe(async { handler.handle(batch.clone()).await }).catch_unwind();
     let result = tokio::select! {
         biased;
@@ -72,7 +72,7 @@ pub(crate) async fn call(
     if let Ok(Ok(Handled::Failed(_))) = &result
         && batch.reply().is_none()
     {
-        // Whoever names what failed has answered.
+        // A handler that lists failed records has replied.
         batch.replied(Some(FunctionReply::default()));
     }
     let done = batch.done();
@@ -91,32 +91,47 @@ pub(crate) async fn call(
         Ok(Err(error)) => failed(error.kind(), error),
         Err(panic) => {
             let error = format!("it panicked: {}", text(&*panic));
-            failed(FailureKind::Failed, HandlerError::new(error))
+            failed(
+                FailureKind::Failed,
+                HandlerError::new(error).with_summary("the handler panicked"),
+            )
         }
     }
 }
 
-/// What it comes to that the handler names these records among what it had begun and not called done, and
-/// how many of that are done too. Records of one aggregate share their sequence number: what is done of them
-/// stays done.
+/// Interprets a partial batch failure. `left` holds the records that the handler began but did not mark as done.
+/// Returns the failure, and how many more records are done. An aggregate's user records share a sequence number; those
+/// already done stay done.
 fn partial_failure(left: &[Record], named: &[SequenceNumber]) -> (BatchFailure, usize) {
     let named: HashSet<_> = named.iter().collect();
     let Some(first) = left.iter().position(|record| named.contains(&record.sequence)) else {
         // As the event source mapping does: unknown identifiers fail the whole batch.
         let text = "it reported records that were not in the batch, or that it had called done";
-        return (BatchFailure::of_all(FailureKind::Failed, HandlerError::new(text), left.len()), 0);
+        return (
+            BatchFailure::of_all(
+                FailureKind::Failed,
+                HandlerError::new(text).payload_free(),
+                left.len(),
+            ),
+            0,
+        );
     };
     let left = &left[first..];
     let records = left.iter().filter(|record| named.contains(&record.sequence)).count();
-    // The records from there on were handed over with others that are done: as a batch of their own they
-    // have had no try (AWS's own documents count so).
-    let kind = if first > 0 { FailureKind::Partly } else { FailureKind::Failed };
-    let error = HandlerError::new("it reported a failure");
+    // The remaining records were delivered with others that succeeded, so they have had no attempt as a batch of their
+    // own. AWS's documentation counts attempts the same way.
+    let kind = match left {
+        _ if first > 0 => FailureKind::Partly,
+        // The number does not say which user record of the aggregate failed. Smaller batches will.
+        [one, next, ..] if one.sequence == next.sequence => FailureKind::TooMany,
+        _ => FailureKind::Failed,
+    };
+    let error = HandlerError::new("it reported a failure").payload_free();
     (BatchFailure { kind, error, begun: left.len(), records }, first)
 }
 
-/// What comes of `work` on these records. It is told of each time that it has lasted for so long once more: in a
-/// service no deadline ends it (§told-as-it-happens).
+/// Awaits `work` on `records`, and logs a warning after every `long`, because in a service no deadline ends it
+/// (§told-as-it-happens).
 pub(crate) async fn warn_while_pending<T>(
     whose: &str,
     records: &[Record],
@@ -135,7 +150,7 @@ pub(crate) async fn warn_while_pending<T>(
     with_reminders(work, repeat(long), remind).await
 }
 
-/// Names records by their sequence numbers, never by their content.
+/// Describes records by their sequence numbers, never by their content.
 pub(crate) fn place(records: &[Record]) -> String {
     match records {
         [] => "no record".to_owned(),
@@ -156,7 +171,7 @@ mod tests {
         SequenceNumber::parse(&n.to_string()).unwrap()
     }
 
-    /// What calling a handler with five records comes to, of which it says that these failed.
+    /// Calls a handler with five records, of which it reports `failed` as failures.
     async fn reporting(failed: &[u64]) -> (Called, usize) {
         let failed: Vec<_> = failed.iter().map(number).collect();
         let handler = move |_: Batch| std::future::ready(Handled::Failed(failed.clone()));
@@ -164,7 +179,7 @@ mod tests {
         call(&handler, &batch(records), &CancellationToken::new()).await
     }
 
-    /// §done-stays-done, as the event source mapping: the first in the order of the shard, not of the reply.
+    /// §done-stays-done. As in the event source mapping, "first" means in shard order, not in reply order.
     #[tokio::test]
     async fn all_is_done_before_the_first_record_that_failed() {
         for (failed, done, kind) in [
@@ -203,8 +218,8 @@ mod tests {
         }
     }
 
-    /// What it comes to that a handler of user records 0 to 9 of two aggregates has done so many, and
-    /// names these.
+    /// Calls a handler with ten user records from two aggregates. It marks `done` of them as done, and reports `failed`
+    /// as failures.
     async fn reporting_of_aggregates(done: usize, failed: &[u64]) -> (Called, usize) {
         let failed: Vec<_> = failed.iter().map(number).collect();
         let handler = move |batch: Batch| {
@@ -218,15 +233,17 @@ mod tests {
 
     #[tokio::test]
     async fn what_was_done_stays_done_where_records_share_a_sequence_number() {
-        let (tried, untried) = (FailureKind::Failed, FailureKind::Partly);
+        let (tried, untried, split) =
+            (FailureKind::Failed, FailureKind::Partly, FailureKind::TooMany);
         for (done, failed, first, kind, records) in [
-            (0, &[10][..], 0, tried, 5),
-            (3, &[10], 3, tried, 2),
+            (0, &[10][..], 0, split, 5),
+            (3, &[10], 3, split, 2),
+            (4, &[10], 4, tried, 1),
             (3, &[11], 5, untried, 5),
-            (3, &[10, 11], 3, tried, 7),
-            (5, &[10, 11], 5, tried, 5),
-            (7, &[11], 7, tried, 3),
-            // It contradicts itself: what is not done has failed.
+            (3, &[10, 11], 3, split, 7),
+            (5, &[10, 11], 5, split, 5),
+            (7, &[11], 7, split, 3),
+            // A contradictory reply fails every record that is not done.
             (5, &[10], 5, tried, 5),
         ] {
             let (called, count) = reporting_of_aggregates(done, failed).await;

@@ -1,10 +1,12 @@
 //! Decides whether running out of time counts as an attempt, or fails the run (§only-work-is-a-try).
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::call::{begun, place};
+use super::call::{Called, begun, place};
 use super::work::Work;
 use super::{ProcessEnd, Processor};
+use crate::engine::timing::CLOCK_RESOLUTION;
 use crate::error::problem::{Cause, Problem};
 use crate::handler::{Batch, HandlerError};
 use crate::lease::Attempts;
@@ -12,8 +14,42 @@ use crate::record::Record;
 use crate::time::Timestamp;
 
 impl Processor {
+    /// Whether calls run in another function, where they cannot be cancelled.
+    pub(super) fn is_remote(&self) -> bool {
+        self.shard.context.handler.function_arn(&self.shard.stream.arn).is_some()
+    }
+
+    /// Learns how long remote calls take, and warns if one may overlap its own repetition.
+    pub(super) fn note_remote_call(&self, batch: &Batch, called: &Called, took: Duration) {
+        let context = &self.shard.context;
+        if !self.is_remote() {
+            return;
+        }
+        context.target.record_call(took);
+        let outlasts = |timeout| {
+            took > timeout + CLOCK_RESOLUTION && begun(&*context.handler, batch, 0) == batch.len()
+        };
+        let what = match called {
+            Called::Unwanted if self.cancelled() == ProcessEnd::Stopped => {
+                "was cut off by the end of the run"
+            }
+            _ if context.declared_call_time.is_some_and(outlasts) => {
+                "outlasted its configured timeout"
+            }
+            _ => return,
+        };
+        if !context.counters.warned_of_timeout.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                event = "target_timeout_exceeded",
+                took_ms = took.as_millis() as u64,
+                "a call of the target function {what}, so records may be in two calls at once; set \
+                 LEASEHOLD_TARGET_TIMEOUT_MS (TargetTimeoutMs) to the function's timeout, in milliseconds"
+            );
+        }
+    }
+
     /// Judges a cancelled call. One that had half of a usual run will not finish in the next run either, so it counts
-    /// as an attempt. In a shorter run it counts only if an earlier run has cut it off too.
+    /// as an attempt. In a shorter run it never does, but it fails the run if an earlier run has cut it off too.
     pub(super) fn cut_off(
         &self,
         work: &mut Work,
@@ -36,11 +72,12 @@ impl Processor {
         ));
         let had_half = |run: Option<Duration>| run.is_some_and(|run| lasted >= run / 2);
         // A run without a deadline was stopped from outside, which says nothing about the call.
+        if had_half(context.run.usual) {
+            self.set_attempts(work, self.policy().tried(before, begun).0);
+            return ProcessEnd::Failed(problem);
+        }
         if had_half(context.run.total) {
-            if had_half(context.run.usual)
-                || (self.note_no_time().is_some() && before.size.is_some())
-            {
-                self.set_attempts(work, self.policy().tried(before, begun).0);
+            if self.note_no_time().is_some() && before.size.is_some() {
                 return ProcessEnd::Failed(problem);
             }
             // The size distinguishes this from records that were never started.

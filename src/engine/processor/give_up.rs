@@ -69,7 +69,9 @@ impl Processor {
         self.yield_priority();
         let mut failed = self.failed_batch(work, reason, attempts, last_call);
         let Some(destination) = self.policy().destination.clone() else {
-            return self.retry_blocked(|| Err(self.no_destination(&failed.records))).await;
+            return self
+                .retry_blocked(work, |this| Err(this.no_destination(&failed.records)))
+                .await;
         };
         let parks = self.policy().parks
             && !matches!(reason, GivenUp::KeyParked | GivenUp::RecordAgeExceeded);
@@ -80,7 +82,8 @@ impl Processor {
                 .filter_map(|record| record.partition_key.clone())
                 .collect()
         };
-        self.retry_blocked(|| self.check_room(&failed.records, &keys(&failed.records))).await?;
+        self.retry_blocked(work, |this| this.check_room(&failed.records, &keys(&failed.records)))
+            .await?;
         let mut backoff = Backoff::between(REJECTION_BACKOFF);
         loop {
             let put = self.put(&*destination, &failed).await?;
@@ -89,9 +92,10 @@ impl Processor {
                 [..put.as_ref().map_or_else(|error| error.done().min(all), |()| all)];
             if !written.is_empty() {
                 // Keys are parked only now. Otherwise a successor would take these records for later ones of their keys.
-                self.retry_blocked(|| self.pass(work, written, keys(written))).await?;
+                self.retry_blocked(work, |this| this.pass(work, written, keys(written))).await?;
                 self.report_given_up(&failed, written);
                 work.done(written.len());
+                self.note_progress();
                 backoff.reset();
             }
             let (done, Some(error)) = (written.len(), put.err().filter(|_| written.len() < all))
@@ -104,7 +108,7 @@ impl Processor {
                 self.set_attempts(work, attempts);
             }
             failed.records = failed.records[done..].into();
-            self.report_blocked(&unwritten(&failed, error), &mut backoff).await?;
+            self.report_blocked(work, &unwritten(&failed, error), &mut backoff).await?;
         }
     }
 
@@ -178,18 +182,20 @@ impl Processor {
 
     /// Repeats a step that fails until an operator acts.
     async fn retry_blocked(
-        &self,
-        step: impl Fn() -> Result<(), Problem>,
+        &mut self,
+        work: &Work,
+        step: impl Fn(&Self) -> Result<(), Problem>,
     ) -> Result<(), ProcessEnd> {
         let mut backoff = Backoff::between(REJECTION_BACKOFF);
-        while let Err(problem) = step() {
-            self.report_blocked(&problem, &mut backoff).await?;
+        while let Err(problem) = step(self) {
+            self.report_blocked(work, &problem, &mut backoff).await?;
         }
         Ok(())
     }
 
     async fn report_blocked(
-        &self,
+        &mut self,
+        work: &Work,
         problem: &Problem,
         backoff: &mut Backoff,
     ) -> Result<(), ProcessEnd> {
@@ -198,7 +204,7 @@ impl Processor {
             problem = problem.text(),
             "failed to give records up; retrying"
         );
-        self.back_off(backoff.next(), problem).await
+        self.back_off(work, backoff.next(), problem).await
     }
 
     fn report_given_up(&self, failed: &FailedBatch, records: &[Record]) {

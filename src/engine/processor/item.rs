@@ -1,4 +1,4 @@
-//! What is handed on to be handled, and where it stands.
+//! Records queued for the handler, with their positions in the shard.
 
 use crate::engine::renewal::watermark::Mark;
 use crate::record::Record;
@@ -11,13 +11,12 @@ pub(crate) struct Item {
     pub(crate) what: Disposition,
 }
 
-/// What is to be worked off together. A record that cannot be handed on is never among others: whatever
-/// becomes of it, becomes of all that it is together with.
+/// The items of one batch. An undeliverable record is always alone, because its outcome would apply to the whole batch.
 #[derive(Debug)]
 pub(crate) enum Items {
-    /// These are for the handler.
+    /// Records for the handler.
     Good { marks: Vec<Mark>, records: Vec<Record> },
-    /// This one cannot be handed on, for this reason.
+    /// An undeliverable record.
     Broken { mark: Mark, record: Record, reason: Box<str> },
 }
 
@@ -35,7 +34,7 @@ impl Items {
         }
     }
 
-    /// Those that are like the first of them, and the others; each in order.
+    /// Partitions the items by `of`, preserving order. The group with the first item comes first.
     pub(crate) fn apart(self, of: impl Fn(&Record) -> bool) -> [Self; 2] {
         let Self::Good { marks, records } = self else { return [self, Self::default()] };
         let Some(first) = records.first().map(&of) else { return Default::default() };
@@ -47,7 +46,7 @@ impl Items {
         })
     }
 
-    /// Those that come before the item of this number.
+    /// Keeps only the items before `index`.
     pub(crate) fn before(self, index: u64) -> Self {
         match self {
             Self::Good { mut marks, mut records } => {
@@ -60,7 +59,7 @@ impl Items {
         }
     }
 
-    /// The number behind the last.
+    /// The index after the last item.
     pub(crate) fn end(&self) -> u64 {
         match self {
             Self::Good { marks, .. } => marks.last().map_or(0, |mark| mark.index + 1),
@@ -68,7 +67,7 @@ impl Items {
         }
     }
 
-    /// The number of the first.
+    /// The index of the first item.
     pub(crate) fn first(&self) -> Option<u64> {
         match self {
             Self::Good { marks, .. } => marks.first().map(|mark| mark.index),
@@ -76,7 +75,7 @@ impl Items {
         }
     }
 
-    /// Adds an item, or gives back one that has no place among these.
+    /// Adds an item, or returns it if it cannot share a batch with these.
     #[must_use]
     pub(crate) fn push(&mut self, item: Item) -> Option<Item> {
         let Self::Good { marks, records } = self else { return Some(item) };
@@ -95,13 +94,13 @@ impl Items {
     }
 }
 
-/// What is to be done with a record.
+/// How a record is to be processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Disposition {
-    /// It is for the handler.
+    /// Pass it to the handler.
     Handle,
-    /// Nothing: it counts as done.
+    /// Skip it, and count it as done.
     Pass,
-    /// It cannot be handed on, for this reason.
+    /// It is undeliverable, for this reason.
     Broken(Box<str>),
 }

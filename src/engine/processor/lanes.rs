@@ -1,6 +1,6 @@
-//! The lanes of a shard: as many batches are handled at once, each in its own (§in-order).
+//! Splits a shard into lanes that run concurrently, each handling one batch at a time (§in-order).
 //!
-//! Records of one partition key go through one lane, and so stay in order.
+//! All records of a partition key use the same lane, so they stay in order.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroUsize;
@@ -18,38 +18,37 @@ use crate::engine::renewal::watermark::Mark;
 use crate::record::Record;
 use crate::record::kpl::Users;
 
-/// What a lane may wait for. Only the newest word counts: one that is stuck is told for days, and takes in
-/// nothing.
+/// The reader's status, which tells a lane whether to wait for more records. Only the latest value is kept, because a
+/// stuck lane may go for days without consuming updates.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ahead {
-    /// Whether a page is being fetched, or will be as soon as it is asked for, that has more of what the shard
-    /// is behind with.
+    /// Whether another page of the shard's backlog is being fetched, or will be as soon as it is requested.
     pub(crate) coming: bool,
-    /// How many bytes there is room for of that.
+    /// The bytes available for that page.
     pub(crate) room: usize,
-    /// Whether nothing more is read before the lane says that it has nothing left.
+    /// Whether reading is paused until the lane reports that it is empty.
     pub(crate) waits: bool,
 }
 
-/// Nothing was read yet.
+/// The initial status, before any read.
 const NOTHING: Ahead = Ahead { coming: false, room: usize::MAX, waits: false };
 
-/// What was read and is to be handled, in order.
+/// One lane's part of a page, in shard order.
 #[derive(Debug)]
 pub(crate) struct Records {
     pub(crate) entries: Vec<Entry>,
     pub(crate) read_at: Instant,
     pub(crate) behind_ms: Option<u64>,
-    /// What these take.
+    /// The memory reserved for these entries.
     pub(crate) memory: Arc<PartMemory>,
-    /// Whether no other lane has any.
+    /// Whether the whole page went to this lane.
     pub(crate) alone: bool,
-    /// Until the lane takes them in.
-    _untaken: Option<Untaken>,
+    /// Counts this part in the backlog until the lane receives it.
+    _untaken: Option<BacklogGuard>,
 }
 
 impl Records {
-    /// Records that nobody waits for.
+    /// Creates a part that is not counted in any backlog.
     #[cfg(test)]
     pub(crate) fn new(entries: Vec<Entry>, behind_ms: Option<u64>) -> Self {
         let memory = PartMemory::new(Reservation::nothing(), None).into();
@@ -57,57 +56,55 @@ impl Records {
     }
 }
 
-/// How many parts of pages each lane has still to take in.
+/// The number of page parts that each lane has yet to receive.
 #[derive(Debug)]
 struct Backlog {
     lanes: Vec<AtomicUsize>,
-    /// Told when one is taken in.
+    /// Notified when a lane receives a part.
     taken: Notify,
 }
 
-/// A part of a page that a lane has still to take in.
+/// A guard that counts one page part in a lane's backlog until dropped.
 #[derive(Debug)]
-struct Untaken {
+struct BacklogGuard {
     backlog: Arc<Backlog>,
     lane: usize,
 }
 
-impl Untaken {
+impl BacklogGuard {
     fn new(backlog: &Arc<Backlog>, lane: usize) -> Self {
         backlog.lanes[lane].fetch_add(1, Ordering::SeqCst);
         Self { backlog: backlog.clone(), lane }
     }
 }
 
-impl Drop for Untaken {
+impl Drop for BacklogGuard {
     fn drop(&mut self) {
         self.backlog.lanes[self.lane].fetch_sub(1, Ordering::SeqCst);
         self.backlog.taken.notify_one();
     }
 }
 
-/// A part of what was read.
+/// One or more consecutive items of a page.
 #[derive(Clone, Debug)]
 pub(crate) enum Entry {
-    /// Plain records, which are nearly always all of a page: not one of them is moved before it is
-    /// handled.
+    /// Non-aggregated records, usually a whole page. They are not moved until they are handled.
     Plain {
-        /// The number of the next one.
+        /// The index of the next record.
         index: u64,
         records: std::vec::IntoIter<Record>,
     },
-    /// One record.
     Item(Item),
-    /// An aggregate, which is taken apart as it is handled: how much it holds is its producer's choice.
+    /// An aggregate. It is unpacked lazily, because its producer decides how many user records it holds.
     Aggregate {
-        /// The number of its next user record.
+        /// The index of the next user record.
         index: u64,
         users: Users,
     },
 }
 
 impl Entry {
-    /// How many items it is.
+    /// The number of items.
     pub(crate) fn len(&self) -> u64 {
         match self {
             Self::Plain { records, .. } => records.len() as u64,
@@ -116,7 +113,7 @@ impl Entry {
         }
     }
 
-    /// Roughly what it costs in memory.
+    /// The approximate size in memory.
     pub(crate) fn size(&self) -> usize {
         match self {
             Self::Plain { records, .. } => records.as_slice().iter().map(Record::size).sum(),
@@ -125,7 +122,7 @@ impl Entry {
         }
     }
 
-    /// The next item of several, if there is one.
+    /// Takes the next item of a multi-item entry. Returns `None` for [`Entry::Item`].
     pub(crate) fn next(&mut self) -> Option<Item> {
         match self {
             Self::Plain { index, records } => {
@@ -145,45 +142,45 @@ impl Entry {
     }
 }
 
-/// Where a reader puts what it has read.
+/// The sending side of a shard's lanes, used by its reader.
 #[derive(Debug)]
 pub(crate) struct Lanes {
     lanes: Vec<Inlet>,
     backlog: Arc<Backlog>,
-    /// Whether the lanes were told last that a page is coming.
+    /// Whether the lanes were last told that a page is coming.
     coming: AtomicBool,
-    /// How many of them are in use: all, or the first alone.
+    /// The number of lanes in use: all, or only the first.
     used: AtomicUsize,
-    /// The most records of a page as long as that is the first alone.
+    /// The record limit of a page while only the first lane is in use.
     most: AtomicU32,
-    /// Cancelled when the others may begin.
+    /// Cancelled when the other lanes may start.
     alone: CancellationToken,
 }
 
-/// One of the lanes of a shard, as its reader sees it.
+/// The sending end of a lane.
 #[derive(Debug)]
 pub(crate) struct Inlet {
     pub(crate) pages: mpsc::UnboundedSender<Records>,
     pub(crate) ahead: watch::Sender<Ahead>,
-    /// Told when the lane has nothing left, if that is waited for.
+    /// Notified when the lane is empty, if [`Ahead::waits`] is set.
     emptied: Arc<Notify>,
 }
 
-/// One of the lanes of a shard, as seen from its end.
+/// The receiving end of a lane.
 #[derive(Debug)]
 pub(crate) struct Lane {
-    /// The lane's parts of the pages.
+    /// This lane's part of each page.
     pub(crate) pages: mpsc::UnboundedReceiver<Records>,
     pub(crate) ahead: watch::Receiver<Ahead>,
     pub(crate) number: usize,
     pub(crate) of: usize,
-    /// Whether no other lane has any of what it took in last.
+    /// Whether the last page it received went to this lane only.
     pub(crate) alone: bool,
     pub(crate) emptied: Arc<Notify>,
 }
 
 impl Lanes {
-    /// So many lanes, and their ends.
+    /// Creates `count` lanes, and returns their sending side and receiving ends.
     pub(crate) fn new(count: NonZeroUsize) -> (Self, Vec<Lane>) {
         let of = count.get();
         let (lanes, ends) = (0..of).map(|number| lane(number, of)).unzip();
@@ -194,26 +191,26 @@ impl Lanes {
         (Self { lanes, backlog, coming, used, most, alone }, ends)
     }
 
-    /// All goes through the first lane until what is returned is dropped. What that has been sent by then it does
-    /// alone too, which is two pages of at most so many records.
+    /// Routes everything through the first lane until the guard is dropped. That lane then finishes what it was already
+    /// sent before the others start: up to two pages of at most `most` records.
     pub(crate) fn one_by_one(&self, most: u32) -> DropGuard {
         self.most.store(most, Ordering::Relaxed);
         self.used.store(1, Ordering::Relaxed);
         self.alone.clone().drop_guard()
     }
 
-    /// The most records that the next page is to have.
+    /// The record limit for the next page.
     pub(crate) fn most(&self) -> u32 {
         let all_are_used = self.used() == self.lanes.len();
         if all_are_used { u32::MAX } else { self.most.load(Ordering::Relaxed) }
     }
 
-    /// How many lanes the next page is divided among.
+    /// The number of lanes that the next page is divided among.
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// The other lanes begin when the first has nothing left: so each key stays in order.
+    /// Starts the other lanes once the first is empty, which keeps each key in order.
     async fn spread(&self) {
         self.coming.store(false, Ordering::Relaxed);
         self.lanes[0].ahead.send_replace(Ahead { coming: false, room: 0, waits: true });
@@ -222,9 +219,8 @@ impl Lanes {
         self.used.store(self.lanes.len(), Ordering::Relaxed);
     }
 
-    /// Waits until some lane has taken in all that it was sent. So one page is read ahead, and a lane that
-    /// is slow keeps nothing from the others: what waits for it is bounded by its memory alone. May be
-    /// dropped.
+    /// Waits until some lane has received everything sent to it. This reads one page ahead, and keeps a slow lane from
+    /// starving the others: its queue is bounded only by memory. Cancel-safe.
     pub(crate) async fn wanted(&self) {
         let is_behind = |untaken: &AtomicUsize| untaken.load(Ordering::SeqCst) > 0;
         while self.backlog.lanes[..self.used()].iter().all(is_behind) {
@@ -235,7 +231,7 @@ impl Lanes {
         }
     }
 
-    /// Tells whether a page is being fetched now that has more of what the shard is behind with.
+    /// Tells the lanes whether another page of the shard's backlog is being fetched.
     pub(crate) fn coming(&self, coming: bool) {
         if self.coming.swap(coming, Ordering::Relaxed) != coming {
             for lane in &self.lanes {
@@ -244,7 +240,7 @@ impl Lanes {
         }
     }
 
-    /// Tells that there is no room for a page.
+    /// Tells the lanes that there is no memory for another page.
     pub(crate) fn no_room(&self) {
         self.coming.store(false, Ordering::Relaxed);
         for lane in &self.lanes {
@@ -252,8 +248,8 @@ impl Lanes {
         }
     }
 
-    /// Puts a page, which takes this memory, into the lanes; behind it there is room for so many bytes more.
-    /// Where a lane is gone the shard is no longer wanted.
+    /// Distributes a page and its `memory` among the lanes. `room` is the number of bytes available for the next page.
+    /// A closed lane is ignored: it means that work on the shard is stopping.
     pub(crate) fn send(
         &self,
         entries: Vec<Entry>,
@@ -264,7 +260,7 @@ impl Lanes {
     ) {
         let was_coming = self.coming.swap(more_coming, Ordering::Relaxed);
         if entries.is_empty() && !was_coming {
-            // Nobody has waited for it.
+            // No lane was waiting for this page.
             self.coming.store(false, Ordering::Relaxed);
             return;
         }
@@ -275,14 +271,14 @@ impl Lanes {
         };
         let (read_at, alone) = (Instant::now(), used == 1);
         for (number, (lane, (entries, memory))) in self.lanes.iter().zip(parts).enumerate() {
-            // Who waited for a page that has nothing for this lane does not wait for another.
+            // A lane that gets nothing from this page does not wait for the next one.
             let ahead = Ahead { coming: more_coming && !entries.is_empty(), room, waits: false };
-            // That more is coming is said before the page is there, and that nothing is only behind it.
+            // Publish "more is coming" before sending the page, and "nothing is coming" only after it.
             if ahead.coming {
                 lane.ahead.send_replace(ahead);
             }
             if !entries.is_empty() {
-                let _untaken = Some(Untaken::new(&self.backlog, number));
+                let _untaken = Some(BacklogGuard::new(&self.backlog, number));
                 let memory = memory.into();
                 let records = Records { entries, read_at, behind_ms, memory, alone, _untaken };
                 let _ = lane.pages.send(records);
@@ -294,7 +290,7 @@ impl Lanes {
     }
 }
 
-/// Both ends of one of so many lanes.
+/// Creates both ends of lane `number`, out of `of` lanes.
 pub(crate) fn lane(number: usize, of: usize) -> (Inlet, Lane) {
     let (pages, parts) = mpsc::unbounded_channel();
     let (ahead, seen) = watch::channel(NOTHING);
@@ -303,7 +299,7 @@ pub(crate) fn lane(number: usize, of: usize) -> (Inlet, Lane) {
     (inlet, Lane { pages: parts, ahead: seen, number, of, alone: false, emptied })
 }
 
-/// What each of so many lanes has of a page, and of its memory.
+/// Splits a page and its memory reservation into one part per lane.
 fn divided(
     page: Vec<Entry>,
     lanes: usize,
@@ -320,7 +316,7 @@ fn divided(
         match entry {
             Entry::Item(item) => add(item),
             mut plain @ Entry::Plain { .. } => std::iter::from_fn(|| plain.next()).for_each(add),
-            // Each lane takes its own out of it. They share what it holds.
+            // Each lane picks its own user records from the aggregate. The lanes share its memory.
             Entry::Aggregate { .. } => {
                 shared += entry.size();
                 parts.iter_mut().for_each(|(entries, _)| entries.push(entry.clone()));
@@ -336,18 +332,19 @@ fn divided(
 }
 
 impl Lane {
-    /// Among how many lanes that is divided which it took in last.
+    /// The number of lanes that the last received page was divided among.
     pub(crate) fn lanes(&self) -> usize {
         if self.alone { 1 } else { self.of }
     }
 
-    /// Whether the item goes through this lane.
+    /// Whether `item` belongs to this lane.
     pub(crate) fn takes(&self, item: &Item) -> bool {
         self.lanes() == 1 || lane_of(item, self.of) == self.number
     }
 }
 
-/// Records without a partition key have no order to keep (§key-may-be-absent): they go round.
+/// Picks a lane by partition key. Records without a key need no ordering (§key-may-be-absent), so they are distributed
+/// round-robin.
 fn lane_of(item: &Item, lanes: usize) -> usize {
     let number = match &item.record.partition_key {
         Some(key) => {

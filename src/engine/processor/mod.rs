@@ -5,6 +5,7 @@
 
 mod attempts;
 mod batcher;
+mod blockage;
 pub(crate) mod call;
 mod deadline;
 mod drain;
@@ -17,12 +18,12 @@ mod suspect;
 mod work;
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::batcher::{Batcher, Ready};
+use self::blockage::LaneFailures;
 use self::drain::Drain;
 pub(super) use self::drain::Front;
 use self::item::Item;
@@ -80,6 +81,7 @@ pub(super) struct Processor {
     batcher: Batcher,
     call_time: CallTime,
     front: Arc<Front>,
+    blockage: LaneFailures,
     /// Set for the first lane if the previous owner may have crashed.
     pub(super) recovery: Option<CrashRecovery>,
     /// Set for the first lane if its first batch has failed before. The other lanes start when this is dropped.
@@ -95,14 +97,25 @@ impl Processor {
     ) -> Self {
         let batcher = Batcher::new(lane, &shard.context);
         let call_time = CallTime::new(shard.context.declared_call_time, &shard.context.run);
-        Self { shard, stop, batcher, call_time, front, recovery: None, single_lane: None }
+        Self {
+            shard,
+            stop,
+            batcher,
+            call_time,
+            front,
+            blockage: LaneFailures::default(),
+            recovery: None,
+            single_lane: None,
+        }
     }
 
     /// Handles the lane's records until the reader ends, the run stops or the lease is lost.
     pub(super) async fn process(mut self) -> ProcessEnd {
         let (shard, stop, mut drain) = (self.shard.clone(), self.stop.clone(), None);
         loop {
-            self.batcher.flush_at(self.call_time.flush_at());
+            // Other shards wait for a suspect batch, so it does not wait for its window.
+            let is_awaited = self.recovery.as_ref().is_some_and(CrashRecovery::has_priority);
+            self.batcher.flush_at(is_awaited.then(Instant::now).or(self.call_time.flush_at()));
             let ready = tokio::select! {
                 biased;
                 () = shard.lease.cancelled() => return self.cancelled(),
@@ -174,14 +187,6 @@ impl Processor {
             () = self.shard.lease.cancelled() => Err(self.cancelled()),
             () = self.stop.cancelled() => Err(ProcessEnd::Stopped),
         }
-    }
-
-    /// Waits before a retry. If the run stops meanwhile, it ends with `problem`.
-    async fn back_off(&self, time: Duration, problem: &Problem) -> Result<(), ProcessEnd> {
-        self.unless_stopped(sleep(time)).await.map_err(|end| match end {
-            ProcessEnd::Lost => end,
-            _ => ProcessEnd::NoTime(problem.clone()),
-        })
     }
 
     /// The attempts of the next records, if any are left.

@@ -8,6 +8,7 @@ use super::call::place;
 use super::work::Work;
 use super::{ProcessEnd, Processor};
 use crate::engine::recovery::{CallPlan, CallSlot, CrashRecovery};
+use crate::engine::target::CallTurn;
 use crate::engine::timing::{ISOLATION_TIMEOUT, LOG_INTERVAL};
 use crate::error::problem::{Cause, Problem};
 use crate::handler::HandlerError;
@@ -22,6 +23,7 @@ pub(super) struct PreparedCall {
     pub(super) undo: Option<(Attempts, usize)>,
     /// Held until the result is noted. A broken aggregate needs none.
     pub(super) slot: Option<CallSlot>,
+    pub(super) turn: Option<CallTurn>,
 }
 
 impl Processor {
@@ -30,8 +32,9 @@ impl Processor {
         &mut self,
         work: &mut Work,
         before: Attempts,
+        was_throttled: bool,
     ) -> Result<PreparedCall, ProcessEnd> {
-        let mut call = PreparedCall { before, undo: None, slot: None };
+        let mut call = PreparedCall { before, undo: None, slot: None, turn: None };
         if work.broken().is_some() {
             return Ok(call);
         }
@@ -39,12 +42,13 @@ impl Processor {
         if let Some(delay) = plan.delay {
             self.yield_priority();
             let problem = self.report_crashes(work, before.unended, delay.as_secs());
-            self.back_off(delay, &problem).await?;
+            self.back_off(work, delay, &problem).await?;
         }
         let slot = self.wait_for_slot(plan.is_alone).await?;
         // Beside a call that never ends, a crash would prove nothing.
         let record = plan.record.filter(|_| slot.is_alone() == plan.is_alone);
         call.slot = Some(slot);
+        call.turn = Some(self.unless_stopped(self.shard.context.target.turn(was_throttled)).await?);
         if let Some(record) = record {
             call.undo = Some((before, work.end()));
             work.cut(record.size);

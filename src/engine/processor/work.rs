@@ -1,4 +1,4 @@
-//! A batch that is being worked off: which part of it is next.
+//! Tracks progress through a batch, and which part of it to handle next.
 
 use crate::destination::FunctionReply;
 use crate::engine::processor::call::begun;
@@ -9,31 +9,31 @@ use crate::handler::{Batch, ErasedHandler};
 use crate::lease::Attempts;
 use crate::record::Record;
 
-/// What the last call has failed with.
+/// The failure of the last handler call.
 #[derive(Debug)]
 pub(super) struct Failed {
     pub(super) error: Problem,
     pub(super) reply: Option<FunctionReply>,
 }
 
-/// A batch, and the parts that it was cut into.
+/// A batch, and the parts it was split into.
 pub(super) struct Work {
     marks: Vec<Mark>,
     whole: Batch,
-    /// Why the one record of this batch cannot be handled.
+    /// Why this batch's only record is undeliverable, if it is.
     broken: Option<Box<str>>,
-    /// What is done or given up.
+    /// The number of leading records that are done or given up.
     from: usize,
-    /// Where the parts end, the next one's end last.
+    /// A stack of the parts' end offsets, with the current part's on top.
     ends: Vec<usize>,
-    /// Whether the whole batch has been handed out.
+    /// Whether the whole batch has been passed to the handler.
     handed_out: bool,
-    /// Failed tries that this run has counted, of what begins with the item of this number: all of it, of
-    /// which other runs may be told the first record alone.
+    /// The failed attempts that this run counted, with the index of the part's first item. They describe the whole
+    /// part, whereas those stored for other runs may describe only its first record.
     tried: Option<(u64, Attempts)>,
-    /// Whether others lie between its records.
+    /// Whether other records of the shard lie between this batch's records.
     pub(super) is_apart: bool,
-    /// What the last call has failed with, if nothing has got on since.
+    /// The last call's failure, if there has been no progress since.
     pub(super) problem: Option<Failed>,
 }
 
@@ -48,7 +48,7 @@ impl Work {
         Self { marks, whole, broken, from: 0, ends, handed_out, tried, is_apart: false, problem }
     }
 
-    /// Goes to the next part; the number of its first item, or `None` if nothing is left.
+    /// Advances to the next part. Returns the index of its first item, or `None` if nothing is left.
     pub(super) fn next(&mut self) -> Option<u64> {
         while self.ends.last().is_some_and(|end| *end <= self.from) {
             self.ends.pop();
@@ -57,33 +57,33 @@ impl Work {
         self.index()
     }
 
-    /// The number of the first item that is neither done nor given up.
+    /// The index of the first item that is neither done nor given up.
     pub(super) fn index(&self) -> Option<u64> {
         self.marks.get(self.from).map(|mark| mark.index)
     }
 
-    /// The failed tries of what is next, as this run has counted them; `None`: it has counted none.
+    /// The current part's failed attempts, if this run has counted any.
     pub(super) fn attempts(&self) -> Option<Attempts> {
         let (index, attempts) = self.tried?;
         (self.index() == Some(index)).then_some(attempts)
     }
 
-    /// Sets the failed tries of what is next.
+    /// Sets the current part's failed attempts.
     pub(super) fn set_attempts(&mut self, attempts: Attempts) {
         self.tried = self.index().map(|index| (index, attempts));
     }
 
-    /// Where the part ends.
+    /// The end offset of the current part.
     pub(super) fn end(&self) -> usize {
         self.ends.last().copied().unwrap_or(self.from)
     }
 
-    /// How many of what is next are handled together.
+    /// How many of the next records the handler processes together.
     pub(super) fn together(&self, handler: &dyn ErasedHandler) -> usize {
         begun(handler, &self.whole, self.from)
     }
 
-    /// Cuts the part to its first `len` records; the rest is a part of its own.
+    /// Limits the current part to its first `len` records. The rest becomes a separate part.
     pub(super) fn cut(&mut self, len: Option<u32>) {
         let end = len.map_or(usize::MAX, |len| self.from.saturating_add(len.max(1) as usize));
         if end < self.end() {
@@ -91,39 +91,39 @@ impl Work {
         }
     }
 
-    /// Undoes the cuts before `end`, which was the part's end.
+    /// Undoes the splits before `end`, the part's earlier end.
     pub(super) fn join(&mut self, end: usize) {
         while self.ends.last().is_some_and(|last| *last < end) {
             self.ends.pop();
         }
     }
 
-    /// The part.
+    /// The current part's records.
     pub(super) fn records(&self) -> &[Record] {
         &self.whole[self.from..self.end()]
     }
 
-    /// The marks of the part.
+    /// The current part's marks.
     pub(super) fn marks(&self) -> &[Mark] {
         &self.marks[self.from..self.end()]
     }
 
-    /// Why the part cannot be handled.
+    /// Why the current part is undeliverable, if it is.
     pub(super) fn broken(&self) -> Option<&str> {
         self.broken.as_deref()
     }
 
-    /// The part as a batch of its own.
+    /// The current part as a separate batch.
     pub(super) fn batch(&mut self, batch_of: impl FnOnce(Vec<Record>) -> Batch) -> Batch {
         let is_whole = self.records().len() == self.whole.len();
-        // Nearly always a batch is handed out once, as a whole: nothing is copied then.
+        // Most batches are handled once and whole, which needs no copy of the records.
         if is_whole && !std::mem::replace(&mut self.handed_out, true) {
             return self.whole.clone();
         }
         batch_of(self.records().to_vec())
     }
 
-    /// The first `count` records of the part are done, or given up.
+    /// Marks the current part's first `count` records as done or given up.
     pub(super) fn done(&mut self, count: usize) {
         self.from += count;
         if count > 0 {

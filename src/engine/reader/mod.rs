@@ -27,6 +27,7 @@ use crate::error::problem::Problem;
 use crate::record::{Record, SequenceNumber};
 use crate::stream::bound::{PageBound, PageBytes};
 use crate::stream::{Consumer, Onward, Opening, Pages, Retrieved, SourceError, StreamFacts};
+use crate::sync::lock;
 use crate::time::Timestamp;
 
 /// Why a reader ended.
@@ -246,7 +247,9 @@ impl Reader {
             gap::report_in_shard(context, id, &gap, stream.opened_at)?;
             lease.watermark().skip_gap(self.sieve.next);
         }
+        let newest = records.last().map(|record| record.arrived_at.unwrap_or(at));
         let entries = self.entries(records, after);
+        self.note_activity(newest, onward == Onward::Open && read_to.is_some_and(|to| to.is_all));
         if let (Some(until), Some(read_to)) = (&mut self.sieve.until, read_to) {
             until.advance_to(read_to);
         }
@@ -278,6 +281,12 @@ impl Reader {
             onward == Onward::Open && read_to.is_some_and(|to| to.covers(self.began));
         Ok((has_caught_up && self.shard.context.run.stop_when_caught_up)
             .then_some(ReadEnd::CaughtUp))
+    }
+
+    fn note_activity(&self, newest: Option<Timestamp>, is_at_tip: bool) {
+        let mut activity = lock(&self.shard.activity);
+        activity.last_arrival = activity.last_arrival.max(newest.unwrap_or_default());
+        activity.tip = is_at_tip.then_some(self.sieve.next);
     }
 
     /// Updates the size estimate and the failure tracker from a page.

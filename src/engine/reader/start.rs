@@ -1,4 +1,4 @@
-//! Where reading a shard begins (§checkpoint-wins, §children-inherit).
+//! Chooses where to start reading a shard (§checkpoint-wins, §children-inherit).
 
 use std::time::Duration;
 
@@ -12,20 +12,20 @@ use crate::stream::tip::after_silence;
 use crate::summary::Origin;
 use crate::time::Timestamp;
 
-/// What a shard inherits from its ancestors.
+/// The start position that a shard inherits from its ancestors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Inherited {
     /// No ancestor has a position.
     Nothing,
-    /// All of the shard follows a position.
+    /// An ancestor has a position, so the whole shard is read.
     Beginning,
-    /// All of it follows a position, and what arrived before this time was never wanted.
+    /// An ancestor has a position, but records that arrived before this time are skipped.
     Since(Timestamp),
 }
 
 impl Inherited {
-    /// One more ancestor with a position, of which this is known. Opened at the beginning of time
-    /// means that all of it is wanted.
+    /// Adds an ancestor that has a position and was opened at `since`. `None` or the epoch means that no records are
+    /// skipped.
     pub(crate) fn and(self, since: Option<Timestamp>) -> Self {
         match (self, since.filter(|since| *since > Timestamp::default())) {
             (Self::Beginning, _) | (_, None) => Self::Beginning,
@@ -35,44 +35,43 @@ impl Inherited {
     }
 }
 
-/// What holds for a shard, whatever its row says.
+/// The inputs to a shard's start position that do not come from its row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StartTerms {
     pub(crate) start_at: Position,
-    /// What arrived at this time or later is not wanted.
+    /// Records that arrived at or after this time are excluded.
     pub(crate) until: Option<Timestamp>,
-    /// Whether aggregates are opened: a shard may go on inside one.
+    /// Whether aggregates are unpacked, in which case a shard may resume inside one.
     pub(crate) deaggregate: bool,
-    /// When the stream was first opened by anyone on this table.
+    /// When any consumer using this table first opened the stream.
     pub(crate) opened_at: Timestamp,
-    /// When the stream was created, if it told.
+    /// When the stream was created, if reported.
     pub(crate) created_at: Option<Timestamp>,
     /// How long the stream keeps records.
     pub(crate) retention: Option<Duration>,
-    /// Whether the shard is younger than the oldest records that the stream still has.
+    /// Whether the shard was created within the stream's retention period.
     pub(crate) is_young: bool,
     /// Now, by Kinesis's clock.
     pub(crate) now: Timestamp,
 }
 
-/// Where to begin, and why.
+/// Where to start reading, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StartPosition {
-    /// Reading goes on exactly here, as long as Kinesis knows it ...
+    /// An iterator that resumes at the exact position, as long as Kinesis accepts it.
     pub(crate) iterator: Option<String>,
-    /// ... or else begins here.
+    /// Where to start without a valid `iterator`.
     pub(crate) start: Start,
     pub(crate) origin: Origin,
-    /// Up to here everything is done, whatever the service sends.
+    /// Records up to and including this one are done, and are skipped even if the service returns them.
     pub(crate) after: Option<SequenceNumber>,
-    /// Records that arrived before this are not wanted, whatever the service sends.
+    /// Records that arrived before this time are skipped even if the service returns them.
     pub(crate) not_before: Option<Timestamp>,
-    /// What to say of that to the shard's descendants.
+    /// The start time to store for the shard's descendants to inherit.
     pub(crate) since: Option<Timestamp>,
-    /// What the row tells beyond its checkpoint, as far as it holds for this beginning.
+    /// The row's progress beyond its checkpoint, as far as it is valid for this start position.
     pub(crate) progress: Progress,
-    /// The time of the position, where the stream no longer reaches back to it: what followed may be
-    /// lost.
+    /// The position's time, if it is older than the stream's retention. Records after it may have expired.
     pub(crate) past_retention: Option<Timestamp>,
 }
 
@@ -89,8 +88,8 @@ impl StartPosition {
             origin,
             after: None,
             not_before: None,
-            // Its row shows from the first renewal on that one of ours has begun it, records or not: its
-            // parents' rows may be deleted then.
+            // From the first renewal on, the row shows that leasehold has started the shard, even if it has no records.
+            // Its parents' rows may then be deleted.
             since: Some(Timestamp::default()),
             progress: Progress::default(),
             past_retention: None,
@@ -107,18 +106,18 @@ impl StartPosition {
     }
 }
 
-/// Decides where to begin: `None` if the shard is done.
+/// Chooses the start position, or returns `None` if the shard is done.
 ///
-/// `row` is the reply to the acquire, never an earlier look. A stored checkpoint wins over
-/// `start_at`, and so does the time that an operator has put into the row.
-/// A shard that goes on where an ancestor with a stored position ended begins at its own
-/// beginning; where that ancestor was itself opened at a time, what arrived before is not wanted of
-/// its descendants either: a stream that was split long before it is first read with `LATEST` is not
-/// replayed. `LATEST` means since `opened_at`, for ever: a reader that comes on a schedule would
-/// otherwise miss whatever arrives between two of its runs.
+/// `row` must come from the write that acquired the lease, never from an earlier read. A stored checkpoint overrides
+/// `start_at`, as does a time that an operator set in the row.
 ///
-/// An iterator that is not old is better than either, and so is a time up to which nothing follows the
-/// position: Kinesis may answer hours of nothing with as many empty pages, and a run may not get through them.
+/// A shard whose ancestor has a stored position starts at its own beginning. If that ancestor was opened at a
+/// timestamp, its descendants also skip earlier records, so a stream that was split long before its first read with
+/// `LATEST` is not replayed. `LATEST` always means "since `opened_at`": otherwise a scheduled consumer would miss the
+/// records that arrive between its runs.
+///
+/// A recent iterator is preferred to these positions, as is a time up to which no record follows the position. Kinesis
+/// may return hours of inactivity as a long series of empty pages, which a run may not get through.
 pub(crate) fn begin(row: &Row, inherited: Inherited, terms: &StartTerms) -> Option<StartPosition> {
     let window = terms.until.map(|until| Window { start_at: terms.start_at, until });
     if row.is_finished() || window.is_some_and(|window| row.is_read(window)) {
@@ -137,7 +136,7 @@ pub(crate) fn begin(row: &Row, inherited: Inherited, terms: &StartTerms) -> Opti
     let mut begin = StartPosition { past_retention, progress, ..stored };
     let is_inside = begin.progress.partial.is_some();
     if is_inside {
-        // It leads behind the aggregate.
+        // The iterator points past the partly done aggregate.
         resume.iterator = None;
     }
     go_on(&mut begin, row, resume, terms);
@@ -149,13 +148,13 @@ pub(crate) fn begin(row: &Row, inherited: Inherited, terms: &StartTerms) -> Opti
         (begin.start, begin.iterator) = (Start::AtTimestamp(done_at - LATE_VISIBILITY), None);
     }
     if let Start::AtTimestamp(time) = &mut begin.start {
-        // For a time to come, reading begins now: what arrives before it is not wanted anyway.
+        // A future start time is read from now on; records that arrive before it are skipped anyway.
         *time = (*time).min(terms.now - CLOCK_RESOLUTION);
     }
     Some(begin)
 }
 
-/// Where the stored position is, or where a shard without one begins.
+/// The stored position, or the initial position of a shard that has none.
 fn stored(row: &Row, inherited: Inherited, terms: &StartTerms) -> StartPosition {
     if let Some(Checkpoint::At(sequence)) = &row.checkpoint {
         return StartPosition::after(sequence);
@@ -168,7 +167,7 @@ fn stored(row: &Row, inherited: Inherited, terms: &StartTerms) -> StartPosition 
         None => {}
     }
     let inherited = match inherited {
-        // From a parent that was opened at a time to come, by mistake: a child would read nothing.
+        // A parent was mistakenly opened at a future time. A child that inherited it would read nothing.
         Inherited::Since(time) if is_ahead(time, terms.now) => Inherited::Nothing,
         inherited => inherited,
     };
@@ -185,11 +184,11 @@ fn stored(row: &Row, inherited: Inherited, terms: &StartTerms) -> StartPosition 
     }
 }
 
-/// Goes on where an earlier run stopped, if that is better than the stored position.
+/// Resumes where an earlier run stopped, if that improves on the stored position.
 fn go_on(begin: &mut StartPosition, row: &Row, resume: Resume, terms: &StartTerms) {
     let is_fresh = |at: Timestamp| terms.now.since(at) < STORED_ITERATOR_AGE;
     let issued = resume.iterator.filter(|issued| is_fresh(issued.at));
-    // A time to come says nothing of what arrives until then.
+    // Ignore a future time: records may still arrive before it.
     let empty_at = resume.empty_at.filter(|at| !is_ahead(*at, terms.now));
     let empty = empty_at.map(|at| after_silence(at, resume.told_at.unwrap_or(at)));
     let is_further = |time: &Timestamp| match &begin.start {

@@ -1,31 +1,30 @@
-//! The end of a read by arrival time (§ends-at-a-time). Pure.
+//! Decides when a read bounded by arrival time is complete (§ends-at-a-time). Does no I/O.
 //!
-//! A shard is ordered by its sequence numbers. Arrival times are approximate and may step back along
-//! them: they are stamped by the service's hosts, each with a clock of its own. So a record that
-//! arrived at the end or later does not end the read; it is left out, and what lies behind it and
-//! arrived before the end is delivered. The read is over
+//! A shard is ordered by sequence number. Arrival times are approximate and may go backwards, because each of the
+//! service's hosts stamps them with its own clock. So a record that arrived at or after the end time does not end the
+//! read: it is excluded, and later records that arrived before the end time are still delivered. The read is complete
+//! when one of these holds:
 //!
-//! - with a record that arrived more than a minute ([`ARRIVAL_SKEW`]) past the end: for something older to
-//!   lie behind it, clocks of one service would have to differ by more than that, while whole signatures
-//!   are refused for five minutes;
-//! - or where pages without records say that the shard is read so far ([`tip`](crate::stream::tip));
-//! - or, where no record has shown a time past the end yet, where they say that there is nothing more, a
-//!   second past the end by the service's clock ([`CLOCK_RESOLUTION`]): nothing that came before it is left.
+//! - A record arrived more than a minute ([`ARRIVAL_SKEW`]) after the end time. A record from before the end time could
+//!   follow it only if the service's clocks differed by more than that, and at five minutes of skew it already rejects
+//!   request signatures.
+//! - Empty pages show that the shard has been read that far ([`tip`](crate::stream::tip)).
+//! - No record has been excluded, and empty pages show that the shard has nothing more, one second after the end time
+//!   by the service's clock ([`CLOCK_RESOLUTION`]). No earlier record can then remain.
 //!
-//! The checkpoint stays in front of the first record that is left out, whatever is delivered behind it:
-//! a later run with a later end, or with none, finds it there. What was delivered behind it comes again
-//! then.
+//! The checkpoint stays before the first excluded record, so a later run with a later end time, or none, finds that
+//! record. Records that were delivered after it are then delivered again.
 
 use crate::engine::timing::{ARRIVAL_SKEW, CLOCK_RESOLUTION};
 use crate::record::Record;
 use crate::stream::tip::ReadTo;
 use crate::time::Timestamp;
 
-/// The end of a read.
+/// The end time of a bounded read, and the progress towards it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Until {
     end: Timestamp,
-    /// Whether a record was left out.
+    /// Whether a record was excluded.
     has_left_out: bool,
     is_over: bool,
 }
@@ -35,18 +34,18 @@ impl Until {
         Self { end, has_left_out: false, is_over: false }
     }
 
-    /// Whether all was read that arrived before the end.
+    /// Whether every record that arrived before the end time has been read.
     pub(crate) fn is_over(&self) -> bool {
         self.is_over
     }
 
-    /// Whether there is a record that was left out.
+    /// Whether a record was excluded.
     pub(crate) fn has_left_out(&self) -> bool {
         self.has_left_out
     }
 
-    /// Leaves out what arrived at the end or later. What is returned lies behind the first such record
-    /// and is wanted all the same; `None`: no record is left out.
+    /// Truncates `records` at the first one that arrived at or after the end time. Returns the later records that must
+    /// still be delivered, or `None` if no record was excluded.
     pub(crate) fn cut(&mut self, records: &mut Vec<Record>) -> Option<Vec<Record>> {
         let is_late = |record: &Record, end| record.arrived_at.is_some_and(|at| at >= end);
         let first = records.iter().position(|record| is_late(record, self.end))?;
@@ -57,7 +56,7 @@ impl Until {
         Some(behind)
     }
 
-    /// The shard is read up to a time, by the service's clock.
+    /// Notes that the shard has been read up to a time, by the service's clock.
     pub(crate) fn advance_to(&mut self, read: ReadTo) {
         let after = if read.is_all && !self.has_left_out { CLOCK_RESOLUTION } else { ARRIVAL_SKEW };
         self.is_over |= read.time >= self.end + after;
@@ -71,8 +70,8 @@ mod tests {
 
     const END: Timestamp = Timestamp::from_secs(1_000);
 
-    /// Which of the records that arrived at these seconds are delivered, before and behind the first
-    /// one that is not; and whether the read is over.
+    /// Given arrival times in seconds, returns those delivered before and after the first excluded record, and whether
+    /// the read is complete.
     fn cut(arrivals: &[i64]) -> (Vec<i64>, Option<Vec<i64>>, bool) {
         let record = |(index, at): (usize, &i64)| Record {
             sequence: SequenceNumber::parse(&index.to_string()).unwrap(),

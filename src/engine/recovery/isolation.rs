@@ -45,7 +45,7 @@ enum Role {
 
 impl Isolation {
     /// Makes other calls wait until the ticket is dropped.
-    pub(super) fn reserve(&self) -> Ticket {
+    pub(super) fn reserve(&self) -> IsolationTicket {
         self.issue(&mut lock(&self.0.state), Role::Reserved)
     }
 
@@ -78,10 +78,10 @@ impl Isolation {
         Some(CallSlot { _ticket: self.issue(&mut lock(&self.0.state), Role::Running), alone })
     }
 
-    fn issue(&self, state: &mut IsolationState, role: Role) -> Ticket {
+    fn issue(&self, state: &mut IsolationState, role: Role) -> IsolationTicket {
         state.issued += 1;
         state.tickets.insert((role, state.issued), Instant::now());
-        Ticket { isolation: self.clone(), key: (role, state.issued) }
+        IsolationTicket { isolation: self.clone(), key: (role, state.issued) }
     }
 
     fn change(&self, change: impl FnOnce(&mut IsolationState)) {
@@ -132,7 +132,7 @@ impl Drop for Exclusion {
 /// The permission to run a call, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct CallSlot {
-    _ticket: Ticket,
+    _ticket: IsolationTicket,
     alone: Option<DropGuard>,
 }
 
@@ -143,12 +143,12 @@ impl CallSlot {
 }
 
 #[derive(Debug)]
-pub(super) struct Ticket {
+pub(super) struct IsolationTicket {
     isolation: Isolation,
     key: (Role, u64),
 }
 
-impl Drop for Ticket {
+impl Drop for IsolationTicket {
     fn drop(&mut self) {
         self.isolation.change(|state| {
             state.tickets.remove(&self.key);

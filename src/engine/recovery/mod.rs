@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
-use self::isolation::Ticket;
+use self::isolation::IsolationTicket;
 pub(crate) use self::isolation::{CallSlot, Isolation};
 use super::context::Context;
 use super::processor::lanes::Lanes;
@@ -52,7 +52,7 @@ pub(super) struct CrashRecovery {
     lanes: u32,
     _single_lane: DropGuard,
     /// Makes other shards wait for this one's first call.
-    priority: Option<Ticket>,
+    priority: Option<IsolationTicket>,
 }
 
 impl CrashRecovery {
@@ -79,7 +79,7 @@ impl CrashRecovery {
         Some(Self::new(crashed_lanes, lanes.one_by_one(page), priority))
     }
 
-    fn new(lanes: usize, single_lane: DropGuard, priority: Option<Ticket>) -> Self {
+    fn new(lanes: usize, single_lane: DropGuard, priority: Option<IsolationTicket>) -> Self {
         let (lanes, acquired) = (u32::try_from(lanes).unwrap_or(u32::MAX), Instant::now());
         Self {
             calls: 0,
@@ -124,6 +124,11 @@ impl CrashRecovery {
     /// Records the next call too, because the last one never reached the handler's work.
     pub(super) fn record_next(&mut self) {
         self.next_recorded = self.calls;
+    }
+
+    /// Whether other shards are waiting for this one's first call.
+    pub(super) fn has_priority(&self) -> bool {
+        self.priority.is_some()
     }
 
     /// Lets other shards start their calls.

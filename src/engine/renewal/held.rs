@@ -1,5 +1,6 @@
 //! The state of a held lease, shared by its reader, its processors and its renewal task.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
 use super::watermark::Watermark;
+use crate::lease::blocked::Blocked;
 use crate::lease::{FENCE_AFTER, ShardFailure, Standing};
 use crate::sync::lock;
 use crate::time::{Moment, SharedClock};
@@ -29,6 +31,8 @@ struct HeldState {
     renewed: Moment,
     is_lost: bool,
     failure: Option<ShardFailure>,
+    /// Lasting failures, by the index of their first item.
+    blocked: BTreeMap<u64, Blocked>,
     /// The number of flushes requested, and of those that a write has covered.
     requested: u64,
     flushed: u64,
@@ -42,8 +46,14 @@ impl HeldLease {
         cancel: &CancellationToken,
         watermark: Watermark,
     ) -> Self {
-        let state =
-            HeldState { renewed: sent, is_lost: false, failure: None, requested: 0, flushed: 0 };
+        let state = HeldState {
+            renewed: sent,
+            is_lost: false,
+            failure: None,
+            blocked: BTreeMap::new(),
+            requested: 0,
+            flushed: 0,
+        };
         Self {
             clock,
             work: cancel.child_token(),
@@ -100,11 +110,23 @@ impl HeldLease {
         lock(&self.state).failure = Some(failure);
     }
 
-    /// The values for the next write, and the number of flushes that it covers.
-    pub(super) fn snapshot(&self) -> (Standing, u64) {
-        let state = lock(&self.state);
+    /// What blocks the item with this index, if anything does.
+    pub(crate) fn blocked(&self, index: u64) -> Option<Blocked> {
+        lock(&self.state).blocked.get(&index).cloned()
+    }
+
+    pub(crate) fn set_blocked(&self, index: u64, blocked: Blocked) {
+        lock(&self.state).blocked.insert(index, blocked);
+    }
+
+    /// The values for the next write, what blocks the shard there, and the number of flushes that it covers.
+    pub(super) fn snapshot(&self) -> (Standing, Option<Blocked>, u64) {
+        let (mut state, watermark) = (lock(&self.state), self.watermark());
+        state.blocked = state.blocked.split_off(&watermark.next_index());
+        let blocked = state.blocked.get(&watermark.next_index()).cloned();
         (
-            Standing { failure: state.failure.clone(), ..self.watermark().standing() },
+            Standing { failure: state.failure.clone(), ..watermark.standing() },
+            blocked,
             state.requested,
         )
     }

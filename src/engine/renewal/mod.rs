@@ -17,6 +17,7 @@ use super::timing::{CLAIM_POLL, FENCE_CHECK, RENEWAL_TICK, WRITE_BACKOFF, WRITE_
 use super::worker::{Control, HeldShard};
 use crate::backoff::Backoff;
 use crate::error::problem::{Cause, Problem};
+use crate::lease::blocked::Blocked;
 use crate::lease::{CLAIM_DURATION, Checkpoint, Claim, Edit, FENCE_AFTER, Hold, Lease};
 use crate::lease::{RENEWAL_INTERVAL, Row, Standing, StoreError, StoreErrorKind};
 use crate::time::Moment;
@@ -200,8 +201,7 @@ impl Renewer {
         };
         // An attempt whose reply is lost may have been applied, so the lease counts from the first.
         let sent = Moment::now(&*context.clock);
-        let (standing, flushes) =
-            if kind == WriteKind::Vacate { Default::default() } else { held.snapshot() };
+        let (standing, flushes) = self.prepare(kind);
         let (mut backoff, mut last_error) = (Backoff::between(WRITE_BACKOFF), None);
         let mut was_unanswered = false;
         while !held.until_fence().is_zero() && (kind == WriteKind::Vacate || !held.is_lost()) {
@@ -242,6 +242,24 @@ impl Renewer {
             }
         }
         WriteResult::Fenced(last_error)
+    }
+
+    /// Returns what a write stores and the flushes that it covers, and sets its annotations.
+    fn prepare(&mut self, kind: WriteKind) -> (Standing, u64) {
+        if kind == WriteKind::Vacate {
+            self.lease.annotations.clear();
+            return Default::default();
+        }
+        let (standing, blocked, flushes) = self.shard.lease.snapshot();
+        if let Some(blocked) = blocked {
+            let checkpoint = standing.checkpoint.as_ref().or(self.lease.checkpoint());
+            let partial = standing.progress.as_ref().and_then(|progress| progress.partial.as_ref());
+            self.lease.annotations =
+                vec![blocked.annotation(checkpoint, partial.map(|partial| partial.done))];
+        } else if !self.lease.annotations.is_empty() {
+            self.lease.annotations = vec![Blocked::removal()];
+        }
+        (standing, flushes)
     }
 
     fn confirm_renewal(&self, sent: Moment, (standing, flushes): (&Standing, u64), row: &Row) {

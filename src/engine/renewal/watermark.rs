@@ -1,7 +1,7 @@
-//! Up to where a shard is done, and what is to be said beyond that.
+//! Tracks a shard's checkpoint, and the progress stored with it.
 //!
-//! Whatever is handed on to be handled is an [`Item`] with a number of its own, in the order of the
-//! shard. Items may be done in any order; the mark rises over those that are done without a gap.
+//! Each record passed to the processor is an [`Item`], indexed in shard order. Items may complete in any order; the
+//! watermark advances over the contiguous prefix of completed items.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -12,29 +12,29 @@ use crate::position::Window;
 use crate::record::{Record, SequenceNumber};
 use crate::time::Timestamp;
 
-/// Where an item stands.
+/// An item's position in its shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
-    /// Its number: items are counted from 0, in the order of the shard.
+    /// Counted from 0, in shard order.
     pub(crate) index: u64,
-    /// Whether its record is done with it: all but the last user records of an aggregate are not.
+    /// Whether this item completes its Kinesis record. False for every user record of an aggregate but the last.
     pub(crate) last: bool,
 }
 
-/// How far a reader has got.
+/// The reader's position.
 #[derive(Clone, Debug)]
 pub(crate) struct Reached {
-    /// The number of the next item.
+    /// The index of the next item.
     pub(crate) index: u64,
-    /// What a later run may go on with there.
+    /// A bookmark from which a later run can resume at this position.
     pub(crate) bookmark: Option<String>,
-    /// When that was, by the service's clock.
+    /// When the position was reached, by the service's clock.
     pub(crate) at: Timestamp,
-    /// Up to when the shard is read, if that is known.
+    /// The time up to which the shard has been read, if known.
     pub(crate) read_to: Option<Timestamp>,
 }
 
-/// The mark below which everything is done. It only rises, and nothing rises above the shard's end.
+/// The position before which every item is done. It only advances, and never past the shard's end.
 #[derive(Debug, Default)]
 pub(crate) struct Watermark {
     checkpoint: Option<Checkpoint>,
@@ -42,36 +42,36 @@ pub(crate) struct Watermark {
     since: Option<Timestamp>,
     parked: Arc<BTreeSet<String>>,
     partial: Option<Partial>,
-    /// Where to go on, if everything below `next` is all that was read.
+    /// Where to resume, if nothing has been read beyond `next`.
     resume: Option<Resume>,
-    /// Since when the first record behind the checkpoint waits, as long as this run has not passed it.
+    /// When the first record after the checkpoint began waiting. Cleared once this run passes that record.
     waits_since: Option<Timestamp>,
-    /// The lowest number that is not done.
+    /// The lowest index that is not done.
     next: u64,
-    /// In front of the item of this number lies a record that was left out: the mark stays before it,
-    /// whatever is done behind it.
+    /// The index of the first item after a record that a bounded read excluded. The checkpoint stays before that
+    /// record, even if later items are done.
     left_out: Option<u64>,
-    /// What is done above it: the first number of each stretch, and the one behind its last. Where keys
-    /// alternate between lanes, each user record of a large aggregate is a stretch.
+    /// The completed ranges above `next`, as start and exclusive end. When keys alternate between lanes, each user
+    /// record of a large aggregate is a range of its own.
     above: BTreeMap<u64, u64>,
-    /// The records that the mark comes to when it rises to the end of a stretch, by the number of an item:
-    /// of one that is whole the last, of any other the first that is noted.
+    /// The records that the watermark can advance to at the end of a range, by item index: a complete record under its
+    /// last item, a partial one under its lowest noted item.
     ahead: BTreeMap<u64, DoneRecord>,
-    /// Failed tries, by the number of the first item of what failed.
+    /// Failed attempts, by the index of the failed batch's first item.
     attempts: BTreeMap<u64, Attempts>,
-    /// When a run, this or an earlier one, first had no time left to begin what follows the mark.
+    /// When this or an earlier run first had no time left to start the batch after the watermark.
     left_at: Option<Timestamp>,
-    /// How far the reader is ahead.
+    /// The reader's position, while it is ahead of the watermark.
     reached: Option<Reached>,
 }
 
-/// A record of which an item is done.
+/// A record with at least one completed item.
 #[derive(Debug)]
 struct DoneRecord {
     sequence: SequenceNumber,
     sub_sequence: Option<u64>,
     arrived_at: Option<Timestamp>,
-    /// Whether it is the last item.
+    /// Whether the completed item is the record's last.
     is_whole: bool,
 }
 
@@ -91,8 +91,13 @@ impl DoneRecord {
 }
 
 impl Watermark {
-    /// The mark of a shard that was opened at `since`, if at a time, and of which `progress` is known.
-    /// Records of keys that are `parked` are not handled.
+    /// The index of the first item that is not done.
+    pub(crate) fn next_index(&self) -> u64 {
+        self.next
+    }
+
+    /// Creates a watermark from the stored `progress`. `since` is the shard's start time, if it was opened at a
+    /// timestamp. Records with a key in `parked` are not handled.
     pub(crate) fn new(
         since: Option<Timestamp>,
         progress: Progress,
@@ -109,18 +114,18 @@ impl Watermark {
         Self { since, parked, partial, resume, waits_since, attempts, left_at, ..Self::default() }
     }
 
-    /// A page begins with a record that arrived at this time; the next item to come has this number.
+    /// Notes the arrival time of a page's first record. `index` is that of the next item.
     pub(crate) fn note_page_start(&mut self, index: u64, arrived_at: Timestamp) {
         if index <= self.next && !self.is_behind() {
             self.waits_since = Some(arrived_at);
         } else if let Some(reached) = &mut self.reached {
-            // The shard may not have been read so far.
+            // The shard may not have been read that far.
             reached.read_to = None;
         }
     }
 
-    /// In front of the item of this number, the next one to come, records are lost. What was told of what
-    /// follows may speak of those.
+    /// Notes that records were lost before the next item, `index`. Discards the stored state from there on, which may
+    /// describe the lost records.
     pub(crate) fn skip_gap(&mut self, index: u64) {
         self.attempts.split_off(&index);
         if index <= self.next {
@@ -128,10 +133,10 @@ impl Watermark {
         }
     }
 
-    /// These items are done.
+    /// Marks `items` as done, and advances the watermark if possible.
     pub(crate) fn done<'a>(&mut self, items: impl Iterator<Item = (Mark, &'a Record)>) {
         let ceiling = self.left_out.unwrap_or(u64::MAX);
-        // Nearly always all are in order, and only the newest of them matter.
+        // Items are nearly always consecutive, and then only the newest ones matter.
         let (mut start, mut end, mut whole, mut part) = (self.next, self.next, None, None);
         for (mark, record) in items {
             if mark.index != end {
@@ -151,8 +156,8 @@ impl Watermark {
         }
     }
 
-    /// A stretch is done, with these as its newest record that is whole, and the newest part of one behind
-    /// that. It becomes one with those that it touches.
+    /// Adds a completed range and merges it with adjacent ones. `whole` is its newest complete record, and `part` its
+    /// newest partial record after that.
     fn add(
         &mut self,
         start: u64,
@@ -177,7 +182,7 @@ impl Watermark {
             start = *first;
         }
         self.above.insert(start, end);
-        // A filter may leave out millions behind a record that waits: only the newest of them matters.
+        // A filter may drop millions of records after a pending one, so keep only the newest.
         let newest = self.ahead.range(start..end).rev().find(|(_, done)| done.is_whole);
         let Some(newest) = newest.map(|(index, _)| *index) else { return };
         while let Some((index, _)) = self.ahead.range(start..newest).next() {
@@ -186,7 +191,7 @@ impl Watermark {
         }
     }
 
-    /// A part of a record is done: of each, the first item that is noted will do.
+    /// Notes a partly completed record. One entry per record is enough: that of its lowest noted item.
     fn note_part(&mut self, index: u64, record: &Record) {
         let before = self.ahead.range(..=index).next_back();
         if before.is_some_and(|(_, done)| done.is_part_of(record)) {
@@ -199,7 +204,7 @@ impl Watermark {
         self.ahead.insert(index, DoneRecord::of(record, false));
     }
 
-    /// All is done up to here.
+    /// Advances the watermark to `end`, before which every item is done.
     fn rise(&mut self, end: u64) {
         self.next = end;
         let ahead = self.ahead.split_off(&end);
@@ -219,10 +224,10 @@ impl Watermark {
         self.settle(has_risen);
     }
 
-    /// A record was left out that lies in front of the item of this number.
+    /// Keeps the checkpoint before an excluded record, which precedes item `index`.
     pub(crate) fn stop_before(&mut self, index: u64) {
         if self.left_out.is_none() {
-            // What failed may be that record.
+            // The failed attempts may belong to the excluded record.
             self.attempts.split_off(&index);
             self.left_out = Some(index);
         }
@@ -236,19 +241,19 @@ impl Watermark {
         }
     }
 
-    /// Whether what follows the mark is a record that was left out: nobody has tried that.
+    /// Whether the next record after the watermark was excluded, and so has never been attempted.
     fn is_behind(&self) -> bool {
         self.left_out.is_some_and(|left_out| self.next >= left_out)
     }
 
-    /// More is done; if the mark has risen, what was true of what followed it before is over.
+    /// Drops the attempts of completed items. If the watermark advanced, also drops the state of its old position.
     fn settle(&mut self, has_risen: bool) {
         self.attempts = self.attempts.split_off(&self.next);
         if !has_risen {
             return;
         }
         self.left_at = None;
-        // Inside an aggregate the checkpoint is the one before, and so is up to when nothing follows it.
+        // Inside an aggregate the checkpoint has not moved, so the time up to which no record follows it still holds.
         let kept = self.resume.take().filter(|resume| resume.empty_at.is_some());
         self.resume = kept.filter(|_| self.partial.is_some()).map(|resume| {
             let Resume { empty_at, told_at, .. } = resume;
@@ -259,7 +264,7 @@ impl Watermark {
         }
     }
 
-    /// Everything up to where the reader is has been done.
+    /// Makes the reader's position the resume point, once everything before it is done.
     fn go_on(&mut self) {
         let Some(Reached { bookmark, at, read_to, .. }) = self.reached.take() else { return };
         let earlier = self.resume.take().unwrap_or_default();
@@ -267,13 +272,13 @@ impl Watermark {
             Some(_) => (read_to, Some(at)),
             None => (earlier.empty_at, earlier.told_at),
         };
-        // What arrived before that does not wait.
+        // Records that arrived by `read_to` are no longer waiting.
         self.waits_since = self.waits_since.filter(|since| read_to.is_none_or(|to| to < *since));
         let iterator = bookmark.map(|iterator| IssuedIterator { iterator, at });
         self.resume = Some(Resume { iterator, empty_at, told_at, ..Resume::default() });
     }
 
-    /// The reader has got here.
+    /// Notes the reader's position, which becomes the resume point once everything before it is done.
     pub(crate) fn note_position(&mut self, reached: Reached) {
         let all_done = reached.index <= self.next;
         self.reached = Some(reached);
@@ -282,12 +287,12 @@ impl Watermark {
         }
     }
 
-    /// The partition keys that are parked.
+    /// The parked partition keys.
     pub(crate) fn parked(&self) -> Arc<BTreeSet<String>> {
         self.parked.clone()
     }
 
-    /// Parks keys, if that leaves no more than `most`.
+    /// Parks `keys`, unless the total would exceed `most`. Returns whether they were parked.
     pub(crate) fn park(&mut self, keys: BTreeSet<String>, most: usize) -> bool {
         let mut parked = (*self.parked).clone();
         parked.extend(keys);
@@ -298,8 +303,8 @@ impl Watermark {
         fits
     }
 
-    /// The row shows these keys, in the reply to a write of `written`: what is lacking was released by
-    /// somebody.
+    /// Unparks the keys that were `written` but are missing from the `row` that the write returned: they were unparked
+    /// externally.
     pub(crate) fn sync_parked(&mut self, written: &BTreeSet<String>, row: &BTreeSet<String>) {
         let is_released = |key: &String| written.contains(key) && !row.contains(key);
         if self.parked.iter().any(is_released) {
@@ -308,12 +313,12 @@ impl Watermark {
         }
     }
 
-    /// The failed tries of what begins with this item.
+    /// The failed attempts of the batch that starts at `index`.
     pub(crate) fn attempts(&self, index: u64) -> Attempts {
         self.attempts.get(&index).copied().unwrap_or_default()
     }
 
-    /// Sets the failed tries of what begins with this item.
+    /// Sets the failed attempts of the batch that starts at `index`.
     pub(crate) fn set_attempts(&mut self, index: u64, attempts: Attempts) {
         if attempts == Attempts::default() {
             self.attempts.remove(&index);
@@ -322,12 +327,13 @@ impl Watermark {
         }
     }
 
-    /// There is no time left to begin what waits, `now`; when that was so first for what follows the mark.
+    /// Notes that there is no time left to start the pending batch. Returns when this first happened at the current
+    /// watermark.
     pub(crate) fn note_no_time(&mut self, now: Timestamp) -> Timestamp {
         *self.left_at.get_or_insert(now)
     }
 
-    /// The shard is closed and everything in it is done.
+    /// Checkpoints the end of a closed shard whose records are all done.
     pub(crate) fn finish(&mut self) {
         self.checkpoint = Some(Checkpoint::ShardEnd);
         (self.partial, self.resume, self.reached) = (None, None, None);
@@ -335,14 +341,14 @@ impl Watermark {
         self.attempts.clear();
     }
 
-    /// All is done that this read wants, unless the shards that follow have more of it.
+    /// Marks a bounded read of this shard as complete. `goes_on`: its child shards may hold more of the window.
     pub(crate) fn complete_window(&mut self, window: Window, goes_on: bool) {
         let resume = self.resume.get_or_insert_default();
         (resume.read_from, resume.read_until) = (window.start_at.time(), Some(window.until));
         resume.goes_on = goes_on;
     }
 
-    /// What to store.
+    /// The state to store in the lease row.
     pub(crate) fn standing(&self) -> Standing {
         let tried = self.attempts.get(&self.next).copied().unwrap_or_default();
         let attempts = Attempts { left_at: self.left_at, ..tried };

@@ -1,4 +1,4 @@
-//! How the work on a shard ended, and what is told of it.
+//! Builds the report of how the work on a shard ended.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::panics::Panicked;
 use crate::stream::SourceErrorKind;
 use crate::summary::{Origin, Outcome};
 
-/// What is told of a shard whose handler is at work for good.
-const STUCK: &str = "the handler blocks its thread and could not be cancelled: its shard is not released, and \
-     the process must end";
+/// The error for a shard whose handler cannot be stopped.
+const STUCK: &str = "the handler blocks its thread and could not be cancelled, so its shard was not released; \
+     restart the process, and move blocking work to `spawn_blocking`";
 
-/// What became of a shard.
+/// The result of the work on a shard.
 #[derive(Debug)]
 pub(crate) struct ShardReport {
     pub(crate) shard: Arc<str>,
@@ -25,24 +25,24 @@ pub(crate) struct ShardReport {
     pub(crate) checkpoint: Option<String>,
     pub(crate) behind_ms: Option<u64>,
     pub(crate) error: Option<Problem>,
-    /// Whether the shard had nothing new, and is not to be read again in this run.
+    /// Whether the shard had no new records, and should not be read again in this run.
     pub(crate) caught_up: bool,
-    /// A handler call did not come to an end and could not be cancelled: it blocks its thread.
+    /// Whether a handler call blocks its thread, so that it neither returned nor could be cancelled.
     pub(crate) stuck: bool,
-    /// What went wrong is wrong with the whole stream: it may not be read, say.
+    /// Whether the error affects the whole stream, such as a missing read permission.
     pub(crate) is_of_stream: bool,
-    /// Its row was deleted under this run.
+    /// Whether the shard's row was deleted during this run.
     pub(crate) row_deleted: bool,
-    /// Whether it was given back because the run stopped, or somebody claimed it.
+    /// Whether the shard was released because the run stopped, or another run claimed it.
     pub(crate) was_asked: bool,
-    /// Whether it was given back because too little time was left for it.
+    /// Whether the shard was released because too little time remained.
     pub(crate) had_no_time: bool,
-    /// The row as it was left, where that is known.
+    /// The row's final state, if known.
     pub(crate) row: Option<Row>,
 }
 
 impl ShardReport {
-    /// The report of a worker that did not live to give one.
+    /// The report for a worker that ended without producing one.
     pub(crate) fn failed(shard: Arc<str>, error: Problem) -> Self {
         Self {
             shard,
@@ -63,7 +63,7 @@ impl ShardReport {
     }
 }
 
-/// How reading and handling ended.
+/// How reading and processing ended.
 #[derive(Default)]
 pub(super) struct WorkEnd {
     pub(super) read: Option<Result<Read, Panicked>>,
@@ -81,18 +81,18 @@ impl WorkEnd {
         self.read().map(|read| &read.end)
     }
 
-    /// How reading ended, if all that was read is done.
+    /// How reading ended, if every record that was read is done.
     fn drained(&self) -> Option<&ReadEnd> {
         let processed = self.processed.as_ref()?;
         self.read_end().filter(|_| *processed == ProcessEnd::Drained)
     }
 
-    /// Whether the shard is closed and all of it is done.
+    /// Whether the shard is closed and all its records are done.
     pub(super) fn finished(&self) -> bool {
         matches!(self.drained(), Some(ReadEnd::Closed))
     }
 
-    /// Whether all is done that the subscription wants of the shard.
+    /// Whether a bounded read of the shard is complete.
     pub(super) fn read_until(&self) -> bool {
         matches!(self.drained(), Some(ReadEnd::Until { .. }))
     }
@@ -107,7 +107,7 @@ impl WorkEnd {
             if error.kind() == SourceErrorKind::Stream)
     }
 
-    /// What the reader has failed on.
+    /// The reader's error or panic.
     fn unreadable(&self) -> Option<Problem> {
         match &self.read {
             Some(Ok(Read { end: ReadEnd::Failed(error), .. })) => Some(error.clone().into()),
@@ -116,24 +116,25 @@ impl WorkEnd {
         }
     }
 
-    /// What the work on this shard has failed with, if the stream can be read otherwise.
+    /// The error, unless it affects the whole stream.
     pub(super) fn of_the_shard(&self) -> Option<Problem> {
         self.problem().filter(|_| !self.is_of_stream())
     }
 
-    /// Whether the handler was only cut short by the run's deadline: told, but no failure.
+    /// Whether the only problem is a handler call interrupted by the run's deadline. That is reported, but is not a
+    /// failure.
     fn excused(&self) -> bool {
         matches!(&self.processed, Some(ProcessEnd::CutShort(_))) && self.had_no_time()
     }
 
-    /// Whether all that was wrong is that the run had no time left.
+    /// Whether the only problem is that the run ran out of time.
     pub(super) fn had_no_time(&self) -> bool {
         let is_late =
             matches!(&self.processed, Some(ProcessEnd::NoTime(_) | ProcessEnd::CutShort(_)));
         is_late && self.unreadable().is_none()
     }
 
-    /// What the reader or the handler failed on.
+    /// The reader's or the handler's error.
     fn problem(&self) -> Option<Problem> {
         let handler = match &self.processed {
             Some(
@@ -144,16 +145,16 @@ impl WorkEnd {
             _ => None,
         };
         let unread = || match self.read() {
-            // A run in which no read succeeded is no success.
+            // A run without a single successful read has failed.
             Some(Read { end: ReadEnd::Stopped, unread, .. }) => unread.clone(),
             _ => None,
         };
-        // That it cannot be read says more than that time was short.
+        // A read error is more informative than a lack of time.
         self.unreadable().or(handler).or_else(unread)
     }
 }
 
-/// What the work on a shard has come to, and what of it is told.
+/// Combines the results of the work and of the lease into the shard's report.
 pub(super) fn report(
     shard: Arc<str>,
     from: Option<Origin>,
@@ -180,7 +181,8 @@ pub(super) fn report(
         Fate::Released if done.excused() => Outcome::Released,
         _ if error.is_some() => Outcome::Failed,
         _ if from.is_none() || done.finished() || done.read_until() => Outcome::Finished,
-        // A frozen process woke at its fence, and then read the reply to its renewal: nobody has done the rest.
+        // A frozen process woke at its fence and only then read its renewal's reply. The remaining records are
+        // unprocessed.
         _ if done.processed == Some(ProcessEnd::Lost) => Outcome::Lost,
         _ => Outcome::Released,
     };
@@ -207,7 +209,7 @@ mod tests {
     use super::*;
     use crate::stream::SourceError;
 
-    /// It is not done with for this run: another try may come to it at once.
+    /// This run is not finished with the shard, and may reacquire it immediately.
     #[test]
     fn a_shard_that_a_thawed_process_gave_back_undone_was_lost() {
         let outcome = |processed| {

@@ -127,7 +127,7 @@ async fn who_never_ends_its_turn_is_not_waited_for_for_ever() {
     let jsonl = open(&scratch.file());
     let began = Instant::now();
     let error = jsonl.handle(batch([plain(1)])).await.unwrap_err();
-    assert_eq!(error.kind(), FailureKind::NotTried, "it is no try");
+    assert_eq!(error.kind(), FailureKind::Throttled, "it is no try");
     assert!(error.text().contains(scratch.file().to_str().unwrap()), "{error:?}");
     assert!(began.elapsed() >= LONGEST_WAIT && began.elapsed() < LONGEST_WAIT * 2);
     assert_eq!(std::fs::metadata(scratch.file()).unwrap().len(), 0);

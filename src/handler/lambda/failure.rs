@@ -55,6 +55,7 @@ pub(super) fn refused(function: Named<'_>, refusal: Refusal, failure: &SdkFailur
         }
     };
     match refusal {
+        Refusal::Throttled => with_cause(HandlerError::throttled, &text, failure),
         Refusal::Batch => with_cause(HandlerError::too_many, &text, failure),
         _ => with_cause(HandlerError::unavailable, &text, failure),
     }
@@ -182,7 +183,7 @@ mod tests {
         for (refusal, remedy, kind) in [
             (Refusal::Missing, "LEASEHOLD_HANDLER", FailureKind::NotTried),
             (Refusal::Permission, "lambda:InvokeFunction on arn:aws", FailureKind::NotTried),
-            (Refusal::Throttled, "reserved concurrency", FailureKind::NotTried),
+            (Refusal::Throttled, "reserved concurrency", FailureKind::Throttled),
             (Refusal::Credentials, "valid credentials", FailureKind::NotTried),
             (Refusal::Moment, "in eu-west-1 is temporarily unavailable", FailureKind::NotTried),
             (Refusal::Target, "its configuration", FailureKind::NotTried),
@@ -263,7 +264,7 @@ mod tests {
         let untyped = failed("orders", "Unhandled", None, br#"{"errorMessage":"secret"}"#);
         assert!(untyped.type_only().text().ends_with("failed: Unhandled (message withheld)"));
         let error = refused(NAMED, Refusal::Throttled, &failure_of(Meaning::Throttled)).type_only();
-        assert_eq!(error.kind(), FailureKind::NotTried);
+        assert_eq!(error.kind(), FailureKind::Throttled);
         assert!(error.text().contains("reserved concurrency"), "{error:?}");
         assert!(error.text().ends_with("(SomeException)"), "{error:?}");
     }

@@ -218,7 +218,12 @@ async fn refusals_are_told_once_and_are_no_tries() {
         let function = Function::responding(responses, LambdaTargetOptions::default());
         let error = error_of(&function).await;
         assert!(error.text().contains(expected), "{error:?}");
-        assert_eq!(error.kind(), FailureKind::NotTried, "{error:?}");
+        let kind = if error.text().contains("is throttled") {
+            FailureKind::Throttled
+        } else {
+            FailureKind::NotTried
+        };
+        assert_eq!(error.kind(), kind, "{error:?}");
         assert_eq!(function.rule.num_calls(), 1, "{error:?}");
     }
 }

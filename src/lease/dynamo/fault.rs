@@ -108,12 +108,12 @@ impl TableCall<'_> {
                  LEASEHOLD_TABLE to one that does"
             ),
             Meaning::OtherKey => format!(
-                "table {table} in {region} is no lease table: it must have the string key {KEY} \
+                "table {table} in {region} is not a lease table: it must have the string key {KEY} \
                  and no sort key; set LEASEHOLD_TABLE to one that has, or create it \
                  (template.yaml does) ({failure})"
             ),
             Meaning::Credentials => format!(
-                "{self} found no good AWS credentials: give the function a role, or set \
+                "{self} found no valid AWS credentials: give the function a role, or set \
                  AWS_PROFILE or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; if they are set, \
                  renew them and check this host's clock ({failure})"
             ),

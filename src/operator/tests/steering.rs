@@ -1,7 +1,7 @@
 //! Release, pause, parked keys, clean and status.
 
 use super::*;
-use crate::operator::status::ShardState;
+use crate::operator::status::LeaseState;
 
 /// §forced-release: whether or not the owner reaches the table, and whether or not the tool lives to the end.
 #[tokio::test(start_paused = true)]
@@ -127,7 +127,7 @@ async fn a_row_is_kept_for_as_long_as_it_says_anything() {
 
 #[tokio::test(start_paused = true)]
 async fn status_tells_the_states_apart_and_names_the_parents_that_are_waited_for() {
-    use ShardState::{Expired, Finished, Free, Held, Invalid, Waiting};
+    use LeaseState::{Expired, Finished, Free, Held, Invalid, Waiting};
     let site = Site::new(4);
     site.put(0, "a");
     site.stream.merge(&id(2), &id(3));

@@ -65,7 +65,7 @@ impl KinesisCall<'_> {
         let KinesisCall { action, stream, region, .. } = self;
         match failure.meaning {
             Meaning::Throttled => format!("{self} was throttled: {failure}"),
-            Meaning::Unavailable => format!("{self} got no good answer: {failure}"),
+            Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
             Meaning::Denied => format!(
                 "{self} is not allowed: give the role kinesis:{action} on this stream ({failure})"
             ),
@@ -79,7 +79,7 @@ impl KinesisCall<'_> {
                  (or Subscription::new) to one that does"
             ),
             Meaning::Credentials => format!(
-                "{self} found no good AWS credentials: give the function a role, or set \
+                "{self} found no valid AWS credentials: give the function a role, or set \
                  AWS_PROFILE or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; if they are set, \
                  renew them and check this host's clock ({failure})"
             ),
@@ -110,7 +110,7 @@ mod tests {
     fn each_meaning_has_its_kind_and_says_what_to_do() {
         let rows = [
             (Meaning::Throttled, SourceErrorKind::Throttled, "throttled"),
-            (Meaning::Unavailable, SourceErrorKind::Unavailable, "no good answer"),
+            (Meaning::Unavailable, SourceErrorKind::Unavailable, "no valid response"),
             (Meaning::Denied, SourceErrorKind::Stream, "kinesis:GetRecords"),
             (Meaning::Key, SourceErrorKind::Stream, "kms:Decrypt"),
             (Meaning::Missing, SourceErrorKind::Stream, "set LEASEHOLD_STREAMS"),

@@ -1,25 +1,24 @@
-//! Validates a `GetRecords` reply (§no-reply-alone). Pure.
+//! Validates a `GetRecords` reply (§no-reply-alone). Does no I/O.
 //!
-//! Records always count. The lag and the continuation of a reply that contradicts itself are discarded: a lag of 0 must
-//! not be read as "nothing is left", nor a missing iterator as the end of an open shard.
+//! Records are always kept. The lag and the continuation of a reply that contradicts itself are discarded: a lag of 0
+//! must not be read as "nothing is left", nor a missing iterator as the end of an open shard.
 
 use crate::record::Record;
 use crate::stream::Page;
 use crate::stream::bound::{BoundedPage, Overflow};
 
-/// How a shard goes on behind a page.
+/// How to continue reading after a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Continuation {
-    /// With this iterator.
+    /// Continue with this iterator.
     Iterator(String),
-    /// Not at all: the reply names the shards that follow, so this one is closed.
+    /// The reply lists child shards, so this shard has ended.
     Ended,
     /// There is no iterator. Only the stream's listing can tell whether the shard is closed.
     Unknown,
-    /// With the iterator that the page was asked for with, though it has records: the same ones would
-    /// come again.
+    /// The reply has records but returns the request's iterator, which would yield the same records again.
     Circle,
-    /// After the last record that was kept: the reply did not fit in memory, so its iterator leads too far.
+    /// Continue after the last record kept. The reply did not fit in memory, so its iterator points too far.
     Truncated,
 }
 
@@ -29,14 +28,14 @@ pub(super) struct Reply {
     pub(super) records: Vec<Record>,
     pub(super) onward: Continuation,
     pub(super) overflow: Option<Overflow>,
-    /// How far behind the tip the page ends, in milliseconds, as the reply has it.
+    /// How far behind the tip the page ends, in milliseconds, as reported.
     reported_ms: Option<u64>,
-    /// Whether its records had to be put in order.
+    /// Whether the records had to be sorted or deduplicated.
     was_out_of_order: bool,
 }
 
 impl Reply {
-    /// The reply to a call with this iterator.
+    /// Validates the reply to a call made with the iterator `asked_with`.
     pub(super) fn new(BoundedPage { page, overflow }: BoundedPage, asked_with: &str) -> Self {
         let Page { mut records, next, behind_ms: reported_ms, has_children, .. } = page;
         let was_out_of_order = put_in_order(&mut records);
@@ -50,7 +49,7 @@ impl Reply {
         Self { records, onward, overflow, reported_ms, was_out_of_order }
     }
 
-    /// How far behind the tip the page ends, as far as the reply can be believed.
+    /// How far behind the tip the page ends, if the reply can be trusted.
     pub(super) fn behind_ms(&self) -> Option<u64> {
         match self.onward {
             Continuation::Iterator(_) | Continuation::Ended => self.reported_ms,
@@ -68,7 +67,7 @@ impl Reply {
     }
 }
 
-/// Puts records in the order of their sequence numbers, each once; says whether they were not.
+/// Sorts records by sequence number and removes duplicates. Returns whether anything changed.
 fn put_in_order(records: &mut Vec<Record>) -> bool {
     let is_sorted = records.is_sorted_by(|one, next| one.sequence < next.sequence);
     if is_sorted {
@@ -77,7 +76,7 @@ fn put_in_order(records: &mut Vec<Record>) -> bool {
     let is_in_order = records.is_sorted_by(|one, next| one.sequence <= next.sequence);
     let count = records.len();
     records.sort_by(|one, other| one.sequence.cmp(&other.sequence));
-    // Two that only share their number are two: what is delivered twice is better than what is lost.
+    // Keep records that share only a sequence number: a duplicate delivery is better than a loss.
     records.dedup_by(|one, before| {
         one.sequence == before.sequence
             && one.data == before.data
@@ -118,7 +117,7 @@ mod tests {
         let rows = [
             (reply(&one, Some("next"), false), Continuation::Iterator("next".into()), Some(0)),
             (reply(&[], Some("next"), false), Continuation::Iterator("next".into()), Some(0)),
-            // An idle shard may be asked with one iterator for ever.
+            // An idle shard may return the same iterator indefinitely.
             (reply(&[], Some("used"), false), Continuation::Iterator("used".into()), Some(0)),
             (reply(&one, Some("used"), false), Continuation::Circle, None),
             (reply(&one, None, true), Continuation::Ended, Some(0)),

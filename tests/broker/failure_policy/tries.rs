@@ -85,9 +85,9 @@ async fn what_a_shorter_run_than_usual_has_no_time_for_is_no_try_and_no_failure_
     }
 }
 
-/// Where each run is narrowed, by the event of its schedule, nobody has more time.
+/// They may be manual runs, so nothing is given up. But a schedule of short runs must not fail silently.
 #[tokio::test(start_paused = true)]
-async fn what_two_short_runs_in_a_row_do_not_finish_is_tried_and_given_up() {
+async fn a_batch_that_two_short_runs_do_not_finish_fails_the_second() {
     let scene = Scene::new(1);
     let letters = Letters::default();
     scene.put(&scene.shard(0), 1..=3);
@@ -103,8 +103,8 @@ async fn what_two_short_runs_in_a_row_do_not_finish_is_tried_and_given_up() {
         failed.push(broker.run(Run::lasting(secs(50)).usually(secs(900))).await.is_err());
         sleep(secs(60)).await;
     }
-    assert_eq!(failed, [false, true, false]);
-    assert_eq!(letters.texts(), [(vec!["2".to_owned()], 1, GivenUp::RetryAttemptsExhausted)]);
+    assert_eq!(failed, [false, true, true]);
+    assert_eq!(letters.texts(), []);
 }
 
 /// Near its end each run leaves something: that is no word against what a short one by hand does not finish.

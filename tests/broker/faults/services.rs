@@ -10,7 +10,7 @@ fn broken(scene: &Scene, how: &'static str) -> Scripted {
         "panic" if call == "records" => panic!("the source panics"),
         "hang" if call == "describe" => Meets::Silence,
         "expire" if call == "records" && stream.calls().get(call) >= Some(&10) => {
-            let text = "GetRecords found no good AWS credentials: they have expired";
+            let text = "GetRecords found no valid AWS credentials: they have expired";
             Meets::error(SourceErrorKind::Stream, text)
         }
         "throttle" if call == "records" && stream.calls().len() > 3 && fastrand::bool() => {

@@ -20,7 +20,7 @@ async fn bad_input_is_one_line_and_an_exit_code_and_changes_nothing() {
         ("pause --stream typo", 3, "stream typo does not exist"),
         ("pause --stream orders,typo", 3, "check --stream"),
         ("pause --table typo", 3, "table typo does not exist"),
-        ("pause --table users", 3, "no lease table"),
+        ("pause --table users", 3, "not a lease table"),
         ("pause --namespace a:b", 2, "a:b"),
         ("puase", 2, "pause"),
         ("reset --apply", 2, "--to"),

@@ -107,7 +107,7 @@ async fn an_invocation_that_may_have_run_is_an_attempt() {
 async fn a_throttled_invocation_is_not_an_attempt_even_if_the_body_is_lost() {
     for scene in Scene::with_each_client().await {
         scene.server.script([Action::ResetInBody(429, Reason::INTERNAL_ERROR)]);
-        assert_eq!(scene.invoke(FUNCTION_TIMEOUT).await, Some(FailureKind::NotTried));
+        assert_eq!(scene.invoke(FUNCTION_TIMEOUT).await, Some(FailureKind::Throttled));
     }
 }
 

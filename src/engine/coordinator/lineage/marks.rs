@@ -1,90 +1,93 @@
-//! What the rows say of all shards of a stream.
+//! The status of every shard in a stream, derived from the lineage and the lease rows.
 //!
-//! A stream that was split and merged often lists thousands of shards, and all of them are asked about
-//! whenever one of them has ended. So each has marks, which are kept, and made anew only where what is known of
-//! the shard itself has changed, or a mark of its parents or children.
+//! A stream that is resharded often lists thousands of shards, and all of them are queried whenever one ends. Each
+//! shard's derived flags ("marks") are therefore cached, and recomputed only when its own facts or the marks of a
+//! parent or child change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
 use std::sync::Arc;
 
-use super::{Lineage, Rows, has_been_begun};
+use super::{Lineage, Rows, is_started};
 use crate::engine::visits::visit;
 use crate::lease::Row;
 use crate::position::Window;
 
-/// What is known of a shard by itself.
+/// The facts about one shard that do not depend on its parents or children.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Facts {
-    /// Whether it has a row, and whether that is known.
+struct ShardFacts {
     has_row: bool,
+    /// Whether `has_row` has been confirmed by a read.
     is_known: bool,
-    /// The last look could not read the row.
+    /// The last scan failed to read the row.
     is_unread: bool,
     has_position: bool,
     is_finished: bool,
-    /// One of ours has begun the shard.
-    is_begun: bool,
-    /// It was read as far as a read with an end wants it.
-    is_read_until: bool,
-    /// It ended so near to that end that what follows it is wanted too.
-    goes_on: bool,
-    /// It was not known to be done when this run began a child of it.
-    is_passed: bool,
-    /// Of a shard that the last listing lacked: it cannot have left the stream; it has; it is missed.
-    stays: bool,
-    is_gone: bool,
-    is_missed: bool,
+    /// Leasehold has started the shard.
+    is_started: bool,
+    /// The shard has been read to the end of a bounded read's window.
+    is_window_read: bool,
+    /// The shard closed so near the end of that window that its children must be read too.
+    continues_in_children: bool,
+    /// The shard was not known to be finished when this run started one of its children.
+    is_bypassed: bool,
+    /// The shard is missing from the last listing, but cannot have expired.
+    must_exist: bool,
+    is_expired: bool,
+    /// The shard has been missing for longer than the threshold, and no consumer is reading it.
+    is_long_missing: bool,
 }
 
-impl Facts {
+impl ShardFacts {
     fn of(shard: &str, lineage: &Lineage, rows: &impl Rows, until: Option<Window>) -> Self {
         visit();
         let row = rows.row(shard);
         let absence = lineage.absent.get(shard);
-        let is_lacking_long =
-            || absence.is_some_and(|absence| absence.lasts() >= lineage.doubt.confirmed_after);
+        let exceeds_threshold =
+            || absence.is_some_and(|absence| absence.duration() >= lineage.doubt.confirmed_after);
         Self {
             has_row: row.is_some(),
             is_known: rows.is_known(shard),
             is_unread: rows.is_unread(shard),
             has_position: row.is_some_and(|row| row.checkpoint.is_some()),
             is_finished: row.is_some_and(Row::is_finished),
-            is_begun: has_been_begun(shard, rows),
-            is_read_until: until.zip(row).is_some_and(|(window, row)| row.is_read(window)),
-            goes_on: until.zip(row).is_some_and(|(window, row)| row.is_read_and_goes_on(window)),
-            is_passed: lineage.passed.contains(shard),
-            stays: absence.is_some() && rows.stays(shard),
-            is_gone: lineage.is_gone(shard, rows),
-            is_missed: is_lacking_long() && !rows.is_read(shard),
+            is_started: is_started(shard, rows),
+            is_window_read: until.zip(row).is_some_and(|(window, row)| row.is_read(window)),
+            continues_in_children: until
+                .zip(row)
+                .is_some_and(|(window, row)| row.is_read_and_goes_on(window)),
+            is_bypassed: lineage.bypassed.contains(shard),
+            must_exist: absence.is_some() && rows.stays(shard),
+            is_expired: lineage.is_expired(shard, rows),
+            is_long_missing: exceeds_threshold() && !rows.is_read(shard),
         }
     }
 }
 
-/// A shard with its marks.
+/// A shard in the lineage graph, with its marks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Marked {
+pub(super) struct ShardNode {
     id: Arc<str>,
-    /// The places of these.
+    /// Indices into `Marks::shards`, as are `children`.
     parents: Vec<usize>,
     children: Vec<usize>,
     /// Whether all of its children are listed.
     has_all_its_children: bool,
-    /// Whether the last listing lacked it; and whether it is known only as a parent.
+    /// The shard was missing from the last listing.
     is_absent: bool,
+    /// The shard is known only as the parent of another.
     is_forgotten: bool,
-    facts: Facts,
-    /// One of ours has begun a shard below it: it was done by then.
-    has_begun_below: bool,
-    /// It has no position, and a row above it could not be read.
-    is_dark: bool,
-    /// A read with an end wants nothing more of it: it was read so far, or an ancestor was and has more, which
-    /// arrived before anything in this shard.
-    pub(super) is_beyond: bool,
+    facts: ShardFacts,
+    /// Leasehold has started a descendant, which implies that this shard was finished by then.
+    has_started_descendant: bool,
+    /// The shard has no checkpoint, and the row of an ancestor it might inherit from could not be read.
+    has_unreadable_ancestor: bool,
+    /// A bounded read needs nothing more from this shard. Either the shard was read to the end of the window, or an
+    /// ancestor was and has further records, which arrived before any in this shard.
+    pub(super) is_past_window: bool,
 }
 
-impl Marked {
-    /// Whether all of the shard is done.
+impl ShardNode {
     pub(super) fn is_finished(&self) -> bool {
         match self.facts.has_row {
             true => self.facts.is_finished,
@@ -92,44 +95,46 @@ impl Marked {
         }
     }
 
-    /// Whether only what stands below the shard shows that it is done: it has no row.
+    /// Whether the shard has no row, and counts as finished only because a descendant was started.
     fn is_presumed_done(&self) -> bool {
-        self.facts.is_known && !self.facts.has_row && self.has_begun_below
+        self.facts.is_known && !self.facts.has_row && self.has_started_descendant
     }
 
-    /// Whether a child must wait for this shard. One that was begun before goes on below a parent that may
-    /// have left the stream.
-    fn holds_up(&self, child: &Self) -> bool {
-        let may_be_gone = self.is_absent && !self.facts.stays;
-        !(self.is_done_or_gone() || self.facts.goes_on || may_be_gone && child.facts.is_begun)
+    /// Whether `child` must wait for this shard. A child that was already started continues if the parent may have
+    /// expired.
+    fn blocks(&self, child: &Self) -> bool {
+        let may_be_expired = self.is_absent && !self.facts.must_exist;
+        !(self.is_finished_or_expired()
+            || self.facts.continues_in_children
+            || may_be_expired && child.facts.is_started)
     }
 
-    fn is_done_or_gone(&self) -> bool {
+    fn is_finished_or_expired(&self) -> bool {
         match self.is_absent {
-            // It is not judged by what stands below it, as nothing is to be read of it now.
-            true => self.facts.is_finished || self.facts.is_gone,
+            // Descendants are not used as evidence here, because a missing shard cannot be read now anyway.
+            true => self.facts.is_finished || self.facts.is_expired,
             false => self.is_finished(),
         }
     }
 }
 
-/// The shards of a lineage with their marks.
+/// The shards of a lineage, with their cached marks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Marks {
-    /// Each behind its parents.
-    shards: Vec<Marked>,
-    places: BTreeMap<Arc<str>, usize>,
-    /// Those that the last listing lacked: they are judged by the time too.
+    /// In topological order: each shard comes after its parents.
+    shards: Vec<ShardNode>,
+    indices: BTreeMap<Arc<str>, usize>,
+    /// The shards missing from the last listing. Their facts also depend on the current time.
     absent: BTreeSet<usize>,
-    /// Listed shards that are not done, and may be read.
+    /// Listed, unfinished shards that may be read.
     open: BTreeSet<Arc<str>>,
-    /// Listed shards that are taken for done because of what stands below them.
+    /// Listed shards that are presumed finished because a descendant was started.
     presumed_done: BTreeSet<Arc<str>>,
-    /// Shards that are done, and whose children are not all listed.
+    /// Finished shards whose children are not all listed.
     childless: BTreeSet<Arc<str>>,
 }
 
-/// Puts a shard into a set, or takes it out.
+/// Inserts the shard into the set or removes it, according to `is_in`.
 fn put(set: &mut BTreeSet<Arc<str>>, shard: &Arc<str>, is_in: bool) {
     if is_in {
         set.insert(shard.clone())
@@ -139,33 +144,32 @@ fn put(set: &mut BTreeSet<Arc<str>>, shard: &Arc<str>, is_in: bool) {
 }
 
 impl Marks {
-    /// Marks all shards, of which only this is wanted, if the read has an end.
+    /// Computes the marks of all shards. `until` is the window of a bounded read.
     pub(crate) fn new(lineage: &Lineage, rows: &impl Rows, until: Option<Window>) -> Self {
-        let order = lineage.in_order();
-        let places: BTreeMap<_, _> = order.iter().cloned().zip(0..).collect();
-        let place = |id: &str| places.get(id).copied();
-        let marked = |id: Arc<str>| Marked {
-            parents: lineage.parents(&id).filter_map(place).collect(),
-            children: lineage.children(&id).filter_map(place).collect(),
+        let order = lineage.topological_order();
+        let indices: BTreeMap<_, _> = order.iter().cloned().zip(0..).collect();
+        let index = |id: &str| indices.get(id).copied();
+        let marked = |id: Arc<str>| ShardNode {
+            parents: lineage.parents(&id).filter_map(index).collect(),
+            children: lineage.children(&id).filter_map(index).collect(),
             has_all_its_children: lineage.has_all_its_children(&id),
             is_absent: lineage.absent.contains_key(&id),
             is_forgotten: !lineage.is_known(&id),
-            facts: Facts::of(&id, lineage, rows, until),
-            has_begun_below: false,
-            is_dark: false,
-            is_beyond: false,
+            facts: ShardFacts::of(&id, lineage, rows, until),
+            has_started_descendant: false,
+            has_unreadable_ancestor: false,
+            is_past_window: false,
             id,
         };
-        let absent = lineage.absent.keys().filter_map(|id| place(id)).collect();
+        let absent = lineage.absent.keys().filter_map(|id| index(id)).collect();
         let shards: Vec<_> = order.into_iter().map(marked).collect();
         let all = (0..shards.len()).collect();
-        let mut marks = Self { shards, places, absent, ..Self::default() };
+        let mut marks = Self { shards, indices, absent, ..Self::default() };
         marks.mark(all);
         marks
     }
 
-    /// Marks anew what has to be after something has `changed` that is known of these shards, and of no
-    /// others.
+    /// Updates the marks incrementally. `changed` must include every listed shard whose facts have changed.
     pub(crate) fn renew<'a>(
         &mut self,
         lineage: &Lineage,
@@ -173,45 +177,47 @@ impl Marks {
         until: Option<Window>,
         changed: impl Iterator<Item = &'a Arc<str>>,
     ) {
-        let changed = changed.filter_map(|id| self.places.get(id)).chain(&self.absent);
+        let changed = changed.filter_map(|id| self.indices.get(id)).chain(&self.absent);
         let mut changed: BTreeSet<_> = changed.copied().collect();
-        changed.retain(|place| {
-            let shard = &mut self.shards[*place];
-            let facts = Facts::of(&shard.id, lineage, rows, until);
+        changed.retain(|index| {
+            let shard = &mut self.shards[*index];
+            let facts = ShardFacts::of(&shard.id, lineage, rows, until);
             replace(&mut shard.facts, facts) != facts
         });
         self.mark(changed);
     }
 
-    /// Marks the shards in these places, and those whose marks follow from theirs.
+    /// Recomputes the marks of the shards at these indices, and of all shards that depend on them.
     fn mark(&mut self, mut touched: BTreeSet<usize>) {
-        // The youngest first: what stands below a shard is marked by then.
+        // Propagate upwards, youngest first, so that a shard's descendants are up to date when it is visited.
         let mut next = self.with(&touched, |shard| &shard.parents);
-        while let Some(place) = next.pop_last() {
-            let has_begun_below = self.has_begun_below(&self.shards[place]);
-            let shard = &mut self.shards[place];
-            if replace(&mut shard.has_begun_below, has_begun_below) != has_begun_below {
+        while let Some(index) = next.pop_last() {
+            let has_started_descendant = self.has_started_descendant(&self.shards[index]);
+            let shard = &mut self.shards[index];
+            if replace(&mut shard.has_started_descendant, has_started_descendant)
+                != has_started_descendant
+            {
                 next.extend(&shard.parents);
-                touched.insert(place);
+                touched.insert(index);
             }
         }
-        // And the oldest first.
+        // Then propagate downwards, oldest first.
         let mut next = self.with(&touched, |shard| &shard.children);
-        while let Some(place) = next.pop_first() {
-            let shard = &self.shards[place];
-            let found = (self.hangs_on_an_unread_row(shard), self.has_read_until(shard));
-            let shard = &mut self.shards[place];
-            if (shard.is_dark, shard.is_beyond) != found {
-                (shard.is_dark, shard.is_beyond) = found;
+        while let Some(index) = next.pop_first() {
+            let shard = &self.shards[index];
+            let found = (self.has_unreadable_ancestor(shard), self.is_past_window(shard));
+            let shard = &mut self.shards[index];
+            if (shard.has_unreadable_ancestor, shard.is_past_window) != found {
+                (shard.has_unreadable_ancestor, shard.is_past_window) = found;
                 next.extend(&shard.children);
-                touched.insert(place);
+                touched.insert(index);
             }
         }
-        for place in self.with(&touched, |shard| &shard.children) {
-            let shard = &self.shards[place];
-            let is_wanted = !shard.is_absent && !shard.is_finished() && !shard.is_beyond;
+        for index in self.with(&touched, |shard| &shard.children) {
+            let shard = &self.shards[index];
+            let is_wanted = !shard.is_absent && !shard.is_finished() && !shard.is_past_window;
             let is_open = is_wanted && self.may_begin(shard);
-            let has_ended = shard.facts.is_finished || shard.facts.goes_on;
+            let has_ended = shard.facts.is_finished || shard.facts.continues_in_children;
             let is_childless = has_ended && !shard.has_all_its_children;
             put(&mut self.open, &shard.id, is_open);
             put(&mut self.presumed_done, &shard.id, !shard.is_absent && shard.is_presumed_done());
@@ -219,107 +225,109 @@ impl Marks {
         }
     }
 
-    /// These places, with those of their parents or children.
+    /// These indices, plus those of the parents or children that `others` selects.
     fn with(
         &self,
-        places: &BTreeSet<usize>,
-        others: impl Fn(&Marked) -> &Vec<usize>,
+        indices: &BTreeSet<usize>,
+        others: impl Fn(&ShardNode) -> &Vec<usize>,
     ) -> BTreeSet<usize> {
-        let others = places.iter().flat_map(|place| others(&self.shards[*place]));
-        others.chain(places).copied().collect()
+        let others = indices.iter().flat_map(|index| others(&self.shards[*index]));
+        others.chain(indices).copied().collect()
     }
 
     #[cfg(test)]
-    pub(super) fn marked(&self, shard: &str) -> &Marked {
-        &self.shards[self.places[shard]]
+    pub(super) fn marked(&self, shard: &str) -> &ShardNode {
+        &self.shards[self.indices[shard]]
     }
 
-    fn parents(&self, shard: &Marked) -> impl Iterator<Item = &Marked> {
-        shard.parents.iter().map(|place| &self.shards[*place])
+    fn parents(&self, shard: &ShardNode) -> impl Iterator<Item = &ShardNode> {
+        shard.parents.iter().map(|index| &self.shards[*index])
     }
 
-    fn children(&self, shard: &Marked) -> impl Iterator<Item = &Marked> {
-        shard.children.iter().map(|place| &self.shards[*place])
+    fn children(&self, shard: &ShardNode) -> impl Iterator<Item = &ShardNode> {
+        shard.children.iter().map(|index| &self.shards[*index])
     }
 
-    /// Whether a child was begun that proves this shard done, or one below it.
-    fn has_begun_below(&self, shard: &Marked) -> bool {
-        let proves = |child: &Marked| child.has_begun_below || child.facts.is_begun;
-        !shard.facts.is_passed && self.children(shard).any(proves)
+    /// Whether a started descendant shows that this shard is finished.
+    fn has_started_descendant(&self, shard: &ShardNode) -> bool {
+        let proves = |child: &ShardNode| child.has_started_descendant || child.facts.is_started;
+        !shard.facts.is_bypassed && self.children(shard).any(proves)
     }
 
-    fn hangs_on_an_unread_row(&self, shard: &Marked) -> bool {
-        let is_dark = |parent: &Marked| parent.facts.is_unread || parent.is_dark;
-        !shard.facts.has_position && self.parents(shard).any(is_dark)
+    fn has_unreadable_ancestor(&self, shard: &ShardNode) -> bool {
+        let has_unreadable_ancestor =
+            |parent: &ShardNode| parent.facts.is_unread || parent.has_unreadable_ancestor;
+        !shard.facts.has_position && self.parents(shard).any(has_unreadable_ancestor)
     }
 
-    fn has_read_until(&self, shard: &Marked) -> bool {
-        let ends_above = |parent: &Marked| parent.is_beyond && !parent.facts.goes_on;
-        shard.facts.is_read_until || self.parents(shard).any(ends_above)
+    fn is_past_window(&self, shard: &ShardNode) -> bool {
+        let ends_above =
+            |parent: &ShardNode| parent.is_past_window && !parent.facts.continues_in_children;
+        shard.facts.is_window_read || self.parents(shard).any(ends_above)
     }
 
-    /// Whether the shard may be read: each of its parents is finished, or past retention; and no row
-    /// that could not be read may say where it goes on from.
-    pub(super) fn may_begin(&self, shard: &Marked) -> bool {
-        if shard.is_forgotten || shard.is_dark {
+    /// Whether the shard may be read: every parent is finished or expired, and its start position does not depend on an
+    /// unreadable row.
+    pub(super) fn may_begin(&self, shard: &ShardNode) -> bool {
+        if shard.is_forgotten || shard.has_unreadable_ancestor {
             return false;
         }
-        !self.parents(shard).any(|parent| parent.holds_up(shard))
+        !self.parents(shard).any(|parent| parent.blocks(shard))
     }
 
-    fn holds_children_up(&self, shard: &Marked) -> bool {
-        self.children(shard).any(|child| shard.holds_up(child))
+    fn blocks_children(&self, shard: &ShardNode) -> bool {
+        self.children(shard).any(|child| shard.blocks(child))
     }
 
-    /// Listed shards that are not done, and that somebody could read: a child that waits for its parent is
-    /// nobody's.
+    /// Listed, unfinished shards that any run could read now. Excludes children that are waiting for a parent.
     pub(crate) fn open(&self) -> &BTreeSet<Arc<str>> {
         &self.open
     }
 
-    /// Listed shards that are taken for done because of what stands below them.
+    /// Listed shards that are presumed finished because a descendant was started.
     pub(crate) fn presumed_done(&self) -> impl Iterator<Item = &Arc<str>> {
         self.presumed_done.iter()
     }
 
-    /// Whether a read with an end has nothing left to do in any shard. One that has ended has children:
-    /// where a listing does not show them yet, they are still to be read.
+    /// Whether a bounded read is complete in every shard. A shard that has ended has children, which must still be read
+    /// even if no listing shows them yet.
     pub(crate) fn is_all_read(&self) -> bool {
-        let is_read = |shard: &Marked| match shard.children.is_empty() {
-            true => shard.is_beyond && !shard.facts.goes_on,
-            false => shard.is_beyond || shard.is_finished(),
+        let is_read = |shard: &ShardNode| match shard.children.is_empty() {
+            true => shard.is_past_window && !shard.facts.continues_in_children,
+            false => shard.is_past_window || shard.is_finished(),
         };
         let mut known = self.shards.iter().filter(|shard| !shard.is_forgotten).peekable();
         self.open.is_empty() && known.peek().is_some() && known.all(is_read)
     }
 
-    fn absent(&self) -> impl Iterator<Item = &Marked> {
-        self.absent.iter().map(|place| &self.shards[*place])
+    fn absent(&self) -> impl Iterator<Item = &ShardNode> {
+        self.absent.iter().map(|index| &self.shards[*index])
     }
 
-    /// Shards of which the last listing cannot have told everything: the end of a shard is done, and
-    /// its children are not all there; or a shard that is not done was lacking.
+    /// Shards for which the last listing must be incomplete: finished shards whose children are not all listed, and
+    /// unfinished shards that were missing.
     pub(crate) fn in_question(&self) -> BTreeSet<Arc<str>> {
-        let is_lacking = |shard: &&Marked| {
-            !shard.is_done_or_gone() && (!shard.is_forgotten || self.holds_children_up(shard))
+        let is_missing = |shard: &&ShardNode| {
+            !shard.is_finished_or_expired() && (!shard.is_forgotten || self.blocks_children(shard))
         };
-        let lacking = self.absent().filter(is_lacking).map(|shard| &shard.id);
-        self.childless.iter().chain(lacking).cloned().collect()
+        let missing = self.absent().filter(is_missing).map(|shard| &shard.id);
+        self.childless.iter().chain(missing).cloned().collect()
     }
 
-    /// Shards that have left the stream and were not done, below which nobody has begun yet: what was
-    /// left of them is lost, and nobody has told so.
+    /// Shards that expired unfinished and have no started descendant. Their remaining records are lost, and the loss
+    /// has not been reported yet.
     pub(crate) fn newly_lost(&self) -> Vec<Arc<str>> {
-        let is_unfinished = |shard: &&Marked| shard.facts.has_row && !shard.facts.is_finished;
-        let gone = self.absent().filter(|shard| shard.facts.is_gone && !shard.has_begun_below);
-        gone.filter(is_unfinished).map(|shard| shard.id.clone()).collect()
+        let is_unfinished = |shard: &&ShardNode| shard.facts.has_row && !shard.facts.is_finished;
+        let expired =
+            self.absent().filter(|shard| shard.facts.is_expired && !shard.has_started_descendant);
+        expired.filter(is_unfinished).map(|shard| shard.id.clone()).collect()
     }
 
-    /// Shards that hold children up, that nobody reads, and that all listings have lacked for long, though
-    /// they cannot have left the stream.
+    /// Shards that block their children, are not being read, and have been missing from listings for longer than the
+    /// threshold, although they cannot have expired.
     pub(crate) fn unlisted(&self) -> Vec<Arc<str>> {
-        let missed = self.absent().filter(|shard| shard.facts.is_missed);
-        let held_up = missed.filter(|shard| self.holds_children_up(shard));
-        held_up.map(|shard| shard.id.clone()).collect()
+        let missing = self.absent().filter(|shard| shard.facts.is_long_missing);
+        let blocking = missing.filter(|shard| self.blocks_children(shard));
+        blocking.map(|shard| shard.id.clone()).collect()
     }
 }

@@ -41,8 +41,8 @@ impl Marks {
         self.marked(shard).is_finished()
     }
 
-    fn is_beyond(&self, shard: &str) -> bool {
-        self.marked(shard).is_beyond
+    fn window_excludes(&self, shard: &str) -> bool {
+        self.marked(shard).is_past_window
     }
 }
 
@@ -157,7 +157,7 @@ fn a_read_up_to_a_time_is_over_when_each_line_of_shards_was_read_so_far() {
     let mut rows = BTreeMap::from([("a", at("SHARD_END")), ("b", read("7"))]);
     assert!(!Marks::new(&lineage, &rows, Some(until)).is_all_read(), "c is to be read");
     rows.insert("c", at("SHARD_END"));
-    assert!(Marks::new(&lineage, &rows, Some(until)).is_beyond("d"), "behind the rest of b");
+    assert!(Marks::new(&lineage, &rows, Some(until)).window_excludes("d"), "behind the rest of b");
     assert!(Marks::new(&lineage, &rows, Some(until)).is_all_read());
     assert!(!Marks::new(&lineage, &rows, Some(window(10))).is_all_read(), "a later end");
     rows.insert("b", at("SHARD_END"));

@@ -1,4 +1,4 @@
-//! Claims that were made and not granted.
+//! Backs off from owners that have denied this run's claims.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use crate::engine::timing::CLAIM_BACKOFF;
 use crate::lease::OwnerId;
 use crate::time::Timestamp;
 
-/// What this run has asked for, and who has denied it.
+/// This run's pending claims, and the owners that denied earlier ones.
 ///
-/// An owner judges a claim by what it sees when it is asked. Asked again at once, it would see the same: two
-/// writes and a look of all rows for nothing, five times a second.
+/// An owner decides a claim from its current view of the rows, so an immediate retry would be denied too. Without a
+/// backoff, that would waste two writes and a full scan five times a second.
 #[derive(Debug, Default)]
 pub(crate) struct Denials {
-    /// Shards that were asked for and not answered yet, and whom this run has asked.
+    /// The shards with a pending claim, and their owners.
     asked: BTreeMap<Arc<str>, OwnerId>,
     denied: BTreeMap<OwnerId, Denial>,
 }
@@ -24,29 +24,30 @@ pub(crate) struct Denials {
 struct Denial {
     wait: Duration,
     until: Timestamp,
-    /// How many shards it held.
+    /// The number of shards that the owner held in the first plan after the denial.
     holdings: Option<usize>,
 }
 
 impl Denials {
-    /// How many claims and owners it remembers.
+    /// The number of stored claims and denials.
     pub(crate) fn len(&self) -> usize {
         self.asked.len() + self.denied.len()
     }
 
-    /// A claim of the shard stands in its row.
+    /// Records that this run's claim was written to the shard's row.
     pub(crate) fn asks(&mut self, shard: Arc<str>, holder: OwnerId) {
         self.asked.insert(shard, holder);
     }
 
-    /// Whether the owner is left alone, which `holds` so many shards: not if it has got more since.
+    /// Whether to refrain from claiming from this owner. The backoff does not apply if it now `holds` more shards than
+    /// at the denial.
     pub(super) fn hold(&self, owner: &OwnerId, holds: usize, now: Timestamp) -> bool {
         self.denied.get(owner).is_some_and(|denial| {
             now < denial.until && denial.holdings.is_none_or(|holdings| holds <= holdings)
         })
     }
 
-    /// A plan saw these owners, with so many shards each.
+    /// Records each owner's shard count from a plan, if its denial has none yet.
     pub(crate) fn saw(&mut self, others: &[(OwnerId, usize)]) {
         for (owner, holds) in others {
             if let Some(denial) = self.denied.get_mut(owner) {
@@ -55,7 +56,7 @@ impl Denials {
         }
     }
 
-    /// Takes note of what the rows say to the claims that are out.
+    /// Resolves the pending claims from the rows last read, and updates the backoffs.
     pub(crate) fn judge<'a>(
         &mut self,
         me: &OwnerId,
@@ -92,7 +93,7 @@ impl Denials {
     }
 }
 
-/// What a row says to a claim.
+/// The outcome of a claim, as shown by its row.
 enum ClaimAnswer {
     None,
     Granted,
@@ -108,7 +109,7 @@ fn answer(state: &ShardState, holder: &OwnerId, me: &OwnerId, now: Timestamp) ->
     match still_held {
         None => ClaimAnswer::Granted,
         Some(row) if row.live_claim(now).is_some_and(|claim| claim.by == *me) => ClaimAnswer::None,
-        // Removed, or run out without an answer.
+        // The claim was removed, or expired unanswered.
         Some(_) => ClaimAnswer::Denied,
     }
 }

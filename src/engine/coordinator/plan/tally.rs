@@ -1,4 +1,4 @@
-//! The shares of a stream, as its rows tell: what is whose, what is free, and what may be asked for.
+//! Counts a stream's leases from its rows: who holds which, which are free, and which may be claimed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,21 +10,21 @@ use crate::engine::timing::{
 use crate::lease::{Claim, OwnerId, Row};
 use crate::time::Timestamp;
 
-/// Another owner, as far as its rows tell.
+/// Another owner, as seen in the rows.
 #[derive(Debug, Default)]
 struct Other<'a> {
-    /// Its holdings and claims.
+    /// The number of its unclaimed leases, plus the claims it has made.
     has: usize,
-    /// Its holdings that nobody has claimed.
+    /// The number of its leases that no run has claimed.
     holds: usize,
-    /// When it gives its shards back: `None` inside: never; `None`: it holds none, but claims.
+    /// When it releases its shards. `Some(None)` means never; `None` means that it has claims but holds no lease.
     ends: Option<Option<Timestamp>>,
-    /// What may be claimed from it.
+    /// The shards that may be claimed from it.
     claimable: Vec<&'a Arc<str>>,
 }
 
 impl Other<'_> {
-    /// Whether it counts in `k`: not if it ends soon.
+    /// Whether it counts towards `k`. An owner that is about to exit does not.
     fn counts(&self, now: Timestamp) -> bool {
         !matches!(self.ends, Some(Some(at)) if at <= now + RUN_ENDING)
     }
@@ -34,42 +34,44 @@ impl Other<'_> {
     }
 }
 
-/// Whether a shard has failed, and its retry is not imminent.
-fn is_resting(eligibility: &Eligibility, now: Timestamp) -> bool {
+/// Whether a shard is backing off after a failure, and its retry is not imminent.
+fn is_in_long_backoff(eligibility: &Eligibility, now: Timestamp) -> bool {
     matches!(eligibility, Eligibility::Backoff { until, .. } if *until > now + RETRY_IMMINENT)
 }
 
-/// Whether an idle run waits for a free shard. Only the run that last failed on a resting shard waits for it, and none
-/// in a relay, where the next run to start retries it (§failed-shards-rest).
+/// Whether an idle run waits for a free shard. During a long backoff, only the run that last failed on the shard waits.
+/// In a relay no run does, because the next run to start retries it (§failed-shards-rest).
 fn is_waited_for(eligibility: &Eligibility, situation: &Situation<'_>) -> bool {
     match eligibility {
-        Eligibility::Backoff { until, is_own } if is_resting(eligibility, situation.now) => {
+        Eligibility::Backoff { until, is_own }
+            if is_in_long_backoff(eligibility, situation.now) =>
+        {
             *is_own && situation.relay.is_none() && situation.leaves_enough(*until)
         }
         other => !other.is_excluded(),
     }
 }
 
-/// The shares of one stream (§fair-share).
+/// The distribution of one stream's leases among their owners (§fair-share).
 #[derive(Debug, Default)]
 pub(super) struct Tally<'a> {
-    /// Unfinished rows without those of foreign owners.
+    /// The number of unfinished shards to share, excluding those of foreign owners.
     pub(super) n: usize,
-    /// What this run holds or is taking or claiming, but not what it is giving.
+    /// The number of shards that this run holds, is acquiring or is claiming, excluding those it is handing over.
     pub(super) mine: usize,
-    /// What it is giving.
+    /// The number of shards that this run is handing over.
     pub(super) given: usize,
-    /// Rows of others that it has claimed.
+    /// The number of other owners' leases that this run has claimed.
     claimed: usize,
-    /// The others.
+    /// The owners other than this run.
     owners: BTreeMap<&'a OwnerId, Other<'a>>,
-    /// Free rows that this run has claimed.
+    /// Free shards that this run has claimed.
     pub(super) promised: Vec<Candidate<'a>>,
-    /// Other free rows, in the order in which they are to be tried.
+    /// The remaining free shards, in the order to attempt them.
     free: Vec<Candidate<'a>>,
-    /// Live leases of others.
+    /// The live leases of other owners.
     live: Vec<(&'a ShardState, &'a Row)>,
-    /// Something is not known yet, or may be taken a little later.
+    /// Whether some shard's state is still unknown, or a shard may become available shortly.
     unsettled: bool,
 }
 
@@ -103,14 +105,15 @@ impl<'a> Tally<'a> {
         };
         let row = row.as_ref();
         let claim = row.and_then(|row| row.live_claim(now));
-        // A look that was made before the expiry is no proof that the lease was not renewed.
+        // Liveness is judged at the time of the read: a read before the expiry cannot show that the lease was not
+        // renewed.
         match row.filter(|row| row.is_live(*seen_at) && !row.is_owned_by(me)) {
             Some(row) => self.count_live(candidate, row, claim, situation),
             None => self.count_free(candidate, claim, situation),
         }
     }
 
-    /// A claimed row counts for its claimant.
+    /// Counts another owner's live lease. A claimed lease counts for its claimant.
     fn count_live(
         &mut self,
         candidate: Candidate<'a>,
@@ -146,8 +149,8 @@ impl<'a> Tally<'a> {
         situation: &Situation<'_>,
     ) {
         let eligibility = candidate.state.eligibility(situation.now);
-        // Shares are of what can be read.
-        self.n += usize::from(!is_resting(&eligibility, situation.now));
+        // Shares are computed over the shards that can be read.
+        self.n += usize::from(!is_in_long_backoff(&eligibility, situation.now));
         match claim {
             Some(claim) if claim.by != *situation.me => {
                 self.owners.entry(&claim.by).or_default().has += 1;
@@ -165,58 +168,58 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// The other owners that share, and how many shards each holds.
+    /// The other owners that count towards the shares, and how many shards each holds.
     pub(super) fn others(&self, now: Timestamp) -> impl Iterator<Item = (&'a OwnerId, usize)> {
         let counts = self.owners.iter().filter(move |(_, other)| other.counts(now));
         counts.map(|(owner, other)| (*owner, other.holds))
     }
 
-    /// Whether another run works on the stream and may take what is free: not if it holds all that it may.
+    /// Whether another run works on the stream and can acquire free shards, because it is below the shard limit.
     pub(super) fn is_others(&self, situation: &Situation<'_>) -> bool {
         let is_full = |holds| situation.max_shards.is_some_and(|most| holds >= most);
         self.others(situation.now).any(|(_, holds)| !is_full(holds))
     }
 
-    /// How many owners share.
+    /// The number of owners that share the stream, including this run.
     fn k(&self, now: Timestamp) -> usize {
         self.others(now).count() + 1
     }
 
-    /// The free rows to take: those that were claimed, up to this run's share of the others at once,
-    /// and what nobody has taken for a while.
+    /// Chooses the free shards to acquire: those that this run claimed, others up to its share, and any that have
+    /// stayed free for a grace period.
     pub(super) fn choose(&self, situation: &Situation<'_>) -> Vec<Arc<str>> {
         let has = self.mine + self.claimed + self.promised.len();
         let share = match situation.relay {
             None => self.n.div_ceil(self.k(situation.now)),
-            Some(_) if self.mine > 0 || situation.inherits() => self.n,
+            Some(_) if self.mine > 0 || situation.works_on_another_stream() => self.n,
             Some(_) => 0,
         };
         let room = share.saturating_sub(has).min(self.free.len());
         let (within, beyond) = self.free.split_at(room);
-        let first = self.first_of_a_relay(situation);
-        // The heir of a relay takes all: it needs a while for a thousand.
+        let first = self.relay_election_shard(situation);
+        // The successor in a relay acquires every shard, which takes a while if there are a thousand.
         let takes = if situation.relay.is_some() { self.n / TAKES } else { 0 };
         let grace = FREE_GRACE + ACQUIRE_ROUND * takes as u32;
         let is_due = |candidate: &&Candidate<'_>| {
             let leftover = |since| since + grace <= situation.now;
             first == Some(candidate.shard) || candidate.state.free_since.is_some_and(leftover)
         };
-        // What is being given is held until the batch at hand has ended.
+        // A shard being handed over is still held until its current batch ends.
         let most = situation.max_shards.unwrap_or(usize::MAX);
         let most = most.saturating_sub(self.mine + self.given);
         let chosen = self.promised.iter().chain(within).chain(beyond.iter().filter(is_due));
         chosen.take(most).map(|candidate| candidate.shard.clone()).collect()
     }
 
-    /// The shard that decides who is next in a relay: of several runs that stand by, whoever takes it takes
-    /// the others too, and the rest leave (§one-heir).
-    fn first_of_a_relay(&self, situation: &Situation<'_>) -> Option<&'a Arc<str>> {
+    /// The shard that elects the successor in a relay. The standby run that acquires it acquires the rest too, and the
+    /// other standbys exit (§one-heir).
+    fn relay_election_shard(&self, situation: &Situation<'_>) -> Option<&'a Arc<str>> {
         let is_next = self.mine == 0 && !situation.elsewhere.decides && !self.is_others(situation);
         let free = self.free.iter().map(|candidate| candidate.shard);
         free.min().filter(|_| situation.relay.is_some() && is_next)
     }
 
-    /// The rows to ask for (§claims-never-force), where `taking` free ones are being taken.
+    /// Chooses the shards to claim (§claims-never-force), given that `taking` free shards are being acquired.
     pub(super) fn claims(
         &self,
         situation: &Situation<'_>,
@@ -231,7 +234,7 @@ impl<'a> Tally<'a> {
         }
         let k = self.k(now);
         let (least, most) = (self.n / k, self.n.div_ceil(k));
-        // What goes beyond the least share may be too much as soon as one more owner is seen.
+        // Exceed the minimum share only once the owners are stable, because one more owner could make that too many.
         let is_settled = situation.same_since + OWNERS_SETTLED <= now;
         let mut has = self.mine + self.claimed + taking;
         let cap = situation.max_shards.unwrap_or(usize::MAX);
@@ -244,7 +247,7 @@ impl<'a> Tally<'a> {
             .map(|(owner, other)| (other.has, *owner, other.claimable.iter()))
             .collect();
         let mut claims = Vec::new();
-        // At most as many as it has: newcomers see each other before they overshoot.
+        // Claim at most as many as this run already has, so that new runs see each other before they overshoot.
         for _ in 0..has.max(1) {
             others.retain(|(_, _, shards)| shards.len() > 0);
             let Some((theirs, owner, shards)) = others.iter_mut().max_by_key(|other| other.0)
@@ -263,9 +266,14 @@ impl<'a> Tally<'a> {
         claims
     }
 
-    /// Whether a run with empty hands has something to wait for (§worth-the-wait).
+    /// Whether a run that holds no lease has a reason to wait (§worth-the-wait).
     pub(super) fn is_worth_waiting(&self, situation: &Situation<'_>) -> bool {
         let now = situation.now;
+        if situation.recovers {
+            let is_unrenewed =
+                |(state, row): &(&ShardState, &Row)| row.expiry <= state.first_expiry;
+            return self.unsettled || self.claimed > 0 || self.live.iter().any(is_unrenewed);
+        }
         situation.stays
             || self.unsettled
             || self.claimed > 0
@@ -283,18 +291,18 @@ impl<'a> Tally<'a> {
             })
     }
 
-    /// Whether this run has asked for a shard that it does not hold yet.
+    /// Whether this run has claimed a shard that it does not hold yet.
     pub(super) fn has_claims_out(&self, situation: &Situation<'_>) -> bool {
         let is_out = |candidate: &Candidate<'_>| candidate.state.ownership == Ownership::Claiming;
         self.claimed > 0 || situation.candidates.iter().any(is_out)
     }
 
-    /// Whether this run has less than the least share, and may claim.
+    /// Whether this run has less than the minimum share, and may claim more.
     pub(super) fn is_short(&self, situation: &Situation<'_>) -> bool {
         let now = situation.now;
         let least = self.n / self.k(now);
         let has = self.mine + self.claimed;
-        // As it claims: not from an owner that would then have less than itself.
+        // As in `claims`, skip an owner that would be left with fewer shards than this run.
         let may_ask = self.owners.iter().any(|(owner, other)| {
             other.may_be_claimed_from(now)
                 && other.has >= has + 2
@@ -303,7 +311,7 @@ impl<'a> Tally<'a> {
         has < least && may_ask && self.has_a_share_coming(situation)
     }
 
-    /// Whether there are enough shards for this run to get one by claims.
+    /// Whether there are enough shards for this run to get one by claiming.
     fn has_a_share_coming(&self, situation: &Situation<'_>) -> bool {
         let now = situation.now;
         let enough_left = situation.stop_at.is_none_or(|at| at > now + RUN_ENDING);

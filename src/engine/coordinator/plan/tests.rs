@@ -71,6 +71,7 @@ impl World {
             stop_at: Some(self.stop_at),
             total: Some(secs(65.0)),
             stays: false,
+            recovers: false,
             relay: self.relay,
             elsewhere: self.elsewhere,
             max_shards: self.max_shards,

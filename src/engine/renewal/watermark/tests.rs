@@ -61,7 +61,7 @@ fn resume(watermark: &Watermark) -> Option<(String, Option<i64>)> {
 #[test]
 fn how_far_a_shard_is_read_is_told_without_a_bookmark_too() {
     let mut watermark = Watermark::default();
-    watermark.note_position(Reached { bookmark: None, ..note_position(0, 7, true) });
+    watermark.note_position(Reached { bookmark: None, ..reached(0, 7, true) });
     let resume = watermark.standing().progress.unwrap().resume.unwrap();
     let at = Some(Timestamp::from_secs(7));
     assert_eq!((resume.iterator, resume.empty_at, resume.told_at), (None, at, at));

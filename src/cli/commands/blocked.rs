@@ -1,0 +1,139 @@
+//! `inspect` and `skip`: show the records that block a shard, and set them aside.
+
+use std::path::PathBuf;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::records::{record_id, record_line};
+use crate::cli::args::{InspectArguments, SkipArguments};
+use crate::cli::session::Session;
+use crate::cli::text::{
+    confirm, count, plan, printable_json, progress, report, say, short_shard, warn, with_progress,
+};
+use crate::destination::{DestinationArn, OnFailure, Service, from_settings};
+use crate::lease::blocked::{Blocked, BlockedBy};
+use crate::operator::blockage::Blockage;
+use crate::operator::files::NewFile;
+use crate::operator::skip::SkipStore;
+use crate::operator::{Exit, ToolError};
+use crate::record::Record;
+
+pub(in crate::cli) async fn inspect(
+    session: &Session,
+    arguments: InspectArguments,
+) -> Result<(), ToolError> {
+    let InspectArguments { shard, records, json } = arguments;
+    let operator = session.operator()?;
+    let survey = operator.survey().await?;
+    let blockage = survey.blockage(&shard)?;
+    let heading = describe(&shard, blockage.as_ref());
+    if json {
+        heading.iter().for_each(progress);
+    } else {
+        heading.iter().try_for_each(say)?;
+    }
+    let (of, deaggregate) = ((&survey, shard.as_str()), session.deaggregates());
+    let read = async {
+        match (records, &blockage) {
+            (None, Some(blockage)) => {
+                operator.blocking_records(of, blockage, None, deaggregate).await
+            }
+            (Some(limit), _) => operator.next_records(of, limit, None, deaggregate).await,
+            (None, None) => Ok(Default::default()),
+        }
+    };
+    let line = |record| if json { json_line(&shard, record) } else { record_line(record) };
+    let next = with_progress(format!("Reading {shard}"), read).await?;
+    next.records.iter().map(line).try_for_each(say)
+}
+
+fn describe(shard: &str, blockage: Option<&Blockage>) -> Vec<String> {
+    match blockage {
+        None => vec![format!("{shard} is not blocked; --records N shows its next records.")],
+        Some(Blockage::Attempted { attempts, .. }) => vec![format!(
+            "{shard} has {}; its row has no details, so see the function's log for the error.",
+            count(*attempts as usize, "failed attempt")
+        )],
+        Some(Blockage::Reported(Blocked { since, cause, error, records, .. })) => {
+            let cause = match cause {
+                BlockedBy::Records => {
+                    format!("the handler fails on {}", count(*records as usize, "record"))
+                }
+                BlockedBy::Throttled => "the target is throttled".to_owned(),
+                BlockedBy::Unreachable => "the target cannot be invoked".to_owned(),
+                BlockedBy::Destination => "the on-failure destination cannot be written".to_owned(),
+            };
+            vec![format!("{shard} is blocked since {since}: {cause}."), format!("Error: {error}")]
+        }
+    }
+}
+
+fn json_line(shard: &str, record: &Record) -> String {
+    let json = serde_json::json!({
+        "shard": shard,
+        "sequence": record.sequence,
+        "sub_sequence": record.sub_sequence,
+        "partition_key": record.partition_key,
+        "arrived_at": record.arrived_at,
+        "data": STANDARD.encode(&record.data),
+    });
+    printable_json(&json.to_string())
+}
+
+pub(in crate::cli) async fn skip(
+    session: &Session,
+    arguments: SkipArguments,
+) -> Result<(), ToolError> {
+    let SkipArguments { shard, records, output, bucket_owner, timeout, yes } = arguments;
+    let operator = session.operator()?;
+    let survey = operator.survey().await?;
+    let Some(blockage) = survey.blockage(&shard)? else {
+        let text =
+            format!("{shard} is not blocked, so nothing was skipped: see `leasehold status`");
+        return Err(ToolError::new(Exit::Refused, text));
+    };
+    blockage.require_bad_records(&shard)?;
+    let read =
+        operator.blocking_records((&survey, &shard), &blockage, records, session.deaggregates());
+    let next = with_progress(format!("Reading {shard}"), read).await?;
+    describe(&shard, Some(&blockage)).iter().try_for_each(plan)?;
+
+    let (stream, now) = (operator.stream.name(), operator.store.now().as_millis());
+    let default = || PathBuf::from(format!("skipped-{stream}-{}-{now}.jsonl", short_shard(&shard)));
+    let (store, place) = match (&session.destination, output) {
+        (Some(arn), None) => {
+            let owner = session.bucket_owner(bucket_owner);
+            let destination = from_settings(
+                &OnFailure::Destination(arn.clone()),
+                owner.as_deref(),
+                &session.aws,
+            )?;
+            (SkipStore::Destination(destination), arn.to_string())
+        }
+        (_, output) => {
+            let path = output.unwrap_or_else(default);
+            (SkipStore::File(NewFile::create(&path)?), path.display().to_string())
+        }
+    };
+    // A topic keeps nothing, so its records are redriven from a subscribed queue.
+    let is_topic = place.parse::<DestinationArn>().is_ok_and(|arn| arn.service() == Service::Sns);
+    let source = if is_topic { "QUEUE" } else { &place };
+    let skipped = count(next.records.len(), "record");
+    warn(format!("this SKIPS {skipped}, after saving to {place}: {}", range(&next.records)));
+    if !yes {
+        confirm(&format!("Skip {skipped} of {shard}?"))?;
+    }
+    let skipping = operator.skip(&survey, (&blockage, &next), store, timeout);
+    with_progress(format!("Waiting for the owner to release {shard}"), skipping).await?;
+    report(format!("Skipped {skipped} of {shard}."));
+    report(format!("After the fix, run `leasehold redrive --from {source} --apply`."));
+    Ok(())
+}
+
+fn range(records: &[Record]) -> String {
+    match records {
+        [first, .., last] => format!("{} to {}", record_id(first), record_id(last)),
+        _ => records.iter().map(record_id).collect(),
+    }
+}

@@ -1,0 +1,102 @@
+//! Reports a batch that keeps failing: in the log, in the shard's row, and as the run's error.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::work::Work;
+use super::{ProcessEnd, Processor};
+use crate::engine::failure::FailureTracker;
+use crate::engine::timing::LASTING_FAILURE;
+use crate::error::problem::{Cause, Problem};
+use crate::handler::FailureKind;
+use crate::lease::blocked::{Blocked, BlockedBy};
+use crate::words::{ONE_NAME, cut};
+
+/// The failures of a lane since it last made progress.
+#[derive(Debug, Default)]
+pub(super) struct LaneFailures {
+    tracker: FailureTracker,
+    /// What was last reported. It is set once the failure is lasting.
+    reported: Option<BlockedBy>,
+}
+
+fn cause(problem: &Problem) -> BlockedBy {
+    match problem.cause() {
+        Cause::Handler(error) if error.kind() == FailureKind::Throttled => BlockedBy::Throttled,
+        Cause::Handler(error) if error.kind() == FailureKind::NotTried => BlockedBy::Unreachable,
+        Cause::Destination(_) => BlockedBy::Destination,
+        _ => BlockedBy::Records,
+    }
+}
+
+impl Processor {
+    /// Records that the next records have failed, and waits before their retry.
+    pub(super) async fn back_off(
+        &mut self,
+        work: &Work,
+        time: Duration,
+        problem: &Problem,
+    ) -> Result<(), ProcessEnd> {
+        self.note_failure(work, problem);
+        self.unless_stopped(sleep(time)).await
+    }
+
+    /// A failure is lasting if it has repeated for a while, or if an earlier owner failed on the same records.
+    pub(super) fn note_failure(&mut self, work: &Work, problem: &Problem) {
+        self.blockage.tracker.record(problem.clone());
+        let (Some(index), Some(first)) = (work.index(), work.records().first()) else { return };
+        let (context, lease) = (&self.shard.context, &self.shard.lease);
+        let is_repeated = !self.blockage.tracker.span().is_zero()
+            && self.blockage.tracker.age() >= context.run.scaled(LASTING_FAILURE, 4);
+        let earlier = lease.blocked(index);
+        let is_lasting =
+            is_repeated || earlier.is_some() || (index == 0 && self.shard.has_failed_before);
+        if !is_lasting {
+            return;
+        }
+        // Other lanes' records lie between those of this batch.
+        let len = if work.is_apart || self.batcher.lanes() > 1 { 1 } else { work.records().len() };
+        let blocked = Blocked {
+            since: earlier
+                .map_or(context.store.now() - self.blockage.tracker.age(), |earlier| earlier.since),
+            cause: cause(problem),
+            error: cut(problem.text(), 2 * ONE_NAME),
+            first: first.sequence.clone(),
+            last: work.records()[len - 1].sequence.clone(),
+            records: u32::try_from(work.marks()[len - 1].index + 1 - index).unwrap_or(u32::MAX),
+        };
+        if self.blockage.reported.replace(blocked.cause) != Some(blocked.cause) {
+            let Blocked { since, cause, error, first, last, records } = &blocked;
+            tracing::warn!(
+                event = "shard_blocked", %since, cause = cause.stored_name(), error, %first, %last, records,
+                "the shard is blocked; see `leasehold status` and `leasehold inspect`"
+            );
+        }
+        lease.set_blocked(index, blocked);
+    }
+
+    /// Records that the lane has made progress.
+    pub(super) fn note_progress(&mut self) {
+        if std::mem::take(&mut self.blockage).reported.is_some() {
+            tracing::info!(event = "shard_unblocked", "the shard is no longer blocked");
+        }
+    }
+
+    /// How a lane ends that was stopped. A failure that is not lasting is left to the next run.
+    pub(super) fn end_with_failure(&self, end: ProcessEnd) -> ProcessEnd {
+        let LaneFailures { tracker, reported } = &self.blockage;
+        let least = self.shard.context.run.scaled(LASTING_FAILURE, 4);
+        let is_lasting =
+            reported.is_some() || (!tracker.span().is_zero() && tracker.age() >= least);
+        match (end, tracker.problem().cloned()) {
+            (ProcessEnd::Stopped | ProcessEnd::CutShort(_), Some(problem)) if is_lasting => {
+                ProcessEnd::NoTime(problem)
+            }
+            (ProcessEnd::Stopped | ProcessEnd::CutShort(_), Some(problem)) => {
+                ProcessEnd::CutShort(problem)
+            }
+            (end, _) => end,
+        }
+    }
+}

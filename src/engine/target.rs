@@ -1,0 +1,138 @@
+//! What a process has learnt about a handler's target: how many calls it accepts at once, and how long they take.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+use super::timing::{LIMIT_LIFETIME, LIMIT_RAISE, LONGEST_RUN};
+use crate::sync::lock;
+
+/// Shared by all shards, streams and runs that use one handler.
+///
+/// Calls are unlimited until one is throttled while others are running. The limit is then the number of those others,
+/// and shards queue for it in order, so that a busy one cannot starve the rest.
+#[derive(Debug, Default)]
+pub(crate) struct Target(Mutex<TargetState>);
+
+#[derive(Debug, Default)]
+struct TargetState {
+    running: usize,
+    limit: Option<ConcurrencyLimit>,
+    queue: VecDeque<Arc<Notify>>,
+    /// The longest call, and when it ended.
+    longest: Option<(Duration, Instant)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ConcurrencyLimit {
+    calls: usize,
+    lowered: Instant,
+    changed: Instant,
+}
+
+impl TargetState {
+    fn has_room(&mut self) -> bool {
+        self.limit.take_if(|limit| limit.lowered.elapsed() >= LIMIT_LIFETIME);
+        self.limit.is_none_or(|limit| self.running < limit.calls)
+    }
+
+    fn wake_first(&self) {
+        self.queue.front().into_iter().for_each(|first| first.notify_one());
+    }
+}
+
+impl Target {
+    /// Waits until a call may start. One that `was_throttled` has had its wait, and goes first.
+    pub(super) async fn turn(self: &Arc<Self>, was_throttled: bool) -> CallTurn {
+        let place = {
+            let mut state = lock(&self.0);
+            if state.queue.is_empty() && state.has_room() {
+                state.running += 1;
+                return CallTurn(self.clone());
+            }
+            let (woken, at) =
+                (Arc::new(Notify::new()), if was_throttled { 0 } else { state.queue.len() });
+            state.queue.insert(at, woken.clone());
+            QueuePlace { target: self, woken }
+        };
+        while !place.try_start() {
+            // The limit may also expire.
+            let _ = timeout(LIMIT_LIFETIME, place.woken.notified()).await;
+        }
+        CallTurn(self.clone())
+    }
+
+    /// Records how long a call was running. It is remembered for two scheduled runs.
+    pub(super) fn record_call(&self, took: Duration) {
+        if Some(took) >= self.longest_call() {
+            lock(&self.0).longest = Some((took, Instant::now()));
+        }
+    }
+
+    pub(super) fn longest_call(&self) -> Option<Duration> {
+        lock(&self.0).longest.filter(|(_, at)| at.elapsed() < 2 * LONGEST_RUN).map(|(took, _)| took)
+    }
+}
+
+/// A place in the queue, until it is dropped.
+struct QueuePlace<'a> {
+    target: &'a Target,
+    woken: Arc<Notify>,
+}
+
+impl QueuePlace<'_> {
+    fn try_start(&self) -> bool {
+        let mut state = lock(&self.target.0);
+        let may_start = state.queue.front().is_some_and(|first| Arc::ptr_eq(first, &self.woken))
+            && state.has_room();
+        state.running += usize::from(may_start);
+        may_start
+    }
+}
+
+impl Drop for QueuePlace<'_> {
+    fn drop(&mut self) {
+        let mut state = lock(&self.target.0);
+        state.queue.retain(|woken| !Arc::ptr_eq(woken, &self.woken));
+        state.wake_first();
+    }
+}
+
+/// A running call, until it is dropped.
+#[derive(Debug)]
+pub(super) struct CallTurn(Arc<Target>);
+
+impl CallTurn {
+    /// Ends a throttled call. Returns whether other calls explain that, in which case they are now the limit.
+    pub(super) fn throttled(self) -> bool {
+        let (mut state, now) = (lock(&self.0.0), Instant::now());
+        let others = state.running - 1;
+        if others > 0 {
+            let calls = state.limit.map_or(others, |limit| limit.calls.min(others));
+            state.limit = Some(ConcurrencyLimit { calls, lowered: now, changed: now });
+        }
+        others > 0
+    }
+
+    /// Ends a successful call. If others are waiting, a higher limit is tried now and then.
+    pub(super) fn succeeded(self) {
+        let state = &mut *lock(&self.0.0);
+        if let Some(limit) = &mut state.limit
+            && !state.queue.is_empty()
+            && limit.changed.elapsed() >= LIMIT_RAISE
+        {
+            (limit.calls, limit.changed) = (limit.calls + limit.calls.div_ceil(4), Instant::now());
+        }
+    }
+}
+
+impl Drop for CallTurn {
+    fn drop(&mut self) {
+        let mut state = lock(&self.0.0);
+        state.running -= 1;
+        state.wake_first();
+    }
+}

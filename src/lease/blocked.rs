@@ -1,0 +1,98 @@
+//! `blocked`: why the records after a shard's checkpoint keep failing, for `leasehold status`, `inspect` and `skip`.
+//!
+//! It is valid only for the checkpoint and the `partial` that it was written with. It is no field of [`Row`] or
+//! [`Change`](super::Change): programs construct those, so they cannot grow.
+
+use super::value::{Stored, map, member};
+use super::{Annotation, Attributes, Checkpoint, Edit, Row, Value};
+use crate::record::SequenceNumber;
+use crate::time::Timestamp;
+
+const BLOCKED: &str = "blocked";
+
+/// What a shard is waiting for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BlockedBy {
+    /// The handler fails on the records.
+    Records,
+    Throttled,
+    /// The handler's target is missing, denies access or cannot be reached.
+    Unreachable,
+    /// The records are to be given up, and that fails.
+    Destination,
+}
+
+impl BlockedBy {
+    const ALL: [Self; 4] = [Self::Records, Self::Throttled, Self::Unreachable, Self::Destination];
+
+    /// Its name in rows and logs.
+    pub(crate) fn stored_name(self) -> &'static str {
+        match self {
+            Self::Records => "records",
+            Self::Throttled => "throttled",
+            Self::Unreachable => "unreachable",
+            Self::Destination => "destination",
+        }
+    }
+}
+
+/// A lasting failure of the next records of a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Blocked {
+    pub(crate) since: Timestamp,
+    pub(crate) cause: BlockedBy,
+    pub(crate) error: String,
+    pub(crate) first: SequenceNumber,
+    pub(crate) last: SequenceNumber,
+    /// How many records that range has, as the handler counts them, including any that the filter excludes.
+    pub(crate) records: u32,
+}
+
+impl Blocked {
+    /// What blocks the shard with this row, if anything does.
+    pub(crate) fn of(attributes: &Attributes) -> Option<Self> {
+        let Value::Map(members) = attributes.get(BLOCKED)? else { return None };
+        let row = Row::try_from(attributes).ok()?;
+        let position = (member(members, "checkpoint")?, member(members, "done")?);
+        let text = |name| member::<String>(members, name).flatten();
+        let cause = text("cause")?;
+        let blocked = Self {
+            since: member(members, "since")??,
+            cause: BlockedBy::ALL.into_iter().find(|known| known.stored_name() == cause)?,
+            error: text("error").unwrap_or_default(),
+            first: text("first")?.parse().ok()?,
+            last: text("last")?.parse().ok()?,
+            records: member(members, "records")??,
+        };
+        (position == Self::position(&row)).then_some(blocked)
+    }
+
+    /// The position that a block of this row is bound to.
+    pub(crate) fn position(row: &Row) -> (Option<Checkpoint>, Option<u64>) {
+        (row.checkpoint.clone(), row.progress().partial.map(|partial| partial.done))
+    }
+
+    /// The edit that stores it for a checkpoint, and for so many `done` user records of the next aggregate.
+    pub(crate) fn annotation(
+        &self,
+        checkpoint: Option<&Checkpoint>,
+        done: Option<u64>,
+    ) -> Annotation {
+        let value = map([
+            ("checkpoint", checkpoint.map(Stored::store)),
+            ("done", done.as_ref().map(Stored::store)),
+            ("since", Some(self.since.store())),
+            ("cause", Some(Value::text(self.cause.stored_name()))),
+            ("error", Some(self.error.store())),
+            ("first", Some(Value::text(self.first.as_str()))),
+            ("last", Some(Value::text(self.last.as_str()))),
+            ("records", Some(self.records.store())),
+        ]);
+        (BLOCKED, Edit::Set(value))
+    }
+
+    /// The edit that removes it.
+    pub(crate) fn removal() -> Annotation {
+        (BLOCKED, Edit::Remove)
+    }
+}

@@ -1,0 +1,136 @@
+//! The records that a shard is blocked on, and the position after them.
+
+use super::backlog::user_records;
+use super::survey::Survey;
+use super::{Exit, Operator, ToolError};
+use crate::lease::Partial;
+use crate::lease::blocked::{Blocked, BlockedBy};
+use crate::record::{Record, SequenceNumber};
+use crate::time::Timestamp;
+
+/// The first records after a shard's position.
+#[derive(Debug, Default)]
+pub(crate) struct NextRecords {
+    pub(crate) shard: String,
+    pub(crate) records: Vec<Record>,
+    /// The last of the stream's records that they cover completely, and when it arrived.
+    pub(super) checkpoint: Option<(SequenceNumber, Option<Timestamp>)>,
+    /// Set if they end inside an aggregate.
+    pub(super) partial: Option<Partial>,
+}
+
+/// What a shard's row says about failures at its position.
+#[derive(Clone, Debug)]
+pub(crate) enum Blockage {
+    Reported(Blocked),
+    /// Attempts have failed, but the row has no details: the owner is of an older release, or has crashed.
+    Attempted {
+        attempts: u32,
+        records: usize,
+    },
+}
+
+impl Blockage {
+    /// Fails unless skipping the records would unblock the shard.
+    pub(crate) fn require_bad_records(&self, shard: &str) -> Result<(), ToolError> {
+        let Self::Reported(Blocked { cause, error, .. }) = self else { return Ok(()) };
+        let why = match cause {
+            BlockedBy::Records => return Ok(()),
+            BlockedBy::Throttled => "the target is throttled; raise its concurrency",
+            BlockedBy::Unreachable => "the target cannot be invoked; run `leasehold check`",
+            BlockedBy::Destination => {
+                "the on-failure destination does not accept them; run `leasehold check`"
+            }
+        };
+        let text = format!("skipping records would not unblock {shard}: {why} ({error})");
+        Err(ToolError::new(Exit::Refused, text))
+    }
+}
+
+impl Survey {
+    pub(super) fn blocked(&self, shard: &str) -> Option<Blocked> {
+        Blocked::of(self.attributes.get(shard)?).filter(|_| !self.is_finished(shard))
+    }
+
+    /// `None` if nothing has failed at the shard's position.
+    pub(crate) fn blockage(&self, shard: &str) -> Result<Option<Blockage>, ToolError> {
+        self.shard(shard)?;
+        let row = self.editable(shard)?;
+        // The count of unended calls includes the one in progress.
+        let attempts = row.progress().attempts.filter(|it| it.tries > 0 || it.unended > 1);
+        let attempted = attempts.map(|attempts| Blockage::Attempted {
+            attempts: attempts.all(),
+            records: attempts.size.unwrap_or(1).max(1) as usize,
+        });
+        Ok(self.blocked(shard).map(Blockage::Reported).or(attempted))
+    }
+}
+
+impl Operator {
+    /// Reads the blocking records; only the first `limit`, if one is given.
+    pub(crate) async fn blocking_records(
+        &self,
+        (survey, shard): (&Survey, &str),
+        blockage: &Blockage,
+        limit: Option<usize>,
+        deaggregate: bool,
+    ) -> Result<NextRecords, ToolError> {
+        let (limit, range) = match blockage {
+            Blockage::Reported(blocked) => (limit.unwrap_or(usize::MAX), Some(blocked)),
+            Blockage::Attempted { records, .. } => (limit.unwrap_or(*records), None),
+        };
+        let next = self.next_records((survey, shard), limit, range, deaggregate).await?;
+        match next.records.first() {
+            Some(first) if range.is_none_or(|range| first.sequence <= range.first) => Ok(next),
+            _ => {
+                let text = format!(
+                    "the records that block {shard} of stream {} are no longer in the stream: see the GapsAlarm in \
+                     the operations guide",
+                    survey.key
+                );
+                Err(ToolError::new(Exit::NotFound, text))
+            }
+        }
+    }
+
+    /// Reads up to `limit` records after the shard's position, and none beyond `range`.
+    pub(crate) async fn next_records(
+        &self,
+        (survey, shard): (&Survey, &str),
+        limit: usize,
+        range: Option<&Blocked>,
+        deaggregate: bool,
+    ) -> Result<NextRecords, ToolError> {
+        let is_complete = |records: &[Record]| {
+            let ends = |range: &Blocked| {
+                records.len() >= range.records as usize
+                    && records.last().is_some_and(|last| last.sequence == range.last)
+            };
+            records.len() >= limit || range.is_some_and(ends)
+        };
+        let done = survey.partial(shard);
+        let mut next = NextRecords { shard: shard.to_owned(), ..NextRecords::default() };
+        let take = |record: Record| {
+            if range.is_some_and(|range| record.sequence > range.last) {
+                return false;
+            }
+            let checkpoint = (record.sequence.clone(), record.arrived_at);
+            let (users, whole) = match deaggregate {
+                true => (Some(user_records(record, done.as_ref())), None),
+                false => (None, Some(record)),
+            };
+            for user in users.into_iter().flatten().chain(whole) {
+                if is_complete(&next.records) {
+                    let sequence = user.sequence;
+                    next.partial = user.sub_sequence.map(|done| Partial { sequence, done });
+                    return false;
+                }
+                next.records.push(user);
+            }
+            next.checkpoint = Some(checkpoint);
+            !is_complete(&next.records)
+        };
+        self.visit_backlog(survey, shard, take).await?;
+        Ok(next)
+    }
+}

@@ -1,0 +1,210 @@
+//! Moves one shard past its blocking records while the other shards keep running.
+//!
+//! The tool claims the shard, which makes its owner release it and keeps other runs away. It then saves the records,
+//! and writes the new position only if the row has not changed since (§written-before-passed).
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::blockage::{Blockage, NextRecords};
+use super::files::NewFile;
+use super::redrive::documents;
+use super::survey::Survey;
+use super::{Exit, Operator, ToolError, edits, retry};
+use crate::destination::{AnyDestination, Destination, FailedBatch};
+use crate::lease::{
+    CLAIM_DURATION, Change, Claim, Condition, Edit, OPERATOR_PREFIX, OwnerId, RENEWAL_INTERVAL,
+    Row, Test, Update, Value,
+};
+
+/// How often the row is read while the tool holds its claim.
+const POLL: Duration = Duration::from_millis(500);
+
+/// After this many removed claims the owner counts as denying them. One can be an answer to an earlier claimant.
+const DENIALS: u32 = 2;
+
+const CLAIMED_BY: &str = "claimed_by";
+const CLAIMED_UNTIL: &str = "claimed_until";
+
+const PAUSE_INSTEAD: &str =
+    "run `leasehold pause --wait`, repeat this command, then `leasehold resume`";
+
+/// Where skipped records are saved.
+pub(crate) enum SkipStore {
+    Destination(AnyDestination),
+    File(NewFile),
+}
+
+impl SkipStore {
+    async fn save(self, batch: &FailedBatch) -> Result<(), ToolError> {
+        match self {
+            Self::Destination(destination) => retry(|| destination.put(batch))
+                .await
+                .map_err(|error| error.and("--output FILE saves the records to a file instead")),
+            Self::File(mut file) => {
+                documents(batch).try_for_each(|document| file.write_line(&document?))?;
+                file.finish()
+            }
+        }
+    }
+}
+
+/// One skip's claim on a shard.
+struct OperatorClaim<'a> {
+    operator: &'a Operator,
+    shard: &'a str,
+    id: OwnerId,
+}
+
+impl Operator {
+    /// Saves these records, which were read by `survey`, and moves their shard past them.
+    pub(crate) async fn skip(
+        &self,
+        survey: &Survey,
+        (blockage, next): (&Blockage, &NextRecords),
+        store: SkipStore,
+        timeout: Duration,
+    ) -> Result<(), ToolError> {
+        let shard = next.shard.as_str();
+        let claim = OperatorClaim { operator: self, shard, id: OwnerId::unique(OPERATOR_PREFIX) };
+        let batch = self.skipped_batch(survey, blockage, next);
+        let save = async {
+            let row = claim.wait_for_release(&survey.editable(shard)?, timeout).await?;
+            tokio::select! {
+                saved = store.save(&batch) => saved.map(|()| row),
+                never = claim.keep() => match never {},
+            }
+        };
+        let result = match save.await {
+            Ok(row) => self.pass(next, &row).await,
+            Err(error) => Err(error.and("nothing was skipped")),
+        };
+        if result.is_err() {
+            claim.withdraw().await;
+        }
+        result
+    }
+
+    fn skipped_batch(&self, survey: &Survey, why: &Blockage, next: &NextRecords) -> FailedBatch {
+        let error = match why {
+            Blockage::Reported(blocked) => format!("skipped by an operator: {}", blocked.error),
+            Blockage::Attempted { .. } => "skipped by an operator".to_owned(),
+        };
+        let attempts = survey.editable(&next.shard).ok().and_then(|row| row.progress().attempts);
+        FailedBatch {
+            error: Some(error.into()),
+            attempts: attempts.map_or(0, |attempts| attempts.all()),
+            ..self.failed_batch(&survey.description.arn, &next.shard, next.records.clone())
+        }
+    }
+
+    async fn pass(&self, next: &NextRecords, row: &Row) -> Result<(), ToolError> {
+        let change = edits::pass(row, next.checkpoint.clone(), next.partial.clone());
+        let error = match self.write(&next.shard, row, &change).await {
+            Ok(Update::Applied(_)) => return Ok(()),
+            Ok(Update::Refused(_)) => ToolError::new(
+                Exit::Refused,
+                format!("a run or an operator has just changed {}", next.shard),
+            ),
+            Err(error) => error,
+        };
+        Err(error
+            .and("the records were saved, but may still block the shard: see `leasehold status`"))
+    }
+}
+
+impl OperatorClaim<'_> {
+    /// Claims the shard, and returns its row once nobody holds it. Fails if it leaves the position of `planned`.
+    async fn wait_for_release(&self, planned: &Row, timeout: Duration) -> Result<Row, ToolError> {
+        let position = |row: &Row| (row.checkpoint.clone(), row.progress().partial, row.start_at);
+        let refused = |text: String| Err(ToolError::new(Exit::Refused, text));
+        let (shard, deadline) = (self.shard, Instant::now() + timeout);
+        let (mut was_placed, mut denials) = (false, 0);
+        loop {
+            let now = self.operator.store.now();
+            let row = self.read().await?;
+            if position(&row) != position(planned) {
+                return refused(format!("{shard} has moved on meanwhile: see `leasehold status`"));
+            }
+            denials += u32::from(was_placed && !self.is_in(&row));
+            match row.owner.as_ref().filter(|_| row.is_live(now)) {
+                None if self.is_in(&row) => return Ok(row),
+                Some(owner) if denials >= DENIALS => {
+                    return refused(format!(
+                        "{owner} refuses to release {shard}, as older releases do: {PAUSE_INSTEAD}"
+                    ));
+                }
+                _ if Instant::now() > deadline => {
+                    let seconds = timeout.as_secs();
+                    return refused(format!(
+                        "{shard} was not released within {seconds} s: raise --timeout, or {PAUSE_INSTEAD}"
+                    ));
+                }
+                _ => was_placed = self.place(&row).await?,
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Renews the claim for ever. A failure is harmless, because the final write is conditional.
+    async fn keep(&self) -> Infallible {
+        loop {
+            sleep(POLL).await;
+            if let Ok(row) = self.read().await {
+                let _ = self.place(&row).await;
+            }
+        }
+    }
+
+    /// Writes or renews the claim, in place of any run's. Returns whether the row has it.
+    async fn place(&self, row: &Row) -> Result<bool, ToolError> {
+        let until = self.operator.store.now() + CLAIM_DURATION;
+        match row.live_claim(self.operator.store.now()) {
+            Some(claim) if claim.by == self.id && claim.until > until - RENEWAL_INTERVAL => {
+                return Ok(true);
+            }
+            Some(claim)
+                if claim.by != self.id && claim.by.as_str().starts_with(OPERATOR_PREFIX) =>
+            {
+                let text = format!(
+                    "another skip of {} is under way, or ended less than 10 s ago",
+                    self.shard
+                );
+                return Err(ToolError::new(Exit::Refused, text));
+            }
+            _ => {}
+        }
+        let change =
+            Change { claim: Edit::Set(Claim { by: self.id.clone(), until }), ..Change::default() };
+        // A claim does not raise the counter, so the previous claim is compared too.
+        let previous = row.claim.as_ref().map_or(Test::Absent(CLAIMED_UNTIL), |claim| {
+            Test::Is(CLAIMED_UNTIL, Value::Number(claim.until.as_millis()))
+        });
+        let tests = Condition::unchanged(row).tests().into_iter().flatten().chain([previous]);
+        let (key, condition) =
+            (self.operator.shard_key(self.shard), Condition::All(tests.collect()));
+        Ok(match retry(|| self.operator.store.write(&key, &condition, &change)).await? {
+            Update::Applied(row) | Update::Refused(Some(row)) => self.is_in(&row),
+            Update::Refused(None) => false,
+        })
+    }
+
+    /// Removes the claim. If that fails, it expires.
+    async fn withdraw(&self) {
+        let is_ours = Condition::All(vec![Test::Is(CLAIMED_BY, Value::text(self.id.as_str()))]);
+        let change = Change { claim: Edit::Remove, ..Change::default() };
+        let key = self.operator.shard_key(self.shard);
+        let _ = self.operator.store.update(&key, &is_ours, &change).await;
+    }
+
+    fn is_in(&self, row: &Row) -> bool {
+        row.live_claim(self.operator.store.now()).is_some_and(|claim| claim.by == self.id)
+    }
+
+    async fn read(&self) -> Result<Row, ToolError> {
+        let mut rows = self.operator.rows(&[self.shard].into()).await?;
+        Ok(rows.remove(self.shard).transpose()?.unwrap_or_default())
+    }
+}
