@@ -21,13 +21,13 @@ Metadata:
         Parameters: [BatchSize, MaximumBatchingWindowInSeconds, ParallelizationFactor, Filter, Deaggregate]
       - Label: { default: Failures }
         Parameters: [OnFailure, OnFailureKmsKeyArn, OnFailureBucketOwner, MaximumRetryAttempts, MaximumRecordAgeInSeconds,
-                     BisectBatchOnFunctionError, ReportBatchItemFailures, ParkFailingKeys]
+                     BisectBatchOnFunctionError, ReportBatchItemFailures, ParkFailingKeys, ErrorDetail]
       - Label: { default: Streams and positions }
         Parameters: [StreamArn, StreamRoleArn, StreamRoleExternalId, KmsKeyArn, ExistingLeaseTable, DeletionProtection,
                      Namespace, Until, OnGap, ReadShare, PollMs]
       - Label: { default: Runs }
         Parameters: [Schedule, ScheduleState, Timeout, MarginMs, RelayMs, StopWhenCaughtUp, MaxShards, RunsPerTick,
-                     CrashRecovery, MemorySize, ReservedConcurrency]
+                     IdleExitMs, CrashRecovery, MemorySize, ReservedConcurrency]
       - Label: { default: Logs and alarms }
         Parameters: [Monitoring, NotifyOnRecovery, LogLevel, LogRetention, Tracing, LagAlarm, NoRunAlarm]
       - Label: { default: Access and network }
@@ -167,6 +167,11 @@ Parameters:
     Default: "false"
     Description: Whether, once a record is given up, later records of its partition key follow it to OnFailure.
     AllowedValues: ["true", "false"]
+  ErrorDetail:
+    Type: String
+    Default: full
+    Description: With type, a handler's error is reported by its type alone, since its message may quote a record.
+    AllowedValues: [full, type]
 
   StreamArn:
     Type: String
@@ -299,6 +304,14 @@ Parameters:
       Runs that each tick starts, for a stream that needs more runs at once than one schedule gives. With RelayMs=off,
       about RunsPerTick x Timeout / 60 runs share the shards. See "Large streams" in docs/deploy.md.
     AllowedValues: [1, 2, 3, 4]
+  IdleExitMs:
+    Type: String
+    Default: ""
+    Description: >-
+      Milliseconds of silence on the stream after which a run ends, which makes an idle stream cheap. The first record
+      after that waits for the next tick.
+    AllowedPattern: ^$|^[1-9][0-9]{3,6}$
+    ConstraintDescription: milliseconds (1000 to 9999999)
   CrashRecovery:
     Type: String
     Default: "true"
@@ -513,6 +526,8 @@ Conditions:
   HasMaxShards: !Not [!Equals [!Ref MaxShards, 0]]
   StartsInParts: !And [!Condition HasMaxShards, !Condition HasTick2]
   HasReservedConcurrency: !Not [!Equals [!Ref ReservedConcurrency, 0]]
+  HasIdleExit: !Not [!Equals [!Ref IdleExitMs, ""]]
+  HidesErrorDetail: !Not [!Equals [!Ref ErrorDetail, full]]
   RecoversFromCrashes: !Equals [!Ref CrashRecovery, "true"]
   IsLean: !Not [!Equals [!Ref Monitoring, full]]
   HasDashboard: !Not [!Condition IsLean]
@@ -620,6 +635,8 @@ Resources:
           LEASEHOLD_STOP_WHEN_CAUGHT_UP: !Ref StopWhenCaughtUp
           LEASEHOLD_RELAY_MS: !If [HasRelay, !Ref RelayMs, !Ref AWS::NoValue]
           LEASEHOLD_MAX_SHARDS: !If [HasMaxShards, !Ref MaxShards, !Ref AWS::NoValue]
+          LEASEHOLD_IDLE_EXIT_MS: !If [HasIdleExit, !Ref IdleExitMs, !Ref AWS::NoValue]
+          LEASEHOLD_ERROR_DETAIL: !If [HidesErrorDetail, !Ref ErrorDetail, !Ref AWS::NoValue]
           LEASEHOLD_MONITORING: !If [IsLean, !Ref Monitoring, !Ref AWS::NoValue]
           RUST_LOG: !Ref LogLevel
           # glibc returns large records to the system at once (by default it keeps them, which doubles the peak),

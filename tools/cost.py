@@ -29,9 +29,6 @@ SHARDS_PER_128_MB = 60
 # Seconds between reads of the stream's row, and of a row that another run holds (when the expiry last seen has come).
 PAUSE_LOOK, EXPIRY_LOOK = 4.5, 9
 
-# Seconds between a permanent standby's reads of the rows.
-STANDBY_LOOK = 3
-
 # The KB that Lambda itself logs for an invocation of a function behind a mapping.
 INVOCATION_LOG_KB = 0.3
 
@@ -47,7 +44,6 @@ class Stack:
     relay: int = 130
     max_shards: int = 0
     lean: bool = False
-    standby: bool = False
     idle: int = 0
 
     def __post_init__(self):
@@ -57,8 +53,6 @@ class Stack:
             raise ValueError("a relay needs every <= relay < timeout; for other schedules give --relay 0")
         if not 0 <= self.idle <= 100:
             raise ValueError("--idle is a percentage, from 0 to 100")
-        if self.standby and (self.idle or not self.relay):
-            raise ValueError("--standby needs a relay, and excludes --idle")
         least = self.least_memory()
         if 0 < self.memory < least:
             raise ValueError(f"a run needs about {least} MB to poll its shards on time; see docs/capacity.md")
@@ -98,7 +92,6 @@ class Stack:
         alive, turns, joins = self.runs()
         ticks = MONTH / self.every
         looks = ticks + (10 if self.relay else 20) * joins + max(alive - 1, 0) * MONTH * (1 / LOOK + 1 / EXPIRY_LOOK)
-        alive, looks = alive + self.standby, looks + self.standby * MONTH / STANDBY_LOOK
         log_kb = 2.5 * ticks + alive * MONTH / 60 + self.shards * (0.2 * ticks + 0.7 * turns)
         return {
             "Lambda time": (alive * MONTH + 0.3 * ticks) * self.memory / 1024,
@@ -152,7 +145,6 @@ OPTIONS = {
     "relay": "RelayMs in seconds, 0 for off",
     "max_shards": "MaxShards of a relay, 0 for no limit",
     "lean": "Monitoring=lean",
-    "standby": "a permanent standby",
     "idle": "with an idle exit, the percentage of the month in which the stream is silent",
 }
 

@@ -97,6 +97,11 @@ export interface LeaseholdParameters {
    */
   readonly parkFailingKeys?: boolean;
   /**
+   * With type, a handler's error is reported by its type alone, since its message may quote a record.
+   * @default "full"
+   */
+  readonly errorDetail?: "full" | "type";
+  /**
    * Only if a stream belongs to another account or region: the ARNs of all streams in streamName, separated by
    * commas. The resource policy of another account's stream must allow this function's role.
    */
@@ -196,6 +201,11 @@ export interface LeaseholdParameters {
    * @default 1
    */
   readonly runsPerTick?: 1 | 2 | 3 | 4;
+  /**
+   * Milliseconds of silence on the stream after which a run ends, which makes an idle stream cheap. The first
+   * record after that waits for the next tick.
+   */
+  readonly idleExitMs?: string;
   /**
    * Whether a run that crashes, times out or runs out of memory starts a recovery run at once, through
    * EventBridge. Otherwise its shards wait for the next tick.

@@ -48,6 +48,8 @@ locals {
   has_max_shards              = var.max_shards != 0
   starts_in_parts             = local.has_max_shards && local.has_tick_2
   has_reserved_concurrency    = var.reserved_concurrency != 0
+  has_idle_exit               = var.idle_exit_ms != ""
+  hides_error_detail          = var.error_detail != "full"
   recovers_from_crashes       = var.crash_recovery == true
   is_lean                     = var.monitoring != "full"
   has_dashboard               = !local.is_lean

@@ -77,6 +77,8 @@ resource "aws_lambda_function" "function" {
       LEASEHOLD_STOP_WHEN_CAUGHT_UP                = var.stop_when_caught_up
       LEASEHOLD_RELAY_MS                           = local.has_relay ? var.relay_ms : null
       LEASEHOLD_MAX_SHARDS                         = local.has_max_shards ? var.max_shards : null
+      LEASEHOLD_IDLE_EXIT_MS                       = local.has_idle_exit ? var.idle_exit_ms : null
+      LEASEHOLD_ERROR_DETAIL                       = local.hides_error_detail ? var.error_detail : null
       LEASEHOLD_MONITORING                         = local.is_lean ? var.monitoring : null
       RUST_LOG                                     = var.log_level
       MALLOC_MMAP_THRESHOLD_                       = "1048576"

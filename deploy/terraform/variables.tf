@@ -211,6 +211,18 @@ variable "park_failing_keys" {
   default     = false
 }
 
+variable "error_detail" {
+  description = "With type, a handler's error is reported by its type alone, since its message may quote a record."
+  type        = string
+  nullable    = false
+  default     = "full"
+
+  validation {
+    condition     = contains(["full", "type"], var.error_detail)
+    error_message = "Expected: one of full, type."
+  }
+}
+
 variable "stream_arn" {
   description = "Only if a stream belongs to another account or region: the ARNs of all streams in stream_name, separated by commas. The resource policy of another account's stream must allow this function's role. A list works too."
   nullable    = false
@@ -417,6 +429,18 @@ variable "runs_per_tick" {
   validation {
     condition     = contains([1, 2, 3, 4], var.runs_per_tick)
     error_message = "Expected: one of 1, 2, 3, 4."
+  }
+}
+
+variable "idle_exit_ms" {
+  description = "Milliseconds of silence on the stream after which a run ends, which makes an idle stream cheap. The first record after that waits for the next tick."
+  type        = string
+  nullable    = false
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(?:^$|^[1-9][0-9]{3,6}$)$", var.idle_exit_ms))
+    error_message = "Expected: milliseconds (1000 to 9999999)."
   }
 }
 

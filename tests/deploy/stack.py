@@ -204,6 +204,8 @@ CHANGES = [
     {"ScheduleState": "DISABLED"},
     {"Timeout": 1800},
     {"MarginMs": 8000},
+    {"IdleExitMs": 60000},
+    {"ErrorDetail": "type"},
     {"RelayMs": "off"},
     {"StopWhenCaughtUp": "true"},
     {"MaxShards": 50},

@@ -15,7 +15,6 @@ SCHEDULES = {
     "Relay, lean": {"lean": True},
     "Relay, lean, idle exit, always silent": {"lean": True, "idle": 100},
     "Relay, lean, idle exit, silent two thirds of the time": {"lean": True, "idle": 67},
-    "Relay with a permanent standby": {"standby": True},
     "Relay, 512 MB": {"memory": 512},
     "Relay, 1,769 MB (one vCPU)": {"memory": 1769},
     "Relay, 25 shards per run": {"max_shards": 25},
@@ -100,6 +99,6 @@ class Cost(unittest.TestCase):
 
     def test_a_schedule_that_the_formula_does_not_cover_is_refused(self):
         for given in ({"shards": 0}, {"max_shards": -1}, {"every": 3600}, {"timeout": 60}, {"shards": 100, "memory": 128},
-                      {"idle": 101}, {"standby": True, "relay": 0}):
+                      {"idle": 101}):
             with self.subTest(given), self.assertRaises(ValueError):
                 cost.Stack(**given)

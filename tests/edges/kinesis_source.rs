@@ -371,7 +371,7 @@ async fn a_limit_is_kept_within_what_the_service_takes() {
 async fn failing(status: u16, code: &'static str, message: &'static str) -> SourceError {
     let rule = mock!(Client::get_records).then_http_response(move || fails(status, code, message));
     let error = source(std::slice::from_ref(&rule)).records(&orders(), "i", 10).await.unwrap_err();
-    let is_signed_anew = error.to_string().contains("found no good AWS credentials");
+    let is_signed_anew = error.to_string().contains("found no valid AWS credentials");
     assert_eq!(rule.num_calls() > 1, is_signed_anew, "{code}: the SDK tried again");
     error
 }
@@ -390,8 +390,8 @@ async fn an_error_says_what_it_means_and_what_to_do() {
         (400, "AccessDeniedException", Stream, "kinesis:GetRecords"),
         (400, "InvalidArgumentException", Shard, "InvalidArgumentException: told"),
         (400, "ExpiredTokenException", Stream, "renew them"),
-        (500, "InternalFailureException", Unavailable, "no good answer"),
-        (503, "ServiceUnavailable", Unavailable, "no good answer"),
+        (500, "InternalFailureException", Unavailable, "no valid response"),
+        (503, "ServiceUnavailable", Unavailable, "no valid response"),
     ];
     for (status, code, kind, part) in rows {
         let error = failing(status, code, "told").await;

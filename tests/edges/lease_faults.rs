@@ -449,7 +449,7 @@ async fn what_cannot_be_used_is_named_with_what_to_do() {
         (
             "ValidationException",
             "The provided key element does not match the schema",
-            "table leases in eu-west-1 is no lease table: it must have the string key lease_key and \
+            "table leases in eu-west-1 is not a lease table: it must have the string key lease_key and \
              no sort key",
         ),
         (
@@ -471,7 +471,7 @@ async fn what_cannot_be_used_is_named_with_what_to_do() {
         (
             "UnrecognizedClientException",
             "The security token included in the request is invalid.",
-            "found no good AWS credentials",
+            "found no valid AWS credentials",
         ),
     ];
     for (code, message, part) in rows {

@@ -64,7 +64,7 @@ class StandIns(Cloud):
     def __init__(self, example, resources):
         for name in [name for name in os.environ if name.startswith("AWS_")]:
             del os.environ[name]
-        os.environ.update(AWS_CONFIG_FILE=os.devnull, AWS_DEFAULT_REGION="us-east-1", no_proxy="127.0.0.1")
+        os.environ.update(AWS_CONFIG_FILE=os.devnull, AWS_DEFAULT_REGION="us-east-1", no_proxy="127.0.0.1,localhost")
         for name in ("werkzeug", "moto"):
             logging.getLogger(name).setLevel(logging.ERROR)
         warnings.filterwarnings("ignore", "Tried to parse")
@@ -95,12 +95,16 @@ class StandIns(Cloud):
         return URLS.get(service, self.url)
 
     def sam_environment(self):
-        return super().sam_environment() | {"AWS_ENDPOINT_URL": self.url, "AWS_ACCESS_KEY_ID": "local",
-                                            "AWS_SECRET_ACCESS_KEY": "local", "__SAM_CLI_APP_DIR": str(self.sam_state)}
+        # moto finds the bucket in a template's URL only if the host is named localhost.
+        return super().sam_environment() | {
+            "AWS_ENDPOINT_URL": self.url.replace("127.0.0.1", "localhost"), "AWS_ACCESS_KEY_ID": "local",
+            "AWS_SECRET_ACCESS_KEY": "local", "__SAM_CLI_APP_DIR": str(self.sam_state)}
 
     def create_stack(self, name, bucket, template, parameters):
         """moto knows no transforms, and creates the table in its own DynamoDB, from where it is copied."""
         template = Translator({}, Parser(), boto_session=self.session).translate(template, dict(parameters))
+        # moto cannot look a number up in a mapping, and evaluates no alarms.
+        del template["Resources"]["NoSuccessfulRunAlarm"]["Properties"]["WarmUpConfiguration"]
         super().create_stack(name, bucket, template, parameters)
         functions = self.client("lambda")
         for function in functions.list_functions()["Functions"]:  # CloudFormation turns numbers into text.

@@ -87,7 +87,7 @@ def describe(cloud, name):
 def balanced(environment):
     """A function's environment, without the relay and the settings that need one."""
     variables = environment["Variables"].items()
-    return {"Variables": {name: value for name, value in variables if name not in ("LEASEHOLD_RELAY_MS", "LEASEHOLD_MAX_RUNS")}}
+    return {"Variables": {name: value for name, value in variables if name != "LEASEHOLD_RELAY_MS"}}
 
 
 def create_helpers(cloud, name, outputs, code):
