@@ -40,7 +40,7 @@ pub(super) async fn read_one<S: LeaseStore + ?Sized>(
 
 /// A conditional write: see [`LeaseStore::write`]. A proxy or a stand-in may leave the row out of a refusal. It
 /// is read once before anything is judged; if it cannot be read, the call is as good as unanswered.
-pub(super) async fn write<S: LeaseStore + ?Sized>(
+pub(crate) async fn write<S: LeaseStore + ?Sized>(
     store: &S,
     key: &LeaseKey,
     condition: &Condition,

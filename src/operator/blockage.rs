@@ -81,7 +81,7 @@ impl Operator {
         };
         let next = self.next_records((survey, shard), limit, range, deaggregate).await?;
         match next.records.first() {
-            Some(first) if range.is_none_or(|range| first.sequence <= range.first) => Ok(next),
+            Some(first) if range.is_none_or(|range| first.sequence == range.first) => Ok(next),
             _ => {
                 let text = format!(
                     "the records that block {shard} of stream {} are no longer in the stream: see the GapsAlarm in \

@@ -46,7 +46,8 @@ use aws_config::{Region, SdkConfig};
 pub(crate) use self::error::{Exit, ToolError};
 use self::seek::Seekable;
 use crate::backoff::Backoff;
-use crate::lease::{Change, Condition, LeaseKey, LeaseStore, Row, Update};
+use crate::lease::blocked::Blocked;
+use crate::lease::{Change, Condition, Edit, LeaseKey, LeaseStore, Row, Update, rows};
 use crate::stream::StreamName;
 
 /// How often a call is made that is throttled or not answered, and the first and longest wait in between.
@@ -83,7 +84,11 @@ impl Operator {
         change: &Change,
     ) -> Result<Update<Row>, ToolError> {
         let (key, condition) = (self.shard_key(shard), Condition::unchanged(seen));
-        Ok(match retry(|| self.store.write(&key, &condition, change)).await? {
+        // An edit that ends the attempts also ends the block that they caused.
+        let unblock = [Blocked::removal()];
+        let annotations = if change.attempts == Edit::Remove { &unblock[..] } else { &[] };
+        let write = || rows::write(&*self.store, &key, &condition, change, annotations);
+        Ok(match retry(write).await? {
             Update::Refused(Some(row)) if change.shown_by(&row) => Update::Applied(row),
             update => update,
         })

@@ -128,7 +128,7 @@ impl OperatorClaim<'_> {
             if position(&row) != position(planned) {
                 return refused(format!("{shard} has moved on meanwhile: see `leasehold status`"));
             }
-            denials += u32::from(was_placed && !self.is_in(&row));
+            denials += u32::from(was_placed && row.live_claim(now).is_none());
             match row.owner.as_ref().filter(|_| row.is_live(now)) {
                 None if self.is_in(&row) => return Ok(row),
                 Some(owner) if denials >= DENIALS => {

@@ -268,7 +268,7 @@ async fn a_take_that_failed_once_is_no_failure_where_another_run_has_done_the_sh
     }
 }
 
-/// A handler that fails from the 58th second for so long, and is asked for one of two shards at the 60th: by a
+/// A handler that fails from the 52nd second until so long after the 58th, and is asked for one of two shards at the 60th: by a
 /// run that begins then, or by one that dies before it takes the shard. The first run ends at `end`.
 async fn a_hiccup_at_a_hand_over(secs_long: u64, takes: bool, end: u64) -> Result<Summary, Error> {
     let scene = Scene::new(2);
@@ -276,7 +276,7 @@ async fn a_hiccup_at_a_hand_over(secs_long: u64, takes: bool, end: u64) -> Resul
     let broker = || {
         let notes = scene.notes.clone();
         let handler = move |batch: Batch| {
-            let is_bad = (58..58 + secs_long).contains(&began.elapsed().as_secs());
+            let is_bad = (52..58 + secs_long).contains(&began.elapsed().as_secs());
             if !is_bad {
                 notes.note(&batch);
             }

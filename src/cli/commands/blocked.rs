@@ -96,7 +96,12 @@ pub(in crate::cli) async fn skip(
     blockage.require_bad_records(&shard)?;
     let read =
         operator.blocking_records((&survey, &shard), &blockage, records, session.deaggregates());
-    let next = with_progress(format!("Reading {shard}"), read).await?;
+    let mut next = with_progress(format!("Reading {shard}"), read).await?;
+    // A redrive must not deliver records that the function's filter excludes.
+    if let Some(filter) = session.setting("LEASEHOLD_FILTER").filter {
+        let first = next.records.first().cloned();
+        next.records.retain(|record| filter.keeps(record) || Some(record) == first.as_ref());
+    }
     describe(&shard, Some(&blockage)).iter().try_for_each(plan)?;
 
     let (stream, now) = (operator.stream.name(), operator.store.now().as_millis());

@@ -117,10 +117,12 @@ impl Coordinator<'_> {
                 tracing::info!(event = "window_finished", %until, "all records that arrived before this time are done");
                 return Ok(Reason::Finished);
             }
+            let step = self.act();
+            // After the plan, which may have found a shard to acquire.
             if self.is_idle(stream) {
                 return Ok(Reason::Idle);
             }
-            let (wait, scope) = match self.act() {
+            let (wait, scope) = match step {
                 Step::Leave if !self.expects_shards() => {
                     return Ok(self.workers.outcomes.reason_to_leave());
                 }

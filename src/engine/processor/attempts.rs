@@ -194,6 +194,7 @@ impl Processor {
                 self.give_up(work, reason, attempts, Some(failed)).await
             }
             Remedy::Again(len) => {
+                let len = self.narrowed(work, len);
                 if len < begun {
                     backoff.reset();
                 }

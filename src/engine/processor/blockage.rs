@@ -76,6 +76,18 @@ impl Processor {
         lease.set_blocked(index, blocked);
     }
 
+    /// The size of the next attempt at `len` records. If a blocked batch's records are not consecutive, the row can name
+    /// only the first, so the batch is halved until that is the one that fails.
+    pub(super) fn narrowed(&self, work: &Work, len: usize) -> usize {
+        let is_blocked =
+            self.blockage.reported == Some(BlockedBy::Records) && self.policy().retries.is_none();
+        if is_blocked && (work.is_apart || self.batcher.lanes() > 1) {
+            len.div_ceil(2)
+        } else {
+            len
+        }
+    }
+
     /// Records that the lane has made progress.
     pub(super) fn note_progress(&mut self) {
         if std::mem::take(&mut self.blockage).reported.is_some() {

@@ -19,7 +19,7 @@ use crate::backoff::Backoff;
 use crate::error::problem::{Cause, Problem};
 use crate::lease::blocked::Blocked;
 use crate::lease::{CLAIM_DURATION, Checkpoint, Claim, Edit, FENCE_AFTER, Hold, Lease};
-use crate::lease::{RENEWAL_INTERVAL, Row, Standing, StoreError, StoreErrorKind};
+use crate::lease::{OPERATOR_PREFIX, RENEWAL_INTERVAL, Row, Standing, StoreError, StoreErrorKind};
 use crate::time::Moment;
 
 /// How a lease ended.
@@ -283,11 +283,16 @@ impl Renewer {
         }
     }
 
-    /// Keeps a granted claim alive while the last batch finishes.
+    /// Keeps a granted claim alive while the last batch finishes. The operator's tool renews or withdraws its own.
     fn extend_claim(&mut self) {
         if let Some(claim) = self.claim.as_ref().filter(|_| self.control.is_releasing()) {
             let until = self.shard.context.store.now() + CLAIM_DURATION;
-            self.lease.answer(Edit::Set(Claim { by: claim.by.clone(), until }));
+            let is_operator = claim.by.as_str().starts_with(OPERATOR_PREFIX);
+            self.lease.answer(if is_operator {
+                Edit::Leave
+            } else {
+                Edit::Set(Claim { by: claim.by.clone(), until })
+            });
         }
     }
 

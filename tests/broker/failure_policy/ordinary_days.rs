@@ -212,6 +212,24 @@ async fn a_filter_that_drops_records_unread_says_so_once_in_every_run() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn with_lanes_the_record_reported_as_blocking_is_the_one_that_fails() {
+    let (scene, warnings) = (Scene::new(1), Warnings::listen());
+    for n in 1..=8 {
+        scene.stream.put(&scene.shard(0), "key", if n == 6 { "bad" } else { "good" }).unwrap();
+    }
+    let subscription =
+        subscription(&Letters::default()).parallelization_factor(NonZeroUsize::new(4).unwrap());
+    let broker = scene.broker().subscribe(subscription, failing_on(&scene.notes, &["bad"]));
+    let error = broker.run(Run::lasting(secs(120))).await.unwrap_err().to_string();
+    assert!(error.contains("the record 6 of"), "{error}");
+    let log = warnings.text();
+    assert!(
+        log.lines().rfind(|line| line.contains("shard_blocked")).unwrap().contains("first=6"),
+        "{log}"
+    );
+}
+
 /// §no-payload-in-the-log
 #[tokio::test(start_paused = true)]
 async fn a_blocked_shard_is_logged_and_its_error_can_be_redacted() {

@@ -105,9 +105,9 @@ async fn an_instance_whose_handler_has_begun_nothing_asks_for_shards_again() {
         stop.cancel();
         stop_other.cancel();
     };
-    let (failed, others, ()) = tokio::join!(broker.run(run), other.run(others), operator);
+    let (brief, others, ()) = tokio::join!(broker.run(run), other.run(others), operator);
     others.unwrap();
-    failed.expect_err("it tells what its handler failed on");
+    assert_eq!(brief.expect("the failures did not last").failed_records, 2);
 }
 
 /// Its children have begun, and go on.
