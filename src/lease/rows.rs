@@ -74,7 +74,12 @@ pub(super) async fn open_stream<S: LeaseStore + ?Sized>(
     key: &LeaseKey,
     offered: &StreamRow,
 ) -> Result<StreamRow, StoreError> {
-    update_stream(store, key, read_stream(store, key).await?, offered).await
+    // Assumes that the row is empty. If it is not, the rejection shows it, and a changed retention is written next.
+    let row = update_stream(store, key, StreamRow::default(), offered).await?;
+    if row == StreamRow::default() {
+        return read_stream(store, key).await;
+    }
+    update_stream(store, key, row, offered).await
 }
 
 /// Writes the attributes that a stream's row lacked when it was `seen`, and a changed retention. The write is

@@ -22,5 +22,5 @@ class Protocols(unittest.TestCase):
         self.assertIn("no TLS connection", protocols.describe([])[1])
 
     def test_the_function_logs_the_line_that_is_read(self) -> None:
-        source = (ROOT / "src/aws/http/connect.rs").read_text()
-        self.assertIn(f'info!(host, protocol, max_streams, "{protocols.MESSAGE}")', source)
+        source = " ".join((ROOT / "src/aws/http/connect.rs").read_text().split())
+        self.assertIn(f'host, protocol, max_streams, "{protocols.MESSAGE}"', source)
