@@ -14,9 +14,10 @@ use super::redrive::documents;
 use super::survey::Survey;
 use super::{Exit, Operator, ToolError, edits, retry};
 use crate::destination::{AnyDestination, Destination, FailedBatch};
+use crate::lease::blocked::Blocked;
 use crate::lease::{
-    CLAIM_DURATION, Change, Claim, Condition, Edit, OPERATOR_PREFIX, OwnerId, RENEWAL_INTERVAL,
-    Row, Test, Update, Value,
+    CLAIM_DURATION, Change, Checkpoint, Claim, Condition, Edit, OPERATOR_PREFIX, OwnerId,
+    RENEWAL_INTERVAL, Row, Test, Update, Value,
 };
 
 /// How often the row is read while the tool holds its claim.
@@ -102,8 +103,18 @@ impl Operator {
 
     async fn pass(&self, next: &NextRecords, row: &Row) -> Result<(), ToolError> {
         let change = edits::pass(row, next.checkpoint.clone(), next.partial.clone());
+        let checkpoint =
+            next.checkpoint.as_ref().map(|(sequence, _)| Checkpoint::At(sequence.clone()));
+        let target = (
+            checkpoint.or(row.checkpoint.clone()),
+            next.partial.as_ref().map(|partial| partial.done),
+        );
         let error = match self.write(&next.shard, row, &change).await {
             Ok(Update::Applied(_)) => return Ok(()),
+            // The reply was lost, and a run has already continued from the new position.
+            Ok(Update::Refused(Some(found))) if Blocked::position(&found) >= target => {
+                return Ok(());
+            }
             Ok(Update::Refused(_)) => ToolError::new(
                 Exit::Refused,
                 format!("a run or an operator has just changed {}", next.shard),
