@@ -112,7 +112,9 @@ impl Operator {
         let error = match self.write(&next.shard, row, &change).await {
             Ok(Update::Applied(_)) => return Ok(()),
             // The reply was lost, and a run has already continued from the new position.
-            Ok(Update::Refused(Some(found))) if Blocked::position(&found) >= target => {
+            Ok(Update::Refused(Some(found)))
+                if found.owner.is_some() && Blocked::position(&found) >= target =>
+            {
                 return Ok(());
             }
             Ok(Update::Refused(_)) => ToolError::new(

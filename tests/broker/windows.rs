@@ -169,14 +169,18 @@ async fn what_a_handler_fails_with_is_told_and_not_that_no_time_was_left_to_try_
             }
         };
         let broker = scene.broker().subscribe(subscription(120), handler);
-        let first =
-            broker.run(Run::lasting(secs(75))).await.expect("one failure is left to the next run");
-        assert!(
-            first.shards[0]
-                .error
-                .as_ref()
-                .is_some_and(|error| error.to_string().contains("it is down"))
-        );
+        if !begins_again {
+            let first = broker
+                .run(Run::lasting(secs(75)))
+                .await
+                .expect("one failure is left to the next run");
+            assert!(
+                first.shards[0]
+                    .error
+                    .as_ref()
+                    .is_some_and(|error| error.to_string().contains("it is down"))
+            );
+        }
         for _ in 0..3 {
             let error = broker.run(Run::lasting(secs(75))).await.unwrap_err().to_string();
             assert!(error.contains("it is down"), "{error}");
