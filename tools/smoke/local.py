@@ -9,8 +9,10 @@ import threading
 import time
 import warnings
 from pathlib import Path
+from unittest import mock
 
 import boto3
+from moto.cloudformation.models import CloudFormationBackend
 from moto.core.common_models import CloudFormationModel
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app
 from samtranslator.parser.parser import Parser
@@ -56,6 +58,16 @@ def resource_type(cloud, kind, service, create, named_by, delete):
     return Resource
 
 
+def execute_as_creation(backend, change_set_name, stack_name=None):
+    """moto executes a first change set as an update, which evaluates no conditions and no outputs."""
+    change_set = backend.describe_change_set(change_set_name)
+    name = backend.stacks.pop(change_set.stack_id).name
+    stack = backend.create_stack(name, change_set.template, change_set.parameters, tags=change_set.tags)
+    backend.stacks[change_set.stack_id] = backend.stacks.pop(stack.stack_id)
+    stack.stack_id = change_set.stack_id
+    change_set.execution_status = "EXECUTE_COMPLETE"
+
+
 class StandIns(Cloud):
     """Every client has an endpoint on loopback and made-up keys, whatever the environment says."""
 
@@ -70,6 +82,7 @@ class StandIns(Cloud):
         warnings.filterwarnings("ignore", "Tried to parse")
         super().__init__(boto3.Session("local", "local"))
         self.types = [resource_type(self, kind, *calls) for kind, calls in MISSING.items()]
+        resources.enter_context(mock.patch.object(CloudFormationBackend, "execute_change_set", execute_as_creation))
 
         # In a session of its own it outlives Ctrl-C, as AWS would. It ends when its input is closed.
         world = resources.enter_context(
