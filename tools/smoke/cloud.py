@@ -66,6 +66,7 @@ class Cloud:
     def __init__(self, session):
         self.session, self.region = session, session.region_name
         self.clients, self.lock = {}, threading.Lock()
+        self.domain = f"{self.region}.amazonaws.com" + (".cn" if self.region.startswith("cn-") else "")
         self.patient = True  # False while a probe waits for what no stand-in will ever do.
 
     @classmethod
