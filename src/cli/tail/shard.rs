@@ -36,7 +36,7 @@ const SETTLING: Duration = Duration::from_secs(1);
 /// Arrival times are approximate, so records that were already in the stream can lie slightly in the future.
 const NO_FOLLOW_SLACK: Duration = Duration::from_secs(5);
 
-/// The lag from which the user is told about `--read-share`.
+/// The lag threshold for suggesting `--read-share`.
 const NOTICEABLE_LAG_MS: u64 = 60_000;
 
 /// How often a call is attempted while Kinesis is unreachable. Throttled calls are retried indefinitely.
