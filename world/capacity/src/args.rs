@@ -42,6 +42,9 @@ pub struct Args {
     /// The number of scenes to run at once. At 128 MB, two builds and their stand-ins need about a third of a core.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
     pub jobs: u32,
+    /// Run each scene this many times, and print the medians.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..), conflicts_with = "chart")]
+    pub pairs: u8,
 
     /// The invocation's timeout.
     #[arg(long, help_heading = "Scene", value_parser = value_parser!(u64).range(3..=1800))]
@@ -61,6 +64,9 @@ pub struct Args {
     /// A repeating pattern of record sizes in bytes, such as `1000` or `200,480000x16`.
     #[arg(long, help_heading = "Scene", value_delimiter = ',', value_parser = size_run)]
     size: Vec<(usize, u16)>,
+    /// The parallelization factor.
+    #[arg(long, help_heading = "Scene", value_parser = value_parser!(u8).range(1..=10))]
+    lanes: Option<u8>,
     /// The function's handler.
     #[arg(long, help_heading = "Scene")]
     handler: Option<Handler>,
@@ -103,7 +109,7 @@ pub struct Platform {
 }
 
 impl Args {
-    /// The selected scenes, modified by the flags.
+    /// The selected scenes, modified and repeated as the flags say.
     pub fn selected_scenes(&self) -> Result<Vec<Scene>> {
         let mut scenes = scene::all();
         let selects = |name: &String, scene: &Scene| name == "all" || scene.matches(name);
@@ -119,13 +125,14 @@ impl Args {
             return Err(format!("--chart needs the sweep `{}`", scene::OVERLOAD).into());
         }
         scenes.iter_mut().for_each(|scene| self.modify(scene));
-        Ok(scenes)
+        Ok(scenes.into_iter().flat_map(|scene| vec![scene; self.pairs.into()]).collect())
     }
 
     fn modify(&self, scene: &mut Scene) {
         scene.seconds = self.seconds.unwrap_or(scene.seconds);
         scene.memory_mb = self.memory.unwrap_or(scene.memory_mb);
         scene.handler = self.handler.unwrap_or(scene.handler);
+        scene.lanes = self.lanes.unwrap_or(scene.lanes);
         let traffic = &mut scene.traffic;
         traffic.shards = self.shards.map_or(traffic.shards, |shards| shards as usize);
         traffic.rate = self.rate.unwrap_or(traffic.rate);

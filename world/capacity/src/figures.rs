@@ -10,6 +10,7 @@ use crate::function::logs::{Log, Warning};
 use crate::function::process::{End, Usage};
 use crate::function::runtime_api::Outcome;
 use crate::scene::{Handler, Scene};
+use crate::services::dynamo::Lease;
 use crate::services::server::Load;
 use crate::stand_ins::{PerService, StandIns};
 use crate::timeline::Timeline;
@@ -38,7 +39,12 @@ pub struct Figures {
     pub age_p50_ms: Option<u64>,
     pub age_p99_ms: Option<u64>,
     pub lost_leases: Option<u64>,
+    /// Leases that the invocation left to expire.
+    pub unreleased_leases: usize,
     pub repeats: Option<u64>,
+    /// Records that were delivered but not checkpointed, which the next invocation would repeat.
+    pub left_to_repeat: Option<u64>,
+    pub records_during_slow_call: Option<u64>,
     /// Records that were skipped, reordered or altered.
     pub violations: u64,
     pub throttles: u64,
@@ -66,6 +72,7 @@ impl Figures {
         stand_ins: &StandIns,
         observed: &Observation,
         log: Log,
+        leases: &[Lease],
     ) -> Self {
         let Log { mut summary, warnings } = log;
         let outcome = stand_ins.runtime.outcome.get();
@@ -87,6 +94,7 @@ impl Figures {
             age_p50_ms: kinesis.ages.percentile(50),
             age_p99_ms: kinesis.ages.percentile(99),
             lost_leases: summary.as_ref().and_then(|summary| summary["lost"].as_u64()),
+            unreleased_leases: leases.iter().filter(|lease| lease.is_owned).count(),
             throttles: kinesis.throttles,
             get_records_calls: kinesis.reads,
             records_served: kinesis.served,
@@ -102,7 +110,7 @@ impl Figures {
             ..Self::default()
         };
         match scene.handler {
-            Handler::Lambda => figures.add_deliveries(timeline, stand_ins),
+            Handler::Lambda => figures.add_deliveries(timeline, stand_ins, leases),
             Handler::Count => figures.add_checkpoints(scene, timeline, stand_ins),
         }
         let rate = figures.records_per_second;
@@ -110,7 +118,7 @@ impl Figures {
         figures
     }
 
-    fn add_deliveries(&mut self, timeline: &Timeline, stand_ins: &StandIns) {
+    fn add_deliveries(&mut self, timeline: &Timeline, stand_ins: &StandIns, leases: &[Lease]) {
         let deliveries = stand_ins.target.deliveries();
         self.records = deliveries.records;
         self.records_per_second = deliveries.steady_records as f64 / timeline.window_seconds();
@@ -119,16 +127,23 @@ impl Figures {
         self.age_p50_ms = deliveries.ages.percentile(50);
         self.age_p99_ms = deliveries.ages.percentile(99);
         self.repeats = Some(deliveries.repeats);
-        self.violations = deliveries.violations;
+        self.records_during_slow_call = deliveries.during_slow_call;
+        let checkpointed = leases.iter().map(|lease| lease.records).sum();
+        self.left_to_repeat = Some(deliveries.records.saturating_sub(checkpointed));
+        let skipped = |lease: &Lease| lease.records.saturating_sub(deliveries.next[lease.shard]);
+        self.violations = deliveries.violations + leases.iter().map(skipped).sum::<u64>();
     }
 
     /// `count` delivers nowhere, so its checkpoints are compared with the number of records in its summary.
     fn add_checkpoints(&mut self, scene: &Scene, timeline: &Timeline, stand_ins: &StandIns) {
         let checkpoints = stand_ins.dynamo.checkpoints();
-        let steady = checkpoints.at(timeline.window.end) - checkpoints.at(timeline.window.start);
+        let per_second = |measure: &dyn Fn(u64) -> u64| {
+            let done = |time| checkpoints.at(time, measure);
+            (done(timeline.window.end) - done(timeline.window.start)) / timeline.window_seconds()
+        };
         self.records = checkpoints.total();
-        self.records_per_second = steady / timeline.window_seconds();
-        self.megabytes_per_second = self.records_per_second * scene.traffic.mean_size() / 1e6;
+        self.records_per_second = per_second(&|records| records);
+        self.megabytes_per_second = per_second(&|records| scene.traffic.bytes(records)) / 1e6;
         let handled = self.summary.as_ref().and_then(|summary| summary["records"].as_u64());
         self.repeats = handled.map(|handled| handled.saturating_sub(self.records));
         self.violations = handled.map_or(0, |handled| self.records.saturating_sub(handled));

@@ -98,7 +98,7 @@ async fn run(args: Args) -> Result<ExitCode> {
 /// Prints the results that span scenes, and writes the requested files.
 fn publish(comparisons: &[Comparison], args: &Args) -> Result<()> {
     if comparisons.len() > 1 {
-        print!("{}", report::overview(comparisons));
+        print!("{}{}", report::medians(comparisons), report::overview(comparisons));
     }
     for comparison in comparisons {
         if comparison.builds().any(|(_, figures)| figures.is_disturbed()) {

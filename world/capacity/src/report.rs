@@ -6,7 +6,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::figures::Figures;
-use crate::scene::Scene;
+use crate::scene::{Scene, SlowCalls};
 
 /// A row of the table: its label, its number of decimals, and its value.
 type Row = (&'static str, usize, fn(&Figures) -> Option<f64>);
@@ -19,7 +19,10 @@ const ROWS: &[Row] = &[
     ("age p50 (ms)", 0, |f| Some(f.age_p50_ms? as f64)),
     ("age p99 (ms)", 0, |f| Some(f.age_p99_ms? as f64)),
     ("lost leases", 0, |f| Some(f.lost_leases? as f64)),
+    ("leases left to expire", 0, |f| Some(f.unreleased_leases as f64)),
     ("repeats", 0, |f| Some(f.repeats? as f64)),
+    ("records left to repeat", 0, |f| Some(f.left_to_repeat? as f64)),
+    ("records during the slow call", 0, |f| Some(f.records_during_slow_call? as f64)),
     ("skipped, reordered or altered", 0, |f| Some(f.violations as f64)),
     ("shards never read", 0, |f| Some(f.unread_shards as f64)),
     ("throttles", 0, |f| Some(f.throttles as f64)),
@@ -74,9 +77,7 @@ impl fmt::Display for Comparison {
         writeln!(f, "{}", self.line("", |name, _| name.to_owned(), heading))?;
         writeln!(f, "{}", self.line("outcome", |_, figures| figures.outcome.clone(), ""))?;
         for &(label, decimals, value) in ROWS {
-            let cell = |_: &str, figures: &Figures| {
-                value(figures).map_or("-".to_owned(), |value| format!("{value:.decimals$}"))
-            };
+            let cell = |_: &str, figures: &Figures| number(value(figures), decimals);
             let ratio = self.ratios.get(label).map(|ratio| format!("{ratio:.2}"));
             writeln!(f, "{}", self.line(label, cell, &ratio.unwrap_or_default()))?;
         }
@@ -88,6 +89,36 @@ impl fmt::Display for Comparison {
         }
         Ok(())
     }
+}
+
+/// The median of each row, for each scene that was run more than once.
+pub fn medians(comparisons: &[Comparison]) -> String {
+    let mut text = String::new();
+    for pairs in comparisons.chunk_by(|one, other| one.scene.name == other.scene.name) {
+        let [first, _, ..] = pairs else { continue };
+        text += &format!("{}: medians of {} pairs\n", first.scene.name, pairs.len());
+        text += &(first.line("", |name, _| name.to_owned(), "ratio") + "\n");
+        for &(label, decimals, value) in ROWS {
+            let cell = |build: &str, _: &Figures| {
+                let trials = pairs.iter().flat_map(Comparison::builds).filter(|it| it.0 == build);
+                number(median(trials.filter_map(|(_, figures)| value(figures))), decimals)
+            };
+            let ratio = median(pairs.iter().filter_map(|pair| pair.ratios.get(label).copied()));
+            text += &(first.line(label, cell, &number(ratio, 2)) + "\n");
+        }
+        text.push('\n');
+    }
+    text
+}
+
+fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    Some(values.get(values.len() / 2)?.midpoint(values[(values.len() - 1) / 2]))
+}
+
+fn number(value: Option<f64>, decimals: usize) -> String {
+    value.map_or("-".to_owned(), |value| format!("{value:.decimals$}"))
 }
 
 /// A scene in one line.
@@ -102,8 +133,14 @@ pub fn describe(scene: &Scene) -> String {
     } else {
         String::new()
     };
+    let calls = match scene.slow_calls {
+        SlowCalls::None => String::new(),
+        SlowCalls::Each(seconds) => format!(", calls of {seconds} s"),
+        SlowCalls::First(seconds) => format!(", {} lanes, one call of {seconds} s", scene.lanes),
+        SlowCalls::HangFrom(second) => format!(", calls hang from {second} s on"),
+    };
     format!(
-        "{}, {} shards at {} records/s{backlog}, {sizes} B, {} MB, {} s",
+        "{}, {} shards at {} records/s{backlog}, {sizes} B, {} MB, {} s{calls}",
         scene.handler.setting(),
         traffic.shards,
         traffic.rate,
@@ -150,4 +187,23 @@ pub fn overview(comparisons: &[Comparison]) -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ratio_of_repeated_pairs_is_the_median_of_their_ratios() {
+        let figures =
+            |records_per_second| Some(Figures { records_per_second, ..Figures::default() });
+        let pair = |(name, baseline, current)| {
+            Comparison::new(Scene::new(name, 1, 0.0), figures(baseline), figures(current))
+        };
+        let pairs = [("once", 1.0, 1.0), ("a", 10.0, 40.0), ("a", 20.0, 30.0), ("a", 90.0, 90.0)];
+        let text = medians(&pairs.map(pair));
+        assert!(text.starts_with("a: medians of 3 pairs"), "{text}");
+        let row = text.lines().find(|line| line.starts_with("  records/s")).unwrap();
+        assert!(row.split_whitespace().eq(["records/s", "20", "40", "1.50"]), "{row}");
+    }
 }

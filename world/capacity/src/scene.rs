@@ -61,6 +61,19 @@ impl Handler {
     }
 }
 
+/// Which calls of the target function are slow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SlowCalls {
+    None,
+    /// Each call takes this many seconds.
+    Each(u64),
+    /// The first call takes this many seconds.
+    First(u64),
+    /// From this second of the trial on, no call is answered.
+    HangFrom(u64),
+}
+
 #[derive(Clone, Debug, Serialize)]
 pub struct Scene {
     /// `name`, or `sweep/step` for a step of a sweep.
@@ -72,7 +85,10 @@ pub struct Scene {
     pub seconds: u64,
     /// Additional variables for both builds.
     pub variables: Vec<(&'static str, &'static str)>,
-    /// Whether the current build reads by enhanced fan-out. The baseline can only poll.
+    /// The parallelization factor.
+    pub lanes: u8,
+    pub slow_calls: SlowCalls,
+    /// Whether the stream is read by enhanced fan-out.
     pub fan_out: bool,
     /// Whether the stream is that of a DynamoDB table, which the baseline cannot read. Sizes are those of its items.
     pub is_table: bool,
@@ -90,6 +106,8 @@ impl Scene {
             memory_mb: 128,
             seconds: 45,
             variables: Vec::new(),
+            lanes: 1,
+            slow_calls: SlowCalls::None,
             fan_out: false,
             is_table: false,
         }
@@ -130,6 +148,15 @@ pub fn all() -> Vec<Scene> {
         let sizes = [(200, 3), (largest, 2), (1000, 40), (480_000, 4), (10, 100), (2 << 20, 1)];
         Scene::new(name, 64, 0.0).backlog(1500).sizes(&sizes).long()
     };
+    let bursts = |name, shards| {
+        Scene::new(name, shards, 0.0).backlog(50_000).sizes(&[(200, 200), (1_000_000, 4)]).long()
+    };
+    let slow = |name| Scene {
+        memory_mb: 512,
+        variables: vec![("LEASEHOLD_BATCH_SIZE", "10000")],
+        slow_calls: SlowCalls::Each(3),
+        ..Scene::new(name, 1, 650.0).long()
+    };
     let variables =
         vec![("MALLOC_MMAP_THRESHOLD_", "33554432"), ("MALLOC_TRIM_THRESHOLD_", "33554432")];
     let mut scenes = vec![
@@ -147,6 +174,22 @@ pub fn all() -> Vec<Scene> {
         // An invocation's payload cannot hold a record of more than about 4.4 MB.
         mixed("mixed/lambda", 4_000_000),
         mixed("mixed/count", LARGEST_RECORD).counting(),
+        // For comparison: the same shards with records of one size.
+        Scene::new("mixed/even-lambda", 64, 0.0).backlog(100_000).long(),
+        Scene::new("mixed/even-count", 64, 0.0).backlog(100_000).long().counting(),
+        // With fewer shards and a shorter pattern, each shard goes through it several times.
+        bursts("mixed/bursts-lambda", 16),
+        bursts("mixed/bursts-count", 32).counting(),
+        slow("slow/polling"),
+        Scene { fan_out: true, ..slow("slow/fan-out") },
+        Scene {
+            lanes: 5,
+            slow_calls: SlowCalls::First(40),
+            // After such a call, no other starts in the last 50 s.
+            seconds: 100,
+            ..Scene::new("slow/lane", 1, 0.0).backlog(30_000)
+        },
+        Scene { slow_calls: SlowCalls::HangFrom(30), ..Scene::new("slow/deadline", 256, 2.0) },
     ];
     let large = mixed("fan-out/mixed", 4_000_000);
     let pushed = [

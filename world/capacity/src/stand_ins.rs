@@ -43,12 +43,12 @@ impl StandIns {
         certificates: &Certificates,
     ) -> Result<Self> {
         let traffic = Arc::new(scene.traffic.clone());
-        let kinesis = Arc::new(Kinesis::new(Arc::clone(&traffic), timeline.clone(), platform.seed));
+        let kinesis = Arc::new(Kinesis::new(traffic, timeline.clone(), platform.seed));
         let tracks_checkpoints = scene.handler == Handler::Count;
         let dynamo =
             Arc::new(Dynamo::start(timeline.clone(), tracks_checkpoints, platform.seed).await?);
         let target =
-            Arc::new(Target::new(traffic, timeline.clone(), platform.target_ms, platform.seed));
+            Arc::new(Target::new(scene, timeline.clone(), platform.target_ms, platform.seed));
         let runtime = Arc::new(RuntimeApi::new(timeline.clone()));
         let http2 = |streams| (platform.http == 2).then_some(streams);
         let servers = PerService {

@@ -118,6 +118,13 @@ impl Traffic {
         self.sizes[(index % self.sizes.len() as u64) as usize]
     }
 
+    /// The size of a shard's first `records`.
+    pub fn bytes(&self, records: u64) -> u64 {
+        let first = |count| (0..count).map(|index| self.size(index) as u64).sum::<u64>();
+        let pattern = self.sizes.len() as u64;
+        records / pattern * first(pattern) + first(records % pattern)
+    }
+
     /// A record's payload in base64, as two parts to concatenate.
     pub fn payload(&self, at: Position) -> [&'static str; 2] {
         let size = self.size(at.index);
@@ -172,5 +179,6 @@ mod tests {
             let text = traffic().payload(Position { shard: 0, index }).concat();
             assert_eq!((text.len() % 4, text.trim_end_matches('=').len() * 3 / 4), (0, size));
         }
+        assert_eq!([0, 3, 4, 10].map(|records| traffic().bytes(records)), [0, 6, 1_006, 2_015]);
     }
 }

@@ -67,7 +67,8 @@ pub async fn run(
 
     let observation = observe(process, &stand_ins, &timeline).await;
     let log = Log::parse(&String::from_utf8_lossy(&fs::read(log)?));
-    Ok(Figures::collect(scene, &timeline, &stand_ins, &observation, log))
+    let leases = stand_ins.dynamo.leases().await?;
+    Ok(Figures::collect(scene, &timeline, &stand_ins, &observation, log, &leases))
 }
 
 /// Waits for the end of the invocation, and samples the function's CPU time at both ends of the steady state.
@@ -104,7 +105,7 @@ pub fn command(binary: &Path, log: &Path) -> Result<Command> {
 }
 
 pub fn variables(build: &Build, scene: &Scene) -> Variables {
-    let memory = scene.memory_mb.to_string();
+    let (memory, lanes) = (scene.memory_mb.to_string(), scene.lanes.to_string());
     // Every call carries the token, so it has about the length of a real one.
     let token = "fake".repeat(250);
     let fixed = [
@@ -123,6 +124,7 @@ pub fn variables(build: &Build, scene: &Scene) -> Variables {
         ("LEASEHOLD_STREAMS", if scene.is_table { changes::STREAM_ARN } else { stream::NAME }),
         ("LEASEHOLD_TABLE", TABLE),
         ("LEASEHOLD_HANDLER", scene.handler.setting()),
+        ("LEASEHOLD_PARALLELIZATION_FACTOR", &lanes),
         // The stream starts with the trial. Reading it from its first record lets the target detect every gap.
         ("LEASEHOLD_START_AT", "trim_horizon"),
     ];
@@ -130,7 +132,7 @@ pub fn variables(build: &Build, scene: &Scene) -> Variables {
     variables.extend(
         fixed.iter().chain(&scene.variables).map(|&(name, value)| (name.into(), value.into())),
     );
-    if scene.fan_out && build.name == "current" {
+    if scene.fan_out {
         variables.insert("LEASEHOLD_CONSUMER".into(), fan_out::CONSUMER.into());
     }
     variables.extend(build.overrides.iter().cloned());

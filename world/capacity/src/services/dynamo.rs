@@ -36,6 +36,27 @@ pub struct Dynamo {
     _shutdown: oneshot::Sender<()>,
 }
 
+/// A shard's row.
+pub struct Lease {
+    pub shard: usize,
+    pub is_owned: bool,
+    /// The number of records up to the checkpoint.
+    pub records: u64,
+}
+
+impl Lease {
+    /// `None` for the row of a stream.
+    fn parse(item: &Value) -> Option<Self> {
+        let (_, shard) = item["lease_key"]["S"].as_str()?.split_once(":shardId-")?;
+        let checkpoint = item["checkpoint"]["S"].as_str().and_then(Position::parse);
+        Some(Self {
+            shard: shard.parse().ok()?,
+            is_owned: item["lease_owner"].is_object(),
+            records: checkpoint.map_or(0, |at| at.index + 1),
+        })
+    }
+}
+
 struct Backend {
     address: SocketAddr,
     client: Client<HttpConnector, Full<Bytes>>,
@@ -82,6 +103,19 @@ impl Dynamo {
     pub fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
         self.backend.checkpoints.lock().expect("not poisoned")
     }
+
+    /// The rows of all shards.
+    pub async fn leases(&self) -> Result<Vec<Lease>> {
+        let (mut leases, mut input) = (Vec::new(), json!({ "TableName": TABLE }));
+        loop {
+            let mut page = self.backend.query("Scan", &input).await?;
+            leases.extend(page["Items"].as_array().into_iter().flatten().filter_map(Lease::parse));
+            match page["LastEvaluatedKey"].take() {
+                Value::Null => return Ok(leases),
+                key => input["ExclusiveStartKey"] = key,
+            }
+        }
+    }
 }
 
 impl Backend {
@@ -120,13 +154,8 @@ impl Backend {
     }
 
     async fn note_checkpoint(&self, key: &Value) -> Result<()> {
-        let shard = key["lease_key"]["S"]
-            .as_str()
-            .and_then(|key| key.split_once(":shardId-")?.1.parse().ok());
-        let Some(shard) = shard else { return Ok(()) };
         let row = self.query("GetItem", &json!({ "TableName": TABLE, "Key": key })).await?;
-        let checkpoint = row["Item"]["checkpoint"]["S"].as_str().and_then(Position::parse);
-        let records = checkpoint.map_or(0, |at| at.index + 1);
+        let Some(Lease { shard, records, .. }) = Lease::parse(&row["Item"]) else { return Ok(()) };
         self.checkpoints.lock().expect("not poisoned").add(shard, self.timeline.now(), records);
         Ok(())
     }

@@ -1,31 +1,40 @@
 //! The function that `lambda:` invokes. It checks and counts the records that it receives.
 
 use std::borrow::Cow;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Request, StatusCode};
 use serde::Deserialize;
+use tokio::time::sleep;
 
 use super::latency::Latency;
 use super::server::{Reply, Service, reply};
 use crate::ages::Ages;
-use crate::scene::Traffic;
+use crate::scene::{Scene, SlowCalls};
 use crate::stream::Position;
 use crate::timeline::Timeline;
 
 pub struct Target {
-    traffic: Arc<Traffic>,
+    scene: Scene,
     timeline: Timeline,
     latency: Latency,
+    was_called: AtomicBool,
     deliveries: Mutex<Deliveries>,
 }
 
 #[derive(Debug, Default)]
 pub struct Deliveries {
-    /// For each shard, the index after the highest one delivered.
+    /// For each shard, the index of the first record that is still expected.
     pub next: Vec<u64>,
+    /// The shards and indices of later records, which lanes may deliver early.
+    early: BTreeSet<(usize, u64)>,
+    /// The records delivered while the first call lasted, if that one is slow.
+    pub during_slow_call: Option<u64>,
     /// Distinct records.
     pub records: u64,
     /// Distinct records in the steady state, with their size and ages.
@@ -35,6 +44,24 @@ pub struct Deliveries {
     pub repeats: u64,
     /// Records that were skipped, reordered or altered, and events that are invalid.
     pub violations: u64,
+}
+
+impl Deliveries {
+    /// Notes a record, and returns whether it is new. Only lanes may deliver one before its predecessors.
+    fn add(&mut self, Position { shard, index }: Position, has_lanes: bool) -> bool {
+        let next = &mut self.next[shard];
+        if index < *next || !self.early.insert((shard, index)) {
+            return false;
+        }
+        if !has_lanes {
+            self.violations += index - *next;
+            *next = index;
+        }
+        while self.early.remove(&(shard, *next)) {
+            *next += 1;
+        }
+        true
+    }
 }
 
 #[derive(Deserialize)]
@@ -91,10 +118,11 @@ struct Record<'a> {
 
 impl Target {
     /// A target that works for `duration_ms`, in addition to the latency of a call.
-    pub fn new(traffic: Arc<Traffic>, timeline: Timeline, duration_ms: u64, seed: u64) -> Self {
-        let deliveries = Deliveries { next: vec![0; traffic.shards], ..Deliveries::default() };
+    pub fn new(scene: &Scene, timeline: Timeline, duration_ms: u64, seed: u64) -> Self {
+        let next = vec![0; scene.traffic.shards];
+        let deliveries = Mutex::new(Deliveries { next, ..Deliveries::default() });
         let latency = Latency::new(duration_ms + 2..=duration_ms + 6, seed);
-        Self { traffic, timeline, latency, deliveries: Mutex::new(deliveries) }
+        Self { scene: scene.clone(), timeline, latency, was_called: false.into(), deliveries }
     }
 
     pub fn deliveries(&self) -> MutexGuard<'_, Deliveries> {
@@ -118,31 +146,45 @@ impl Target {
                 deliveries.violations += 1;
                 continue;
             };
-            let next = deliveries.next[at.shard];
             let is_reordered = previous.is_some_and(|p| p.shard == at.shard && p.index >= at.index);
-            deliveries.violations += at.index.saturating_sub(next) + u64::from(is_reordered);
+            deliveries.violations += u64::from(is_reordered);
             previous = Some(at);
-            if at.index < next {
+            if !deliveries.add(at, self.scene.lanes > 1) {
                 deliveries.repeats += 1;
                 continue;
             }
-            deliveries.next[at.shard] = at.index + 1;
             deliveries.records += 1;
             if self.timeline.window.contains(&now) {
                 deliveries.steady_records += 1;
-                deliveries.steady_bytes += self.traffic.size(at.index) as u64;
-                deliveries.ages.add(now, self.traffic.arrival_ms(at));
+                deliveries.steady_bytes += self.scene.traffic.size(at.index) as u64;
+                deliveries.ages.add(now, self.scene.traffic.arrival_ms(at));
             }
         }
     }
 
     /// The record's position, if the stream has such a record with this payload.
     fn identify(&self, record: &Record, now: Duration) -> Option<Position> {
-        let at = Position::parse(record.sequence_number)?;
-        let exists =
-            at.shard < self.traffic.shards && at.index < self.traffic.available(at.shard, now);
-        let [data, padding] = self.traffic.payload(at);
+        let (at, traffic) = (Position::parse(record.sequence_number)?, &self.scene.traffic);
+        let exists = at.shard < traffic.shards && at.index < traffic.available(at.shard, now);
+        let [data, padding] = traffic.payload(at);
         (exists && record.data.strip_suffix(padding) == Some(data)).then_some(at)
+    }
+
+    /// Waits for as long as the scene makes this call slow. Its records count as delivered afterwards.
+    async fn work(&self) {
+        let is_first = !self.was_called.swap(true, Ordering::Relaxed);
+        match self.scene.slow_calls {
+            SlowCalls::Each(seconds) => sleep(Duration::from_secs(seconds)).await,
+            SlowCalls::First(seconds) if is_first => {
+                sleep(Duration::from_secs(seconds)).await;
+                let mut deliveries = self.deliveries();
+                deliveries.during_slow_call = Some(deliveries.records);
+            }
+            SlowCalls::HangFrom(second) if self.timeline.now().as_secs() >= second => {
+                pending().await
+            }
+            _ => {}
+        }
     }
 }
 
@@ -151,6 +193,7 @@ impl Service for Target {
         if !request.uri().path().ends_with("/invocations") {
             return reply(StatusCode::NOT_FOUND, "application/json", "{}");
         }
+        self.work().await;
         self.latency.delay(async { self.receive(request.body(), self.timeline.now()) }).await;
         reply(StatusCode::OK, "application/json", r#"{"batchItemFailures":[]}"#)
     }
@@ -163,15 +206,15 @@ mod tests {
     use super::*;
 
     /// Delivers batches of indices, and returns the distinct records, repeats and violations.
-    fn deliver(batches: &[&[u64]], alter: fn(String) -> String) -> (u64, u64, u64) {
-        let traffic =
-            Arc::new(Traffic { shards: 1, rate: 0.0, backlog: 9, sizes: vec![100], surge: None });
+    fn deliver(lanes: u8, batches: &[&[u64]], alter: fn(String) -> String) -> (u64, u64, u64) {
+        let mut scene = Scene { lanes, ..Scene::new("test", 1, 0.0) };
+        scene.traffic.backlog = 9;
         let timeline = Timeline::start(Duration::from_secs(60), Duration::ZERO);
-        let target = Target::new(Arc::clone(&traffic), timeline, 0, 0);
+        let target = Target::new(&scene, timeline, 0, 0);
         for batch in batches {
             let records = batch.iter().map(|&index| {
                 let at = Position { shard: 0, index };
-                let data = alter(traffic.payload(at).concat());
+                let data = alter(scene.traffic.payload(at).concat());
                 json!({ "kinesis": { "sequenceNumber": at.to_string(), "data": data } })
             });
             let event = json!({ "Records": records.collect::<Value>() });
@@ -183,13 +226,18 @@ mod tests {
 
     #[test]
     fn repeats_are_counted_but_allowed() {
-        assert_eq!(deliver(&[&[0, 1, 2], &[1, 2, 3]], |data| data), (4, 2, 0));
+        assert_eq!(deliver(1, &[&[0, 1, 2], &[1, 2, 3]], |data| data), (4, 2, 0));
+    }
+
+    #[test]
+    fn lanes_may_overtake_each_other() {
+        assert_eq!(deliver(2, &[&[1, 3], &[0, 2], &[3, 5], &[5]], |data| data), (5, 2, 0));
     }
 
     #[test]
     fn skipped_reordered_and_altered_records_are_violations() {
-        assert_eq!(deliver(&[&[0], &[3]], |data| data).2, 2);
-        assert_eq!(deliver(&[&[0, 1], &[1, 0]], |data| data).2, 1);
-        assert_eq!(deliver(&[&[0]], |data| data.to_lowercase()).2, 1);
+        assert_eq!(deliver(1, &[&[0], &[3]], |data| data).2, 2);
+        assert_eq!(deliver(1, &[&[0, 1], &[1, 0]], |data| data).2, 1);
+        assert_eq!(deliver(1, &[&[0]], |data| data.to_lowercase()).2, 1);
     }
 }
