@@ -307,10 +307,10 @@ fn check_outcome(
         let reason = if parked.contains(key) { Some("KeyParked") } else { own };
         let due: BTreeSet<&str> = reason.into_iter().collect();
         let mut reported = reasons.clone();
-        if again && settings.lanes > 1 && settings.parks {
-            // A key can be stored as parked while another lane lags. The next run then rereads the
-            // key's earlier records and parks them too, although they were already handled or given
-            // up.
+        if again && settings.parks {
+            // A key can be stored as parked while another lane lags, or while the records of parked
+            // keys wait for the rest of their batch. The next run then rereads the key's earlier
+            // records and parks them too, although they were already handled or given up.
             reported.remove("KeyParked");
             reported.extend(due.iter().filter(|due| reasons.contains(*due)));
         }
