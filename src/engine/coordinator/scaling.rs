@@ -13,7 +13,7 @@ use self::strain::{LagSample, StrainMeter};
 use super::plan::{Candidate, Plan, Scale};
 use super::workers::Workers;
 use crate::engine::context::Context;
-use crate::engine::timing::{INHERITANCE, STRAIN_CHECK};
+use crate::engine::timing::{INHERITANCE, LONGEST_RUN, STRAIN_CHECK};
 use crate::lease::OwnerId;
 use crate::sync::lock;
 use crate::time::Timestamp;
@@ -44,7 +44,7 @@ impl Scaling {
             max_runs: context.run.max_runs?,
             context: context.clone(),
             peers,
-            meter: StrainMeter::default(),
+            meter: StrainMeter::new(context.run.usual.unwrap_or(LONGEST_RUN)),
             advice: ScaleAdvice::default(),
             check_at: Instant::now(),
         })
@@ -72,7 +72,8 @@ impl Scaling {
             tracing::info!(
                 event = "run_strained",
                 needed_percent,
-                "this run uses its CPU quota and falls behind; later runs may claim some of its shards"
+                "this run uses its CPU quota, and falls behind or catches up too slowly; later runs may claim some \
+                 of its shards"
             );
         }
     }

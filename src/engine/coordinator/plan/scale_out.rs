@@ -9,7 +9,8 @@ use super::{Candidate, Situation};
 use crate::lease::OwnerId;
 
 /// A working run adds another's shards to its own only if both together used at most this much CPU, in percent.
-pub(crate) const ROOM_PERCENT: u64 = 90;
+/// Each run has costs of its own, so one needs less than their sum.
+pub(crate) const ROOM_PERCENT: u64 = 95;
 
 /// A free shard that a working run might acquire is left to it for this many grace periods. A standby waits one more
 /// if an earlier stream may elect the successor, so that the same run gets both.

@@ -66,7 +66,7 @@ impl ScaleAdvice {
         };
         let Some((needed_mb, remedy)) = context.capacity.advice_for(percent) else { return };
         let state = match is_capped {
-            true => "as many as LEASEHOLD_MAX_RUNS (MaxRuns) allows, and it still falls behind",
+            true => "as many as LEASEHOLD_MAX_RUNS (MaxRuns) allows, and it is still behind",
             false => "because one has too little CPU",
         };
         tracing::warn!(

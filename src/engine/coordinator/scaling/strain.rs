@@ -1,7 +1,9 @@
-//! Whether a run is strained: its lag grows, and it uses most of its CPU quota (§strain-recruits). Pure.
+//! Whether a run is strained: it uses most of its CPU quota, and would not catch up within a run (§strain-recruits).
+//! Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -21,12 +23,18 @@ pub(super) struct LagSample {
 }
 
 /// Compares samples. A verdict stands until the lag has clearly changed again, so slow growth is found too.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct StrainMeter {
+    /// The usual length of a run.
+    run: Duration,
     base: Option<LagSample>,
 }
 
 impl StrainMeter {
+    pub(super) fn new(run: Duration) -> Self {
+        Self { run, base: None }
+    }
+
     /// Whether the current verdict is about these shards, given in order.
     pub(super) fn is_about<'a>(&self, shards: impl Iterator<Item = &'a Arc<str>>) -> bool {
         self.base.as_ref().is_some_and(|base| base.lags.keys().eq(shards))
@@ -43,12 +51,9 @@ impl StrainMeter {
         let base = self.base.as_ref().filter(|_| self.is_about(sample.lags.keys()));
         *needed_percent = match base.zip(busy) {
             Some((base, _)) if sample.at < base.at + STRAIN_PERIOD => return,
-            Some((base, percent)) => match growth(base, &sample) {
-                Some(secs) if secs.abs() < LAG_CHANGE.as_secs_f64() => return,
-                Some(secs) if secs > 0.0 => {
-                    let rate = secs / (sample.at - base.at).as_secs_f64();
-                    Some((percent as f64 / (1.0 - rate.min(FASTEST_GROWTH))).round() as u64)
-                }
+            Some((base, percent)) => match Trend::between(base, &sample) {
+                Some(trend) if trend.is_too_slow(self.run) => Some(trend.needed_percent(percent)),
+                Some(trend) if !trend.is_clear() => return,
                 _ => None,
             },
             None => None,
@@ -57,26 +62,57 @@ impl StrainMeter {
     }
 }
 
-/// The mean growth, in seconds, of the shards that are behind in either sample. `None` if there are none.
-fn growth(before: &LagSample, after: &LagSample) -> Option<f64> {
-    let pairs = before.lags.values().zip(after.lags.values());
-    let changes: Vec<f64> = pairs
-        .filter_map(|(before, after)| before.zip(*after))
-        .filter(|(before, after)| u128::from(*before.max(after)) > LAG_FLOOR.as_millis())
-        .map(|(before, after)| (after as f64 - before as f64) / 1_000.0)
-        .collect();
-    (!changes.is_empty()).then(|| changes.iter().sum::<f64>() / changes.len() as f64)
+/// The mean lag of the shards that are behind in either of two samples. All fields are seconds.
+#[derive(Clone, Copy, Debug)]
+struct Trend {
+    /// The later lag.
+    lag: f64,
+    growth: f64,
+    /// The time between the samples.
+    period: f64,
+}
+
+impl Trend {
+    /// `None` if no shard is behind.
+    fn between(before: &LagSample, after: &LagSample) -> Option<Self> {
+        let (lags, growths): (Vec<f64>, Vec<f64>) = (before.lags.values().zip(after.lags.values()))
+            .filter_map(|(before, after)| before.zip(*after))
+            .filter(|(before, after)| u128::from(*before.max(after)) > LAG_FLOOR.as_millis())
+            .map(|(before, after)| (after as f64, after as f64 - before as f64))
+            .unzip();
+        let mean = |millis: &[f64]| millis.iter().sum::<f64>() / millis.len() as f64 / 1_000.0;
+        let period = (after.at - before.at).as_secs_f64();
+        (!lags.is_empty()).then(|| Self { lag: mean(&lags), growth: mean(&growths), period })
+    }
+
+    /// Whether the change is more than noise.
+    fn is_clear(self) -> bool {
+        self.growth.abs() >= LAG_CHANGE.as_secs_f64()
+    }
+
+    /// Whether the lag grows, or would take longer than a `run` to go. Noise counts as the most progress that it could
+    /// hide, so a constant lag is found too: the longer it is, the sooner.
+    fn is_too_slow(self, run: Duration) -> bool {
+        let progress = if self.is_clear() { -self.growth } else { LAG_CHANGE.as_secs_f64() };
+        let backlog = (self.lag - LAG_FLOOR.as_secs_f64()).max(0.0);
+        progress / self.period * run.as_secs_f64() < backlog
+    }
+
+    /// The share of the CPU quota that would keep up with new records, for a run that uses `percent`.
+    fn needed_percent(self, percent: u64) -> u64 {
+        let rate = (self.growth / self.period).min(FASTEST_GROWTH);
+        (percent as f64 / (1.0 - rate)).round() as u64
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     /// The verdicts at 0, 5, 10 … seconds, for the shards' lags in seconds at that time.
     fn verdicts(cpu_percent: u64, lags: impl Fn(f64) -> Vec<f64>) -> Vec<Option<u64>> {
-        let (mut meter, mut needed, began) = (StrainMeter::default(), None, Instant::now());
+        let (mut meter, mut needed) = (StrainMeter::new(Duration::from_secs(900)), None);
+        let began = Instant::now();
         let verdict = |secs: u64| {
             let lags = lags(secs as f64).into_iter().enumerate();
             let lags =
@@ -100,6 +136,18 @@ mod tests {
         assert!(is_ever_strained(81, growing) && !is_ever_strained(80, growing));
         assert!(!is_ever_strained(100, |secs| vec![3_600.0 - 5.0 * secs]), "catching up");
         assert!(!is_ever_strained(100, |secs| vec![secs % 4.0]), "the jitter of polling");
+    }
+
+    /// §strain-recruits
+    #[test]
+    fn a_backlog_strains_while_catching_up_would_take_longer_than_a_run() {
+        let hour = |secs: f64| vec![3_600.0 - secs / 10.0];
+        assert_eq!(verdicts(100, hour)[..3], [None, None, Some(91)]);
+        assert!(!is_ever_strained(80, hour));
+        assert!(is_ever_strained(100, |secs| vec![600.0 - secs / 2.0]));
+        assert!(!is_ever_strained(100, |secs| vec![400.0 - secs / 2.0]));
+        assert_eq!(verdicts(100, |_| vec![3_600.0])[2], Some(100), "a constant backlog");
+        assert!(!is_ever_strained(100, |_| vec![20.0]), "it may still go within a run");
     }
 
     #[test]

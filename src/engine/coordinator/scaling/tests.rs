@@ -136,18 +136,23 @@ impl Schedule {
         live.map(|row| Some(row?.owner?.to_string())).collect()
     }
 
-    /// Lets so many ticks pass, each up to 20 s late, at a load in percent of one run's capacity.
+    /// Puts records for so many seconds, at a load in percent of one run's capacity.
+    async fn produce(&mut self, seconds: u64, percent: u64) {
+        let (shards, records) = (self.stream.shards(), seconds * CAPACITY * percent / 100);
+        for _ in 0..records {
+            self.stream.put(&shards[self.put as usize % SHARDS], "key", self.put.to_string());
+            self.put += 1;
+            sleep(secs(seconds) / records as u32).await;
+        }
+    }
+
+    /// Lets so many ticks pass, each up to 20 s late, at such a load.
     async fn ticks(&mut self, ticks: u64, percent: u64) -> Vec<Sample> {
-        let (shards, mut samples) = (self.stream.shards(), Vec::new());
-        let records = TICK * CAPACITY * percent / 100;
+        let mut samples = Vec::new();
         for _ in 0..ticks {
             let delay = Duration::from_millis(self.rng.u64(..20_000));
             self.start(delay, false);
-            for _ in 0..records {
-                self.stream.put(&shards[self.put as usize % SHARDS], "key", self.put.to_string());
-                self.put += 1;
-                sleep(secs(TICK) / records as u32).await;
-            }
+            self.produce(TICK, percent).await;
             samples.push(Sample {
                 working: self.owners().await.into_iter().flatten().collect::<BTreeSet<_>>().len(),
                 alive: self.runs.iter().filter(|(run, _)| !run.is_finished()).count(),
@@ -156,6 +161,15 @@ impl Schedule {
             });
         }
         samples
+    }
+
+    /// Ends the runs after the last records. Returns whether each record was handled exactly once.
+    async fn finish(self) -> bool {
+        sleep(secs(10)).await;
+        self.runs.iter().for_each(|run| run.0.abort());
+        let mut handled = self.handled.lock().unwrap().clone();
+        handled.sort_unstable();
+        handled.into_iter().eq(0..self.put)
     }
 
     /// Kills the owner of the first shard, and returns how long it takes until all shards are held again.
@@ -186,10 +200,15 @@ fn most_working(samples: &[Sample]) -> usize {
     samples.iter().map(|sample| sample.working).max().unwrap()
 }
 
-/// §strain-recruits, §one-run-again. `SCALING_SEEDS` plays more histories.
+/// `SCALING_SEEDS` plays more histories.
+fn seeds() -> std::ops::Range<u64> {
+    0..std::env::var("SCALING_SEEDS").map_or(1, |seeds| seeds.parse().unwrap())
+}
+
+/// §strain-recruits, §one-run-again
 #[tokio::test(start_paused = true)]
 async fn a_relay_follows_a_threefold_load_and_returns_to_one_run() {
-    for seed in 0..std::env::var("SCALING_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
+    for seed in seeds() {
         let mut schedule = Schedule::new(seed, scaling);
         // The step comes at a different point of the first run's life.
         assert_eq!(most_working(&schedule.ticks(2 + seed * 11 % 15, 40).await), 1, "{seed}");
@@ -202,16 +221,32 @@ async fn a_relay_follows_a_threefold_load_and_returns_to_one_run() {
 
         let calm = schedule.ticks(2 * RUN / TICK, 40).await;
         assert_eq!(calm.last().unwrap().working, 1, "{seed}: {calm:?}");
-        sleep(secs(10)).await;
-        let mut handled = schedule.handled.lock().unwrap().clone();
-        handled.sort_unstable();
-        assert!(handled.into_iter().eq(0..schedule.put), "{seed}: each record once");
+        assert!(schedule.finish().await, "{seed}: each record once");
         println!(
             "{seed}: falls in tick {:?}, one run in tick {:?}",
             falls.map(|tick| tick + 2),
             calm.iter().position(|sample| sample.working == 1).map(|tick| tick + 1)
         );
-        schedule.runs.iter().for_each(|run| run.0.abort());
+    }
+}
+
+/// §strain-recruits, §one-run-again: one run manages 1.1 times the load, and alone would take ten hours.
+#[tokio::test(start_paused = true)]
+async fn a_relay_works_off_the_backlog_of_an_hour_and_returns_to_one_run() {
+    for seed in seeds() {
+        let mut schedule = Schedule::new(seed, scaling);
+        schedule.produce(3_600, 91).await;
+        let samples = schedule.ticks(75, 91).await;
+        let caught_up = samples.iter().position(|sample| sample.backlog < 10 * CAPACITY);
+        assert!(caught_up.is_some_and(|tick| tick < 30), "{seed}: {samples:?}");
+        let alone = samples.iter().rposition(|sample| sample.working > 1).unwrap() + 1;
+        assert!(alone <= 60, "{seed}: {samples:?}");
+        assert!(schedule.finish().await, "{seed}: each record once");
+        let (caught_up, most) = (caught_up.unwrap() + 1, most_working(&samples));
+        println!(
+            "{seed}: {most} runs catch up by tick {caught_up}, one run from tick {}",
+            alone + 1
+        );
     }
 }
 

@@ -82,9 +82,9 @@ fn owners_give_the_last_place_to_the_same_newcomer() {
 #[test]
 fn a_working_run_takes_what_another_releases_if_both_loads_fit() {
     let mut world = relay(1, &[released("a", 2, 40)]);
-    scale(&mut world).cpu_percent = 50;
+    scale(&mut world).cpu_percent = 55;
     assert_eq!(world.take_at(NOW), "12");
-    scale(&mut world).cpu_percent = 51;
+    scale(&mut world).cpu_percent = 56;
     assert_eq!([world.take_at(at(2.4)), world.take_at(at(2.5))], ["", "12"]);
     scale(&mut world).is_strained = true;
     assert_eq!([world.take_at(at(129.0)), world.take_at(at(130.0))], ["", "12"], "none starves");
