@@ -11,6 +11,9 @@
 //! - A shard that holds nothing may take all that is free for a single record.
 //! - A reserve is divided among the shards that hold nothing, so small records can always be read.
 //!
+//! A shard exceeds its part in two cases. A record that begins within it may end beyond it, because discarding bytes
+//! costs as much as keeping them. And while half of the memory is free, a shard with lanes reads on past a slow one.
+//!
 //! A shard whose next record is larger than all that waits in a queue. While one waits, no shard reads ahead. The
 //! oldest waiter has priority in alternate turns: memory then adds up for it, and if stuck shards hold what it needs,
 //! the others still get every second turn.
@@ -99,6 +102,12 @@ struct RoomRequest {
     held: usize,
     /// Whether the room is for one record only.
     is_single: bool,
+    has_lanes: bool,
+}
+
+impl RoomRequest {
+    /// For the next record of a shard that holds nothing.
+    const FIRST_RECORD: Self = Self { reserved: 0, held: 0, is_single: true, has_lanes: false };
 }
 
 impl Budget {
@@ -135,6 +144,11 @@ impl Budget {
         self.for_pages(state) - self.for_pages(state) / RESERVE
     }
 
+    /// The part of the pool that nothing but this page has reserved.
+    fn free(&self, state: &BudgetState, page: RoomRequest) -> usize {
+        self.pool(state).saturating_sub(state.used - page.reserved)
+    }
+
     /// The most bytes that a page may take now.
     fn room(&self, state: &BudgetState, page: RoomRequest) -> usize {
         let oldest = state.waiters.first_key_value().map(|(_, waiter)| waiter);
@@ -147,10 +161,16 @@ impl Budget {
 
     fn room_without_waiters(&self, state: &BudgetState, page: RoomRequest) -> usize {
         visit();
-        let others = state.used - page.reserved;
-        let free = self.pool(state).saturating_sub(others);
+        let (others, free) = (state.used - page.reserved, self.free(state, page));
         match page {
-            RoomRequest { held: 1.., .. } => (free / PART).saturating_sub(page.held),
+            RoomRequest { held: 1.., .. } => {
+                let surplus = free.saturating_sub(self.pool(state) / 2).min(free / PART);
+                (free / PART).saturating_sub(page.held).max(if page.has_lanes {
+                    surplus
+                } else {
+                    0
+                })
+            }
             // No record is too large for ever: it gets through when only small pages are held.
             RoomRequest { is_single: true, .. } if others <= self.for_pages(state) / RESERVE => {
                 usize::MAX
@@ -169,7 +189,7 @@ impl Budget {
 
     /// The waiter that can be served now: the oldest, or else the one that needs least.
     fn next_waiter(&self, state: &BudgetState) -> Option<u64> {
-        let record = RoomRequest { reserved: 0, held: 0, is_single: true };
+        let record = RoomRequest::FIRST_RECORD;
         let (ticket, oldest) = state.waiters.first_key_value()?;
         if oldest.need <= self.room_without_waiters(state, record) {
             return Some(*ticket);

@@ -17,11 +17,12 @@ mod monitor;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use self::admission::Admission;
 pub(crate) use self::admission::Permit;
 use self::advice::Demand;
-pub(crate) use self::advice::PageLoad;
+pub(crate) use self::advice::{Invocations, PageLoad};
 pub(crate) use self::leases::LeaseCount;
 use crate::cpu::{self, CpuClock, CpuMeter, CpuSpan};
 use crate::sync::lock;
@@ -32,6 +33,9 @@ pub(crate) use crate::vcpu::MB_PER_VCPU;
 /// The leases that a run holds at most, per MB. At 0.4 ms of CPU for a renewal, these use half of the quota. A CPU
 /// that is four times slower still renews each before its fence.
 const LEASES_PER_MB: usize = 2;
+
+/// The CPU time that is set aside for cancelling a shard's call and releasing its lease: twice that of a renewal.
+const RELEASE_CPU: Duration = Duration::from_micros(800);
 
 /// One slot of each admission queue for this many MB: 16 slots at 128 MB.
 const MB_PER_SLOT: usize = 8;
@@ -113,6 +117,13 @@ impl Capacity {
         let quota = self.0.as_ref()?;
         quota.demand().add(page, quota.leases.load(Ordering::Relaxed));
         permit?.resized(slots(page.bytes))
+    }
+
+    /// How long the quota takes to release all leases that are held now.
+    pub(crate) fn release_time(&self) -> Duration {
+        let Some(quota) = &self.0 else { return Duration::ZERO };
+        let leases = quota.leases.load(Ordering::Relaxed) as u32;
+        (RELEASE_CPU * leases * MB_PER_VCPU).checked_div(quota.memory_mb).unwrap_or_default()
     }
 
     /// The common wake-up times of this process.

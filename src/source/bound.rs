@@ -25,18 +25,13 @@ impl PageBytes {
     pub(crate) fn with(self, record: usize) -> Self {
         Self { total: self.total.saturating_add(record), largest: self.largest.max(record) }
     }
-
-    /// Whether the page is at most one record.
-    pub(crate) fn is_single(self) -> bool {
-        self.total == self.largest
-    }
 }
 
 /// The memory for a page that is arriving.
 pub trait PageMemory: Debug + Send + Sync {
-    /// Makes room for a page of this size, or returns `false`. It never waits: an unread response would stall the
-    /// other streams of its connection.
-    fn try_fit(&self, size: PageBytes) -> bool;
+    /// Makes room for a `page` and one more `record` of these sizes, or returns `false`. It never waits: an unread
+    /// response would stall the other streams of its connection.
+    fn try_fit(&self, page: PageBytes, record: usize) -> bool;
 }
 
 /// The memory for data that arrives before a page is requested. It is released when this is dropped.
@@ -56,7 +51,7 @@ impl BufferMemory for Unlimited {
 }
 
 impl PageMemory for Unlimited {
-    fn try_fit(&self, _: PageBytes) -> bool {
+    fn try_fit(&self, _: PageBytes, _: usize) -> bool {
         true
     }
 }
@@ -125,12 +120,16 @@ impl PageBuilder {
 
     /// Makes room for one more record of this size, if there is any.
     pub(super) fn try_fit(&self, record: usize) -> bool {
-        self.memory.try_fit(self.size.with(record))
+        self.memory.try_fit(self.size, record)
     }
 
     /// Notes a part of the reply that was not kept.
     pub(super) fn discard(&mut self, part: Overflow) {
         self.overflow.get_or_insert(Overflow { bytes: 0, ..part }).bytes += part.bytes;
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.records.is_empty()
     }
 
     pub(super) fn has_overflowed(&self) -> bool {
@@ -163,8 +162,8 @@ pub(super) mod tests {
     struct Fixed(usize);
 
     impl PageMemory for Fixed {
-        fn try_fit(&self, size: PageBytes) -> bool {
-            size.total <= self.0
+        fn try_fit(&self, page: PageBytes, record: usize) -> bool {
+            page.with(record).total <= self.0
         }
     }
 

@@ -222,8 +222,8 @@ impl ShardView<'_> {
 struct SmallPage;
 
 impl PageMemory for SmallPage {
-    fn try_fit(&self, size: PageBytes) -> bool {
-        size.is_single() || size.total <= PAGE_BYTES
+    fn try_fit(&self, page: PageBytes, record: usize) -> bool {
+        page.total == 0 || page.with(record).total <= PAGE_BYTES
     }
 }
 

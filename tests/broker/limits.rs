@@ -117,6 +117,38 @@ async fn fifteen_stuck_shards_do_not_starve_the_last() {
     }
 }
 
+/// The budget is that of 128 MB, and the handler copies its batch as `lambda:` does.
+#[tokio::test(start_paused = true)]
+async fn other_lanes_go_on_during_a_slow_call() {
+    struct SlowAtFirst(AtomicUsize, Counts);
+    impl leasehold::Handler for SlowAtFirst {
+        async fn handle(&self, batch: Batch) -> Result<Handled, leasehold::HandlerError> {
+            if self.0.fetch_add(1, Ordering::SeqCst) == 0 {
+                tokio::time::sleep(secs(40)).await;
+            }
+            self.1.add(&batch);
+            Ok(Handled::All)
+        }
+        fn memory(&self, bytes: usize) -> usize {
+            bytes / 3 * 4
+        }
+    }
+    let (scene, counts, data) = (Scene::new(1), Counts::default(), Bytes::from(vec![b'.'; 1_000]));
+    for key in 0..30_000 {
+        scene.stream.put(&scene.shard(0), &key.to_string(), data.clone()).expect("it is open");
+    }
+    let subscription = horizon().parallelization_factor(NonZeroUsize::new(5).unwrap());
+    let broker = service(&scene).broker(&scene).read_ahead(57 * MIB);
+    let broker = broker.subscribe(subscription, SlowAtFirst(0.into(), counts.clone()));
+    let during_the_call = async {
+        tokio::time::sleep(secs(35)).await;
+        counts.of(&scene.shard(0))
+    };
+    let (summary, done) = tokio::join!(broker.run(Run::lasting(secs(60))), during_the_call);
+    assert!((23_500..24_500).contains(&done), "four fifths: {done}");
+    assert_eq!(summary.unwrap().records, 30_000);
+}
+
 /// A record larger than the budget must not cause a deadlock.
 #[tokio::test(start_paused = true)]
 async fn records_of_10_mib_are_read_with_any_budget() {

@@ -17,8 +17,8 @@ const LARGEST_PAGE: usize = 10 << 20;
 /// A shard serves this much in a second. A larger page adds no throughput, and blocks other consumers for longer.
 const LARGE_PAGE: usize = 2 << 20;
 
-/// From this size on the call itself is a small part of a page's cost.
-pub(super) const SMALL_PAGE: usize = 512 << 10;
+/// From this size on the call itself is a small part of a page's cost: about a twentieth.
+pub(super) const SMALL_PAGE: usize = 1 << 20;
 
 /// The size that is assumed for records that will arrive at the tip of a stream of which none was read yet.
 const ASSUMED_RECORD: usize = 2 << 10;

@@ -11,7 +11,7 @@ use crate::sync::lock;
 #[derive(Debug)]
 pub(crate) struct PageAllowance {
     cost: PageCost,
-    /// The size of `reservation`, so that most records need no lock.
+    /// The size of `reservation` within the shard's part, so that most records need no lock.
     reserved: AtomicUsize,
     /// `None` once it is taken.
     reservation: Mutex<Option<Reservation>>,
@@ -33,16 +33,14 @@ impl PageAllowance {
 }
 
 impl PageMemory for PageAllowance {
-    fn try_fit(&self, size: PageBytes) -> bool {
-        let cost = self.cost.of(size);
+    fn try_fit(&self, page: PageBytes, record: usize) -> bool {
+        let cost = self.cost.of(page.with(record));
         if cost <= self.reserved.load(Ordering::Relaxed) {
             return true;
         }
-        let mut reservation = self.reservation();
-        let Some(reservation) = reservation.as_mut() else { return false };
-        // A little more than is needed, so that the budget's lock is not taken for each record.
-        let fits = reservation.try_grow(cost, cost.saturating_add(cost / 8), size.is_single());
-        self.reserved.store(reservation.bytes(), Ordering::Relaxed);
-        fits
+        let before = (page.total > 0).then(|| self.cost.of(page));
+        let reserved = self.reservation().as_mut().and_then(|it| it.try_add(before, cost));
+        self.reserved.fetch_max(reserved.unwrap_or(0), Ordering::Relaxed);
+        reserved.is_some()
     }
 }

@@ -16,15 +16,26 @@ pub(super) struct Holder {
     held: AtomicUsize,
     /// Notified when that sum falls.
     pub(super) released: Notify,
+    has_lanes: bool,
 }
 
 impl Holder {
-    pub(super) fn new(budget: &Arc<Budget>) -> Arc<Self> {
-        Arc::new(Self { budget: budget.clone(), held: 0.into(), released: Notify::new() })
+    pub(super) fn new(budget: &Arc<Budget>, has_lanes: bool) -> Arc<Self> {
+        Arc::new(Self {
+            budget: budget.clone(),
+            held: 0.into(),
+            released: Notify::new(),
+            has_lanes,
+        })
     }
 
     pub(super) fn held(&self) -> usize {
         self.held.load(Ordering::Relaxed)
+    }
+
+    /// A request for a page that has so many bytes `reserved` already.
+    fn request(&self, reserved: usize, is_single: bool) -> RoomRequest {
+        RoomRequest { reserved, held: self.held() - reserved, is_single, has_lanes: self.has_lanes }
     }
 
     /// A reservation of no bytes yet.
@@ -58,9 +69,29 @@ impl Reservation {
         room >= least
     }
 
+    /// Grows for one more record, with which the page takes `after` bytes; `before` is `None` for the first record.
+    /// Returns the bytes that are reserved within the shard's part, or `None` if the record does not fit.
+    pub(super) fn try_add(&mut self, before: Option<usize>, after: usize) -> Option<usize> {
+        let holder = self.holder.clone();
+        let (budget, mut state) = (&holder.budget, holder.budget.state());
+        let request = holder.request(self.bytes, false);
+        let part = budget.room(&state, request);
+        if before >= Some(part) {
+            return None;
+        }
+        let free = if state.waiters.is_empty() { budget.free(&state, request) } else { 0 };
+        let room = self.room_in(&state, before.is_none());
+        if after > room.max(free) {
+            return None;
+        }
+        // A little more than is needed, so that the budget's lock is not taken for each record.
+        let generous = after.saturating_add(after / 8).min(room);
+        self.resize(&mut state, generous.max(after).max(self.bytes));
+        Some(self.bytes.min(part))
+    }
+
     fn room_in(&self, state: &BudgetState, is_single: bool) -> usize {
-        let held = self.holder.held() - self.bytes;
-        let request = RoomRequest { reserved: self.bytes, held, is_single };
+        let request = self.holder.request(self.bytes, is_single);
         self.holder.budget.room(state, request).max(self.bytes)
     }
 
@@ -75,8 +106,7 @@ impl Reservation {
         let (holder, before) = (self.holder.clone(), self.bytes);
         let mut state = holder.budget.state();
         self.resize(&mut state, bytes);
-        let next = RoomRequest { reserved: 0, held: holder.held(), is_single: false };
-        let left = holder.budget.room_without_waiters(&state, next);
+        let left = holder.budget.room_without_waiters(&state, holder.request(0, false));
         if bytes < before {
             holder.budget.serve(state);
             holder.released.notify_waiters();
@@ -104,7 +134,7 @@ impl Reservation {
     /// One of no budget that matters.
     #[cfg(test)]
     pub(crate) fn nothing() -> Self {
-        Holder::new(&Budget::new(1)).reservation()
+        Holder::new(&Budget::new(1), false).reservation()
     }
 
     pub(crate) fn bytes(&self) -> usize {

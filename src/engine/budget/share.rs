@@ -1,5 +1,6 @@
 //! One shard's access to the budget.
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +28,14 @@ pub(crate) struct Share {
 impl Share {
     pub(super) fn new(budget: &Arc<Budget>, stream: Arc<str>, largest: Option<usize>) -> Self {
         let of_stream = budget.state().streams.get(&stream).copied().unwrap_or_default();
-        Self { holder: Holder::new(budget), stream, expected: Expected::first(of_stream, largest) }
+        let expected = Expected::first(of_stream, largest);
+        Self { holder: Holder::new(budget, false), stream, expected }
+    }
+
+    /// The share of a shard that is divided into so many lanes. It must hold nothing yet.
+    pub(crate) fn for_lanes(mut self, lanes: NonZeroUsize) -> Self {
+        self.holder = Holder::new(&self.holder.budget, lanes.get() > 1);
+        self
     }
 
     /// Whether nothing of the shard is in memory.

@@ -1,5 +1,6 @@
 //! The budget by itself. `tests/broker/limits.rs` has whole runs.
 
+use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ fn fetch(share: &Share, room: Reservation, backlog: &[usize]) -> (PageSize, Rese
         if records > 0 && size.total + record > 10 * MIB {
             break;
         }
-        if !allowance.try_fit(size.with(*record)) {
+        if !allowance.try_fit(size, *record) {
             overflow = Some(*record);
             break;
         }
@@ -98,11 +99,34 @@ async fn a_page_that_is_larger_than_expected_is_truncated() {
     let budget = Budget::new(16 * MIB);
     let mut share = share(&budget, 200);
     let (first, held) = fetch(&share, room(&share).await, &[480_000; 16]);
-    assert_eq!((first.records, first.overflow), (3, Some(480_000)));
+    assert_eq!((first.records, first.overflow), (4, Some(480_000)), "one ends beyond the part");
     share.saw(first);
     drop(held);
-    let (second, _held) = fetch(&share, room(&share).await, &[480_000; 13]);
+    let (second, _held) = fetch(&share, room(&share).await, &[480_000; 12]);
     assert_eq!((second.records, second.overflow), (2, None), "the estimate has caught up");
+}
+
+/// §read-ahead-in-bounds
+#[tokio::test(start_paused = true)]
+async fn only_one_record_ends_beyond_the_part_and_only_in_free_memory() {
+    let budget = Budget::new(64 * MIB);
+    let share = share(&budget, KIB);
+    let (_, allowance) = share.page(room(&share).await, &cost());
+    let page = PageBytes::default().with(KIB);
+    assert!(!allowance.try_fit(page, 56 * MIB), "the reserve stays free");
+    assert!(allowance.try_fit(page, 13 * MIB) && allowance.try_fit(page, 10 * MIB));
+    assert!(!allowance.try_fit(page.with(10 * MIB), KIB), "although its text has left room");
+}
+
+/// §read-ahead-in-bounds
+#[tokio::test(start_paused = true)]
+async fn a_shard_with_lanes_reads_on_until_half_of_the_memory_is_taken() {
+    for (lanes, mebibytes) in [(1, 5..=7), (5, 27..=28)] {
+        let budget = Budget::new(64 * MIB);
+        let share = share(&budget, KIB).for_lanes(NonZeroUsize::new(lanes).unwrap());
+        let _held: Vec<_> = std::iter::from_fn(|| page(&share, KIB)).take(1_000).collect();
+        assert!(mebibytes.contains(&(budget.used() / MIB)), "{lanes}: {}", budget.used());
+    }
 }
 
 /// §read-ahead-in-bounds: 16 shards with 10 MiB pages run in 128 MB, though none of them ever releases a page.

@@ -1,4 +1,4 @@
-//! Which memory size would be enough. Pure.
+//! Which memory size, or which batch size, would be enough. Pure.
 
 use std::time::Duration;
 
@@ -16,10 +16,39 @@ const TARGET_USE: f64 = 0.7;
 /// A call costs about as much CPU as this many bytes of records.
 const CALL_BYTES: f64 = 50_000.0;
 
+/// An invocation of the target costs less, because it wakes no reader.
+const INVOCATION_BYTES: f64 = 30_000.0;
+
+/// The batch size that is advised. A larger one saves little more.
+pub(super) const LARGE_BATCH: usize = 1_000;
+
+/// A larger batch is advised if it saves this share of the CPU, and then leaves at most this use of the quota.
+const LEAST_SAVING: f64 = 0.1;
+const MOST_PERCENT: f64 = 95.0;
+
+/// How a shard's records are divided into invocations of the target.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Invocations {
+    pub(crate) batch_size: usize,
+    pub(crate) lanes: usize,
+}
+
+impl Invocations {
+    /// How many fewer there would be for so many records, with a [`LARGE_BATCH`].
+    fn avoidable(self, records: f64) -> f64 {
+        let lanes = self.lanes as f64;
+        let count = |size: usize| (records / lanes / size as f64).ceil() * lanes;
+        (count(self.batch_size) - count(LARGE_BATCH)).max(0.0)
+    }
+}
+
 /// What one page shows of its shard's traffic.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PageLoad {
     pub(crate) bytes: usize,
+    pub(crate) records: usize,
+    /// `None` if a larger batch would not save invocations.
+    pub(crate) invocations: Option<Invocations>,
     /// The time in which its records arrived at the stream.
     pub(crate) written_in: Duration,
     /// The time since the shard's previous page.
@@ -34,6 +63,8 @@ pub(super) struct Demand {
     done: f64,
     /// The work that the shards needed during `observed`.
     needed: f64,
+    /// The invocations in that time that a larger batch would have saved, as further work.
+    avoidable: f64,
     /// The sum of the pages' intervals, in seconds.
     observed: f64,
     /// The most shards that were held.
@@ -45,8 +76,13 @@ impl Demand {
         let (bytes, interval) = (page.bytes as f64, page.interval.as_secs_f64());
         // Records that were put in one moment do not show a rate.
         let written_in = page.written_in.max(page.poll).as_secs_f64();
+        let poll = page.poll.as_secs_f64();
         self.done += bytes + CALL_BYTES;
-        self.needed += interval * (bytes / written_in + CALL_BYTES / page.poll.as_secs_f64());
+        self.needed += interval * (bytes / written_in + CALL_BYTES / poll);
+        // A shard that has caught up gets the records of one poll at a time.
+        let per_poll = page.records as f64 / written_in * poll;
+        let avoidable = page.invocations.map_or(0.0, |calls| calls.avoidable(per_poll));
+        self.avoidable += interval * avoidable * INVOCATION_BYTES / poll;
         self.observed += interval;
         self.shards = self.shards.max(shards);
     }
@@ -59,6 +95,14 @@ impl Demand {
         let needed = self.needed / self.observed * shard_seconds;
         let factor = (needed + renewals) / (self.done + renewals);
         if factor.is_finite() { factor.max(1.0) } else { 1.0 }
+    }
+
+    /// Whether a run that used `percent` of its quota in `period` would keep up with a [`LARGE_BATCH`].
+    pub(super) fn is_met_by_large_batch(self, period: Duration, percent: u64) -> bool {
+        let renewals = self.observed / RENEWAL_INTERVAL.as_secs_f64() * CALL_BYTES;
+        let saving = self.avoidable / (self.avoidable + self.needed + renewals);
+        let left = percent as f64 * self.overload(period) * (1.0 - saving);
+        saving >= LEAST_SAVING && left <= MOST_PERCENT
     }
 }
 
@@ -104,24 +148,54 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn overload(pages: usize, page: PageLoad, shards: usize) -> f64 {
+    const QUIET: PageLoad = PageLoad {
+        bytes: 0,
+        records: 0,
+        invocations: None,
+        written_in: SECOND,
+        interval: SECOND,
+        poll: SECOND,
+    };
+
+    fn demand(pages: usize, page: PageLoad, shards: usize) -> Demand {
         let mut demand = Demand::default();
         (0..pages).for_each(|_| demand.add(page, shards));
-        (demand.overload(10 * SECOND) * 10.0).round() / 10.0
+        demand
+    }
+
+    fn overload(pages: usize, page: PageLoad, shards: usize) -> f64 {
+        (demand(pages, page, shards).overload(10 * SECOND) * 10.0).round() / 10.0
+    }
+
+    #[test]
+    fn a_large_batch_is_advised_only_where_it_is_enough() {
+        // Pages of 1,000 records of 1 KB, which were written in `written_ms` and are read every `interval_ms`.
+        let is_advised = |invocations, written_ms, interval_ms: u64| {
+            let [written_in, interval] = [written_ms, interval_ms].map(Duration::from_millis);
+            let (bytes, records) = (1_200_000, 1_000);
+            let page = PageLoad { bytes, records, invocations, written_in, interval, ..QUIET };
+            demand(60_000 / interval_ms as usize, page, 6).is_met_by_large_batch(10 * SECOND, 100)
+        };
+        let of = |batch_size, lanes| Some(Invocations { batch_size, lanes });
+        assert!(is_advised(of(100, 1), 1_000, 1_100));
+        assert!(!is_advised(of(100, 1), 1_000, 2_000), "too far behind");
+        assert!(!is_advised(of(100, 1), 10_000, 10_000), "a poll fills one batch");
+        for invocations in [None, of(500, 1), of(5_000, 1), of(100, 10)] {
+            assert!(!is_advised(invocations, 1_000, 1_000), "{invocations:?}");
+        }
     }
 
     #[test]
     fn overload_is_the_needed_work_over_the_work_done() {
-        let quiet = PageLoad { bytes: 0, written_in: SECOND, interval: SECOND, poll: SECOND };
-        assert_eq!(overload(1_000, quiet, 100), 1.0, "every shard is polled in time");
+        assert_eq!(overload(1_000, QUIET, 100), 1.0, "every shard is polled in time");
         assert_eq!(
-            overload(500, PageLoad { interval: 2 * SECOND, ..quiet }, 100),
+            overload(500, PageLoad { interval: 2 * SECOND, ..QUIET }, 100),
             1.6,
             "renewals are not late"
         );
         // 1 MB/s on each of 100 shards, of which 10 MB/s are read.
         let full =
-            PageLoad { bytes: 2_000_000, written_in: 2 * SECOND, interval: 20 * SECOND, ..quiet };
+            PageLoad { bytes: 2_000_000, written_in: 2 * SECOND, interval: 20 * SECOND, ..QUIET };
         assert_eq!(overload(50, full, 100), 9.0);
         assert_eq!(overload(0, full, 100), 1.0, "nothing is known");
     }

@@ -12,10 +12,10 @@ use super::{Capacity, CpuSpan, Quota};
 /// A limit is reported when two periods of this length in a row show it: the start of a run is always busy.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// What limits a run, and the memory in MB that would be enough.
+/// What limits a run, and the memory in MB or the batch size that would be enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bottleneck {
-    Cpu { percent: u64, needed_mb: u32 },
+    Cpu { percent: u64, needed_mb: u32, batch_size: Option<usize> },
     Memory { needed_mb: u32 },
 }
 
@@ -46,7 +46,9 @@ impl Quota {
         if advice::is_cpu_limited(percent) {
             let overload = demand.overload(PERIOD);
             let needed_mb = advice::memory_for_cpu(self.memory_mb, percent, overload);
-            return Some(Bottleneck::Cpu { percent, needed_mb });
+            let batch_size =
+                demand.is_met_by_large_batch(PERIOD, percent).then_some(advice::LARGE_BATCH);
+            return Some(Bottleneck::Cpu { percent, needed_mb, batch_size });
         }
         let needed_mb = advice::memory_for_pages(self.memory_mb, shortfall?);
         Some(Bottleneck::Memory { needed_mb })
@@ -55,13 +57,19 @@ impl Quota {
 
 fn warn(memory_mb: u32, bottleneck: Bottleneck) {
     match bottleneck {
-        Bottleneck::Cpu { percent, needed_mb } => {
-            let remedy = advice::remedy(needed_mb);
+        Bottleneck::Cpu { percent, needed_mb, batch_size } => {
+            let mut remedy = advice::remedy(needed_mb);
+            if let Some(size) = batch_size {
+                remedy += &format!(
+                    ", or BatchSize to {size} if your function can handle that many records"
+                );
+            }
             tracing::warn!(
                 event = "cpu_limit",
                 cpu_percent = percent,
                 memory_mb,
                 needed_mb,
+                needed_batch_size = batch_size,
                 "CPU is the limit: this run uses {percent} % of what {memory_mb} MB give it, so records \
                  are read late; {remedy}"
             );
@@ -98,7 +106,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_lasting_limit_is_reported() {
-        let cpu = Bottleneck::Cpu { percent: 100, needed_mb: 192 };
+        let cpu = Bottleneck::Cpu { percent: 100, needed_mb: 192, batch_size: None };
         assert_eq!(bottleneck(100, 900, None).await, Some(cpu));
         assert_eq!(bottleneck(100, 900, Some(3.0)).await, Some(cpu), "memory waits for the CPU");
         let memory = Bottleneck::Memory { needed_mb: 448 };

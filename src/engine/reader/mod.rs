@@ -1,4 +1,4 @@
-//! The reader of one shard: fetches pages one ahead of the handler, and passes their records to the lanes.
+//! The reader of one shard: fetches pages a batch ahead of the handler, and passes their records to the lanes.
 
 mod entries;
 mod failures;
@@ -19,7 +19,7 @@ use self::failures::ReadFailures;
 use self::start::StartPosition;
 use self::until::Until;
 use super::budget::{PageCost, PageSize, Reservation, Share};
-use super::capacity::{PageLoad, Permit};
+use super::capacity::{Invocations, PageLoad, Permit};
 use super::gap;
 use super::processor::lanes::{Entry, Lanes};
 use super::renewal::watermark::Reached;
@@ -71,6 +71,8 @@ pub(super) struct Reader {
     repeats_silence: bool,
     /// The shard's part of the memory budget.
     share: Share,
+    /// Set if each batch is an invocation of a function, and only its size limits it.
+    invocations: Option<Invocations>,
     /// The record limit of the latest request.
     limit: u32,
     /// The lag that the latest page reported, and whether the shard had more.
@@ -110,13 +112,15 @@ impl Reader {
             hash_range: shard.hash_range,
             next: 0,
         };
+        let share = context.budget.share(context.stream.name(), stream.largest_record());
         let mut reader = Self {
             shard: shard.clone(),
             lanes,
             sieve,
             began: stream.now(None),
             repeats_silence: start.has_lost_iterator,
-            share: context.budget.share(context.stream.name(), stream.largest_record()),
+            share: share.for_lanes(context.read.lanes),
+            invocations: invocations(&shard),
             limit: 0,
             behind_ms: None,
             has_more: false,
@@ -253,7 +257,15 @@ impl Reader {
         // A page that reaches the tip has all that was written since the previous one.
         let span = ends.filter(|_| page.more.is_some()).map(|(first, last)| last.since(first));
         let (bytes, poll) = (page.size.total, self.shard.context.read.pages.poll);
-        PageLoad { bytes, written_in: span.unwrap_or(interval), interval, poll }
+        let (records, invocations) = (page.records.len(), self.invocations);
+        PageLoad {
+            bytes,
+            records,
+            invocations,
+            written_in: span.unwrap_or(interval),
+            interval,
+            poll,
+        }
     }
 
     /// Sends a page's records to the lanes. Returns why reading ends, if it does.
@@ -357,4 +369,11 @@ impl Reader {
         self.shard.context.counters.outside_hash_range.add(outside);
         entries
     }
+}
+
+fn invocations(HeldShard { context, stream, .. }: &HeldShard) -> Option<Invocations> {
+    let read = &context.read;
+    let is_remote = context.handler.function_arn(&stream.arn).is_some();
+    (is_remote && read.filter.is_none() && !read.transactions.is_on())
+        .then_some(Invocations { batch_size: read.batch_size, lanes: read.lanes.get() })
 }

@@ -84,7 +84,7 @@ impl LiveSubscription {
             match received {
                 Ok(EventPart::Record(record)) => {
                     let is_full = records.len() >= bound.limit.max(1) as usize;
-                    if is_full || !bound.memory.try_fit(size.with(record.size())) {
+                    if is_full || !bound.memory.try_fit(size, record.size()) {
                         let overflow = Overflow { first_record: record.size(), bytes: 0 };
                         self.pending = Some(Ok(EventPart::Record(record)));
                         break (Sequel::Cut((!is_full).then_some(overflow)), None);

@@ -51,6 +51,17 @@ impl ReplyDecoder for PageDecoder {
         }
     }
 
+    fn abandon(&mut self, unread: usize) -> bool {
+        // Without a record the next call gets further only if it knows the size of the first.
+        let may_stop =
+            self.page.has_overflowed() || (self.is_discarding() && !self.page.is_empty());
+        if may_stop {
+            let begun = self.oversized.take().unwrap_or(0);
+            [begun, unread].into_iter().for_each(|text| self.page.discard(overflow(text)));
+        }
+        may_stop
+    }
+
     fn finish(mut self) -> (PageBuilder, Vec<u8>) {
         self.decode();
         if let Some(length) = self.oversized {

@@ -7,7 +7,7 @@ use aws_smithy_runtime_api::client::http::{
     HttpConnector, HttpConnectorFuture, SharedHttpConnector, http_client_fn,
 };
 use aws_smithy_runtime_api::client::orchestrator::{HttpRequest, HttpResponse};
-use tokio::time::{Interval, interval};
+use tokio::time::{Instant, Interval, interval};
 
 use crate::source::{KinesisApi, KinesisSource, Page, SourceError};
 use aws_smithy_runtime_api::box_error::BoxError;
@@ -84,7 +84,7 @@ async fn no_memory_is_reserved_for_a_length_that_no_page_has() {
 
 /// §read-ahead-in-bounds
 #[tokio::test(start_paused = true)]
-async fn a_reply_that_does_not_fit_is_read_to_its_end_and_leads_nowhere() {
+async fn a_reply_that_does_not_fit_leads_nowhere() {
     let record =
         |n| format!(r#"{{"SequenceNumber":"{n}","Data":"b25l","ApproximateArrivalTimestamp":17}}"#);
     let body = format!(
@@ -99,6 +99,29 @@ async fn a_reply_that_does_not_fit_is_read_to_its_end_and_leads_nowhere() {
     assert!(read.overflow.is_some());
     let Page { records, behind_ms, has_children, .. } = read.page;
     assert_eq!((records.len(), behind_ms, has_children), (1, None, false));
+}
+
+/// §within-the-limits: the bytes that are never received still count against the quota.
+#[tokio::test(start_paused = true)]
+async fn a_long_reply_is_cancelled_once_no_more_of_it_is_kept() {
+    let record = |size: usize| {
+        let data = "AAAA".repeat(size / 3);
+        format!(r#"{{"SequenceNumber":"7","Data":"{data}","ApproximateArrivalTimestamp":17}}"#)
+    };
+    // A first record that does not fit is received whole, so that the next call knows its size.
+    for (sizes, kept, chunks) in [([30, 900_000, 900_000], 1, 1), ([900_000, 30, 900_000], 0, 13)] {
+        let body = format!(r#"{{"Records":[{}]}}"#, sizes.map(record).join(","));
+        let reply = Canned { announced: body.len(), body: body.into(), chunk: 100_000 };
+        let (source, began) = (KinesisSource::new(&client(reply)), Instant::now());
+        let bound = crate::source::bound::tests::within(200);
+        let read = source.records_within(&"orders".parse().unwrap(), "it", &bound).await.unwrap();
+        assert_eq!(
+            (read.page.records.len(), began.elapsed().as_millis() / 100 + 1),
+            (kept, chunks)
+        );
+        assert!((1_800_000..1_801_000).contains(&read.payload), "{}", read.payload);
+        assert_eq!(read.overflow.unwrap().first_record > 900_000, kept == 0);
+    }
 }
 
 /// Picks a random element, with a strong bias towards the first.

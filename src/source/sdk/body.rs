@@ -21,11 +21,20 @@ use http_body::{Body, Frame};
 use crate::source::bound::{PageBound, PageBuilder};
 use crate::sync::lock;
 
+/// A reply is cancelled only to save more bytes than this. With HTTP/2 half as many may be on their way already, and
+/// with HTTP/1.1 it costs a new connection.
+const WORTH_CANCELLING: usize = 512 << 10;
+
 /// Takes records out of a reply's text.
 pub(in crate::source) trait ReplyDecoder: Send + Sync + Unpin + 'static {
     fn new(bound: &PageBound) -> Self;
 
     fn push(&mut self, chunk: &[u8]);
+
+    /// Returns whether the `unread` bytes of the reply are of no use, and then counts them as discarded.
+    fn abandon(&mut self, _unread: usize) -> bool {
+        false
+    }
 
     /// The first records of the reply, and the reply without them.
     fn finish(self) -> (PageBuilder, Vec<u8>);
@@ -79,7 +88,9 @@ impl<D: ReplyDecoder> Intercept for FirstRecords<D> {
         let response = context.response_mut();
         if response.status().is_success() {
             let (chunks, decoder) = (response.take_body(), Some(D::new(&self.bound)));
-            let body = DecodingBody { chunks, decoder, records: self.clone() };
+            let length = response.headers().get("content-length");
+            let unread = length.and_then(|length| length.parse().ok()).unwrap_or(0);
+            let body = DecodingBody { chunks, unread, decoder, records: self.clone() };
             *response.body_mut() = SdkBody::from_body_1_x(body);
         }
         Ok(())
@@ -89,6 +100,9 @@ impl<D: ReplyDecoder> Intercept for FirstRecords<D> {
 /// Yields one chunk: the reply without its first records.
 struct DecodingBody<D> {
     chunks: SdkBody,
+    /// The bytes that are still to come. A reply without a length has 0 and is read to its end, because all of it
+    /// counts against the shard's quota.
+    unread: usize,
     /// `None` once that was handed on.
     decoder: Option<D>,
     records: FirstRecords<D>,
@@ -102,12 +116,16 @@ impl<D: ReplyDecoder> Body for DecodingBody<D> {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let Self { chunks, decoder, records } = self.get_mut();
+        let Self { chunks, unread, decoder, records } = self.get_mut();
         while let Some(decoder) = decoder.as_mut()
             && let Some(frame) = ready!(Pin::new(&mut *chunks).poll_frame(context))
         {
             if let Some(chunk) = frame?.data_ref() {
                 decoder.push(chunk);
+                *unread = unread.saturating_sub(chunk.len());
+            }
+            if *unread > WORTH_CANCELLING && decoder.abandon(*unread) {
+                *chunks = SdkBody::empty();
             }
         }
         let Some(decoder) = decoder.take() else { return Poll::Ready(None) };
