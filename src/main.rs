@@ -5,6 +5,8 @@ mod vcpu;
 use std::io::Write;
 use std::process::ExitCode;
 
+use tokio::runtime::Builder;
+
 use self::vcpu::MB_PER_VCPU;
 
 /// The most vCPUs that a Lambda function can have.
@@ -41,12 +43,15 @@ fn main() -> ExitCode {
 }
 
 fn serve() -> Result<(), Box<dyn std::error::Error>> {
-    // A multi-threaded runtime, so that handlers get threads of their own.
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    // Lambda shows two cores even to a function that has a fraction of one.
     let memory_mb = std::env::var("AWS_LAMBDA_FUNCTION_MEMORY_SIZE").ok();
-    if let Some(memory_mb) = memory_mb.and_then(|text| text.parse::<u32>().ok()) {
-        // Lambda shows two cores even to a function that has a fraction of one.
-        runtime.worker_threads(memory_mb.div_ceil(MB_PER_VCPU).clamp(1, MAX_VCPUS) as usize);
+    let vcpus = memory_mb.and_then(|text| Some(text.parse::<u32>().ok()?.div_ceil(MB_PER_VCPU)));
+    let mut runtime = Builder::new_multi_thread();
+    match vcpus {
+        // The built-in handlers never block, so more threads would only add wake-ups and cache misses.
+        Some(..=1) => runtime = Builder::new_current_thread(),
+        Some(vcpus) => _ = runtime.worker_threads(vcpus.min(MAX_VCPUS) as usize),
+        None => {}
     }
     let runtime = runtime.enable_all().build()?;
     let served = runtime.block_on(leasehold::lambda::run_configured());

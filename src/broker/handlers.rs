@@ -21,25 +21,12 @@ pub(super) fn runtime(given: Option<&Handle>) -> Handle {
     match given {
         Some(given) => given.clone(),
         None if current.runtime_flavor() != RuntimeFlavor::MultiThread => current,
-        None => {
-            own(|| std::thread::available_parallelism().map_or(1, usize::from).max(FEWEST_THREADS))
-        }
+        None => OWN.get_or_init(build).as_ref().map_or(current, |own| own.handle().clone()),
     }
 }
 
-/// A runtime for handlers that never block, in a process with less than one vCPU, where a second
-/// thread would only add wake-ups.
-pub(crate) fn runtime_with_one_thread() -> Handle {
-    own(|| 1)
-}
-
-/// The runtime of this process. The first caller decides how many threads it has.
-fn own(threads: impl FnOnce() -> usize) -> Handle {
-    let own = OWN.get_or_init(|| build(threads()));
-    own.as_ref().map_or_else(Handle::current, |own| own.handle().clone())
-}
-
-fn build(threads: usize) -> Option<Runtime> {
+fn build() -> Option<Runtime> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).max(FEWEST_THREADS);
     let built = Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name("leasehold-handler")

@@ -3,11 +3,9 @@
 use std::future::ready;
 
 use super::{Function, serve_function};
-use crate::broker::handlers::runtime_with_one_thread;
 use crate::config::FunctionConfig;
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::vcpu::MB_PER_VCPU;
 
 /// Serves the ready-made function, whose handler is set by `LEASEHOLD_HANDLER`: see [`FunctionConfig`]. Returns under
 /// the same conditions as [`run`](super::run).
@@ -17,13 +15,10 @@ use crate::vcpu::MB_PER_VCPU;
 pub async fn run_configured() -> Result<(), Error> {
     serve_function(FunctionConfig::from_env().map(|function| {
         let FunctionConfig { config, handler, target_timeout } = function;
-        let is_small = config.function_mb.is_some_and(|memory_mb| memory_mb <= MB_PER_VCPU);
         let broker = move |env: &Environment| {
             warn_if_otel_is_not_built();
             let reports = env.config().reports_batch_item_failures;
-            let broker =
-                env.broker(handler.build(target_timeout, reports, env.aws_for_handlers()))?;
-            Ok(if is_small { broker.handlers_on(runtime_with_one_thread()) } else { broker })
+            env.broker(handler.build(target_timeout, reports, env.aws_for_handlers()))
         };
         Function::new(config, move |env| ready(broker(&env)))
     }))
