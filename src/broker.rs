@@ -1,7 +1,7 @@
 //! The broker: a lease store, the streams that are read through it, and runs.
 
 pub(crate) mod awake;
-pub(crate) mod handlers;
+mod handlers;
 mod observers;
 mod report;
 
@@ -238,7 +238,7 @@ impl Broker {
         let observers = Observers::begin(&self.observers, &meters, &over, &handlers, &span);
 
         let _awake = Awake::keep(handlers);
-        let clockwork = run_phases(phases, ends, run.margin, run.stop.clone(), over.clone());
+        let clockwork = run_phases(phases, ends, &run, &self.capacity, over.clone());
         let siblings = SiblingStreams::default();
         let streams_read = contexts.into_iter().map(|context| read(context, siblings.membership()));
         let reading = async {
@@ -352,8 +352,8 @@ async fn read(context: Arc<Context>, membership: Membership) -> StreamReport {
 async fn run_phases(
     phases: Phases,
     ends: Option<Ends>,
-    margin: Duration,
-    stop: CancellationToken,
+    Run { margin, stop, .. }: &Run,
+    capacity: &Capacity,
     over: CancellationToken,
 ) {
     let steps = async {
@@ -362,16 +362,20 @@ async fn run_phases(
             () = stop.cancelled() => Instant::now(),
             () = at(ends.map(|ends| ends.stop)) => Instant::now(),
         };
-        let (cancel, end) = Ends::after_stop(ends, margin, stopped_at);
+        let ends = Ends::after_stop(ends, *margin, stopped_at);
+        let cancel_at = || ends.cancel_for(capacity.release_time());
         // Set first, so that any task that sees the stop also sees this time.
-        phases.cancel_at.get_or_init(|| cancel);
+        phases.cancel_at.get_or_init(cancel_at);
         phases.stop.cancel();
-        sleep_until(cancel).await;
+        // Each lease that is released meanwhile leaves the remaining calls more time.
+        while Instant::now() < cancel_at() {
+            sleep_until(cancel_at()).await;
+        }
         phases.cancel.cancel();
         // A suspended machine may wake after all these times have passed. Cancelled work still
         // needs a moment to end.
         let cancelled = Instant::now();
-        let end = end.max(cancelled + LAST_MOMENT);
+        let end = ends.end.max(cancelled + LAST_MOMENT);
         sleep_until(cancelled + (end - cancelled) / 2).await;
         phases.shut.cancel();
         sleep_until(end).await;

@@ -16,7 +16,7 @@ const DEFAULT_MARGIN: Duration = Duration::from_secs(5);
 /// The least time in which shards can be released.
 const LEAST_MARGIN_MS: u64 = 300;
 
-/// The most of the margin that is kept for checkpoints and releases, after the handlers.
+/// The part of the margin that is kept for checkpoints and releases, unless there are very many.
 const RELEASING: Duration = Duration::from_millis(1_500);
 
 /// The most of that time reserved for the final steps: waiting for a handler that blocks its
@@ -172,9 +172,10 @@ impl Run {
 
     /// Lets a [relay](Self::relay) scale out to this many working runs: 1 (the default) to 1,000.
     ///
-    /// A run is *strained* while its lag grows and it uses over 80 % of its Lambda function's CPU quota. A later run
-    /// then stays and claims some of its shards. It has no effect with [`Run::max_shards`], outside Lambda, or with a
-    /// store that lacks [`LeaseStore::update_annotated`](crate::LeaseStore::update_annotated).
+    /// A run is *strained* while it uses over 80 % of its Lambda function's CPU quota, and would not catch up within
+    /// the length of a run. A later run then stays and claims some of its shards. It has no effect with
+    /// [`Run::max_shards`], outside Lambda, or with a store that lacks
+    /// [`LeaseStore::update_annotated`](crate::LeaseStore::update_annotated).
     pub fn max_runs(mut self, most: NonZeroUsize) -> Self {
         self.max_runs = most;
         self
@@ -275,16 +276,18 @@ impl Ends {
         }
     }
 
-    /// When to cancel and when to abandon work, for a run that stopped at `stopped`. The intervals
-    /// are those of a planned stop. A run without a deadline gets the whole margin.
-    pub(crate) fn after_stop(
-        ends: Option<Self>,
-        margin: Duration,
-        stopped: Instant,
-    ) -> (Instant, Instant) {
+    /// The phases of a run that stopped at `stopped`. The intervals are those of a planned stop. A run without a
+    /// deadline gets the whole margin.
+    pub(crate) fn after_stop(ends: Option<Self>, margin: Duration, stopped: Instant) -> Self {
         let ends = ends.unwrap_or_else(|| Self::within(margin, stopped + margin));
         let early = ends.stop.saturating_duration_since(stopped);
-        (ends.cancel - early, ends.end - early)
+        Self { stop: ends.stop - early, cancel: ends.cancel - early, end: ends.end - early, ..ends }
+    }
+
+    /// When to cancel calls if the releases then take `releasing`. Calls keep at least half of their time after the stop.
+    pub(crate) fn cancel_for(&self, releasing: Duration) -> Instant {
+        let missing = releasing.saturating_sub(self.end - self.cancel);
+        self.cancel - missing.min((self.cancel - self.stop) / 2)
     }
 }
 
@@ -318,9 +321,18 @@ mod tests {
         let now = Instant::now();
         let ends = Ends::new(now, now + Duration::from_secs(100), Duration::from_secs(5));
         let stopped = now + Duration::from_secs(10);
-        let (cancel, end) = Ends::after_stop(Some(ends), Duration::from_secs(5), stopped);
+        let Ends { cancel, end, .. } =
+            Ends::after_stop(Some(ends), Duration::from_secs(5), stopped);
         assert_eq!(cancel - now, Duration::from_millis(13_500));
         assert_eq!(end - now, Duration::from_millis(14_700));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_releases_take_up_to_half_of_the_calls_time() {
+        let now = Instant::now();
+        let ends = Ends::after_stop(None, Duration::from_secs(5), now);
+        let cancel = |millis| (ends.cancel_for(Duration::from_millis(millis)) - now).as_millis();
+        assert_eq!([0, 1_200, 2_000, 60_000].map(cancel), [3_500, 3_500, 2_700, 1_750]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -331,7 +343,7 @@ mod tests {
         {
             let steps = Ends::after_stop(None, Duration::from_millis(margin), now);
             let expected = [cancel, end].map(|millis| now + Duration::from_millis(millis));
-            assert_eq!([steps.0, steps.1], expected, "{margin}");
+            assert_eq!([steps.cancel, steps.end], expected, "{margin}");
         }
         assert_eq!(Run::lasting(Duration::MAX).deadline, None);
         assert_eq!(Run::lasting(Duration::from_secs(u64::MAX / 3)).ends(), None);

@@ -66,8 +66,8 @@ impl CallTime {
 
     /// When a batch must stop waiting for more records, so that its call still fits.
     pub(crate) fn flush_at(&self) -> Option<Instant> {
-        let (total, stop_at, cancel_at) = (self.run.total?, self.run.stop_at?, self.run.cancel_at?);
-        let latest = cancel_at.checked_sub(self.allowance()?);
+        let (total, stop_at, ends) = (self.run.total?, self.run.stop_at?, self.run.ends?);
+        let latest = ends.cancel.checked_sub(self.allowance()?);
         let early = latest.and_then(|at| at.min(stop_at).checked_sub(BATCH_LINGER.min(total / 10)));
         Some(early.unwrap_or_else(Instant::now))
     }
@@ -77,7 +77,7 @@ impl CallTime {
     pub(crate) fn stop_at(&self) -> Option<Instant> {
         let call =
             self.declared.filter(|call| Some(*call) <= self.run.total.map(|total| total / 2));
-        let latest = self.run.cancel_at.zip(call).and_then(|(at, call)| at.checked_sub(call));
+        let latest = self.run.ends.zip(call).and_then(|(ends, call)| ends.cancel.checked_sub(call));
         self.run.stop_at.map(|stop_at| latest.map_or(stop_at, |latest| latest.min(stop_at)))
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct Phases {
     pub(crate) shut: CancellationToken,
     /// Abandon whatever is left, and return.
     pub(crate) end: CancellationToken,
-    /// The time of `cancel`. It is set when the run stops, which may be earlier than planned.
+    /// The earliest time of `cancel`. It is set when the run stops, which may be earlier than planned.
     pub(crate) cancel_at: Arc<OnceLock<Instant>>,
 }
 
@@ -73,8 +73,8 @@ pub(crate) struct RunSettings {
     pub(crate) usual: Option<Duration>,
     /// When it stops reading the stream and releases its shards.
     pub(crate) stop_at: Option<Instant>,
-    /// When running handler calls are cancelled.
-    pub(crate) cancel_at: Option<Instant>,
+    /// The planned phases of the whole run's shutdown.
+    pub(crate) ends: Option<Ends>,
     /// The seed of its random choices.
     pub(crate) seed: u64,
 }
@@ -98,7 +98,7 @@ impl RunSettings {
             total,
             usual: total.map(|total| total.max(run.usual.unwrap_or_default())),
             stop_at: ends.map(|ends| ends.stop),
-            cancel_at: ends.map(|ends| ends.cancel),
+            ends: ends.copied(),
             seed: run.seed.unwrap_or(fastrand::u64(..)),
         }
     }
@@ -154,6 +154,12 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn shard_key(&self, shard: &str) -> LeaseKey {
         LeaseKey::shard(self.read.namespace.as_deref(), self.stream.name(), shard)
+    }
+
+    /// The earliest time at which running handler calls are cancelled, with the leases that are held now.
+    pub(crate) fn cancel_at(&self) -> Option<Instant> {
+        let planned = || Some(self.run.ends?.cancel_for(self.capacity.release_time()));
+        self.phases.cancel_at.get().copied().or_else(planned)
     }
 
     /// When the run releases its shards, by the store's clock.

@@ -1,15 +1,17 @@
 //! Whole runs under a simulated CPU quota, on a paused clock.
 
+use std::future::pending;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::*;
 use crate::engine::testing::{SharedStreams, SharedTable};
-use crate::handler::Count;
+use crate::handler::{Batch, Count, Handler};
+use crate::lease::{LeaseKey, LeaseStore};
 use crate::stream::MemoryStream;
 use crate::time::{TestClock, Timestamp};
 use crate::{Broker, MemoryLeaseStore, Position, Run, Subscription, Summary};
@@ -59,6 +61,10 @@ impl Deployment {
 
     /// A relay run of two minutes, in a process of its own.
     async fn run(&self, is_aware: bool, max_shards: usize) -> Summary {
+        self.run_with(Count, is_aware, max_shards).await
+    }
+
+    async fn run_with(&self, handler: impl Handler, is_aware: bool, max_shards: usize) -> Summary {
         let cpu = Arc::<SlowCpu>::default();
         let capacity = if is_aware { cpu.capacity() } else { Capacity::default() };
         let writer = cpu.clone();
@@ -71,7 +77,7 @@ impl Deployment {
         let broker = broker.clock(self.clock.clone()).with_capacity(capacity);
         let run = Run::lasting(120_000 * MILLI).relay(10_000 * MILLI);
         let run = run.max_shards(NonZeroUsize::new(max_shards).unwrap());
-        match broker.subscribe(subscription, Count).run(run).await {
+        match broker.subscribe(subscription, handler).run(run).await {
             Ok(summary) => summary,
             Err(crate::Error::Failed { summary, .. }) => *summary,
             Err(error) => panic!("{error}"),
@@ -101,6 +107,29 @@ async fn a_run_leaves_the_shards_that_it_cannot_renew_to_later_runs() {
     assert_eq!((first.taken, first.records, first.lost), (256, 256, 0));
     assert_eq!((second.records, second.lost), (244, 0));
     assert_eq!(Deployment::new(500).run(true, 10).await.taken, 10, "a lower setting wins");
+}
+
+/// §overload-slows-down
+#[tokio::test(start_paused = true)]
+async fn every_lease_is_released_although_all_calls_are_cancelled_at_the_deadline() {
+    let deployment = Deployment::new(256);
+    let summary = deployment.run_with(|_: Batch| pending::<()>(), true, 9_999).await;
+    assert_eq!((summary.taken, summary.lost), (256, 0));
+    assert!(summary.duration_ms <= 120_000);
+    let key = |shard: &String| LeaseKey::shard(None, "orders", shard);
+    let keys: Vec<_> = deployment.stream.shards().iter().map(key).collect();
+    let rows = deployment.table.rows(&keys).await.unwrap().into_iter();
+    assert_eq!(rows.filter_map(|row| row.unwrap().unwrap().owner).count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_call_keeps_its_time_when_the_other_leases_are_released() {
+    let (deployment, ends_at) = (Deployment::new(256), Instant::now() + 118_400 * MILLI);
+    let slow = deployment.stream.shards().remove(0);
+    let handler = move |batch: Batch| {
+        sleep_until(if batch.shard() == slow { ends_at } else { Instant::now() })
+    };
+    assert_eq!(deployment.run_with(handler, true, 9_999).await.records, 256);
 }
 
 #[tokio::test(start_paused = true)]

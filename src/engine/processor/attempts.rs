@@ -115,7 +115,7 @@ impl AttemptLog {
         let context = &lane.shard.context;
         // Only records that are handled together can be blamed together.
         work.cut(u32::try_from(work.together(&*context.handler)).ok());
-        let left = context.run.cancel_at.map(|at| at.saturating_duration_since(Instant::now()));
+        let left = context.cancel_at().map(|at| at.saturating_duration_since(Instant::now()));
         let spare =
             left.map(|left| left.saturating_sub(context.declared_call_time.unwrap_or_default()));
         recovery.plan_call(&context.read.failure, before, work.records().len(), spare)

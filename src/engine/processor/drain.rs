@@ -74,9 +74,9 @@ impl Drain {
         batcher: &mut Batcher,
         front: &Front,
         call_time: &CallTime,
-        Context { phases, run, .. }: &Context,
+        context: &Context,
     ) -> Option<Ready> {
-        let cancel_at = phases.cancel_at.get().copied().or(run.cancel_at);
+        let cancel_at = context.cancel_at();
         let left = |at: Instant| at.saturating_duration_since(Instant::now());
         if !replace(&mut self.has_flushed, true)
             && call_time.surely_fits(cancel_at.map(left))

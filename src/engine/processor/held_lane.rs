@@ -76,7 +76,7 @@ impl HeldLane {
             shard: id.clone(),
             invocation: context.invocation.clone(),
             behind_ms: self.behind_ms,
-            deadline: context.run.cancel_at,
+            deadline: context.cancel_at(),
             // A child, so that a handler that cancels it stops nothing else.
             cancelled: lease.token().child_token(),
         });
