@@ -7,7 +7,7 @@ use std::any::Any;
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::task::JoinError;
 
 use crate::truncate::{ONE_ERROR, cut};
@@ -29,11 +29,12 @@ impl Panicked {
 }
 
 /// Returns the result of `work`, or an error that names `what` and quotes its panic.
-pub(crate) async fn catch_panic<T>(
+// An `async fn` would reserve memory for `work` twice, in every shard and lane.
+pub(crate) fn catch_panic<T>(
     what: impl Display,
     work: impl Future<Output = T>,
-) -> Result<T, Panicked> {
-    AssertUnwindSafe(work).catch_unwind().await.map_err(|panic| Panicked::new(what, &*panic))
+) -> impl Future<Output = Result<T, Panicked>> {
+    AssertUnwindSafe(work).catch_unwind().map_err(|panic| Panicked::new(what, &*panic))
 }
 
 /// As [`catch_panic`], of something that does not wait.
@@ -69,6 +70,11 @@ mod tests {
         let later = catch_panic("it", async { panic!("number {number}") }).await;
         assert_eq!(message::<()>(later).as_deref(), Some("it panicked: number 7"));
         assert_eq!(catch_panic("it", async { number }).await, Ok(7));
+    }
+
+    #[test]
+    fn catching_adds_little_to_the_size_of_a_future() {
+        assert!(size_of_val(&catch_panic("it", std::future::ready([0_u8; 1_000]))) < 1_100);
     }
 
     #[test]

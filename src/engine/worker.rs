@@ -244,7 +244,7 @@ impl Worker {
     async fn read_and_handle(&self, shard: &Arc<HeldShard>, start: StartPosition) -> WorkEnd {
         let context = &self.context;
         let stop = self.control.release.child_token();
-        let (lanes, lane_ends) = Lanes::new(context.read.lanes);
+        let (lanes, lane_ends) = Lanes::new(context.read.lanes, context.read.batch_size);
         let attempts = shard.lease.watermark().attempts(0);
         let recovery = CrashTracker::start(context, &self.taken, attempts, &lanes);
         // A batch that has failed before goes first: if it fails again, every run would repeat the other lanes' work.
@@ -301,7 +301,7 @@ impl Worker {
 async fn process(gate: Arc<Gate>, processor: Processor) -> ProcessEnd {
     // Panics of a handler's or destination's call are caught where it is made.
     let culprits = "leasehold itself, the clock, or one of the handler's methods,";
-    match gate.admit(catch_panic(culprits, processor.process())).await {
+    match gate.admit(pin!(catch_panic(culprits, processor.process()))).await {
         Some(processed) => processed.unwrap_or_else(|panicked| ProcessEnd::Failed(panicked.into())),
         None => ProcessEnd::Stopped,
     }

@@ -5,7 +5,7 @@
 //! running again, which makes a release safe.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::task::Poll;
 
@@ -29,8 +29,7 @@ impl Gate {
     }
 
     /// Polls `work` while the gate is open. Returns `None` if the gate was shut before `work` finished.
-    pub(crate) async fn admit<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let mut work = pin!(work);
+    pub(crate) async fn admit<T>(&self, mut work: Pin<&mut impl Future<Output = T>>) -> Option<T> {
         let admitted = poll_fn(|context| match self.enter() {
             Some(_inside) => work.as_mut().poll(context).map(Some),
             None => Poll::Ready(None),
@@ -74,6 +73,7 @@ impl Drop for PollGuard<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
     use std::sync::Arc;
 
     use tokio::sync::oneshot;
@@ -86,7 +86,7 @@ mod tests {
         let gate = Arc::new(Gate::default());
         let (go_on, waits) = oneshot::channel::<()>();
         let guarded = gate.clone();
-        let work = tokio::spawn(async move { guarded.admit(waits).await });
+        let work = tokio::spawn(async move { guarded.admit(pin!(waits)).await });
         tokio::task::yield_now().await;
         assert!(gate.shut_if_nobody_is_inside());
         go_on.send(()).unwrap();
@@ -96,10 +96,10 @@ mod tests {
     #[tokio::test]
     async fn a_task_being_polled_keeps_the_gate_open() {
         let gate = Gate::default();
-        let seen = gate.admit(async { gate.shut_if_nobody_is_inside() }).await;
+        let seen = gate.admit(pin!(async { gate.shut_if_nobody_is_inside() })).await;
         assert_eq!(seen, Some(false));
         assert!(
-            catch_panic("it", gate.admit(async { panic!("inside") }))
+            catch_panic("it", gate.admit(pin!(async { panic!("inside") })))
                 .await
                 .map(|_: Option<()>| ())
                 .is_err()

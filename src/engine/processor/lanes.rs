@@ -56,7 +56,7 @@ impl Records {
     }
 }
 
-/// The number of page parts that each lane has yet to receive.
+/// The number of items that each lane has yet to receive.
 #[derive(Debug)]
 struct Backlog {
     lanes: Vec<AtomicUsize>,
@@ -64,23 +64,25 @@ struct Backlog {
     taken: Notify,
 }
 
-/// A guard that counts one page part in a lane's backlog until dropped.
+/// A guard that counts a page part's items in a lane's backlog until dropped.
 #[derive(Debug)]
 struct BacklogGuard {
     backlog: Arc<Backlog>,
     lane: usize,
+    items: usize,
 }
 
 impl BacklogGuard {
-    fn new(backlog: &Arc<Backlog>, lane: usize) -> Self {
-        backlog.lanes[lane].fetch_add(1, Ordering::SeqCst);
-        Self { backlog: backlog.clone(), lane }
+    fn new(backlog: &Arc<Backlog>, lane: usize, part: &[Entry]) -> Self {
+        let items = part.iter().map(Entry::len).sum::<u64>() as usize;
+        backlog.lanes[lane].fetch_add(items, Ordering::SeqCst);
+        Self { backlog: backlog.clone(), lane, items }
     }
 }
 
 impl Drop for BacklogGuard {
     fn drop(&mut self) {
-        self.backlog.lanes[self.lane].fetch_sub(1, Ordering::SeqCst);
+        self.backlog.lanes[self.lane].fetch_sub(self.items, Ordering::SeqCst);
         self.backlog.taken.notify_one();
     }
 }
@@ -147,6 +149,7 @@ impl Entry {
 pub(crate) struct Lanes {
     lanes: Vec<Inlet>,
     backlog: Arc<Backlog>,
+    batch_size: usize,
     /// Whether the lanes were last told that a page is coming.
     coming: AtomicBool,
     /// The number of lanes in use: all, or only the first.
@@ -181,14 +184,14 @@ pub(crate) struct Lane {
 
 impl Lanes {
     /// Creates `count` lanes, and returns their sending side and receiving ends.
-    pub(crate) fn new(count: NonZeroUsize) -> (Self, Vec<Lane>) {
+    pub(crate) fn new(count: NonZeroUsize, batch_size: usize) -> (Self, Vec<Lane>) {
         let of = count.get();
         let (lanes, ends) = (0..of).map(|number| lane(number, of)).unzip();
         let backlog = (0..of).map(|_| AtomicUsize::default()).collect();
         let backlog = Arc::new(Backlog { lanes: backlog, taken: Notify::new() });
         let (coming, alone) = (AtomicBool::default(), CancellationToken::new());
         let (used, most) = (of.into(), u32::MAX.into());
-        (Self { lanes, backlog, coming, used, most, alone }, ends)
+        (Self { lanes, backlog, batch_size, coming, used, most, alone }, ends)
     }
 
     /// Routes everything through the first lane until the guard is dropped. That lane then finishes what it was already
@@ -219,10 +222,11 @@ impl Lanes {
         self.used.store(self.lanes.len(), Ordering::Relaxed);
     }
 
-    /// Waits until some lane has received everything sent to it. This reads one page ahead, and keeps a slow lane from
-    /// starving the others: its queue is bounded only by memory. Cancel-safe.
+    /// Waits until less than a batch is queued for some lane. So the next batch is read during a call, however small
+    /// the pages are, and a slow lane does not starve the others: its queue is bounded only by memory. Cancel-safe.
     pub(crate) async fn wanted(&self) {
-        let is_behind = |untaken: &AtomicUsize| untaken.load(Ordering::SeqCst) > 0;
+        let enough = if self.used() < self.lanes.len() { 1 } else { self.batch_size };
+        let is_behind = |untaken: &AtomicUsize| untaken.load(Ordering::SeqCst) >= enough;
         while self.backlog.lanes[..self.used()].iter().all(is_behind) {
             self.backlog.taken.notified().await;
         }
@@ -278,7 +282,7 @@ impl Lanes {
                 lane.ahead.send_replace(ahead);
             }
             if !entries.is_empty() {
-                let _untaken = Some(BacklogGuard::new(&self.backlog, number));
+                let _untaken = Some(BacklogGuard::new(&self.backlog, number, &entries));
                 let memory = memory.into();
                 let records = Records { entries, read_at, behind_ms, memory, alone, _untaken };
                 let _ = lane.pages.send(records);

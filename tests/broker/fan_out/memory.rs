@@ -1,7 +1,7 @@
 //! §read-ahead-in-bounds: the read-ahead budget with enhanced fan-out.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use leasehold::{Batch, CancellationToken, Handler};
 
@@ -65,6 +65,28 @@ async fn shards_and_records_without_buffer_space_are_polled() {
     assert_eq!(warnings.text().matches("fan_out_short_of_memory").count(), 1);
 }
 
+/// A transport holds little, so what is not read during a call is missing from the next batch.
+#[tokio::test(start_paused = true)]
+async fn events_are_read_during_a_slow_call_until_a_batch_is_full() {
+    let (scene, sizes) = (Pushed::new(1), Arc::new(Mutex::new(Vec::new())));
+    let noted = sizes.clone();
+    let handler = move |batch: Batch| {
+        noted.lock().unwrap().push(batch.len());
+        sleep(secs(3))
+    };
+    let broker = scene.broker().subscribe(subscription().batch_size(10_000), handler);
+    let meanwhile = async {
+        for _ in 0..500 {
+            put_sized(&scene, &scene.shard(0), &[1_000; 65]);
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let summary = tokio::join!(broker.run(Run::lasting(secs(62))), meanwhile).0.unwrap();
+    assert_eq!(summary.records, 500 * 65);
+    let sizes = sizes.lock().unwrap();
+    assert!(sizes[2..17].iter().all(|size| size.abs_diff(30 * 65) <= 65), "{sizes:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn stalled_subscriptions_are_cancelled_and_later_resumed() {
     let scene = Pushed::new(4);
@@ -82,17 +104,17 @@ async fn stalled_subscriptions_are_cancelled_and_later_resumed() {
     let broker = scene.broker().subscribe(subscription(), handler);
     let subscribed = || shards.iter().map(|it| scene.service.fan_out.is_subscribed(it));
     let meanwhile = async {
-        for number in 0..20 {
-            shards.iter().for_each(|shard| scene.put(shard, [number]));
+        for first in (0..2_000).step_by(100) {
+            shards.iter().for_each(|shard| scene.put(shard, first..first + 100));
             sleep(secs(1)).await;
         }
-        assert_eq!(scene.notes.all(), texts(0..20));
+        assert_eq!(scene.notes.all(), texts(0..2_000));
         assert!(subscribed().eq([true, false, false, false]));
         unblock.cancel();
         sleep(secs(2)).await;
         assert!(subscribed().all(|is_subscribed| is_subscribed));
     };
     tokio::join!(broker.run(Run::lasting(secs(90))), meanwhile).0.unwrap();
-    shards.iter().for_each(|shard| assert_eq!(scene.notes.of(shard), texts(0..20)));
+    shards.iter().for_each(|shard| assert_eq!(scene.notes.of(shard), texts(0..2_000)));
     assert_eq!((scene.service.fan_out.calls().len(), scene.polls()), (7, 0));
 }

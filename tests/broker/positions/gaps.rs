@@ -299,7 +299,8 @@ async fn run_stalled(refuses: bool, raised: bool) -> (Scene, Summary) {
         }
     };
     let subscription = Subscription::new(name()).start_at(Position::TrimHorizon);
-    let broker = scene.broker().subscribe(subscription, handler);
+    // The reader stalls once it is a batch ahead.
+    let broker = scene.broker().subscribe(subscription.batch_size(1), handler);
     let later = async {
         sleep(MINUTE).await;
         scene.put(&shard, ["read ahead"]);
@@ -328,7 +329,7 @@ async fn reader_stalled_past_the_retention_counts_a_gap() {
 }
 
 /// A stream with one hour of retention gets a record every 10 s, and each takes `each` seconds to
-/// handle. It is read from the horizon in pages of two minutes, so its iterators stay valid.
+/// handle. It is read from the horizon in pages and batches of two minutes, so its iterators stay valid.
 async fn at_the_edge(each: u64, on_gap: OnGap) -> (Vec<u64>, Result<Summary, Error>) {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -355,7 +356,7 @@ async fn at_the_edge(each: u64, on_gap: OnGap) -> (Vec<u64>, Result<Summary, Err
         }
     };
     let subscription = Subscription::new(name()).start_at(Position::TrimHorizon).on_gap(on_gap);
-    let broker = scene.broker().subscribe(subscription, handler);
+    let broker = scene.broker().subscribe(subscription.batch_size(12), handler);
     let summary = tokio::select! {
         summary = broker.run(Run::lasting(2 * HOUR)) => summary,
         () = later => unreachable!("it has no end"),

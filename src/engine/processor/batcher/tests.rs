@@ -335,7 +335,7 @@ async fn a_batch_holds_the_memory_of_what_is_in_it() {
         let budget = Budget::new(1 << 30);
         let mut reservation = budget.share("orders", None).nothing();
         reservation.settle(100 * size);
-        let (lanes, mut ends) = Lanes::new(NonZeroUsize::MIN);
+        let (lanes, mut ends) = Lanes::new(NonZeroUsize::MIN, 1);
         let all: Vec<_> = (0..100).map(one).collect();
         let plain = Entry::Plain { index: 0, records: all.into_iter() };
         lanes.send(vec![plain], Some(0), false, usize::MAX, reservation);

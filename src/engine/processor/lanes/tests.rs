@@ -18,7 +18,7 @@ async fn lanes_of(key: impl Fn(u64) -> Option<String>) -> Vec<BTreeSet<u64>> {
         arrived_at: None,
     };
     let records: Vec<_> = (0..10).map(record).collect();
-    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(3).unwrap());
+    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(3).unwrap(), 1);
     let plain = Entry::Plain { index: 0, records: records.into_iter() };
     lanes.send(vec![plain], None, false, 0, Reservation::nothing());
     let taken = |lane: &mut Lane| {
@@ -58,7 +58,7 @@ fn both() -> Vec<Entry> {
 
 #[tokio::test]
 async fn a_page_is_wanted_when_a_lane_has_taken_all_in_however_far_another_is_behind() {
-    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(2).unwrap());
+    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(2).unwrap(), 1);
     let is_wanted = || lanes.wanted().now_or_never().is_some();
     for _ in 0..100 {
         assert!(is_wanted());
@@ -74,8 +74,18 @@ async fn a_page_is_wanted_when_a_lane_has_taken_all_in_however_far_another_is_be
 }
 
 #[tokio::test]
+async fn small_pages_are_wanted_until_a_batch_is_queued() {
+    let (lanes, _ends) = Lanes::new(NonZeroUsize::MIN, 5);
+    for _ in 0..3 {
+        assert!(lanes.wanted().now_or_never().is_some());
+        lanes.send(both(), None, false, 0, Reservation::nothing());
+    }
+    assert!(lanes.wanted().now_or_never().is_none());
+}
+
+#[tokio::test]
 async fn a_lane_that_is_stuck_is_sent_nothing_but_its_parts() {
-    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(2).unwrap());
+    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(2).unwrap(), 1);
     for _ in 0..100 {
         lanes.send(both().split_off(1), None, true, 0, Reservation::nothing());
         lanes.coming(false);
@@ -97,7 +107,7 @@ fn each_lane_takes_memory_for_a_call_of_its_own() {
         }
     }
     for (count, expected) in [(1, 160), (2, 200), (10, 200), (100, 200)] {
-        let (lanes, _) = Lanes::new(NonZeroUsize::new(count).unwrap());
+        let (lanes, _) = Lanes::new(NonZeroUsize::new(count).unwrap(), 1);
         let cost = PageCost { handler: Arc::new(Copies), lanes: lanes.used(), batch_size: 100 };
         assert_eq!(cost.of(PageBytes { total: 100, largest: 1 }), expected, "{count} lanes");
     }
@@ -115,7 +125,7 @@ async fn an_aggregate_is_shared_by_the_lanes() {
         arrived_at: None,
     };
     let kpl::Unpacked::Users(users) = kpl::open(&record) else { panic!("no aggregate") };
-    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(10).unwrap());
+    let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(10).unwrap(), 1);
     let entry = Entry::Aggregate { index: 0, users: users.clone() };
     assert!(entry.size() > message.len() + message.len() / 8, "the keys are accounted for");
     lanes.send(vec![entry], None, false, 0, Reservation::nothing());
