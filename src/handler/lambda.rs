@@ -27,6 +27,7 @@ use self::request::REQUEST_LIMIT;
 use self::sent::SendWatch;
 use self::trace::{WithoutReaderTrace, client_context, set_xray_header};
 use super::reply::ReplyReader;
+use super::trace::TraceContext;
 use super::{Batch, Handled, Handler, HandlerError};
 use crate::aws::{Keys, SdkFailure, no_retries, timeouts};
 use crate::destination::FunctionReply;
@@ -161,8 +162,11 @@ impl LambdaTarget {
             sent = SendWatch::default();
             let payload = event.take().or_else(&rewrite).map(Blob::new);
             let call = self.client.invoke().function_name(&self.function).set_payload(payload);
-            let call = call.set_client_context(trace.as_ref().and_then(client_context)).customize();
-            let call = call.mutate_request(move |request| set_xray_header(request, trace));
+            let mut call =
+                call.set_client_context(trace.as_ref().and_then(client_context)).customize();
+            if let Some(header) = trace.as_ref().and_then(TraceContext::xray_header) {
+                call = call.mutate_request(move |request| set_xray_header(request, header.clone()));
+            }
             call.interceptor(sent.clone()).send()
         };
         let called = self.keys.signed(send).await.map_err(|error| {

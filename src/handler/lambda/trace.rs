@@ -21,10 +21,8 @@ pub(super) fn client_context(trace: &TraceContext) -> Option<String> {
     Some(STANDARD.encode(context.to_string()))
 }
 
-pub(super) fn set_xray_header(request: &mut HttpRequest, trace: Option<TraceContext>) {
-    if let Some(header) = trace.as_ref().and_then(TraceContext::xray_header) {
-        request.headers_mut().insert(TRACE_HEADER, header);
-    }
+pub(super) fn set_xray_header(request: &mut HttpRequest, header: String) {
+    request.headers_mut().insert(TRACE_HEADER, header);
 }
 
 /// Removes the reader's trace header. With it, all calls of a run would share one trace and one sampling decision. A
