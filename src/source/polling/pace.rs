@@ -143,7 +143,13 @@ impl Pace {
     /// How long after the start of the call that brought this page the next one may start.
     fn interval(&self, page: PageFacts) -> Duration {
         if (page.records == 0 || page.repeats) && !page.is_truncated {
-            return if self.hurries(page) { self.calls } else { self.poll.max(self.calls) };
+            let is_first_at_tip =
+                page.records == 0 && page.is_at_tip() && page.tip < Tip::Confirmed;
+            return match self.hurries(page) {
+                true if is_first_at_tip && self.ends_at_tip => self.least_interval(),
+                true => self.calls,
+                false => self.poll.max(self.calls),
+            };
         }
         let keeps = self.keeps();
         let by_bytes = if keeps { self.time_for(page.bytes) } else { Duration::ZERO };
@@ -275,8 +281,11 @@ mod tests {
         let again = PageFacts { follows_tip: true, ..first };
         assert_eq!(pace.interval(again), READ_INTERVAL);
         assert_eq!(pace.interval(page(0, 0, None)), POLL, "unknown lag");
+        let empty = page(0, 0, Some(0));
+        assert_eq!(pace.interval(empty), Duration::ZERO);
+        assert_eq!(pace.interval(PageFacts { tip: Tip::Confirmed, ..empty }), READ_INTERVAL);
         pace.refused();
-        assert_eq!(pace.interval(first), READ_INTERVAL);
+        assert_eq!([first, empty].map(|page| pace.interval(page)), [READ_INTERVAL; 2]);
         assert_eq!(unpaced(POLL, 0.5, true).interval(first), 2 * READ_INTERVAL);
     }
 
