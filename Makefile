@@ -203,8 +203,8 @@ template-security: $(CHECKOV)/bin/checkov ## Check template.yaml with checkov
 	$< --file template.yaml --framework cloudformation --skip-download --compact --quiet
 
 .PHONY: bench
-bench: ## Measure, and print the table of budgets
-	$(CARGO) bench --locked --all-features --bench read $(BENCH)
+bench: released ## Measure, and print the table of budgets
+	SHARD_PROCESSOR=$(RELEASED) $(CARGO) bench --locked --all-features --bench read $(BENCH)
 
 .PHONY: bench-transactions
 bench-transactions: ## Compare exactly-once writes with a bare loop of the same transactions (BENCH="-- RECORDS PAIRS")

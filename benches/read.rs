@@ -141,7 +141,7 @@ fn print_table(bare: &[Cost], ours: &[Cost]) {
         let (bare, ours, ratio) = (of(bare, measure), of(ours, measure), ratios(measure));
         println!("{what:28} {bare:>12.digits$} {ours:>12.digits$} {ratio:>8.3}   {must}");
     };
-    row("records/s", Cost::per_second, 0, ">= 1.0");
+    row("records/s", Cost::per_second, 0, ">= 1.0; Kinesis at 200 B >= 1.05");
     row("CPU s per million records", Cost::cpu_per_million, 2, "<= 0.75; at 1 KB <= 0.55");
     row("peak memory, MiB", Cost::peak_mib, 1, "<= 0.75");
     let writes = of(ours, Cost::writes_per_100_000);
