@@ -278,10 +278,10 @@ fn due(situation: &Situation<'_>, state: &ShardState) -> Option<Timestamp> {
     let mine = row.live_claim(now).filter(|claim| claim.by == *situation.me);
     let claimed = mine.map(|_| now + CLAIM_POLL);
     let expiry = row.expiry.map(|expiry| (expiry + AFTER_EXPIRY).max(now + AFTER_EXPIRY));
-    let release = row
-        .announcement()
-        .and_then(|plan| plan.at)
-        .map(|at| (at - RELEASE_POLL).max(now + RELEASE_POLL));
+    // Acquiring the shards that were released first must not postpone the poll for the others.
+    let poll = (*seen_at + RELEASE_POLL).clamp(now, now + RELEASE_POLL - SCAN_COALESCING);
+    let release = row.announcement().and_then(|plan| plan.at);
+    let release = release.map(|at| (at - RELEASE_POLL).max(poll + SCAN_COALESCING));
     [claimed, expiry, release].into_iter().flatten().min()
 }
 
