@@ -67,7 +67,8 @@ impl CallTime {
     /// When a batch must stop waiting for more records, so that its call still fits.
     pub(crate) fn flush_at(&self) -> Option<Instant> {
         let (total, stop_at, ends) = (self.run.total?, self.run.stop_at?, self.run.ends?);
-        let latest = ends.cancel.checked_sub(self.allowance()?);
+        // The run may hold many more leases by then, and so cancel its calls as early as it can.
+        let latest = ends.cancel_for(Duration::MAX).checked_sub(self.allowance()?);
         let early = latest.and_then(|at| at.min(stop_at).checked_sub(BATCH_LINGER.min(total / 10)));
         Some(early.unwrap_or_else(Instant::now))
     }
@@ -96,11 +97,11 @@ mod tests {
     async fn a_batch_is_flushed_early_enough_for_a_call() {
         let (secs, millis) = (Duration::from_secs, Duration::from_millis);
         for (time, call, expected) in [
-            (secs(75), Some(secs(30)), millis(42_500)),
-            (secs(75), None, secs(35)),
+            (secs(75), Some(secs(30)), millis(40_750)),
+            (secs(75), None, millis(33_250)),
             (secs(75), Some(millis(10)), secs(69)),
-            (secs(3), None, millis(900)),
-            (secs(3), Some(secs(1)), millis(1_400)),
+            (secs(3), None, millis(750)),
+            (secs(3), Some(secs(1)), millis(1_250)),
             (secs(3), Some(secs(1 << 40)), Duration::ZERO),
         ] {
             let flush_at = call_time(time, call).flush_at().unwrap();
@@ -113,7 +114,7 @@ mod tests {
         let secs = Duration::from_secs;
         let (mut time, now) = (call_time(secs(100), None), Instant::now());
         assert!(time.may_fit(Some(secs(1))), "nothing is known");
-        for (call, flush_at) in [(secs(5), 87_500), (secs(20), 57_500), (secs(5), 62_500)] {
+        for (call, flush_at) in [(secs(5), 85_750), (secs(20), 55_750), (secs(5), 60_750)] {
             time.record(call);
             assert_eq!(time.flush_at(), Some(now + Duration::from_millis(flush_at)));
         }

@@ -176,7 +176,7 @@ impl Batch {
     }
 
     /// The time until running handlers are cancelled, or `None` if the run has no deadline. It shrinks when the run is
-    /// stopped early.
+    /// stopped early, and slightly when a Lambda function acquires very many leases, which take time to release.
     pub fn time_left(&self) -> Option<Duration> {
         let cancel_at = self.cancel_at.get().copied().or(self.parts.deadline);
         cancel_at.map(|at| at.saturating_duration_since(Instant::now()))

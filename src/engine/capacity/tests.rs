@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::*;
 use crate::engine::testing::{SharedStreams, SharedTable};
-use crate::handler::{Batch, Count, Handler};
+use crate::handler::{Batch, Count, Handled, Handler, HandlerError};
 use crate::lease::{LeaseKey, LeaseStore};
 use crate::stream::MemoryStream;
 use crate::time::{TestClock, Timestamp};
@@ -46,6 +46,7 @@ struct Deployment {
     clock: Arc<TestClock>,
     stream: MemoryStream,
     table: Arc<MemoryLeaseStore>,
+    window: Duration,
 }
 
 impl Deployment {
@@ -56,7 +57,8 @@ impl Deployment {
         for shard in stream.shards() {
             stream.put(&shard, "key", "data").unwrap();
         }
-        Self { table: Arc::new(MemoryLeaseStore::with_clock(clock.clone())), clock, stream }
+        let table = Arc::new(MemoryLeaseStore::with_clock(clock.clone()));
+        Self { table, clock, stream, window: Duration::ZERO }
     }
 
     /// A relay run of two minutes, in a process of its own.
@@ -73,7 +75,9 @@ impl Deployment {
             cpu.clone().call().map(|()| Ok(page))
         });
         let broker = Broker::new(source, table);
-        let subscription = Subscription::new("orders").start_at(Position::TrimHorizon);
+        let subscription = Subscription::new("orders")
+            .start_at(Position::TrimHorizon)
+            .batching_window(self.window);
         let broker = broker.clock(self.clock.clone()).with_capacity(capacity);
         let run = Run::lasting(120_000 * MILLI).relay(10_000 * MILLI);
         let run = run.max_shards(NonZeroUsize::new(max_shards).unwrap());
@@ -130,6 +134,22 @@ async fn the_last_call_keeps_its_time_when_the_other_leases_are_released() {
         sleep_until(if batch.shard() == slow { ends_at } else { Instant::now() })
     };
     assert_eq!(deployment.run_with(handler, true, 9_999).await.records, 256);
+}
+
+/// §call-fits-the-run
+#[tokio::test(start_paused = true)]
+async fn batching_windows_end_in_time_although_many_leases_shorten_the_run() {
+    struct NeedsTenSeconds;
+    impl Handler for NeedsTenSeconds {
+        async fn handle(&self, batch: Batch) -> Result<Handled, HandlerError> {
+            Ok(if batch.time_left() < self.time() { Handled::NotStarted } else { Handled::All })
+        }
+        fn time(&self) -> Option<Duration> {
+            Some(10_000 * MILLI)
+        }
+    }
+    let deployment = Deployment { window: 300_000 * MILLI, ..Deployment::new(256) };
+    assert_eq!(deployment.run_with(NeedsTenSeconds, true, 9_999).await.records, 256);
 }
 
 #[tokio::test(start_paused = true)]
