@@ -142,6 +142,8 @@ pub(crate) const STRAIN_CHECK: Duration = secs(2);
 pub(crate) const STRAIN_PERIOD: Duration = secs(10);
 /// A shorter lag may come from polling alone.
 pub(crate) const LAG_FLOOR: Duration = secs(5);
+/// A shorter lag that does not grow is no backlog: slow calls cause it too.
+pub(crate) const BACKLOG_FLOOR: Duration = secs(60);
 /// A smaller change of the lag is noise.
 pub(crate) const LAG_CHANGE: Duration = secs(1);
 /// A run that has acquired one of an owner's shards is that owner's successor for this long.

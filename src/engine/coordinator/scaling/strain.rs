@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::engine::timing::{LAG_CHANGE, LAG_FLOOR, STRAIN_PERIOD};
+use crate::engine::timing::{BACKLOG_FLOOR, LAG_CHANGE, LAG_FLOOR, STRAIN_PERIOD};
 
 /// A run is strained only above this use of its CPU quota, in percent.
 const STRAINED_PERCENT: u64 = 80;
@@ -90,11 +90,11 @@ impl Trend {
         self.growth.abs() >= LAG_CHANGE.as_secs_f64()
     }
 
-    /// Whether the lag grows, or would take longer than a `run` to go. Noise counts as the most progress that it could
-    /// hide, so a constant lag is found too: the longer it is, the sooner.
+    /// Whether the lag grows, or is a backlog that takes longer than a `run` to catch up. Noise counts as the most
+    /// progress that it could hide, so a constant backlog is found too.
     fn is_too_slow(self, run: Duration) -> bool {
         let progress = if self.is_clear() { -self.growth } else { LAG_CHANGE.as_secs_f64() };
-        let backlog = (self.lag - LAG_FLOOR.as_secs_f64()).max(0.0);
+        let backlog = if self.lag > BACKLOG_FLOOR.as_secs_f64() { self.lag } else { 0.0 };
         progress / self.period * run.as_secs_f64() < backlog
     }
 
@@ -121,7 +121,7 @@ mod tests {
             meter.judge(sample, Some(cpu_percent), &mut needed);
             needed
         };
-        (0..=40).step_by(5).map(verdict).collect()
+        (0..=900).step_by(5).map(verdict).collect()
     }
 
     fn is_ever_strained(cpu_percent: u64, lags: impl Fn(f64) -> Vec<f64>) -> bool {
@@ -147,7 +147,7 @@ mod tests {
         assert!(is_ever_strained(100, |secs| vec![600.0 - secs / 2.0]));
         assert!(!is_ever_strained(100, |secs| vec![400.0 - secs / 2.0]));
         assert_eq!(verdicts(100, |_| vec![3_600.0])[2], Some(100), "a constant backlog");
-        assert!(!is_ever_strained(100, |_| vec![20.0]), "it may still go within a run");
+        assert!(!is_ever_strained(100, |_| vec![50.0]), "the constant lag of slow calls");
     }
 
     #[test]
