@@ -62,4 +62,7 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install 1.95.0 --profile minimal --component clippy && rustup default 1.95.0
       - run: cargo test --no-fail-fast
+        env:
+          # The property tests try other cases each week.
+          PROPTEST_RNG_SEED: ${{ github.run_number }}
       - run: cargo clippy --all-targets
