@@ -143,10 +143,10 @@ impl Pace {
     /// How long after the start of the call that brought this page the next one may start.
     fn interval(&self, page: PageFacts) -> Duration {
         if (page.records == 0 || page.repeats) && !page.is_truncated {
-            let is_first_at_tip =
+            let is_unconfirmed_tip =
                 page.records == 0 && page.is_at_tip() && page.tip < Tip::Confirmed;
             return match self.hurries(page) {
-                true if is_first_at_tip && self.ends_at_tip => self.least_interval(),
+                true if is_unconfirmed_tip && self.ends_at_tip => self.least_interval(),
                 true => self.calls,
                 false => self.poll.max(self.calls),
             };
