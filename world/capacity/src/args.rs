@@ -43,7 +43,7 @@ pub struct Args {
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
     pub jobs: u32,
     /// Run each scene this many times, and print the medians.
-    #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..), conflicts_with = "chart")]
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..), conflicts_with_all = ["chart", "log"])]
     pub pairs: u8,
 
     /// The invocation's timeout.
