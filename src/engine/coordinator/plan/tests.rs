@@ -218,7 +218,14 @@ fn an_announced_release_is_looked_for_until_the_row_changes() {
     (world.started, world.moved) = (NOW - secs(10.0), NOW - secs(10.0));
     assert_eq!(look(&world.plan_at(NOW)), (4.85, "0".to_owned()));
     let late = world.plan_at(NOW + secs(7.0));
-    assert_eq!(look(&late), (7.15, "0".to_owned()), "a last batch may run long");
+    assert_eq!(look(&late), (7.05, "0".to_owned()), "a last batch may run long");
+}
+
+#[test]
+fn planning_again_hardly_postpones_the_poll_for_a_release() {
+    let world = World::new(vec![held("other", 9.0, Some(0.0))]);
+    let polls = [0.0, 0.02, 0.08, 0.12].map(|time| look(&world.plan_at(NOW + secs(time))).0);
+    assert_eq!(polls, [0.15, 0.17, 0.2, 0.2]);
 }
 
 #[test]
