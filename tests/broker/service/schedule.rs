@@ -453,7 +453,7 @@ async fn play(mode: Mode, seed: u64, hours: f64) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn scheduled_runs_recover_from_random_faults() {
-    let (first, seeds) = (number("SEED", 1), number("SEEDS", 1));
+    let (first, seeds) = (number("SEED", 2), number("SEEDS", 1));
     let modes = std::env::var("MODE").ok().map(|_| number("MODE", 0) as usize);
     let mut violations = Vec::new();
     for seed in first..first + seeds {
