@@ -6,7 +6,7 @@ check_binary.py FILE [FEATURES]. The budget is for the default and the released 
 import sys
 from pathlib import Path
 
-MAX_BYTES = 20_100_000
+MAX_BYTES = 16_000_000
 ELF_64_LITTLE_ENDIAN = b"\x7fELF\x02\x01"
 EM_AARCH64 = 183
 # Even a stripped binary names the source files of its crates, for the messages of panics.

@@ -18,14 +18,14 @@ class Binary(unittest.TestCase):
             self.assertIn("not an ELF file for arm64", problem(binary))
 
     def test_it_may_have_20_1_mb(self):
-        self.assertIsNone(problem(SHIPPED.ljust(20_100_000)))
+        self.assertIsNone(problem(SHIPPED.ljust(16_000_000)))
         for features in "", "otel", "dynamodb-streams,otel":
-            self.assertIn("over the budget", problem(SHIPPED.ljust(20_100_001), features))
+            self.assertIn("over the budget", problem(SHIPPED.ljust(16_000_001), features))
 
     def test_it_must_have_each_released_feature(self):
         for feature, crate in RELEASED_FEATURES.items():
             self.assertIn(f"lacks the feature {feature}", problem(SHIPPED.replace(crate, b"")))
 
     def test_further_features_lift_only_the_budget(self):
-        self.assertIsNone(problem(SHIPPED.ljust(20_100_001), "esm"))
+        self.assertIsNone(problem(SHIPPED.ljust(16_000_001), "esm"))
         self.assertIn("not an ELF file for arm64", problem(X86_64, "esm"))
