@@ -164,12 +164,9 @@ impl Budget {
         let (others, free) = (state.used - page.reserved, self.free(state, page));
         match page {
             RoomRequest { held: 1.., .. } => {
-                let surplus = free.saturating_sub(self.pool(state) / 2).min(free / PART);
-                (free / PART).saturating_sub(page.held).max(if page.has_lanes {
-                    surplus
-                } else {
-                    0
-                })
+                let (part, surplus) = (free / PART, free.saturating_sub(self.pool(state) / 2));
+                let for_lanes = if page.has_lanes { surplus.min(part) } else { 0 };
+                part.saturating_sub(page.held).max(for_lanes)
             }
             // No record is too large for ever: it gets through when only small pages are held.
             RoomRequest { is_single: true, .. } if others <= self.for_pages(state) / RESERVE => {
