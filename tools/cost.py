@@ -32,7 +32,7 @@ POLL_PRICE, FAST_POLL, TIP_PAGES = 0.02 / 100_000, 0.2, 6
 CONFIRMING_PAGES, ITERATOR_AGE = 61, 14 * 60
 
 # From the sizing table in docs/capacity.md.
-SHARDS_PER_128_MB = 60
+SHARDS_PER_128_MB = 90
 
 # Seconds between reads of the stream's row, and of a row that another run holds (when the expiry last seen has come).
 PAUSE_LOOK, EXPIRY_LOOK = 4.5, 9
