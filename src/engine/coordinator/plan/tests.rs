@@ -223,7 +223,9 @@ fn an_announced_release_is_looked_for_until_the_row_changes() {
 
 #[test]
 fn planning_again_hardly_postpones_the_poll_for_a_release() {
-    let world = World::new(vec![held("other", 9.0, Some(0.0))]);
+    let mut world = World::new(vec![held("other", 9.0, Some(0.0)), None]);
+    world.states[1].1.ownership = Ownership::Held;
+    (world.started, world.moved) = (NOW - secs(10.0), NOW - secs(10.0));
     let polls = [0.0, 0.02, 0.08, 0.12].map(|time| look(&world.plan_at(NOW + secs(time))).0);
     assert_eq!(polls, [0.15, 0.17, 0.2, 0.2]);
 }
