@@ -117,9 +117,14 @@ impl Budget {
     }
 
     /// The share of one shard of this stream, whose records have at most `largest` bytes, if that is known.
-    pub(crate) fn share(self: &Arc<Self>, stream: &str, largest: Option<usize>) -> Share {
+    pub(crate) fn share(
+        self: &Arc<Self>,
+        stream: &str,
+        largest: Option<usize>,
+        has_lanes: bool,
+    ) -> Share {
         self.state().shares += 1;
-        Share::new(self, stream.into(), largest)
+        Share::new(self, stream.into(), largest, has_lanes)
     }
 
     /// By what factor the budget would have to grow to serve every waiter now; `None` if nobody waits.

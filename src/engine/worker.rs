@@ -77,6 +77,11 @@ pub(super) struct ShardActivity {
 }
 
 impl HeldShard {
+    /// Whether the handler's calls run in another function.
+    pub(super) fn has_remote_handler(&self) -> bool {
+        self.context.handler.function_arn(&self.stream.arn).is_some()
+    }
+
     /// Since when no record has arrived, if the shard is at its tip, all its records are done and no call is due.
     pub(super) fn idle_since(&self) -> Option<Timestamp> {
         let ShardActivity { last_arrival, tip, .. } = *lock(&self.activity);

@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn buffers_and_pages_share_one_bound() {
         let budget = Budget::new(16_000);
-        let share = budget.share("orders", None);
+        let share = budget.share("orders", None, false);
         let (mut one, mut other, mut page) = (budget.buffer(), budget.buffer(), share.nothing());
         assert!(one.try_resize(6_000) && !other.try_resize(1), "three eighths are admitted");
         assert!(one.try_resize(8_000) && !one.try_resize(8_001), "and may grow to half");

@@ -1,6 +1,5 @@
 //! One shard's access to the budget.
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,16 +25,15 @@ pub(crate) struct Share {
 }
 
 impl Share {
-    pub(super) fn new(budget: &Arc<Budget>, stream: Arc<str>, largest: Option<usize>) -> Self {
+    pub(super) fn new(
+        budget: &Arc<Budget>,
+        stream: Arc<str>,
+        largest: Option<usize>,
+        has_lanes: bool,
+    ) -> Self {
         let of_stream = budget.state().streams.get(&stream).copied().unwrap_or_default();
         let expected = Expected::first(of_stream, largest);
-        Self { holder: Holder::new(budget, false), stream, expected }
-    }
-
-    /// The share of a shard that is divided into so many lanes. It must hold nothing yet.
-    pub(crate) fn for_lanes(mut self, lanes: NonZeroUsize) -> Self {
-        self.holder = Holder::new(&self.holder.budget, lanes.get() > 1);
-        self
+        Self { holder: Holder::new(budget, has_lanes), stream, expected }
     }
 
     /// Whether nothing of the shard is in memory.

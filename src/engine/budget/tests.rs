@@ -1,6 +1,5 @@
 //! The budget by itself. `tests/broker/limits.rs` has whole runs.
 
-use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ fn cost() -> PageCost {
 
 /// The share of a shard with a backlog of records of this size.
 fn share(budget: &Arc<Budget>, record: usize) -> Share {
-    let mut share = budget.share(&format!("a stream of {record} bytes"), Some(MIB));
+    let mut share = budget.share(&format!("a stream of {record} bytes"), Some(MIB), false);
     share.saw(full(record));
     share
 }
@@ -123,7 +122,8 @@ async fn only_one_record_ends_beyond_the_part_and_only_in_free_memory() {
 async fn a_shard_with_lanes_reads_on_until_half_of_the_memory_is_taken() {
     for (lanes, mebibytes) in [(1, 5..=7), (5, 27..=28)] {
         let budget = Budget::new(64 * MIB);
-        let share = share(&budget, KIB).for_lanes(NonZeroUsize::new(lanes).unwrap());
+        let mut share = budget.share("orders", Some(MIB), lanes > 1);
+        share.saw(full(KIB));
         let _held: Vec<_> = std::iter::from_fn(|| page(&share, KIB)).take(1_000).collect();
         assert!(mebibytes.contains(&(budget.used() / MIB)), "{lanes}: {}", budget.used());
     }
@@ -210,12 +210,12 @@ async fn room_that_was_granted_to_a_waiter_that_left_is_released() {
 async fn shards_without_records_use_the_estimate_of_their_stream() {
     let budget = Budget::new(64 * MIB);
     let (mut one, mut quiet) =
-        (budget.share("orders", Some(MIB)), budget.share("orders", Some(MIB)));
+        (budget.share("orders", Some(MIB), false), budget.share("orders", Some(MIB), false));
     quiet.saw(EMPTY);
     assert_eq!(limit(&quiet), 1_000);
     one.saw(full(MIB));
-    assert_eq!([limit(&quiet), limit(&budget.share("orders", Some(MIB)))], [5, 5]);
-    assert_eq!(limit(&budget.share("others", None)), 1, "a record may have 10 MiB");
+    assert_eq!([limit(&quiet), limit(&budget.share("orders", Some(MIB), false))], [5, 5]);
+    assert_eq!(limit(&budget.share("others", None, false)), 1, "a record may have 10 MiB");
     quiet.saw(full(KIB));
     assert_eq!(limit(&quiet), 10, "one page of small records does not erase the large ones");
 }
@@ -224,7 +224,7 @@ async fn shards_without_records_use_the_estimate_of_their_stream() {
 async fn a_waiter_goes_on_when_others_have_ended_and_its_part_of_the_reserve_is_larger() {
     let budget = Budget::new(8 * MIB);
     let (stuck, waits) = (share(&budget, KIB), share(&budget, 20 * KIB));
-    let others: Vec<_> = (0..98).map(|_| budget.share("orders", Some(MIB))).collect();
+    let others: Vec<_> = (0..98).map(|_| budget.share("orders", Some(MIB), false)).collect();
     let mut held = stuck.nothing();
     held.settle(7 * MIB);
     let mut waiting = Box::pin(room(&waits));
@@ -293,7 +293,8 @@ async fn any_mix_of_sizes_on_any_shards_is_read_within_the_budget() {
                     let most = rng.choice([200, 5 * KIB, 500 * KIB, 10 * MIB]).unwrap();
                     backlog.extend((0..rng.usize(1..20)).map(|_| rng.usize(most / 2..=most)));
                 }
-                let (mut share, mut handling) = (budget.share("orders", Some(MIB)), JoinSet::new());
+                let (mut share, mut handling) =
+                    (budget.share("orders", Some(MIB), false), JoinSet::new());
                 while !backlog.is_empty() {
                     let room = room(&share).await;
                     sleep(Duration::from_millis(rng.u64(..30))).await;

@@ -91,7 +91,7 @@ impl Demand {
     /// to be like the others.
     pub(super) fn overload(self, period: Duration) -> f64 {
         let shard_seconds = self.shards as f64 * period.as_secs_f64();
-        let renewals = shard_seconds / RENEWAL_INTERVAL.as_secs_f64() * CALL_BYTES;
+        let renewals = renewal_work(shard_seconds);
         let needed = self.needed / self.observed * shard_seconds;
         let factor = (needed + renewals) / (self.done + renewals);
         if factor.is_finite() { factor.max(1.0) } else { 1.0 }
@@ -99,11 +99,16 @@ impl Demand {
 
     /// Whether a run that used `percent` of its quota in `period` would keep up with a [`LARGE_BATCH`].
     pub(super) fn is_met_by_large_batch(self, period: Duration, percent: u64) -> bool {
-        let renewals = self.observed / RENEWAL_INTERVAL.as_secs_f64() * CALL_BYTES;
+        let renewals = renewal_work(self.observed);
         let saving = self.avoidable / (self.avoidable + self.needed + renewals);
         let left = percent as f64 * self.overload(period) * (1.0 - saving);
         saving >= LEAST_SAVING && left <= MOST_PERCENT
     }
+}
+
+/// The work of renewing leases that are held for so many seconds in all.
+fn renewal_work(shard_seconds: f64) -> f64 {
+    shard_seconds / RENEWAL_INTERVAL.as_secs_f64() * CALL_BYTES
 }
 
 /// Whether this use, in percent of the quota, holds the run back. Far above 100 no quota is enforced, as on a

@@ -29,10 +29,9 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    pub(super) fn new(HeldShard { context, stream, .. }: &HeldShard) -> Self {
-        let time = CallTime::new(context.declared_call_time, &context.run);
-        let is_remote = context.handler.function_arn(&stream.arn).is_some();
-        Self { time, is_remote, throttled: None }
+    pub(super) fn new(shard: &HeldShard) -> Self {
+        let time = CallTime::new(shard.context.declared_call_time, &shard.context.run);
+        Self { time, is_remote: shard.has_remote_handler(), throttled: None }
     }
 
     /// Forgets the throttling of an earlier batch.

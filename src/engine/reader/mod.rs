@@ -112,14 +112,14 @@ impl Reader {
             hash_range: shard.hash_range,
             next: 0,
         };
-        let share = context.budget.share(context.stream.name(), stream.largest_record());
+        let (largest, has_lanes) = (stream.largest_record(), context.read.lanes.get() > 1);
         let mut reader = Self {
             shard: shard.clone(),
             lanes,
             sieve,
             began: stream.now(None),
             repeats_silence: start.has_lost_iterator,
-            share: share.for_lanes(context.read.lanes),
+            share: context.budget.share(context.stream.name(), largest, has_lanes),
             invocations: invocations(&shard),
             limit: 0,
             behind_ms: None,
@@ -371,9 +371,8 @@ impl Reader {
     }
 }
 
-fn invocations(HeldShard { context, stream, .. }: &HeldShard) -> Option<Invocations> {
-    let read = &context.read;
-    let is_remote = context.handler.function_arn(&stream.arn).is_some();
-    (is_remote && read.filter.is_none() && !read.transactions.is_on())
+fn invocations(shard: &HeldShard) -> Option<Invocations> {
+    let read = &shard.context.read;
+    (shard.has_remote_handler() && read.filter.is_none() && !read.transactions.is_on())
         .then_some(Invocations { batch_size: read.batch_size, lanes: read.lanes.get() })
 }
