@@ -28,7 +28,8 @@ const STREAM: &str = "bench";
 const TABLE: &str = "leases";
 const SHARDS: usize = 4;
 const RECORDS: u64 = 1_000_000;
-const PAIRS: usize = 7;
+/// Single pairs differ by a quarter, because the stand-in takes most of the CPU.
+const PAIRS: usize = 31;
 const RECORD_BYTES: usize = 200;
 
 /// The variable that makes a child process run the bare loop, against this endpoint.
@@ -48,6 +49,8 @@ struct Cost {
     wall: Duration,
     /// The CPU time of the whole process.
     cpu: Duration,
+    /// The CPU time that the stand-ins took meanwhile.
+    stand_in_cpu: Duration,
     /// The peak memory of the whole process, in bytes.
     peak: u64,
     lease_writes: u64,
@@ -60,6 +63,10 @@ impl Cost {
 
     fn cpu_per_million(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.records as f64
+    }
+
+    fn stand_in_cpu_per_million(&self) -> f64 {
+        self.stand_in_cpu.as_secs_f64() * 1e6 / self.records as f64
     }
 
     fn peak_mib(&self) -> f64 {
@@ -143,6 +150,7 @@ fn print_table(bare: &[Cost], ours: &[Cost]) {
     };
     row("records/s", Cost::per_second, 0, ">= 1.0; Kinesis at 200 B >= 1.05");
     row("CPU s per million records", Cost::cpu_per_million, 2, "<= 0.75; at 1 KB <= 0.55");
+    row("the same of the stand-in", Cost::stand_in_cpu_per_million, 2, "");
     row("peak memory, MiB", Cost::peak_mib, 1, "<= 0.75");
     let writes = of(ours, Cost::writes_per_100_000);
     println!(
@@ -181,7 +189,7 @@ fn reading(world: &World, binary: &str, handler: &str, namespace: &str) -> Build
 /// Measures one invocation that reads all records.
 async fn drain(function: &Function, records: u64) -> Cost {
     let event = json!({"stop_when_caught_up": true});
-    let within = Duration::from_secs(600);
+    let (within, cpu_before) = (Duration::from_secs(600), own_cpu());
     let summary = function.invoke(Invocation::new(event).within(within)).await.expect("a summary");
     let number = |name: &str| summary[name].as_u64().unwrap_or_default();
     assert_eq!(number("records"), records, "{summary:#}");
@@ -189,6 +197,7 @@ async fn drain(function: &Function, records: u64) -> Cost {
         records,
         wall: Duration::from_millis(number("duration_ms")),
         cpu: function.cpu_time().expect("it is alive"),
+        stand_in_cpu: own_cpu() - cpu_before,
         peak: function.peak_rss().expect("it is alive"),
         lease_writes: number("lease_writes"),
     }
@@ -196,6 +205,7 @@ async fn drain(function: &Function, records: u64) -> Cost {
 
 /// Measures the bare loop in a child process.
 async fn run_bare(url: &str, table_stream: Option<&str>, records: u64) -> Cost {
+    let cpu_before = own_cpu();
     let child = tokio::process::Command::new(std::env::current_exe().expect("this program"))
         .env(BARE, url)
         .envs(table_stream.map(|arn| (changes::BARE_STREAM, arn)))
@@ -211,6 +221,7 @@ async fn run_bare(url: &str, table_stream: Option<&str>, records: u64) -> Cost {
         records,
         wall: Duration::from_millis(number("wall_ms")),
         cpu: Duration::from_millis(number("cpu_ms")),
+        stand_in_cpu: own_cpu() - cpu_before,
         peak: number("peak"),
         lease_writes: 0,
     }

@@ -137,10 +137,10 @@ impl Run {
     /// use tokio_util::sync::CancellationToken;
     ///
     /// let stop = CancellationToken::new();
-    /// let told = stop.clone();
+    /// let on_signal = stop.clone();
     /// tokio::spawn(async move {
     ///     let _ = tokio::signal::ctrl_c().await;
-    ///     told.cancel();
+    ///     on_signal.cancel();
     /// });
     /// broker.run(Run::until_stopped().stopped_by(stop)).await?;
     /// # Ok(())
