@@ -65,7 +65,7 @@ async fn interrupted() -> Result<ExitCode> {
 async fn run(args: Args) -> Result<ExitCode> {
     if args.list {
         for scene in scene::all() {
-            println!("{:<18}{}", scene.name, report::describe(&scene));
+            println!("{:<20} {}", scene.name, report::describe(&scene));
         }
         return Ok(ExitCode::SUCCESS);
     }
