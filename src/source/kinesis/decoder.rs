@@ -7,6 +7,7 @@
 use memchr::{memchr, memmem};
 use serde::de::IgnoredAny;
 
+use super::payload::PartialPayload;
 use super::record::parse_record;
 use crate::record::Record;
 use crate::source::bound::{Overflow, PageBound, PageBuilder};
@@ -26,8 +27,10 @@ const EMPTY_REPLY: &[u8] = br#"{"Records":[]}"#;
 /// A partially received reply.
 pub(super) struct PageDecoder {
     page: PageBuilder,
-    /// The reply without the records in `page`.
+    /// The reply without the records in `page`, and without `payload`.
     rest: Vec<u8>,
+    /// What has arrived of the next record's payload, if it is large.
+    payload: PartialPayload,
     /// The offset of the next record in `rest`, once the list is found.
     next_at: Option<usize>,
     /// The length of `rest` at which decoding is attempted again.
@@ -38,8 +41,8 @@ pub(super) struct PageDecoder {
 
 impl ReplyDecoder for PageDecoder {
     fn new(bound: &PageBound) -> Self {
-        let page = PageBuilder::new(bound);
-        Self { page, rest: Vec::new(), next_at: None, due: 0, oversized: None }
+        let (page, payload) = (PageBuilder::new(bound), PartialPayload::default());
+        Self { page, rest: Vec::new(), payload, next_at: None, due: 0, oversized: None }
     }
 
     fn push(&mut self, chunk: &[u8]) {
@@ -67,8 +70,11 @@ impl ReplyDecoder for PageDecoder {
         if let Some(length) = self.oversized {
             self.page.discard(overflow(length));
         }
-        let rest = if self.page.has_overflowed() { EMPTY_REPLY.to_vec() } else { self.rest };
-        (self.page, rest)
+        if self.page.has_overflowed() {
+            return (self.page, EMPTY_REPLY.to_vec());
+        }
+        self.payload.restore(&mut self.rest);
+        (self.page, self.rest)
     }
 }
 
@@ -83,19 +89,25 @@ impl PageDecoder {
             return;
         }
         self.decode();
-        // A record of 10 MiB must not be scanned again for each chunk.
+        // An unusual record of 10 MiB must not be scanned again for each chunk.
         self.due = 2 * self.rest.len();
         if self.page.has_overflowed() {
             let rest = std::mem::take(&mut self.rest);
             self.discard(&rest);
         } else if !self.text_fits() {
-            self.oversized = Some(std::mem::take(&mut self.rest).len());
+            self.oversized = Some(self.text_len());
+            (self.rest, self.payload) = Default::default();
         }
     }
 
-    /// Makes room for the undecoded text, if there is any.
+    /// The length of the text that no record in `page` accounts for.
+    fn text_len(&self) -> usize {
+        self.rest.len() + self.payload.text_len()
+    }
+
+    /// Makes room for that text, if there is any.
     fn text_fits(&self) -> bool {
-        self.rest.len() <= PIECE || self.page.try_fit(self.rest.len() - PIECE)
+        self.text_len() <= PIECE || self.page.try_fit(self.text_len() - PIECE)
     }
 
     /// Measures the first discarded record, so that the next call can reserve enough for it. Base64 has no braces.
@@ -115,12 +127,16 @@ impl PageDecoder {
         let Some(start) = self.next_at.filter(|_| !self.is_discarding()) else { return };
         let mut end = start;
         while !self.page.has_overflowed()
-            && let Some((record, length)) = first_record(&self.rest[end..])
+            && let Some((mut record, length)) = first_record(&self.rest[end..])
         {
+            self.payload.prepend_to(&mut record);
             self.page.push(record);
             end += length;
         }
         self.rest.drain(start..end);
+        if self.text_len() > PIECE && !self.page.has_overflowed() {
+            self.payload.extend_from(&mut self.rest, start);
+        }
         if self.rest.capacity() > 4 * self.rest.len().max(PIECE) {
             self.rest.shrink_to(2 * PIECE);
         }
@@ -195,6 +211,18 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_text_of_a_large_payload_is_never_in_memory_whole() {
+        let sizes = [1_000_000, 5, 999_998, 99_999];
+        let mut decoder = PageDecoder::new(&PageBound::records(100));
+        for chunk in reply(&sizes).as_bytes().chunks(16_383) {
+            decoder.push(chunk);
+            assert!(decoder.rest.len() <= 2 * PIECE, "{}", decoder.rest.len());
+        }
+        let records = decoder.finish().0.finish(Page::default()).page.records;
+        assert!(records.into_iter().map(|record| record.data).eq(sizes.map(|n| vec![b'.'; n])));
+    }
+
     /// §read-ahead-in-bounds
     #[test]
     fn any_reply_stays_within_its_memory_and_reports_what_the_next_record_needs() {
@@ -207,7 +235,7 @@ mod tests {
                 let mut decoder = PageDecoder::new(&within(room));
                 for chunk in reply(sizes).as_bytes().chunks(chunk) {
                     decoder.push(chunk);
-                    assert!(decoder.rest.len() <= room + PIECE, "seed {seed}");
+                    assert!(decoder.text_len() <= room + PIECE, "seed {seed}");
                 }
                 decoder.finish().0.finish(Page::default())
             };

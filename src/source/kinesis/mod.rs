@@ -5,6 +5,7 @@ mod events;
 mod fault;
 mod frames;
 mod padding;
+mod payload;
 mod record;
 #[cfg(test)]
 mod reply_tests;

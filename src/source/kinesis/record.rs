@@ -65,7 +65,7 @@ fn split_compact(mut text: &[u8]) -> Option<(RecordFields<'_>, &[u8])> {
         };
         let is_printable = || value.iter().all(|byte| *byte >= b' ');
         match name {
-            b"Data" => fields.data = Some(value),
+            b"Data" if fields.data.is_none() => fields.data = Some(value),
             b"SequenceNumber" => fields.sequence = Some(from_utf8(value).ok()?),
             b"ApproximateArrivalTimestamp" => fields.arrived_at = Some(from_utf8(value).ok()?),
             b"PartitionKey" if is_printable() => {

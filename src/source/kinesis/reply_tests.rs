@@ -129,15 +129,28 @@ fn usually<'a>(rng: &mut fastrand::Rng, all: &[&'a str]) -> &'a str {
     all[if rng.u8(..6) == 0 { rng.usize(..all.len()) } else { 0 }]
 }
 
+/// A payload as JSON. One in four is large enough to be decoded while it arrives, and may end unusually.
+fn any_payload(rng: &mut fastrand::Rng) -> String {
+    if rng.u8(..4) > 0 {
+        return r#""b25l""#.to_owned();
+    }
+    let text: String = (0..4 * rng.usize(8_000..16_000)).map(|_| rng.alphanumeric()).collect();
+    let end = usually(rng, &["", "QQ==", r"\/w==", "QQ==QUJD", "Q", r#"","Data":"b25l"#]);
+    format!("\"{text}{end}\"")
+}
+
 fn any_record(rng: &mut fastrand::Rng) -> String {
+    let payload = any_payload(rng);
+    let (nested, longer) =
+        (format!(r#"{{"Data":{payload}}}"#), format!(r#"0,"a\"Data":{payload}"#));
     let number = format!("\"{}\"", rng.u128(..));
     let time = format!("1.7{:011}E9", rng.u64(..100_000_000_000));
     let members: [(&str, &[&str]); 5] = [
         ("SequenceNumber", &[&number, r#""007""#, r#""x""#, "7", "null", ""]),
-        ("Data", &[r#""b25l""#, r#""\/w==""#, r#""""#, r#""b2""#, "null", ""]),
+        ("Data", &[&payload, r#""\/w==""#, r#""""#, r#""b2""#, "null", ""]),
         ("PartitionKey", &[r#""k""#, r#""é\"},{\ud83d\ude00""#, r#""""#, "null", ""]),
         ("ApproximateArrivalTimestamp", &[&time, "1700000000", "0", "-1.5", "1e30", "null", ""]),
-        ("Future", &["", r#"{"Records":[{}]}"#]),
+        ("Future", &["", r#"{"Records":[{}]}"#, &nested, &longer]),
     ];
     let members = members.map(|(name, values)| (name, usually(rng, values)));
     let present = members.iter().filter(|(_, value)| !value.is_empty());
@@ -166,7 +179,8 @@ async fn chunked_replies_decode_as_the_sdk_decodes_them() {
     for seed in 0..std::env::var("SEEDS").map_or(300, |seeds| seeds.parse().unwrap()) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let body = Bytes::from(any_reply(&mut rng));
-        let reply = Canned { body: body.clone(), chunk: rng.usize(20..400), announced: body.len() };
+        let chunk = rng.usize(20..400) + body.len() / 50;
+        let reply = Canned { body: body.clone(), chunk, announced: body.len() };
         let client = client(reply);
         let theirs = client.get_records().shard_iterator("iterator").send().await.ok();
         let theirs = theirs.and_then(|output| super::page(output).ok());
