@@ -3,15 +3,27 @@
 use std::cmp::Ordering;
 use std::fmt;
 
+use arrayvec::ArrayString;
+
 /// The most digits that the Kinesis API documents for a sequence number.
 const MOST_DIGITS: usize = 129;
+
+/// The digits of the numbers that Kinesis hands out today.
+const USUAL_DIGITS: usize = 56;
 
 /// The sequence number of a record in its shard.
 ///
 /// Sequence numbers have up to 129 digits and fit no integer type. They are stored as text without leading zeros, and
 /// compared by length, then digit by digit.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct SequenceNumber(Box<str>);
+pub struct SequenceNumber(Digits);
+
+/// A number is inline whenever it fits, which saves an allocation for each record.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Digits {
+    Inline(ArrayString<USUAL_DIGITS>),
+    Boxed(Box<str>),
+}
 
 /// The error for a string that is not a sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,19 +40,28 @@ impl SequenceNumber {
             return Err(NotASequenceNumber(text.chars().take(MOST_DIGITS + 1).collect()));
         }
         let significant = text.trim_start_matches('0');
-        Ok(Self(if significant.is_empty() { "0".into() } else { significant.into() }))
+        Ok(Self::from_digits(if significant.is_empty() { "0" } else { significant }))
+    }
+
+    fn from_digits(digits: &str) -> Self {
+        Self(
+            ArrayString::from(digits).map_or_else(|_| Digits::Boxed(digits.into()), Digits::Inline),
+        )
     }
 
     /// The number in decimal digits.
     pub fn as_str(&self) -> &str {
-        &self.0
+        match &self.0 {
+            Digits::Inline(digits) => digits,
+            Digits::Boxed(digits) => digits,
+        }
     }
 
     /// The number that is one less, unless this is 0.
     pub(crate) fn preceding(&self) -> Option<Self> {
-        let significant = self.0.trim_end_matches('0');
+        let significant = self.as_str().trim_end_matches('0');
         let (head, digit) = significant.split_at(significant.len().checked_sub(1)?);
-        let nines = "9".repeat(self.0.len() - significant.len());
+        let nines = "9".repeat(self.as_str().len() - significant.len());
         Self::parse(&format!("{head}{}{nines}", digit.parse::<u8>().ok()? - 1)).ok()
     }
 }
@@ -55,24 +76,21 @@ fn is_decimal(text: &str) -> bool {
 impl TryFrom<String> for SequenceNumber {
     type Error = NotASequenceNumber;
 
-    /// Like [`SequenceNumber::parse`], but reuses the string's allocation, since it runs for every record of a page.
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        if is_decimal(&text) && !text.starts_with('0') {
-            return Ok(Self(text.into_boxed_str()));
-        }
         Self::parse(&text)
     }
 }
 
 impl From<u64> for SequenceNumber {
     fn from(number: u64) -> Self {
-        Self(number.to_string().into())
+        Self::from_digits(&number.to_string())
     }
 }
 
 impl Ord for SequenceNumber {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.0.len().cmp(&other.0.len()).then_with(|| self.0.cmp(&other.0))
+        let (ours, theirs) = (self.as_str(), other.as_str());
+        ours.len().cmp(&theirs.len()).then_with(|| ours.cmp(theirs))
     }
 }
 
@@ -84,13 +102,13 @@ impl PartialOrd for SequenceNumber {
 
 impl fmt::Display for SequenceNumber {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(self.as_str())
     }
 }
 
 impl fmt::Debug for SequenceNumber {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(self.as_str())
     }
 }
 
@@ -104,7 +122,7 @@ impl std::str::FromStr for SequenceNumber {
 
 impl serde::Serialize for SequenceNumber {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.0)
+        serializer.serialize_str(self.as_str())
     }
 }
 
@@ -134,13 +152,18 @@ mod tests {
         }
     }
 
-    proptest! {
-        #[test]
-        fn try_from_agrees_with_parse(text in "[0-9]{0,131}|0*[0-9]{0,3}|[ -~]{0,8}") {
-            let moved = SequenceNumber::try_from(text.clone());
-            prop_assert_eq!(moved, SequenceNumber::parse(&text));
+    #[test]
+    fn numbers_of_every_length_keep_their_digits_and_order() {
+        for length in 1..MOST_DIGITS {
+            let (nines, next) = ("9".repeat(length), format!("1{}", "0".repeat(length)));
+            assert_eq!(sequence(&nines).as_str(), nines);
+            assert!(sequence(&nines) < sequence(&next));
+            assert_eq!(sequence(&next).preceding(), Some(sequence(&nines)));
+            assert_eq!(SequenceNumber::try_from(format!("0{nines}")), Ok(sequence(&nines)));
         }
+    }
 
+    proptest! {
         #[test]
         fn orders_as_numbers_do(a: u64, b: u64) {
             prop_assert_eq!(sequence(&a.to_string()).cmp(&sequence(&b.to_string())), a.cmp(&b));
