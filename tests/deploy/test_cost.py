@@ -75,7 +75,8 @@ class Cost(unittest.TestCase):
         self.assert_says("docs/cost.md", of_a_table())
         self.assert_says("docs/cost.md", against_a_mapping())
         self.assert_says("docs/cost.md", f"${cost.Stack(10, runs_working=5).total():.2f} in place of ${cost.Stack(10).total():.2f}")
-        one, ten, hundred = (round(cost.Stack(n).total()) for n in SHARDS)
+        self.assert_says("README.md", "makes that ${}, ${} and ${}.".format(*(round(cost.Stack(n).total()) for n in SHARDS)))
+        one, ten, hundred = (round(cost.Stack(n, lean=True).total()) for n in SHARDS)
         self.assert_says("README.md", f"${one} a month for 1 shard, ${ten} for 10 and ${hundred} for 100 (at {cost.Stack(100).memory} MB)")
 
     def test_a_silent_tick_takes_longer_with_fan_out(self):
