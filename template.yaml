@@ -1072,7 +1072,7 @@ Resources:
                                   - Name: !If [HasSourceArn, !Select [1, !Split ["/", !Sub "${SourceTable}/"]], !Ref SourceTable]
                                 - !If
                                   - HasStreamArn
-                                  - !Select [1, !Split ["/", !Select [0, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                  - !Select [1, !Split ["/", !Select [0, !Split [",", !Sub "${StreamArn}/,/,/,/,/"]]]]
                                   - !Select [0, !Split [",", !Sub "${StreamName},,,,"]]
                           - !If
                             - ReadsStream2
@@ -1213,7 +1213,7 @@ Resources:
                                 - Name: !If [HasSourceArn, !Select [1, !Split ["/", !Sub "${SourceTable}/"]], !Ref SourceTable]
                               - !If
                                 - HasStreamArn
-                                - !Select [1, !Split ["/", !Select [0, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                - !Select [1, !Split ["/", !Select [0, !Split [",", !Sub "${StreamArn}/,/,/,/,/"]]]]
                                 - !Select [0, !Split [",", !Sub "${StreamName},,,,"]]
                         - !If
                           - ReadsStream2
@@ -1328,7 +1328,7 @@ Resources:
                                 - Name: !If [HasSourceArn, !Select [1, !Split ["/", !Sub "${SourceTable}/"]], !Ref SourceTable]
                               - !If
                                 - HasStreamArn
-                                - !Select [1, !Split ["/", !Select [0, !Split [",", !Sub "${StreamArn},/,/,/,/"]]]]
+                                - !Select [1, !Split ["/", !Select [0, !Split [",", !Sub "${StreamArn}/,/,/,/,/"]]]]
                                 - !Select [0, !Split [",", !Sub "${StreamName},,,,"]]
                         - !If
                           - ReadsStream2

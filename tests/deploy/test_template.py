@@ -1,5 +1,6 @@
 """Parameters, Rules, the dashboard, and the limits of the services."""
 
+import itertools
 import json
 import re
 import unittest
@@ -158,6 +159,50 @@ class Rules(unittest.TestCase):
         for name in re.findall(r"\w+", json.dumps(TEMPLATE["Resources"]["FunctionRole"])):
             if name in PARAMETERS:
                 self.assertFalse(allows(name, plain[name] + "*"), name)
+
+
+class Selects(unittest.TestCase):
+    """Some evaluators resolve both branches of an Fn::If, so no Select may rely on its branch being left out."""
+
+    def selects(self, node):
+        if isinstance(node, dict):
+            yield from [node] if "Fn::Select" in node else []
+            node = list(node.values())
+        for part in node if isinstance(node, list) else []:
+            yield from self.selects(part)
+
+    def shapes(self):
+        """Valid parameters, with every form and length of those that a Select splits."""
+        yield from (ALL_CHANGED, OTHER_CHANGES, *MODES)
+        table = arn("dynamodb", "table/orders")
+        for source in "orders", table, f"{table}/stream/2026-01-31T08:00:00.000":
+            yield {"StreamName": "", "SourceTable": source}
+        for count, has_arns in itertools.product(range(1, 6), (False, True)):
+            names = [letter * 3 for letter in "abcde"[:count]]
+            arns = [arn("kinesis", f"stream/{name}") for name in names if has_arns]
+            yield {"StreamName": ",".join(names), "StreamArn": ",".join(arns), "TransactionTables": ",".join(names)}
+        for handler in "count", "own", "jsonl:-", "lambda:handle", f"lambda:{arn('lambda', 'function:handle:live')}":
+            yield {"TargetFunctionName": "", "HandlerSetting": handler}
+        for destination in "discard", arn("sqs", "failed"), arn("sns", "failed"), "arn:aws:s3:::failed":
+            yield {"OnFailure": destination}
+
+    def test_every_select_is_in_range_in_every_branch(self):
+        selects = list(self.selects(TEMPLATE))
+        self.assertEqual(len(selects), (ROOT / "template.yaml").read_text().count("!Select"))
+        out_of_range = {}
+        for given in self.shapes():
+            stack = Stack(**given)
+            for number, select in enumerate(selects):
+                try:
+                    stack.resolve(select)
+                except IndexError:
+                    out_of_range.setdefault(number, (select, given))
+        self.assertEqual(list(out_of_range.values()), [])
+
+    def test_every_parameter_that_a_select_splits_has_several_shapes(self):
+        split = PARAMETERS.keys() & re.findall(r"\w+", json.dumps(list(self.selects(TEMPLATE))))
+        self.assertEqual(split, {"StreamName", "StreamArn", "SourceTable", "TransactionTables", "HandlerSetting", "OnFailure"},
+                         "add the forms of a new parameter to `shapes`")
 
 
 class Trust(unittest.TestCase):
