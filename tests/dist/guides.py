@@ -1,4 +1,4 @@
-"""The shell blocks of the manual that a bundle holds."""
+"""The shell blocks and the deployments that the manual shows."""
 
 import re
 import textwrap
@@ -6,6 +6,7 @@ from pathlib import Path
 
 # Such a block is for a checkout, or for the reader's own Rust project.
 NEEDS_SOURCES = re.compile(r"^(make|cargo) |tools/local\.env", re.MULTILINE)
+FENCED = r"^ *```.*?^ *```"
 
 
 def shell_blocks(page: Path) -> list[str]:
@@ -17,3 +18,20 @@ def shell_blocks(page: Path) -> list[str]:
 def block_with(page: Path, text: str) -> str:
     """The page's first block that holds this text."""
     return next(block for block in shell_blocks(page) if text in block)
+
+
+def deployments(text: str) -> list[str]:
+    """The arguments of each `sam deploy` in a code block, and of each in the prose that names a stack."""
+    prose, found = text.replace("\\\n", " "), []
+    for block in re.findall(FENCED, prose, re.MULTILINE | re.DOTALL):
+        found += re.findall(r"\bsam deploy\b([^\n&;|#)]*)", block)
+    prose = re.sub(FENCED, "", prose, flags=re.MULTILINE | re.DOTALL)
+    return found + re.findall(r"`sam deploy\b([^`]*--stack-name[^`]*)`", prose)
+
+
+def has_own_prefix(arguments: str) -> bool:
+    options = dict(re.findall(r"--(stack-name|s3-prefix)[=\s]+(\S+)", arguments))
+    if "s3-prefix" not in options:
+        # A guided deployment takes the stack's name as its prefix.
+        return "--guided" in arguments.split()
+    return options["s3-prefix"] == options.get("stack-name")

@@ -13,11 +13,13 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from guides import block_with, shell_blocks
+from guides import block_with, deployments, has_own_prefix, shell_blocks
 
-from dist import bundle
+import book
+from dist import ROOT, bundle
 from dist.__main__ import release_files
 from dist.binaries import Binary
+from test_docs import PAGES, broken_links
 
 # It fails if its call is number $FAILING.
 RECORDER = b"""#!/bin/sh
@@ -25,7 +27,8 @@ echo "${0##*/} $*" >>"$CALLS"
 echo "$AWS_REGION $AWS_DEFAULT_REGION" >>"$CALLS.regions"
 [ "$(wc -l <"$CALLS")" -ne "$FAILING" ]
 """
-RECORDED = ("sam", "aws", "jq")
+# The examples' scripts, which are run with `python`, call AWS.
+RECORDED = ("sam", "aws", "jq", "python")
 REAL = ("tar", "gzip", "wc", "cat", "env", "head", "grep")
 
 
@@ -49,13 +52,13 @@ class Guides(unittest.TestCase):
 
     def paste(self, block, failing=0, **variables):
         """Returns the calls and the standard error. Like a terminal's, the shell goes on after a failure."""
-        calls, is_first = self.folder / "calls", block.startswith("tar ")
+        calls, is_first = self.folder / "calls", block.startswith("export PATH=")
         for path in calls, self.folder / "calls.regions":
             path.write_text("")
         path = str(self.programs) if is_first else f"{self.bundle}:{self.programs}"
         done = subprocess.run(
             [shutil.which("bash"), "-c", block],
-            cwd=self.folder if is_first else self.bundle,
+            cwd=self.bundle,
             env={"PATH": path, "CALLS": str(calls), "FAILING": str(failing), **variables},
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -90,11 +93,57 @@ class Guides(unittest.TestCase):
 
     def test_the_readme_gives_every_program_one_region_whatever_was_set(self):
         readme = self.bundle / "README.md"
-        blocks = block_with(readme, "sam deploy") + block_with(readme, "NAME check")
+        blocks = block_with(readme, "sam deploy") + block_with(readme, "orders-reader check")
         for preset in {}, {"AWS_REGION": "us-west-2"}, {"AWS_REGION": "us-west-2", "AWS_DEFAULT_REGION": "us-east-2"}:
             calls, errors = self.paste(blocks, **preset)
             self.assertEqual(({call.split()[0] for call in calls}, errors), ({"sam", "leasehold", "aws"}, ""))
             self.assertEqual(set((self.folder / "calls.regions").read_text().split("\n")), {"eu-west-1 eu-west-1", ""})
 
+    def test_every_link_of_every_page_leads_to_a_file_and_heading_in_the_bundle(self):
+        pages = list(self.bundle.rglob("*.md"))
+        self.assertEqual(broken_links(pages), [])
+        targets = [file for page in pages for file, _ in book.links(page)]
+        self.assertEqual([file for file in targets if not file.is_relative_to(self.bundle.resolve())], [])
+
+    def test_the_users_pages_keep_their_links_to_pages_and_examples(self):
+        def targets(root, page):
+            files = {file.relative_to(root.resolve()) for file, _ in book.links(root / page)}
+            return {file for file in files if file.parts[0] in ("docs", "examples")}
+
+        pages = [page.relative_to(ROOT) for page in ROOT.glob("docs/*.md")]
+        self.assertTrue(pages)
+        for page in pages:
+            with self.subTest(page):
+                self.assertEqual(targets(self.bundle, page), targets(ROOT, page))
+
+    def test_the_readme_opens_with_deploying_and_asks_for_no_checkout(self):
+        readme = self.bundle / "README.md"
+        text = readme.read_text("utf-8")
+        self.assertRegex(text, r"\A# leasehold v\S+\n\n## Deploy\n")
+        self.assertNotRegex(text, r"(?m)checkout|(^|`)(make|cargo) ")
+        self.assertIn("sam deploy", shell_blocks(readme)[0])
+        self.assertEqual(deployments(text), deployments(PAGES[ROOT / "README.md"]))
+
     def test_the_fan_out_guide_gives_both_arns_of_a_consumer(self):
         self.assertRegex((self.bundle / "docs/fan-out.md").read_text("utf-8"), r"\n(arn:\S+/consumer/NAME)\n\1:\*\n")
+
+
+class Prefixes(unittest.TestCase):
+    """Stacks without a prefix of their own share a zip in S3, and `sam delete` of one removes it."""
+
+    def test_every_documented_deployment_has_its_stacks_name_as_the_prefix(self):
+        template = ROOT / "examples/rust-handler/template/README.md"
+        pages = PAGES | {template: template.read_text("utf-8")}
+        found = [(str(page), arguments) for page, text in pages.items() for arguments in deployments(text)]
+        self.assertIn(str(ROOT / "README.md"), dict(found))
+        self.assertEqual([(page, arguments) for page, arguments in found if not has_own_prefix(arguments)], [])
+
+    def test_a_missing_or_foreign_prefix_is_found(self):
+        for text, expected in {
+            "```sh\nsam deploy --stack-name a \\\n  --s3-prefix=a && sam deploy --stack-name b\n```": [True, False],
+            "  ```console\n  $ sam deploy --stack-name a --s3-prefix ab\n  $ sam deploy\n  ```": [False, False],
+            "```sh\n(sam deploy --guided)\nsam deploy --guided --stack-name a --s3-prefix b\n```": [True, False],
+            "With `sam deploy`, as in `sam deploy\n--stack-name a`.": [False],
+        }.items():
+            with self.subTest(text):
+                self.assertEqual([has_own_prefix(arguments) for arguments in deployments(text)], expected)

@@ -1,6 +1,8 @@
 """What `make dist` packs and refuses, without a build or npm: `make packing`."""
 
 import hashlib
+import json
+import re
 import tarfile
 import tempfile
 import unittest
@@ -11,9 +13,11 @@ from unittest import mock
 
 import yaml
 
-from dist import DistError, bundle, notices
+from dist import ROOT, DistError, bundle, notices
 from dist.__main__ import release_files
 from dist.binaries import Binary, read_binary, read_function
+from dist.links import without_dead_links
+from dist.readme import bundle_readme
 from stack import TEMPLATE, Loader
 
 
@@ -126,3 +130,58 @@ class Packing(unittest.TestCase):
     def test_a_crate_whose_licence_text_is_unknown_is_refused(self):
         with self.assertRaisesRegex(DistError, "the crate d has no licence file"):
             notices.render_notices([self.crate("d", "MIT AND Zlib", {})])
+
+
+class Pages(unittest.TestCase):
+    def rewritten(self, text):
+        files = {"docs/a.md": text.encode(), "README.md": b"# Here\n```\n# Code\n```\n", "events/tick.json": b""}
+        return without_dead_links(files, source="a checkout")["docs/a.md"].decode()
+
+    def test_links_that_resolve_and_code_are_kept(self):
+        text = "# A\n[a](#a) [b](../README.md#here) [c](../events) [d](https://example.com) `[e](f)`\n"
+        text += "```\n[g](h)\n```\n"
+        self.assertEqual(self.rewritten(text), text)
+
+    def test_a_link_to_what_is_not_packed_says_where_it_is(self):
+        for link, expected in {
+            "[the\n`make` targets](../Makefile)": "the\n`make` targets (`Makefile` in a checkout)",
+            "[`lib.rs`](../src/lib.rs)": "`src/lib.rs` (in a checkout)",
+            "[a section](../README.md#code)": "a section (`README.md` in a checkout)",
+        }.items():
+            self.assertEqual(self.rewritten(link), expected)
+
+    def test_a_link_that_is_dead_in_the_checkout_too_is_refused(self):
+        with self.assertRaisesRegex(DistError, "docs/a.md links to docs/missing.md"):
+            self.rewritten("[a](missing.md)")
+
+    def test_the_readme_in_the_cdk_library_has_no_link_out_of_the_library(self):
+        readme = bundle.cdk_sources(bundle.from_checkout(bundle.CDK_README))[bundle.CDK_README].decode()
+        self.assertIn("(`docs/migration.md` in the bundle)", readme)
+        self.assertNotRegex(readme, r"\]\((?!https:|#)")
+
+    def test_a_readme_that_the_edits_no_longer_fit_is_refused(self):
+        readme = (ROOT / "README.md").read_bytes()
+        for part, reason in (b"## Deploy", "no section 'Deploy'"), (b"make build", "make build.* 0 times"):
+            with self.subTest(reason), self.assertRaisesRegex(DistError, reason):
+                bundle_readme(readme.replace(part, b"reworded"), "v1.0.0")
+
+
+class Versions(unittest.TestCase):
+    def setUp(self):
+        [self.crate] = re.findall(r'^version = "(.+)"', (ROOT / "Cargo.toml").read_text("utf-8"), re.MULTILINE)
+
+    def test_the_cdk_package_and_its_lock_file_have_the_crates_version(self):
+        folder = ROOT / "deploy/cdk"
+        package, lock = (json.loads((folder / name).read_bytes()) for name in ("package.json", "package-lock.json"))
+        self.assertEqual([part["version"] for part in (package, lock, lock["packages"][""])], [self.crate] * 3)
+
+    def test_the_changelog_begins_with_the_crates_version(self):
+        headings = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
+        self.assertEqual(headings[0], self.crate)
+        self.assertEqual(headings.count(self.crate), 1, "this version was released already")
+
+    def test_no_page_names_a_file_of_another_version(self):
+        for name, page in bundle.from_checkout(*bundle.MANUAL).items():
+            with self.subTest(name):
+                named = re.findall(r"(?:leasehold|leasehold-cdk|shard-processor)-v?(\d+\.\d+\.\d+)", page.decode())
+                self.assertLessEqual(set(named), {self.crate})

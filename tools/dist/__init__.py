@@ -6,9 +6,19 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 
+# Contents by path.
+Files = dict[str, bytes]
+
 
 class DistError(Exception):
     """An input cannot be packed. The message says what to do."""
+
+
+def replace_once(content: bytes, pattern: str, replacement: str, source: str) -> bytes:
+    text, count = re.subn(pattern, replacement, content.decode(), flags=re.MULTILINE)
+    if count != 1:
+        raise DistError(f"{source} matches {pattern!r} {count} times instead of once: update tools/dist")
+    return text.encode()
 
 
 def version() -> str:

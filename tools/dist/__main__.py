@@ -5,9 +5,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from . import DistError, version
+from . import DistError, Files, version
 from .binaries import Binary, read_binary, read_function
-from .bundle import Files, deployments, from_checkout, tar_archive, with_checksums, write, zip_archive
+from .bundle import deployments, from_checkout, tar_archive, with_checksums, write, zip_archive
 from .notices import linked_packages, render_notices
 
 

@@ -3,23 +3,32 @@
 import gzip
 import hashlib
 import io
-import re
 import subprocess
 import tarfile
 import tempfile
 import zipfile
 from pathlib import Path
 
-from . import ROOT, DistError
+from . import ROOT, Files, replace_once, version
 from .binaries import Binary
-
-# Contents by path.
-Files = dict[str, bytes]
+from .links import without_dead_links
+from .readme import bundle_readme
 
 EXECUTABLES = {"bootstrap", "leasehold"}
-MANUAL = ("README.md", "CHANGELOG.md", "SECURITY.md", "docs/**/*.md", "docs/*.svg", "deploy/*/README.md")
+MANUAL = ("README.md", "CHANGELOG.md", "SECURITY.md", "docs/**/*.md", "docs/*.svg", "docs/api.txt", "deploy/*/*.md")
+# By suffix and depth, which leaves out whatever was built or configured in these folders.
+EXAMPLES = (
+    "deploy/cargo-lambda/*.json",
+    "events/*.json",
+    "examples/*.md",
+    "examples/*.ndjson",
+    "examples/*/requirements.txt",
+    "examples/*/template.yaml",
+    *(f"examples/*/*.{suffix}" for suffix in ("md", "mjs", "py", "rs")),
+)
 # docs/cost.md runs it.
 SCRIPTS = ("tools/cost.py",)
+CDK_README = "deploy/cdk/README.md"
 # 1980-01-02. Tools that zip a folder refuse files from before 1980.
 MODIFIED_AT = 315_619_200
 
@@ -27,13 +36,6 @@ MODIFIED_AT = 315_619_200
 def from_checkout(*patterns: str) -> Files:
     paths = (path for pattern in patterns for path in ROOT.glob(pattern))
     return {path.relative_to(ROOT).as_posix(): path.read_bytes() for path in paths}
-
-
-def replace_once(content: bytes, pattern: str, replacement: str, source: str) -> bytes:
-    text, count = re.subn(pattern, replacement, content.decode(), flags=re.MULTILINE)
-    if count != 1:
-        raise DistError(f"{source} matches {pattern!r} {count} times instead of once: update {__file__}")
-    return text.encode()
 
 
 def template(function: Binary) -> bytes:
@@ -54,11 +56,17 @@ def terraform_module(function: Binary, function_zip: bytes) -> Files:
     return files | {"deploy/terraform/function.zip": function_zip}
 
 
-def cdk_library(function: Binary, function_zip: bytes) -> Files:
+def cdk_sources(bundled: Files) -> Files:
+    """The library is installed away from the bundle, so its README can link to none of the bundle's files."""
+    readme = without_dead_links({CDK_README: bundled[CDK_README]}, source="the bundle")
+    return from_checkout("LICENSE-*", "deploy/cdk/*.ts", "deploy/cdk/*.json") | readme
+
+
+def cdk_library(bundled: Files) -> Files:
     """Packs a copy of deploy/cdk, with the bundle's template and function in it."""
-    sources = from_checkout("LICENSE-*", "deploy/cdk/*.ts", "deploy/cdk/*.json", "deploy/cdk/*.md")
+    code = {"template.yaml": bundled["template.yaml"], "deploy/cdk/function.zip": bundled["function.zip"]}
     with tempfile.TemporaryDirectory() as folder:
-        write(Path(folder), sources | {"template.yaml": template(function), "deploy/cdk/function.zip": function_zip})
+        write(Path(folder), cdk_sources(bundled) | code)
         package = Path(folder, "deploy/cdk")
         for arguments in ["ci", "--ignore-scripts", "--no-audit", "--no-fund"], ["pack"]:
             subprocess.run(["npm", *arguments, "--loglevel=warn"], cwd=package, check=True, stdout=subprocess.DEVNULL)
@@ -69,8 +77,10 @@ def cdk_library(function: Binary, function_zip: bytes) -> Files:
 def deployments(function: Binary, function_zip: bytes) -> Files:
     """Everything in a bundle that is the same on every platform. Paths are the checkout's, as the manual has them."""
     sam = {"template.yaml": template(function), "function.zip": function_zip}
-    others = terraform_module(function, function_zip) | cdk_library(function, function_zip)
-    return from_checkout(*MANUAL, *SCRIPTS) | sam | others
+    files = from_checkout("LICENSE-*", *MANUAL, *EXAMPLES, *SCRIPTS) | sam | terraform_module(function, function_zip)
+    files["README.md"] = bundle_readme(files["README.md"], version())
+    files = without_dead_links(files, source="a checkout")
+    return files | cdk_library(files)
 
 
 def with_checksums(files: Files) -> Files:
