@@ -17,7 +17,7 @@ MANUAL = {
     page: text for page, text in PAGES.items() if page == ROOT / "README.md" or page.is_relative_to(ROOT / "docs")
 }
 CURRENT = {page.name: text for page, text in MANUAL.items() if page.name not in HISTORY}
-FLAG = r"(?<![\w-])--[a-z][a-z-]*"
+FLAG = r"(?<![\w-])--[a-z][a-z0-9-]*"
 # Flags of SAM, cargo and the linker that the prose mentions on their own.
 FOREIGN_FLAGS = {"--parameter-overrides", "--s3-prefix", "--build-id"}
 # Metrics of AWS's own services, and parts of their APIs.
@@ -79,6 +79,8 @@ def command_lines(text):
 def unknown_in(line):
     """The flags that the line's command lacks, or the whole line if it names no command."""
     words = re.sub(r"^(--[a-z-]+ \S+ )+", "", line).split()
+    if len(words) == 1 and words[0] in re.findall(FLAG, tool_help()):
+        return []
     if words and words[0] not in flags_by_command():
         return [line]
     known = flags_by_command()[words[0] if words else "status"]
@@ -152,3 +154,4 @@ class Names(unittest.TestCase):
         self.assertEqual(
             [name.strip() for line in command_lines(text) for name in unknown_in(line)], ["--apply", "halt", "--wait"]
         )
+        self.assertEqual([unknown_in("--version"), unknown_in("--release")], [[], ["--release"]])
