@@ -1,5 +1,5 @@
 # `make help` lists the main targets. Rust and Python 3.10 or newer are all that is needed: the AWS SAM command line,
-# cargo-lambda, moto, Node with kinesis-local, and the linters are installed in the checkout when a target needs them.
+# cargo-lambda, MiniStack, moto, Node with kinesis-local, and the linters are installed in the checkout when needed.
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -22,7 +22,7 @@ WATCH_PORT ?= 9000
 WATCH_RUNS ?= 3
 EVENT ?= events/tick.json
 
-MAIN_TARGETS := demo local watch invoke test only lint bench build dist
+MAIN_TARGETS := demo stack local watch invoke test e2e only lint bench build dist
 DESCRIBE := awk -F ':.*\#\# ' '{ printf "  make %-18s %s\n", $$1, $$2 }'
 
 .PHONY: help help-all
@@ -40,6 +40,14 @@ RUN_EXAMPLE := $(CARGO) run --locked --profile quick --package leasehold-world -
 .PHONY: demo
 demo: ## Run the function locally in overlapping invocations, kill one, and count the records (1 min after the build; DEMO=--help)
 	$(RUN_EXAMPLE) demo $(if $(EXACTLY_ONCE),--features repair) -- $(if $(EXACTLY_ONCE),--exactly-once) $(if $(SOURCE),--source $(SOURCE)) $(DEMO)
+
+STACK_PORT ?= 4566
+
+# The program runs the build and the installation side by side, after it has taken the port.
+.PHONY: stack
+stack: ## Deploy two stacks with SAM to an emulator of AWS, and open a shell that points at them (STACK_PORT=4566)
+	@tools/bootstrap python
+	@CARGO='$(CARGO)' PYTHONPATH=tools exec .venv/bin/python -m emulator --port $(STACK_PORT)
 
 .PHONY: local
 local: ## Start local stand-ins for Kinesis and DynamoDB, with the stream `orders` and the table `leases`
@@ -66,7 +74,7 @@ EVERYTHING := --locked --workspace --all-features
 TEST = $(CARGO) test $(EVERYTHING)
 
 .PHONY: test
-test: tools unit lint api-check compatibility template packing dependencies ## All that CI runs; the first build takes some minutes
+test: tools unit e2e lint api-check compatibility template packing dependencies ## All that CI runs; the first build takes some minutes
 
 .PHONY: built
 built:
@@ -90,6 +98,14 @@ computing-tests: built
 
 doc-tests: built
 	nice env $(TEST) --no-fail-fast --doc
+
+# These mostly wait for ticks, so each file gets a process and an emulator, and all run at once.
+E2E ?= $(basename $(notdir $(filter-out tests/e2e/test_cargo_lambda%,$(wildcard tests/e2e/test_*.py))))
+E2E_TESTS := BINARIES=$(TARGET)/debug PYTHONPATH=tools:tests/e2e xargs -n 1 -P 8 python -m unittest
+
+.PHONY: e2e
+e2e: emulator built ## Run the manual's deployments on an emulator of AWS (3 min after the build; E2E=test_update for one)
+	echo $(E2E) | $(E2E_TESTS)
 
 .PHONY: only
 only: tools ## Some of the tests (TESTS="--test broker reshards"; add "-- --include-ignored" for those that need Python)
@@ -130,6 +146,7 @@ rustdoc:
 # Under `make --jobs` the tests are built first, because they then wait for minutes while everything else runs.
 ifneq ($(filter test,$(MAKECMDGOALS)),)
 lint rustdoc: built
+emulator: tools
 endif
 
 # `test-util` alone is a plain broker. Each feature takes minutes, so the weekly and release workflows check them.
@@ -494,6 +511,10 @@ endif
 .PHONY: tools
 tools:
 	@tools/bootstrap
+
+.PHONY: emulator
+emulator:
+	@tools/bootstrap emulator
 
 # With its linker, as large as all other tools together: only for the targets that call it.
 .PHONY: cargo-lambda

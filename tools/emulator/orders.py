@@ -11,6 +11,7 @@ from .instance import Emulator
 STREAM_STACK = "orders-reader"
 TABLE_STACK = "order-totals-reader"
 STREAM_TARGET = "orders-handler"
+STREAM_TARGET_SOURCE = Path(__file__).with_name("orders_handler.py")
 TABLE_GUIDE = "docs/dynamodb-streams.md"
 TARGET_TIMEOUT_SECONDS = 30
 # The stack in which `sam deploy --resolve-s3` keeps its bucket.
@@ -35,7 +36,7 @@ def create_target(emulator: Emulator, name: str, source: Path) -> None:
 def prepare_stream(emulator: Emulator) -> None:
     """Creates the README's stream `orders`, and its function `orders-handler`, which logs each record."""
     emulator.client("kinesis").create_stream(StreamName="orders", ShardCount=1)
-    create_target(emulator, STREAM_TARGET, Path(__file__).with_name("orders_handler.py"))
+    create_target(emulator, STREAM_TARGET, STREAM_TARGET_SOURCE)
 
 
 def prepare_table(emulator: Emulator) -> None:
@@ -82,9 +83,9 @@ def is_held(emulator: Emulator, stack: str) -> bool:
     return '"state":"held"' in emulator.run(f"leasehold --function {function} status --json")
 
 
-def delivered(emulator: Emulator) -> list[str]:
-    """The data of each record that `orders-handler` has received."""
-    messages = emulator.log_messages(f"/aws/lambda/{STREAM_TARGET}")
+def delivered(emulator: Emulator, log_group: str = f"/aws/lambda/{STREAM_TARGET}") -> list[str]:
+    """The data of each record that a function made from STREAM_TARGET_SOURCE has logged."""
+    messages = emulator.log_messages(log_group)
     return [message.removeprefix("received ") for message in messages if message.startswith("received ")]
 
 
