@@ -99,12 +99,19 @@ computing-tests: built
 doc-tests: built
 	nice env $(TEST) --no-fail-fast --doc
 
+# cargo-lambda without its linker, which tests that compile nothing do not need.
+BARE_CARGO_LAMBDA := $(TARGET)/tools/cargo-lambda
+
+$(BARE_CARGO_LAMBDA)/installed: tools/requirements-lambda.txt | emulator
+	.venv/bin/python -m pip install --quiet --disable-pip-version-check --upgrade --no-deps --target $(@D) --constraint $< cargo-lambda
+	touch $@
+
 # These mostly wait for ticks, so each file gets a process and an emulator, and all run at once.
-E2E ?= $(basename $(notdir $(filter-out tests/e2e/test_cargo_lambda%,$(wildcard tests/e2e/test_*.py))))
-E2E_TESTS := BINARIES=$(TARGET)/debug PYTHONPATH=tools:tests/e2e xargs -n 1 -P 8 python -m unittest
+E2E ?= $(basename $(notdir $(wildcard tests/e2e/test_*.py)))
+E2E_TESTS := PATH="$(BARE_CARGO_LAMBDA)/bin:$$PATH" BINARIES=$(TARGET)/debug PYTHONPATH=tools:tests/e2e xargs -n 1 -P 8 python -m unittest
 
 .PHONY: e2e
-e2e: emulator built ## Run the manual's deployments on an emulator of AWS (3 min after the build; E2E=test_update for one)
+e2e: emulator $(BARE_CARGO_LAMBDA)/installed built ## Run the manual's deployments on an emulator of AWS (3 min after the build; E2E=test_update for one)
 	echo $(E2E) | $(E2E_TESTS)
 
 .PHONY: only

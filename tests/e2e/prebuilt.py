@@ -1,0 +1,32 @@
+"""A copy of the checkout in which make and cargo-lambda are real, but nothing is compiled or installed."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+from emulator import ROOT, EmulatorError
+
+
+def copy_checkout(folder: Path, environment: dict[str, str]) -> dict[str, str]:
+    """Fills `folder`, and returns `environment` with prebuilt_cargo.sh as cargo."""
+    if "BINARIES" not in os.environ or not shutil.which("cargo-lambda"):
+        raise EmulatorError("set BINARIES and put cargo-lambda on the PATH, or run `make e2e`")
+    listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+    for name in subprocess.check_output(listing, cwd=ROOT, text=True).split("\0"):
+        if (ROOT / name).is_file():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, folder / name)
+    (folder / "tools/bootstrap").write_text("#!/bin/sh\n")
+    cargo = folder / ".venv/bin/cargo"
+    cargo.parent.mkdir(parents=True)
+    cargo.symlink_to(Path(__file__).resolve().with_name("prebuilt_cargo.sh"))
+    # Variables of the make that runs the tests, and settings of cargo-lambda, would change the commands.
+    dropped = ("MAKE", "MFLAGS", "CARGO_LAMBDA_", "WATCH_", "EVENT", "LOCAL")
+    return {name: value for name, value in environment.items() if not name.startswith(dropped)} | {
+        "PATH": f"{cargo.parent}{os.pathsep}{environment['PATH']}",
+        "CARGO": str(cargo),
+        "CARGO_TARGET_DIR": str(folder / "target"),
+        "REAL_CARGO": shutil.which(os.environ.get("CARGO", "cargo")),
+        "BINARIES": str(Path(os.environ["BINARIES"]).resolve()),
+    }

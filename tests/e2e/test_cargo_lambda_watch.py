@@ -1,0 +1,120 @@
+"""`make local`, `make watch` and `make invoke`, as the README and docs/local.md show them, with every file in events/.
+
+The stand-ins have fixed ports, which tools/local.env names. So this test fails while `make local` is running.
+"""
+
+import base64
+import contextlib
+import json
+import os
+import re
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+import unittest
+import urllib.request
+from collections import defaultdict
+from pathlib import Path
+
+import prebuilt
+from emulator import LOOPBACK, ROOT, manual, network, workspace
+from emulator.instance import POLL_SECONDS, WAIT_SECONDS
+from emulator.processes import exit_on_signals, process_group, signal_group
+
+PAGE = "docs/local.md"
+STATUS = "http://127.0.0.1:4568/status"
+# The reasons for which each event's run may end. On a busy machine, a short run can end before it has caught up.
+REASONS = {"tick.json": {"deadline"}, "short-run.json": {"caught_up", "deadline"}, "recover.json": {"deadline"}}
+
+
+def is_listening(port):
+    with socket.socket() as client:
+        return client.connect_ex((LOOPBACK, port)) == 0
+
+
+class Watch(unittest.TestCase):
+    def setUp(self):
+        exit_on_signals()
+        self.resources = contextlib.ExitStack()
+        self.addCleanup(self.resources.close)
+        self.folder = Path(self.resources.enter_context(tempfile.TemporaryDirectory()))
+        self.checkout = self.folder / "checkout"
+        # A service that tools/local.env does not name gets the refusing proxy as its endpoint.
+        self.refused = []
+        proxy = self.resources.enter_context(network.refusing_proxy(self.refused))
+        confined = workspace.client_environment(self.folder, workspace.confinement(proxy, proxy), os.environ)
+        # tools/local.env has to supply these.
+        for name in "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION", "AWS_DEFAULT_REGION":
+            del confined[name]
+        self.environment = prebuilt.copy_checkout(self.checkout, confined)
+
+    def start(self, command, is_ready):
+        """Starts a command that lasts until Ctrl-C, and waits until `is_ready` accepts its output."""
+        log = self.folder / f"{command.split()[1]}.log"
+        with log.open("wb") as output:
+            options = {"cwd": self.checkout, "env": self.environment, "stdin": subprocess.DEVNULL}
+            group = process_group(["sh", "-c", f"exec {command}"], stdout=output, stderr=output, **options)
+            process = self.resources.enter_context(group)
+        # cargo-lambda gives each function a process group of its own, which only it can end.
+        self.resources.callback(process.wait, WAIT_SECONDS)
+        self.resources.callback(signal_group, process.pid, signal.SIGTERM)
+        self.wait_for(f"`{command}`", lambda: is_ready(log.read_text("utf-8")) or process.poll() is not None)
+        self.assertIsNone(process.poll(), f"`{command}` ended:\n{log.read_text('utf-8')}")
+
+    def wait_for(self, description, probe):
+        deadline = time.monotonic() + WAIT_SECONDS
+        while not probe():
+            self.assertLess(time.monotonic(), deadline, f"waited {WAIT_SECONDS} s for {description}")
+            time.sleep(POLL_SECONDS)
+
+    def shards(self):
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(STATUS, timeout=WAIT_SECONDS) as reply:
+            return json.load(reply)["shards"]
+
+    def invoke(self, command):
+        """Returns the run's summary."""
+        options = {"cwd": self.checkout, "env": self.environment, "stdin": subprocess.DEVNULL}
+        with process_group(["sh", "-c", command], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **options) as make:
+            printed = make.communicate(timeout=WAIT_SECONDS)[0].decode()
+        self.assertEqual(make.returncode, 0, f"{printed}\n{(self.folder / 'watch.log').read_text('utf-8')[-5000:]}")
+        return json.loads(printed.splitlines()[-1])
+
+    def numbers_by_key(self):
+        """The producer counts each partition key's records from 0."""
+        numbers = defaultdict(list)
+        for line in (self.checkout / "records.jsonl").read_text("utf-8").splitlines():
+            key, number = re.match(rb"k=(\d+) n=(\d+)", base64.b64decode(json.loads(line)["data"])).groups()
+            numbers[key].append(int(number))
+        return numbers
+
+    def test_each_event_delivers_records_and_releases_the_leases(self):
+        local, watch, invoke = commands = manual.block_with(PAGE, "make watch")
+        self.assertEqual(manual.block_with("README.md", "make watch"), commands)
+        events = sorted(path.name for path in (ROOT / "events").iterdir())
+        self.assertEqual(events, sorted(REASONS))
+        self.assertEqual(sorted(re.findall(r"^\| \[events/(.+?)\]", (ROOT / PAGE).read_text("utf-8"), re.M)), events)
+
+        self.start(local, lambda output: "ready" in output.splitlines())
+        with network.listen() as free:
+            port = free.getsockname()[1]
+        self.start(f"{watch} WATCH_PORT={port}", lambda _: is_listening(port))
+
+        handled = 0
+        for event, reasons in REASONS.items():
+            self.wait_for("new records", lambda: all(shard["backlog"] for shard in self.shards()))
+            choice = "" if event == "tick.json" else f"EVENT=events/{event}"
+            summary = self.invoke(f"{invoke} WATCH_PORT={port} {choice}")
+            self.assertIn(summary["reason"], reasons, summary)
+            self.assertGreater(summary["records"], 0, summary)
+            handled += summary["records"]
+            leases = [(shard["owner"], bool(shard["checkpoint"])) for shard in self.shards()]
+            self.assertEqual(leases, [(None, True)] * 4, event)
+
+        # Each run has continued exactly where the one before it stopped.
+        delivered = self.numbers_by_key()
+        self.assertEqual(sum(map(len, delivered.values())), handled)
+        for key, numbers in delivered.items():
+            self.assertEqual(numbers, list(range(len(numbers))), key)
+        self.assertEqual(self.refused, [])
