@@ -28,7 +28,7 @@ class TwoStacks(Scenario):
         emulator.run(check.replace(orders.STREAM_STACK, orders.TABLE_STACK))
 
         emulator.step("wait until a tick starts a run")
-        self.watch_until(emulator, watch, "held")
+        self.watch_until(emulator, watch, "1 held by")
 
         emulator.step("deliver a record")
         emulator.run(put)
@@ -59,7 +59,7 @@ class TwoStacks(Scenario):
     def pause_and_rewind(self, emulator):
         emulator.step("pause, rewind and resume")
         watch, steer = manual.block_with("README.md", "--rewind-only")
-        self.watch_until(emulator, watch, "held")
+        self.watch_until(emulator, watch, "1 held by")
         emulator.run(steer)
         emulator.wait_for("the replay", lambda: len(orders.delivered(emulator)) > 1)
         self.assertEqual(orders.delivered(emulator), [RECORD, RECORD])

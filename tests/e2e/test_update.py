@@ -23,7 +23,7 @@ class Update(Scenario):
         self.assertEqual(count, 1)
         emulator.run(trial)
         emulator.step("wait until a tick starts a run")
-        self.watch_until(emulator, f"leasehold --function {orders.STREAM_STACK} status --watch", "held")
+        self.watch_until(emulator, f"leasehold --function {orders.STREAM_STACK} status --watch", "1 held by")
         emulator.step("write a record to the log")
         emulator.run("leasehold put orders --data trial --key trial-key")
         emulator.wait_for("the record in the reader's log", lambda: self.logged(emulator, "trial-key"))

@@ -13,7 +13,7 @@ Two stacks are running on an emulator of AWS at {endpoint}. In this shell, lease
 {table_stack} keeps exactly-once totals of the table `orders`. Change an order, and see the total follow:
   aws dynamodb put-item --table-name orders --item '{item}'
   aws dynamodb scan --table-name totals --query 'Items[].[customer.S,cents.N]' --output text
-  leasehold tail dynamodb:orders --since 10m --no-follow
+  leasehold --function {table_stack} status
 
 {stream_stack} passes the Kinesis stream `orders` to a Python function:
   leasehold put orders --data '{{"hello":2}}'
@@ -29,14 +29,14 @@ CHANGED_ORDER = '{"id":{"S":"o-1"},"customer":{"S":"alice"},"cents":{"N":"900"}}
 def run(binaries: Path, listener: socket.socket) -> int:
     """Returns the shell's status."""
     with Emulator.start(binaries, "stack", listener) as emulator:
-        emulator.step(f"deploy {orders.STREAM_STACK} and {orders.TABLE_STACK} with SAM")
+        emulator.step(f"deploy {orders.STREAM_STACK} and {orders.TABLE_STACK} with SAM, which takes up to a minute")
         orders.deploy_both(emulator)
 
         emulator.step("put two orders of alice, for 250 and 100 cents")
         orders.put_order(emulator, "o-1", "alice", 250)
         orders.put_order(emulator, "o-2", "alice", 100)
         emulator.wait_for("the first total", lambda: orders.totals(emulator).get("alice") == 350)
-        emulator.step(f"the table `totals` has {orders.totals(emulator)}")
+        emulator.step(f"alice's total is {orders.totals(emulator)['alice']} cents")
 
         # The stack starts at `latest`, so it would skip a record that comes before its first run.
         emulator.wait_for("a run to take the stream", lambda: orders.is_held(emulator, orders.STREAM_STACK))
