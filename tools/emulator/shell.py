@@ -5,12 +5,14 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Mapping
 from pathlib import Path
 
 from .processes import process_group
 
 PROMPT = "(emulated) $ "
+POLL_SECONDS = 0.2
 HANG_UP_SECONDS = 3
 # Unlike zsh and fish, bash leaves its background jobs running when it exits.
 BASH_START_UP = f"""\
@@ -43,7 +45,9 @@ def run(folder: Path, environment: Mapping[str, str]) -> int:
     signal.signal(signal.SIGINT, lambda *_: None)
     with subprocess.Popen(command, cwd=folder, env=variables) as shell:
         try:
-            shell.wait()
+            # When a terminal closes, only its first process gets SIGHUP. If that is make, it does not pass it on.
+            while shell.poll() is None and sys.stdin.isatty():
+                time.sleep(POLL_SECONDS)
         finally:
             # A shell passes this signal on to its jobs.
             shell.send_signal(signal.SIGHUP)

@@ -44,7 +44,10 @@ def client_environment(folder: Path, confined: Mapping[str, str], inherited: Map
         if not (name.startswith(DROPPED_PREFIXES) or name in DROPPED or name.lower().endswith("_proxy"))
     }
     path = os.pathsep.join([str(folder / "bin"), str(SAM_PROGRAMS), inherited.get("PATH", os.defpath)])
-    return {**kept, **confined, "AWS_REGION": REGION, "AWS_DEFAULT_REGION": REGION, "PATH": path}
+    temporary = folder / ".tmp"
+    temporary.mkdir()
+    own = {"AWS_REGION": REGION, "AWS_DEFAULT_REGION": REGION, "PATH": path, "TMPDIR": str(temporary)}
+    return {**kept, **confined, **own}
 
 
 def copy_binaries(binaries: Path, folder: Path) -> None:
