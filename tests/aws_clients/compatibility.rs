@@ -19,15 +19,20 @@ use serde_json::{Value, json};
 
 const TABLE: &str = "leases";
 const SHARDS: [&str; 2] = ["shardId-000000000000", "shardId-000000000001"];
+const TABLE_STREAM: &str = "orders@dynamodb";
+const TABLE_SHARD: &str = "shardId-00000001541626099285-f35f62ef";
 const CHECKPOINT: &str = "49590338271490256608559692538361571095921575989136588898";
 const AGGREGATE: &str = "49590338271490256608559692538361571095921575989136588899";
 
-/// Attributes for which `Row` has no field. `test_state.py` opens them, and the rows of a window's
-/// state, with the real binaries.
-const NOT_IN_ROW: [&str; 3] = ["blocked", "owner_load", "window"];
+/// Attributes for which `Row` has no field. The Python tests beside the fixtures open them with the
+/// real binaries.
+const NOT_IN_ROW: [&str; 4] = ["blocked", "expires_at", "owner_load", "window"];
 
-/// A standby's claim, for which `StreamRow` has no field.
-const NOT_IN_STREAM_ROW: [&str; 2] = ["claimed_by", "claimed_until"];
+/// The same for `StreamRow`.
+const NOT_IN_STREAM_ROW: [&str; 3] = ["claimed_by", "claimed_until", "consumption"];
+
+/// Parts of the keys of rows that are neither a shard's nor a stream's. The Python tests open these too.
+const OTHER_ROWS: [&str; 3] = [":window/", ":receipt:", ":rewinds:"];
 
 type Item = HashMap<String, AttributeValue>;
 
@@ -174,13 +179,15 @@ async fn every_attribute_of_both_row_versions_opens_with_its_value() {
 async fn rows_written_by_the_old_binaries_open_whole() {
     let keys = [None, Some("app")].map(|namespace| {
         let shards = SHARDS.map(|shard| LeaseKey::shard(namespace, "orders", shard));
-        [&shards[..], &[LeaseKey::stream(namespace, "orders")]].concat()
+        let streams = ["orders", TABLE_STREAM].map(|stream| LeaseKey::stream(namespace, stream));
+        let table_shard = LeaseKey::shard(namespace, TABLE_STREAM, TABLE_SHARD);
+        [&shards[..], &streams[..], &[table_shard]].concat()
     });
     let table = Table::new().await;
-    for version in ["v1", "v2", "v3"] {
+    for version in ["v1", "v2", "v3", "v4"] {
         for (name, item) in items(&format!("{version}/rows.json")) {
             let stored_key = table.put(item).await;
-            if stored_key.contains(":window/") {
+            if OTHER_ROWS.iter().any(|part| stored_key.contains(part)) {
                 continue;
             }
             let key = keys.iter().flatten().find(|key| key.as_str() == stored_key).unwrap();
@@ -239,6 +246,8 @@ fn the_values_in_a_summary_keep_their_names() {
         (json!(Reason::Stopped), "stopped"),
         (json!(Reason::Paused), "paused"),
         (json!(Reason::Failed), "failed"),
+        (json!(Reason::Idle), "idle"),
+        (json!(Reason::Superseded), "superseded"),
         (json!(Outcome::Released), "released"),
         (json!(Outcome::Finished), "finished"),
         (json!(Outcome::Lost), "lost"),

@@ -50,6 +50,11 @@ class Account(LocalAws):
             KeySchema=[{"AttributeName": key, "KeyType": "HASH"}],
         )
 
+    def create_source_table(self, name: str) -> None:
+        self.create_table(name, "id")
+        view = {"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"}
+        self.client("dynamodb").update_table(TableName=name, StreamSpecification=view)
+
     def put_record(self, key: str, data: bytes) -> None:
         self.client("kinesis").put_record(StreamName="orders", PartitionKey=key, Data=data)
 

@@ -3,15 +3,18 @@
 Run as a script, it prints the listing to freeze for a release.
 """
 
+import gzip
 import json
 import re
 import subprocess
 import time
 import unittest
+import zlib
 from collections.abc import Iterator
 from typing import Any
 
 from account import Account, aggregate, json_lines
+from counting import QUEUE, StreamAccount, TableAccount
 from local_aws import POISON, Run
 from stack import CHANGES, PARAMETERS, ROOT, TEMPLATE, allows, arn
 
@@ -181,8 +184,68 @@ def records(test: unittest.TestCase) -> Iterator[str]:
     yield from fields("json run-event", json.loads((account.folder / "event").read_text()))
 
 
+def printed(account: Account, name: str, *arguments: str, **variables: str) -> Iterator[str]:
+    """The fields that a command prints with `--json`."""
+    result = account.run_tool(name, *arguments, "--json", **variables)
+    assert result.stdout, result.stderr
+    for line in json_lines(result.stdout):
+        yield from fields(f"json {name}", line)
+
+
+def repairs(test: unittest.TestCase) -> Iterator[str]:
+    """With transactions: a failure document's receipt, and the JSON of `redrive`, `reset` and `status`."""
+    account = StreamAccount(test)
+    account.failing = {"c"}
+    account.run_function(ON_FAILURE=QUEUE, MAXIMUM_RETRY_ATTEMPTS="0")
+    document = account.run_tool("redrive", f"--from={QUEUE}", "--export=-").stdout
+    yield from fields("json failure-document", json.loads(document))
+    (account.folder / "exported").write_text(document)
+    yield from printed(account, "status")
+    yield from printed(account, "redrive", "--from=exported")
+    yield from printed(account, "redrive", "--from=exported", "--apply", "--keep-going", "--kept=kept")
+    yield from printed(account, "reset", "--to=trim_horizon", "--apply")
+    yield from printed(account, "redrive", "--from=kept", "--apply")
+    yield from printed(account, "reset", "--shard=0", "--after=3")
+    yield from printed(account, "reset", "--shard=0", "--after=3", "--rewind-only")
+
+
+def streams(test: unittest.TestCase) -> Iterator[str]:
+    """The JSON of `streams` and `check`, and of unpacked payloads."""
+    account = Account(test)
+    for data in gzip.compress(b"one"), zlib.compress(b"\xff"), aggregate("key", "two", "three"):
+        account.put_record("key", data)
+    account.put_row("orders:shardId-000000000000", start_at={"N": "0"})
+    yield from printed(account, "streams")
+    yield from printed(account, "check", "--handler=count", f"--on-failure={arn('sqs', 'missing')}")
+    yield from printed(account, "inspect", "0", "--records=3", LEASEHOLD_DEAGGREGATE="false")
+    yield from printed(account, "tail", "--since=trim_horizon", "--no-follow")
+
+
+def table(test: unittest.TestCase) -> Iterator[str]:
+    """A table's changes, in the event, the failure document, `jsonl` and `tail`."""
+    account = TableAccount(test)
+    account.put_item("b", cents=300)
+    account.failing = {"b"}
+    run = account.run_function(ON_FAILURE=QUEUE, MAXIMUM_RETRY_ATTEMPTS="0")
+    yield from (f"json summary.shards[].stream = {shard['stream']}" for shard in run.result["shards"])
+    for event in account.target_events:
+        yield from fields("json table-event", event)
+    [message] = account.client("sqs").receive_message(QueueUrl=account.queue)["Messages"]
+    document = json.loads(message["Body"])
+    yield from fields("json table-failure-document", document)
+    yield from fields("json table-failure-payload", json.loads(document["payload"]))
+
+    output = account.folder / "records"
+    account.settings = {"STREAMS": "dynamodb:orders"}
+    account.run_function(HANDLER=f"jsonl:{output}", NAMESPACE="jsonl")
+    for line in json_lines(output.read_text()):
+        yield from fields("json table-jsonl", line)
+    yield from printed(account, "tail", "--since=trim_horizon", "--limit=3")
+
+
 def current(test: unittest.TestCase) -> set[str]:
-    observed = (fact for observe in (function, status, modes, records) for fact in observe(test))
+    observers = function, status, modes, records, repairs, streams, table
+    observed = (fact for observe in observers for fact in observe(test))
     return {*cargo_features(), *template(), *terraform(), *cdk(), *observed}
 
 

@@ -2,13 +2,17 @@
 
 import json
 import shlex
+import sys
 import time
 import unittest
 from string import Template
 
 import interface
 from account import HERE, Account
-from stack import REGION
+from stack import REGION, ROOT
+
+# A Lambda runtime whose handler prints its event.
+RUNTIME = shlex.join([sys.executable, str(ROOT / "examples/bootstrap/bootstrap.py"), "builtins.print"])
 
 
 class Released(unittest.TestCase):
@@ -28,7 +32,8 @@ class Released(unittest.TestCase):
         for listing in listings:
             account = self.account_for_commands()
             now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-            lines = Template(listing.read_text()).substitute(ENDPOINT=f"http://{account.address}", NOW=now).splitlines()
+            values = {"ENDPOINT": f"http://{account.address}", "NOW": now, "RUNTIME": RUNTIME}
+            lines = Template(listing.read_text()).substitute(values).splitlines()
             for code, *words in filter(None, (shlex.split(line, comments=True) for line in lines)):
                 start = words.index("leasehold")
                 variables = dict(word.split("=", 1) for word in words[:start])
@@ -50,6 +55,9 @@ class Released(unittest.TestCase):
         account.create_table("kcl", "leaseKey")
         row = {"leaseKey": {"S": "shardId-000000000000"}, "checkpoint": {"S": "TRIM_HORIZON"}}
         account.client("dynamodb").put_item(TableName="kcl", Item=row)
+        account.create_source_table("changes")
+        account.client("dynamodb").put_item(TableName="changes", Item={"id": {"S": "a"}})
+        (account.folder / "input.json").write_text('{"id": "a"}\n{"id": "b"}\n')
         (account.folder / ".aws").mkdir()
         profile = f"[profile ops]\nregion={REGION}\naws_access_key_id=operator\naws_secret_access_key=test\n"
         (account.folder / ".aws/config").write_text(profile)
