@@ -141,7 +141,8 @@ class Prefixes(unittest.TestCase):
     def test_a_missing_or_foreign_prefix_is_found(self):
         for text, expected in {
             "```sh\nsam deploy --stack-name a \\\n  --s3-prefix=a && sam deploy --stack-name b\n```": [True, False],
-            "  ```console\n  $ sam deploy --stack-name a --s3-prefix ab\n  $ sam deploy --s3-prefix a\n  ```": [False, False],
+            "  ```console\n  $ sam deploy --stack-name a --s3-prefix ab\n  ```": [False],
+            "```sh\nsam deploy\nsam deploy --s3-prefix a\n```": [False, False],
             "```sh\n(sam deploy --guided)\nsam deploy --guided --stack-name a --s3-prefix b\n```": [True, False],
             "With `sam deploy`, as in `sam deploy\n--stack-name a`.": [False],
         }.items():
