@@ -13,7 +13,7 @@ from typing import IO, Any
 
 from ministack.core import iam_evaluator, lambda_runtime, responses
 from ministack.services import cloudwatch_logs, dynamodb_streams, eventbridge, iam, kinesis, lambda_svc, scheduler, sts
-from ministack.services.cloudformation import engine
+from ministack.services.cloudformation import engine, provisioners
 
 from ..journal import Journal
 from .patching import Function, Patch
@@ -54,6 +54,32 @@ def inert_metric_math(original: Function, name: str, properties: Json) -> Any:
     """MiniStack rejects an alarm with metric math. Such an alarm now watches a metric that never has data."""
     inert = {"Metrics": None, "Namespace": "inert", "MetricName": "inert"}
     return original(name, properties | inert if properties.get("Metrics") else properties)
+
+
+@patch("services.cloudformation.provisioners:_check_nested_stack_capabilities", "1b0566cd9f40")
+def nested_transforms(original: Function, parent: str, template: Json) -> None:
+    """MiniStack does not apply SAM's transform to a nested stack, which is how the CDK library deploys the template."""
+    original(parent, template)
+    transformed = dict(engine._apply_transforms(template))
+    template.clear()
+    template.update(transformed)
+
+
+@patch("services.cloudformation.engine:validate_template_support", "7c997894cac1")
+def stream_consumers(original: Function, *arguments: Any, **named: Any) -> Any:
+    """MiniStack's Kinesis registers consumers, but its CloudFormation lacks their resource type."""
+
+    def create(_: str, properties: Json, stack: str) -> tuple[str, Json]:
+        reply = json.loads(kinesis._register_consumer(properties)[2])
+        if "Consumer" not in reply:
+            raise ValueError(reply["message"])
+        return reply["Consumer"]["ConsumerARN"], reply["Consumer"]
+
+    def delete(arn: str, _: Json) -> None:
+        kinesis._deregister_consumer({"ConsumerARN": arn})
+
+    provisioners._RESOURCE_HANDLERS.setdefault("AWS::Kinesis::StreamConsumer", {"create": create, "delete": delete})
+    return original(*arguments, **named)
 
 
 # IAM
