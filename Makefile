@@ -153,7 +153,6 @@ rustdoc:
 # Under `make --jobs` the tests are built first, because they then wait for minutes while everything else runs.
 ifneq ($(filter test,$(MAKECMDGOALS)),)
 lint rustdoc: built
-emulator: tools
 endif
 
 # `test-util` alone is a plain broker. Each feature takes minutes, so the weekly and release workflows check them.
@@ -211,8 +210,8 @@ $(MOTO_EXTRAS)/installed: tools/requirements-cloudformation.txt | tools
 	touch $@
 
 .PHONY: template-lifecycle
-template-lifecycle: $(MOTO_EXTRAS)/installed built ## Create, update, delete and recreate the stack on moto
-	PYTHONPATH=$(MOTO_EXTRAS) $(DEPLOY_TESTS) -p lifecycle.py
+template-lifecycle: tools emulator built ## Create, update, delete and recreate the stack on the emulator
+	BINARIES=$(TARGET)/debug PYTHONPATH=tools:tests/e2e $(DEPLOY_TESTS) -p lifecycle.py
 
 # In an environment of its own, so that its pins cannot conflict with SAM's.
 CHECKOV_VERSION := 3.4.5
@@ -469,21 +468,22 @@ cdk: tools ## Compile and synthesize deploy/cdk, compare with the template (need
 	cd deploy/cdk && npm ci --no-audit --no-fund
 	$(DEPLOY_TESTS) -p cdk.py
 
-DIST_TESTS := $(OFFLINE) PYTHONPATH=tools:tests/deploy:$(MOTO_EXTRAS):$(CBOR) python -m unittest discover -s tests/dist
+DIST_TESTS := $(OFFLINE) PYTHONPATH=tools:tests/deploy:tests/e2e python -m unittest discover -s tests/dist
 
 .PHONY: packing
 packing: tools ## Check how the bundle is packed, with made-up binaries
 	$(DIST_TESTS)
 
-# The function is built for this machine, so that it can run here.
+# The function is built for this machine, so that it can run here. Terraform speaks CBOR to CloudWatch.
 .PHONY: dist-check
-dist-check: $(MOTO_EXTRAS)/installed $(CBOR) ## Deploy a bundle to moto with SAM, Terraform and the CDK, and run its function (Linux; tofu or terraform, npm)
+dist-check: emulator ## Deploy a bundle to the emulator with SAM, Terraform and the CDK, and run its function (Linux; tofu or terraform, npm)
+	.venv/emulator/bin/python -m pip install --quiet --disable-pip-version-check cbor2==$(CBOR_VERSION)
 	rm -rf $(TARGET)/dist-check
 	$(MAKE) dist ARCH=$(shell uname -m) DIST=$(TARGET)/dist-check FUNCTION_BINARY=$(FUNCTION_BINARY) TOOL_BINARY=$(TOOL_BINARY)
 	DIST=$(TARGET)/dist-check $(DIST_TESTS) -p deploy_bundle.py --verbose $(if $(ONLY),-k $(ONLY))
 
 .PHONY: install-check
-install-check: $(MOTO_EXTRAS)/installed ## Install the function and the tool from the packaged crate and from git, and run them (COLD=1: without the tests' build)
+install-check: emulator ## Install the function and the tool from the packaged crate and from git, and run them (COLD=1: without the tests' build)
 	COLD=$(COLD) BUILD_DIR=$(TARGET) $(DIST_TESTS) -p install.py --verbose
 
 .PHONY: cost-counted
@@ -519,8 +519,9 @@ endif
 tools:
 	@tools/bootstrap
 
+# `tools` includes SAM, so in `make test` it goes first.
 .PHONY: emulator
-emulator:
+emulator: $(if $(filter test,$(MAKECMDGOALS)),tools)
 	@tools/bootstrap emulator
 
 # With its linker, as large as all other tools together: only for the targets that call it.

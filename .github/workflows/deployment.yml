@@ -20,6 +20,7 @@ jobs:
       matrix:
         target:
           - build
+          - stack </dev/null
           - template-lifecycle
           - template-security
           - new-project

@@ -257,7 +257,7 @@ def log_files(original: Function, function: Json, request: str, text: str, *rest
 
 @patch("services.dynamodb_streams:_describe_stream", "8971045db313")
 def stream_creation_time(original: Function, request: Json) -> Any:
-    """MiniStack gives a stream its table's creation time. Runs would report the time in between as a gap."""
+    """MiniStack gives each stream its table's creation time, by which `reset` cannot recognise a replaced stream."""
     status, headers, body = original(request)
     reply = json.loads(body)
     if stream := reply.get("StreamDescription"):
