@@ -1,89 +1,56 @@
-"""The transformed template on moto's CloudFormation: `make template-lifecycle`.
+"""The stack's creation, updates and deletion on the emulator's CloudFormation: `make template-lifecycle`."""
 
-What moto cannot do is listed in docs/internals/testing.md, under "The template".
-"""
-
+import contextlib
 import copy
 import itertools
 import json
 import logging
+import os
 import re
 import unittest
-import warnings
-import zipfile
-from io import BytesIO
-from unittest.mock import patch
+from pathlib import Path
 
 import yaml
+from botocore.exceptions import WaiterError
 from cfnlint.schema import PROVIDER_SCHEMA_MANAGER
-from moto.awslambda.models import LambdaFunction
-from moto.core.common_models import CloudFormationModel
-from moto.dynamodb.models.table import Table
-from moto.iam.models import iam_backends
 from samtranslator.parser.parser import Parser
 from samtranslator.translator.translator import Translator
 
-from local_aws import SESSION, LocalAws
-from stack import ACCOUNT, ALL_CHANGED, CHANGES, MODES, OF_A_TABLE, OTHER_CHANGES, REGION, RELEASES, ROOT, STACK_UUID, TEMPLATE, Loader, Stack, arn, released
+import emulator
+import runs
+from emulator.instance import Emulator
+from local_aws import SESSION
+from stack import ACCOUNT, ALL_CHANGED, CHANGES, MODES, OF_A_TABLE, OTHER_CHANGES, REGION, RELEASES, ROOT, STACK_UUID, Loader, Stack, arn, released
 
 BASIC_POLICY = {"AWSLambdaBasicExecutionRole": "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole"}
-NOT_IN_MOTO = {
-    "AWS::CloudWatch::Alarm",
-    "AWS::Lambda::EventInvokeConfig",
-    "AWS::Logs::MetricFilter",
-    "AWS::Scheduler::Schedule",
-    "AWS::Lambda::Permission",
-    "AWS::SQS::QueuePolicy",
-}
+# A stack whose runs the test starts itself.
+UNSCHEDULED = {"ScheduleState": "DISABLED", "StartAt": "trim_horizon", "TargetFunctionName": "orders-handler"}
 
-
-class Consumer(CloudFormationModel):
-    """A resource type that moto's CloudFormation lacks, and finds as a subclass. Its ARN is the one that `Stack` gives."""
-
-    __module__ = "tests.kinesis"  # moto takes the second part for the name of a service.
-    cloudformation_type = staticmethod(lambda: "AWS::Kinesis::StreamConsumer")
-    cloudformation_name_type = staticmethod(lambda: "ConsumerName")
-
-    @classmethod
-    def create_from_cloudformation_json(cls, resource_name, cloudformation_json, *_, **__):
-        consumer, name = cls(), re.sub(r"[0-9a-f-]{36}(?=-\d$)", STACK_UUID, resource_name)
-        consumer.physical_resource_id = f"{cloudformation_json['Properties']['StreamARN']}/consumer/{name}:1769846400"
-        return consumer
-
-    @classmethod
-    def update_from_cloudformation_json(cls, new_resource_name, cloudformation_json, **_):
-        return cls.create_from_cloudformation_json(new_resource_name, cloudformation_json)
-
-    @classmethod
-    def delete_from_cloudformation_json(cls, *_, **__):
-        pass
+logging.getLogger("samtranslator").setLevel(logging.ERROR)
 
 
 class Project(Stack):
     """The stack of the Rust project template, which has no rules and no role of its own."""
 
-    def __init__(self, text):
-        self.template, self.name = yaml.load(text.replace("{{project_name}}", "orders"), Loader), "orders"
-        self.parameters = {"StreamName": "orders", "DeletionProtection": "false"}
+    def __init__(self, text, name="orders"):
+        self.template, self.name = yaml.load(text.replace("{{project_name}}", name), Loader), name
+        defaults = {key: parameter.get("Default") for key, parameter in self.template["Parameters"].items()}
+        self.parameters = defaults | {"StreamName": "orders"}
+
+
+def with_code(template):
+    template = copy.deepcopy(template)
+    template["Resources"]["Function"]["Properties"]["CodeUri"] = "s3://artifacts/function.zip"
+    return template
 
 
 def translated(template, parameters):
     """What SAM makes of a template."""
-    template = copy.deepcopy(template)
-    template["Resources"]["Function"]["Properties"]["CodeUri"] = "s3://artifacts/function.zip"
-    return Translator(BASIC_POLICY, Parser(), boto_session=SESSION).translate(template, dict(parameters))
-
-
-def transformed(stack):
-    text = json.dumps(translated(stack.template, stack.parameters))
-    # moto knows only Retain, which is the same once a stack has been created.
-    text = text.replace('"RetainExceptOnCreate"', '"Retain"')
-    # moto skips the alarms, and then fails on the dashboard's references to them.
-    return re.sub(r"\$\{(\w+Alarm)\.Arn\}", lambda alarm: f"arn:{stack.name}-{alarm[1]}", text)
+    return Translator(BASIC_POLICY, Parser(), boto_session=SESSION).translate(with_code(template), dict(parameters))
 
 
 def replaced(before, after):
-    """The resources that an update removes or replaces, by CloudFormation's own schemas. moto does not know them."""
+    """The resources that an update removes or replaces, by CloudFormation's own schemas."""
     old, new = (translated(stack.template, stack.parameters)["Resources"] for stack in (before, after))
     for key, resource in old.items():
         if "Condition" in resource and not before.holds(resource["Condition"]):
@@ -98,66 +65,18 @@ def replaced(before, after):
                 yield f"{key}.{name}"
 
 
-def without_no_value(node):
-    """moto leaves AWS::NoValue in lists, as None."""
-    if isinstance(node, dict):
-        return {key: without_no_value(value) for key, value in node.items()}
-    return [without_no_value(value) for value in node if value is not None] if isinstance(node, list) else node
+def to_emulator(text):
+    return text.replace(ACCOUNT, emulator.ACCOUNT).replace(REGION, emulator.REGION)
 
 
-class Lifecycle(unittest.TestCase):
+def from_emulator(node):
+    """`node` with the account, the region and the consumers' ARNs that `Stack` gives."""
+    text = json.dumps(node).replace(emulator.ACCOUNT, ACCOUNT).replace(emulator.REGION, REGION)
+    return json.loads(re.sub(r"leasehold-[0-9a-f-]{36}(-\d):\d+", rf"leasehold-{STACK_UUID}\1:1769846400", text))
+
+
+class Replacements(unittest.TestCase):
     maxDiff = None
-
-    def setUp(self):
-        for chatty in "moto", "samtranslator":
-            logging.getLogger(chatty).setLevel(logging.ERROR)
-        warnings.filterwarnings("ignore", "Tried to parse")
-        self.aws = LocalAws(self)
-        self.cloudformation, self.functions = self.aws.client("cloudformation"), self.aws.client("lambda")
-        # moto runs no code: LocalAws.invoke does, with the environment that moto has stored.
-        with zipfile.ZipFile(archive := BytesIO(), "w") as code:
-            code.writestr("bootstrap", "")
-        self.aws.client("s3").create_bucket(Bucket="artifacts")
-        self.aws.client("s3").put_object(Bucket="artifacts", Key="function.zip", Body=archive.getvalue())
-        update = LambdaFunction.update_configuration
-        patched = patch.object(LambdaFunction, "update_configuration", lambda it, given: update(it, without_no_value(given)))
-        patched.start()
-        self.addCleanup(patched.stop)
-        self.functions.publish_layer_version(LayerName="collector", Content={"ZipFile": archive.getvalue()})
-        for name in "boundary", "handler":
-            self.aws.client("iam").create_policy(PolicyName=name, PolicyDocument=json.dumps(
-                {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}))
-
-    def apply(self, verb, stack):
-        """Creates or updates a stack, and returns its outputs."""
-        getattr(self.cloudformation, f"{verb}_stack")(
-            StackName=stack.name,
-            TemplateBody=transformed(stack),
-            Parameters=[{"ParameterKey": key, "ParameterValue": value} for key, value in stack.parameters.items()],
-            Capabilities=["CAPABILITY_IAM"],
-        )
-        [found] = self.cloudformation.describe_stacks(StackName=stack.name)["Stacks"]
-        self.assertEqual(found["StackStatus"], f"{verb.upper()}_COMPLETE")
-        return {output["OutputKey"]: output.get("OutputValue") for output in found["Outputs"]}
-
-    def environment(self, outputs):
-        function = self.functions.get_function_configuration(FunctionName=outputs["FunctionName"])
-        return {key: str(value) for key, value in function["Environment"]["Variables"].items()}
-
-    def test_a_new_stack_goes_on_at_the_positions_of_a_deleted_one(self):
-        before, after = ([f"{when}-{number}" for number in range(50)] for when in ("before", "after"))
-        self.aws.client("kinesis").create_stream(StreamName="orders", ShardCount=2)
-        self.aws.put("orders", before)
-        first = self.apply("create", Stack(StartAt="trim_horizon"))
-        self.assertCountEqual(self.aws.invoke(self.environment(first)).handled, before)
-
-        self.cloudformation.delete_stack(StackName="live")
-        self.assertEqual(self.functions.list_functions()["Functions"], [])
-        self.aws.put("orders", after)
-
-        second = self.apply("create", Stack(StartAt="trim_horizon", ExistingLeaseTable=first["LeaseTableName"]))
-        self.assertEqual(self.aws.client("dynamodb").list_tables()["TableNames"], [first["LeaseTableName"]])
-        self.assertCountEqual(self.aws.invoke(self.environment(second)).handled, after)
 
     def test_an_update_from_a_release_replaces_nothing_and_changes_no_setting(self):
         choices = {}, ALL_CHANGED | {"ExistingLeaseTable": ""}, OTHER_CHANGES, *MODES
@@ -177,28 +96,87 @@ class Lifecycle(unittest.TestCase):
         kinesis = Stack(template=yaml.load(released("template.yaml", "68e837c"), Loader))
         self.assertEqual(list(replaced(kinesis, Stack(**OF_A_TABLE))), [])
 
-    def test_a_stack_of_d731349_keeps_its_resources_and_positions(self):
-        self.assert_kept_by_an_update("d731349")
+    def test_an_update_of_a_project_from_68e837c_replaces_nothing(self):
+        path = "examples/rust-handler/template/template.yaml"
+        before, after = (Project(text) for text in (released(path, "68e837c"), (ROOT / path).read_text()))
+        self.assertEqual(list(replaced(before, after)), [])
 
-    def test_a_stack_of_68e837c_keeps_its_resources_and_positions(self):
-        self.assert_kept_by_an_update("68e837c")
 
-    def assert_kept_by_an_update(self, release):
-        def physical_ids():
-            found = self.cloudformation.list_stack_resources(StackName="live")["StackResourceSummaries"]
-            return {resource["LogicalResourceId"]: resource["PhysicalResourceId"] for resource in found}
+class Lifecycle(unittest.TestCase):
+    maxDiff = None
 
-        self.aws.client("kinesis").create_stream(StreamName="orders", ShardCount=2)
-        self.aws.put("orders", ["a", "b"])
-        old = Stack(template=yaml.load(released("template.yaml", release), Loader), StartAt="trim_horizon")
-        self.assertCountEqual(self.aws.invoke(self.environment(self.apply("create", old))).handled, ["a", "b"])
-        before = physical_ids()
-        # moto cannot update a table, and would forget it. The test above shows that CloudFormation updates it in place.
-        with patch.object(Table, "update_from_cloudformation_json", lambda original_resource, **_: original_resource):
-            outputs = self.apply("update", Stack(**old.parameters))
-        self.assertEqual({key: physical_ids()[key] for key in before}, before)
-        self.aws.put("orders", ["c"])
-        self.assertEqual(self.aws.invoke(self.environment(outputs)).handled, ["c"])
+    def setUp(self):
+        resources = contextlib.ExitStack()
+        self.addCleanup(resources.close)
+        self.aws = resources.enter_context(Emulator.start(Path(os.environ["BINARIES"]), "lifecycle"))
+        self.cloudformation, self.functions, self.s3 = map(self.aws.client, ("cloudformation", "lambda", "s3"))
+        code = (self.aws.folder / "function.zip").read_bytes()
+        self.s3.create_bucket(Bucket="artifacts", CreateBucketConfiguration={"LocationConstraint": emulator.REGION})
+        self.s3.put_object(Bucket="artifacts", Key="function.zip", Body=code)
+        self.functions.publish_layer_version(LayerName="collector", Content={"ZipFile": code})
+        self.aws.client("secretsmanager").create_secret(Name="otlp/headers", SecretString="name=value")
+        for name in "boundary", "handler":
+            self.aws.client("iam").create_policy(PolicyName=name, PolicyDocument=json.dumps(
+                {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}))
+        runs.prepare(self.aws)
+        self.aws.client("kinesis").create_stream(StreamName="refunds", ShardCount=1)
+
+    def finish(self, verb, name):
+        """Waits until the operation has ended. A failure quotes the stack's events."""
+        try:
+            self.cloudformation.get_waiter(f"stack_{verb}_complete").wait(StackName=name, WaiterConfig={"Delay": 1, "MaxAttempts": 180})
+        except WaiterError:
+            events = self.cloudformation.describe_stack_events(StackName=name)["StackEvents"]
+            self.fail([event.get("ResourceStatusReason") for event in events if "FAILED" in event["ResourceStatus"]])
+
+    def apply(self, verb, stack):
+        """Creates or updates a stack, and returns its outputs."""
+        self.s3.put_object(Bucket="artifacts", Key="template.json", Body=json.dumps(with_code(stack.template)))
+        getattr(self.cloudformation, f"{verb}_stack")(
+            StackName=stack.name,
+            TemplateURL=f"{self.aws.endpoint}/artifacts/template.json",
+            Parameters=[{"ParameterKey": key, "ParameterValue": to_emulator(value)} for key, value in stack.parameters.items()],
+            Capabilities=["CAPABILITY_IAM", "CAPABILITY_AUTO_EXPAND"],
+        )
+        self.finish(verb, stack.name)
+        return self.aws.outputs(stack.name)
+
+    def environment(self, outputs):
+        function = self.functions.get_function_configuration(FunctionName=outputs["FunctionName"])
+        return from_emulator(function["Environment"]["Variables"])
+
+    def physical_ids(self, stack):
+        found = self.cloudformation.list_stack_resources(StackName=stack.name)["StackResourceSummaries"]
+        return {resource["LogicalResourceId"]: resource["PhysicalResourceId"] for resource in found}
+
+    def assert_delivers(self, outputs, payloads):
+        self.assertCountEqual(runs.catch_up(self.aws, outputs["FunctionName"]), payloads)
+
+    def test_a_new_stack_goes_on_at_the_positions_of_a_deleted_one(self):
+        first = self.apply("create", Stack(**UNSCHEDULED))
+        self.assert_delivers(first, runs.put_records(self.aws, "before"))
+
+        self.cloudformation.delete_stack(StackName="live")
+        self.finish("delete", "live")
+        self.assertEqual([function["FunctionName"] for function in self.functions.list_functions()["Functions"]], ["orders-handler"])
+        after = runs.put_records(self.aws, "after")
+
+        second = self.apply("create", Stack(**UNSCHEDULED, ExistingLeaseTable=first["LeaseTableName"]))
+        self.assertEqual(self.aws.client("dynamodb").list_tables()["TableNames"], [first["LeaseTableName"]])
+        self.assert_delivers(second, after)
+
+    def test_a_stack_of_each_release_keeps_its_resources_and_positions(self):
+        earlier = []
+        for release in RELEASES:
+            with self.subTest(release):
+                old = Stack(f"of-{release}", yaml.load(released("template.yaml", release), Loader), **UNSCHEDULED)
+                earlier += runs.put_records(self.aws, f"before-{release}")
+                self.assert_delivers(self.apply("create", old), earlier)
+                before = self.physical_ids(old)
+                outputs = self.apply("update", Stack(old.name, **old.parameters))
+                self.assertLessEqual(before.items(), self.physical_ids(old).items())
+                earlier += (after := runs.put_records(self.aws, f"after-{release}"))
+                self.assert_delivers(outputs, after)
 
     def test_the_parameters_of_the_first_release_are_still_accepted(self):
         first = yaml.load(released("template.yaml", "0b73da8"), Loader)["Parameters"]
@@ -206,28 +184,20 @@ class Lifecycle(unittest.TestCase):
         stack = Stack(**given | {"TargetFunctionName": "handle", "OnFailureQueueArn": arn("sqs", "failed"), "MaximumRetryAttempts": 2})
         self.assertEqual(self.environment(self.apply("create", stack))["LEASEHOLD_ON_FAILURE"], arn("sqs", "failed"))
 
-    def deploy_project(self, name, text):
-        """moto's CloudFormation skips schedules, so this creates the schedule under the name that it would get."""
-        template = translated(yaml.load(text.replace("{{project_name}}", name), Loader), {"StreamName": "orders"})
-        self.cloudformation.create_stack(StackName=name, TemplateBody=json.dumps(template), Capabilities=["CAPABILITY_IAM"],
-                                         Parameters=[{"ParameterKey": "StreamName", "ParameterValue": "orders"}])
-        function = self.functions.get_function_configuration(FunctionName=name)
-        tick = template["Resources"]["FunctionTick"]["Properties"]
-        self.aws.client("scheduler").create_schedule(
-            **{"Name": f"{name}-FunctionTick"} | tick | {"Target": {"Arn": function["FunctionArn"], "RoleArn": function["Role"]}})
-        return function["Environment"]["Variables"]["LEASEHOLD_TABLE"]
+    def deploy_projects(self, text, *names):
+        """Returns the sets of their tables and of their schedules."""
+        projects = [Project(text, name) for name in names]
+        for project in projects:
+            self.apply("create", project)
+        tables = {self.environment({"FunctionName": name})["LEASEHOLD_TABLE"] for name in names}
+        return tables, {self.physical_ids(project)["FunctionTick"] for project in projects}
 
     def test_two_projects_from_the_rust_template_deploy_side_by_side(self):
         path = "examples/rust-handler/template/template.yaml"
-        self.assertEqual(len({self.deploy_project(name, (ROOT / path).read_text()) for name in ("orders", "refunds")}), 2)
-        self.deploy_project("old-orders", released(path, "d731349"))
-        with self.assertRaisesRegex(Exception, "FunctionTick already exists"):
-            self.deploy_project("old-refunds", released(path, "d731349"))
-
-    def test_an_update_of_a_project_from_68e837c_replaces_nothing(self):
-        path = "examples/rust-handler/template/template.yaml"
-        before, after = (Project(text) for text in (released(path, "68e837c"), (ROOT / path).read_text()))
-        self.assertEqual(list(replaced(before, after)), [])
+        tables, schedules = self.deploy_projects((ROOT / path).read_text(), "orders", "refunds")
+        self.assertEqual((len(tables), len(schedules)), (2, 2))
+        # Projects of d731349 share the schedule's name. AWS would refuse the second, and the emulator overwrites the first.
+        self.assertEqual(self.deploy_projects(released(path, "d731349"), "old-orders", "old-refunds")[1], {"FunctionTick"})
 
     def test_each_parameter_can_be_updated_and_the_table_stays(self):
         table = self.apply("create", stack := Stack())["LeaseTableName"]
@@ -235,25 +205,23 @@ class Lifecycle(unittest.TestCase):
             with self.subTest(change):
                 outputs = self.apply("update", stack := Stack(**stack.parameters | change))
                 used = {"LEASEHOLD_TABLE": stack.parameters["ExistingLeaseTable"] or table}
+                if stack.parameters["OtelHeadersSecret"]:
+                    used["OTEL_EXPORTER_OTLP_HEADERS"] = "name=value"
                 self.assertEqual(self.environment(outputs), stack.environment | used)
         self.assertEqual(self.aws.client("dynamodb").list_tables()["TableNames"], [table])
 
-    def test_moto_resolves_role_and_dashboard_as_the_other_tests_do(self):
+    def test_the_emulator_resolves_role_and_dashboard_as_the_other_tests_do(self):
         bucket = {"OnFailure": "arn:aws:s3:::failed", "ExistingLeaseTable": "old"}
         for stack in Stack("all", **ALL_CHANGED), Stack("three", StreamName="a,b,c", **bucket), Stack("table", **OF_A_TABLE | bucket):
-            outputs = self.apply("create", stack)
-            created = self.cloudformation.list_stack_resources(StackName=stack.name)["StackResourceSummaries"]
-            names = {resource["LogicalResourceId"]: resource["PhysicalResourceId"] for resource in created}
-            skipped = {TEMPLATE["Resources"][key]["Type"] for key in stack.resources.keys() - names.keys()}
-            self.assertLessEqual(skipped, NOT_IN_MOTO)
+            self.apply("create", stack)
+            names = self.physical_ids(stack)
+            self.assertLessEqual(stack.resources.keys(), names.keys())
 
-            # moto's API does not return this policy as JSON.
-            role = iam_backends[ACCOUNT]["aws"].get_role_by_arn(outputs["FunctionRoleArn"])
-            statements = without_no_value(role.policies["run"]["Statement"])
-            for found, expected in zip(statements, stack.statements, strict=True):
+            policy = self.aws.client("iam").get_role_policy(RoleName=names["FunctionRole"], PolicyName="run")["PolicyDocument"]
+            for found, expected in zip(from_emulator(policy["Statement"]), stack.statements, strict=True):
                 if expected["Sid"] not in ("WriteLogs", "ReportFailedTicks"):  # These have generated names.
                     self.assertEqual(found, expected)
 
-            body = self.aws.client("cloudwatch").get_dashboard(DashboardName=names["Dashboard"])["DashboardBody"]
+            body = from_emulator(self.aws.client("cloudwatch").get_dashboard(DashboardName=names["Dashboard"])["DashboardBody"])
             ours = stack.resources["Dashboard"]["DashboardBody"]
             self.assertEqual(*([line for line in text.splitlines() if '"leasehold"' in line] for text in (body, ours)))

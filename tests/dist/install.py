@@ -10,11 +10,12 @@ import os
 import shutil
 import subprocess
 import tempfile
+import unittest
 from pathlib import Path
 
-from account import AccountTest, DryRuns
-from local_aws import LocalAws
-from stack import ROOT
+import runs
+from emulator import ROOT, orders
+from emulator.instance import Emulator
 
 COLD = os.environ.get("COLD") == "1"
 BUILD_DIR = Path(os.environ.get("BUILD_DIR", ROOT / "target"))
@@ -32,15 +33,13 @@ path = {json.dumps(str(ROOT / "world"))}
 """
 
 
-class Account(DryRuns, LocalAws):
-    pass
-
-
-class Installed(AccountTest):
+class Installed(unittest.TestCase):
     def setUp(self):
-        super().setUp()
-        self.aws, self.folder = Account(self), Path(tempfile.mkdtemp())
+        self.folder = Path(tempfile.mkdtemp())
         self.addCleanup(shutil.rmtree, self.folder)
+
+    def shell(self, line):
+        return subprocess.check_output(["/bin/sh", "-ec", line], cwd=self.folder, text=True, timeout=900)
 
     def cargo(self, *arguments, cwd=None):
         # A workspace wrapper is part of a crate's hash: this no-op keeps the copy's builds apart from the checkout's.
@@ -80,24 +79,15 @@ class Installed(AccountTest):
 
     def assert_both_work(self):
         """The function delivers records once, and again after the tool has rewound the stream."""
-        self.aws.client("kinesis").create_stream(StreamName="orders", ShardCount=2)
-        self.aws.client("dynamodb").create_table(
-            TableName="leases",
-            KeySchema=[{"AttributeName": "lease_key", "KeyType": "HASH"}],
-            AttributeDefinitions=[{"AttributeName": "lease_key", "AttributeType": "S"}],
-            BillingMode="PAY_PER_REQUEST",
-        )
-        function, tool = self.folder / "bin/shard-processor", "bin/leasehold --stream orders --table leases"
-        variables = {
-            "LEASEHOLD_STREAMS": "orders",
-            "LEASEHOLD_TABLE": "leases",
-            "LEASEHOLD_START_AT": "trim_horizon",
-            "LEASEHOLD_HANDLER": "lambda:orders-handler",
-        }
-        payloads = self.put_records("order")
-        self.assertCountEqual(self.run_function(function, variables), payloads)
-        self.assertEqual(self.run_function(function, variables), [])
-        shards = json.loads(self.shell(f"{tool} status --json"))["shards"]
-        self.assertEqual([bool(shard["checkpoint"]) for shard in shards], [True, True])
-        self.shell(f"{tool} pause --wait && {tool} reset --to trim_horizon --apply && {tool} resume")
-        self.assertCountEqual(self.run_function(function, variables), payloads)
+        with Emulator.start(self.folder / "bin", "installed") as emulator:
+            emulator.step("deploy and run")
+            runs.prepare(emulator)
+            emulator.run(f"{orders.stream_deployment()} StartAt=trim_horizon ScheduleState=DISABLED")
+            function = emulator.outputs(orders.STREAM_STACK)["FunctionName"]
+            tool = f"leasehold --function {function}"
+            payloads = runs.put_records(emulator, "order")
+            self.assertCountEqual(runs.catch_up(emulator, function), payloads)
+            self.assertEqual(runs.catch_up(emulator, function), [])
+            self.assertEqual(runs.have_checkpoints(emulator, tool), [True, True])
+            emulator.run(f"{tool} pause --wait && {tool} reset --to trim_horizon --apply && {tool} resume")
+            self.assertCountEqual(runs.catch_up(emulator, function), payloads)
