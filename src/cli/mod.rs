@@ -6,6 +6,7 @@ mod args;
 mod change;
 mod check;
 mod commands;
+mod deployed;
 mod dispatch;
 mod escape;
 mod hint;

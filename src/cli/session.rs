@@ -8,6 +8,7 @@ use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_smithy_types::retry::RetryConfig;
 use aws_smithy_types::timeout::TimeoutConfig;
 
+use super::deployed::variables_of;
 use super::text::progress;
 use super::top::GlobalArguments;
 use super::variables::{drop_unused_invalid, naming_flags};
@@ -291,42 +292,6 @@ fn without_credentials(error: String, profile: Option<&str>) -> ToolError {
         error
     };
     ToolError::new(Exit::Denied, text)
-}
-
-/// The function is looked up in the caller's account only: the names in another account's variables would be taken
-/// for the caller's streams and tables.
-async fn variables_of(
-    aws: &SdkConfig,
-    function: &str,
-) -> Result<HashMap<String, String>, ToolError> {
-    const ADVICE: &str =
-        "--function needs the --profile and --region of the function's own account";
-    let wanted = FunctionName::parse(function);
-    let local = wanted.map_or_else(|| function.to_owned(), |wanted| wanted.local());
-    let request =
-        aws_sdk_lambda::Client::new(aws).get_function_configuration().function_name(&local);
-    let name = format!("function {function}");
-    let answer = request.send().await.map_err(|error| {
-        let error = ToolError::of_call("lambda:GetFunctionConfiguration", &name, &error);
-        let may_be_elsewhere =
-            local != function && matches!(error.exit, Exit::NotFound | Exit::Denied);
-        if may_be_elsewhere { error.and(ADVICE) } else { error }
-    })?;
-    let found = answer.function_arn().unwrap_or("a function without an ARN");
-    if wanted.is_some_and(|wanted| !wanted.is_located_as(found)) {
-        let text = format!("these credentials lead to {found}, not to {function}: {ADVICE}");
-        return Err(ToolError::new(Exit::Usage, text));
-    }
-    let Some(environment) = answer.environment else { return Ok(HashMap::new()) };
-    // Fail if the variables are unreadable: the command could miss a namespace and work on the wrong rows.
-    if let Some(error) = environment.error {
-        let text = format!(
-            "the variables of {name} cannot be read: {}",
-            error.message().unwrap_or_default()
-        );
-        return Err(ToolError::new(Exit::Denied, text));
-    }
-    Ok(environment.variables.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ pub(super) struct GlobalArguments {
     /// The namespace of the rows (default: LEASEHOLD_NAMESPACE)
     #[arg(long, global = true)]
     pub(super) namespace: Option<String>,
-    /// Take the LEASEHOLD_ variables from this deployed function
+    /// Take the LEASEHOLD_ variables from this deployed function, or from the function of this stack
     #[arg(long, global = true)]
     pub(super) function: Option<String>,
     /// The AWS profile

@@ -11,6 +11,7 @@ mod put;
 mod redrive;
 mod rewinds;
 mod safeguards;
+mod stack_name;
 mod tumbling;
 mod typed;
 

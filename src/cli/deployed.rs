@@ -1,0 +1,101 @@
+//! Finds the deployed function that `--function` names, and reads its variables.
+
+use std::collections::HashMap;
+
+use aws_config::SdkConfig;
+use aws_sdk_lambda::Client;
+use aws_sdk_lambda::operation::get_function_configuration::GetFunctionConfigurationOutput;
+
+use super::text::progress;
+use crate::handler::FunctionName;
+use crate::operator::{Exit, ToolError};
+
+/// The variables of a function, which is given by its own name or ARN, or by its stack's name.
+pub(super) async fn variables_of(
+    aws: &SdkConfig,
+    function: &str,
+) -> Result<HashMap<String, String>, ToolError> {
+    let lambda = Client::new(aws);
+    let may_be_stack = !function.contains(':');
+    let configuration = match configuration_of(&lambda, function).await {
+        Err(not_found) if not_found.exit == Exit::NotFound && may_be_stack => {
+            let name = function_of_stack(&lambda, function, not_found).await?;
+            configuration_of(&lambda, &name).await?
+        }
+        result => result?,
+    };
+    let Some(environment) = configuration.environment else { return Ok(HashMap::new()) };
+    // Fail if the variables are unreadable: the command could miss a namespace and work on the wrong rows.
+    if let Some(error) = environment.error {
+        let reason = error.message().unwrap_or_default();
+        let text = format!("the variables of function {function} cannot be read: {reason}");
+        return Err(ToolError::new(Exit::Denied, text));
+    }
+    Ok(environment.variables.unwrap_or_default())
+}
+
+/// The function is looked up in the caller's account only: the names in another account's variables would be taken
+/// for the caller's streams and tables.
+async fn configuration_of(
+    lambda: &Client,
+    function: &str,
+) -> Result<GetFunctionConfigurationOutput, ToolError> {
+    const ADVICE: &str =
+        "--function needs the --profile and --region of the function's own account";
+    let wanted = FunctionName::parse(function);
+    let local = wanted.map_or_else(|| function.to_owned(), |wanted| wanted.local());
+    let request = lambda.get_function_configuration().function_name(&local);
+    let configuration = request.send().await.map_err(|error| {
+        let name = format!("function {function}");
+        let error = ToolError::of_call("lambda:GetFunctionConfiguration", name, &error);
+        let may_be_elsewhere =
+            local != function && matches!(error.exit, Exit::NotFound | Exit::Denied);
+        if may_be_elsewhere { error.and(ADVICE) } else { error }
+    })?;
+    let found = configuration.function_arn().unwrap_or("a function without an ARN");
+    if wanted.is_some_and(|wanted| !wanted.is_located_as(found)) {
+        let text = format!("these credentials lead to {found}, not to {function}: {ADVICE}");
+        return Err(ToolError::new(Exit::Usage, text));
+    }
+    Ok(configuration)
+}
+
+/// CloudFormation generates the function's name, but the template names its log group after the stack. If no function
+/// can be found that way either, the error is `not_found`, with the reason.
+async fn function_of_stack(
+    lambda: &Client,
+    stack: &str,
+    not_found: ToolError,
+) -> Result<String, ToolError> {
+    let group = format!("/aws/lambda/{stack}");
+    let names = match functions_logging_to(lambda, &group).await {
+        Ok(names) => names,
+        Err(error) => {
+            return Err(not_found.and(format!("looking for a stack of that name failed: {error}")));
+        }
+    };
+    match &names[..] {
+        [] => Err(not_found.and(format!("no stack's function logs to {group} either"))),
+        [name] => {
+            progress(format!("note: using function {name}, whose log group is {group}"));
+            Ok(name.clone())
+        }
+        _ => {
+            let names = names.join(", ");
+            let text = format!("several functions log to {group}: give --function one of {names}");
+            Err(ToolError::new(Exit::Usage, text))
+        }
+    }
+}
+
+async fn functions_logging_to(lambda: &Client, group: &str) -> Result<Vec<String>, ToolError> {
+    let mut functions = lambda.list_functions().into_paginator().items().send();
+    let failed = |error| ToolError::of_call("lambda:ListFunctions", "this account", &error);
+    let mut names = Vec::new();
+    while let Some(function) = functions.try_next().await.map_err(failed)? {
+        if function.logging_config().and_then(|logging| logging.log_group()) == Some(group) {
+            names.extend(function.function_name);
+        }
+    }
+    Ok(names)
+}

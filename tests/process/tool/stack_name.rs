@@ -1,0 +1,84 @@
+//! `--function` with a stack's name.
+
+use axum::extract::Path;
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use serde_json::json;
+
+use super::*;
+
+/// Each function's name, which is also its namespace, and the stack whose log group it has.
+const FUNCTIONS: [(&str, &str); 6] = [
+    ("reader-2-Function-a1", "reader-2"),
+    ("named", "elsewhere"),
+    ("twins-Function-b1", "twins"),
+    ("named-Function-c1", "named"),
+    ("twins-Function-b2", "twins"),
+    ("reader-Function-d1", "reader"),
+];
+
+fn described((name, stack): (&str, &str)) -> Value {
+    let variables =
+        json!({"LEASEHOLD_STREAMS": STREAM, "LEASEHOLD_TABLE": TABLE, "LEASEHOLD_NAMESPACE": name});
+    json!({
+        "FunctionName": name,
+        "FunctionArn": format!("arn:aws:lambda:us-east-1:123456789012:function:{name}"),
+        "LoggingConfig": {"LogGroup": format!("/aws/lambda/{stack}")},
+        "Environment": {"Variables": variables},
+    })
+}
+
+fn error(status: StatusCode, kind: &str) -> Response {
+    (status, [("x-amzn-errortype", kind)], "{}").into_response()
+}
+
+async fn configuration(Path(name): Path<String>) -> Response {
+    match FUNCTIONS.into_iter().find(|function| function.0 == name) {
+        Some(function) => Json(described(function)).into_response(),
+        None => error(StatusCode::NOT_FOUND, "ResourceNotFoundException"),
+    }
+}
+
+/// Lists the functions in two pages.
+async fn listing(uri: Uri) -> Json<Value> {
+    let functions = FUNCTIONS.map(described);
+    Json(match uri.query().is_some_and(|query| query.contains("Marker=next")) {
+        false => json!({"Functions": functions[..3], "NextMarker": "next"}),
+        true => json!({"Functions": functions[3..]}),
+    })
+}
+
+async fn tool(world: &World, others: Router) -> Tool {
+    let routes = others.route("/2015-03-31/functions/{name}/configuration", get(configuration));
+    Tool::of(world).with("AWS_ENDPOINT_URL_LAMBDA", serve(routes).await)
+}
+
+#[tokio::test]
+async fn stack_name_finds_the_function_by_its_log_group() {
+    let world = world(1).await;
+    let tool = tool(&world, Router::new().fallback(listing)).await;
+
+    let [out, note] = tool.run("--function reader status", 0).await;
+    assert!(out.starts_with("reader-Function-d1/orders"), "{out}");
+    assert!(note.contains("reader-Function-d1, whose log group is /aws/lambda/reader\n"), "{note}");
+    let json = tool.ok("--function reader status --json").await;
+    serde_json::from_str::<Value>(&json).expect("the note is not on standard output");
+
+    let [out, note] = tool.run("--function named status", 0).await;
+    assert!(out.starts_with("named/orders") && !note.contains("log group"), "{out}{note}");
+
+    tool.fails("--function twins pause", 2, "one of twins-Function-b1, twins-Function-b2").await;
+    tool.fails("--function read status", 3, "logs to /aws/lambda/read either").await;
+    tool.fails("--function reader:live status", 3, "reader:live was not found").await;
+}
+
+#[tokio::test]
+async fn denied_listing_is_still_not_found_and_names_the_permission() {
+    let world = world(1).await;
+    let deny = async || error(StatusCode::FORBIDDEN, "AccessDeniedException");
+    let tool = tool(&world, Router::new().fallback(deny)).await;
+    tool.fails("--function reader status", 3, "lambda:ListFunctions on this account is not").await;
+    tool.ok("--function named status").await;
+}
