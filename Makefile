@@ -141,14 +141,14 @@ foreign-urls: ## Check that nothing links to the GitHub or registry name `leaseh
 	@git grep --untracked -nIiE '(github(usercontent)?\.com[/:]|docs\.rs/(crate/)?|crates\.io/crates/)leasehold([^a-z0-9_-]|$$)'; \
 		test $$? -eq 1 || { echo "This project owns no public URL: use a relative link, or a path in the checkout."; exit 1; }
 
-# Lints the docs, and writes the JSON that the API checks read. A stable rustdoc writes JSON only with RUSTC_BOOTSTRAP,
-# which makes cargo rebuild dependencies: hence a target directory of its own.
-DOCS := $(TARGET)/api/doc
-CARGO_DOC = RUSTC_BOOTSTRAP=leasehold,leasehold_world nice $(CARGO) doc $(EVERYTHING) --lib --no-deps --target-dir $(TARGET)/api
+# Lints the docs, and writes the JSON that the API checks read. Naming an example enables the dev-dependencies' features,
+# so that rustdoc and clippy share one check of the dependencies.
+DOCS := $(TARGET)/doc
 
 .PHONY: rustdoc
 rustdoc:
-	RUSTDOCFLAGS="--deny warnings -Z unstable-options --output-format json" $(CARGO_DOC)
+	RUSTDOC=$(CURDIR)/tools/rustdoc-json RUSTDOCFLAGS="--deny warnings" \
+		nice $(CARGO) doc $(EVERYTHING) --lib --example store-sqlite --no-deps
 
 # Under `make --jobs` the tests are built first, because they then wait for minutes while everything else runs.
 ifneq ($(filter test,$(MAKECMDGOALS)),)
