@@ -143,7 +143,7 @@ mod tests {
     }
 
     /// A run at its shard limit never rereads the rows of other owners.
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_stale_lag_is_not_reported() {
         let time = Timestamp::from_secs;
         let checkpoint: Option<Checkpoint> = Some("7".parse().unwrap());

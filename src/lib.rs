@@ -149,6 +149,7 @@ pub mod otel;
 mod panics;
 mod position;
 mod problem;
+mod random;
 mod record;
 mod run;
 #[cfg(feature = "aws")]
@@ -197,6 +198,9 @@ pub use metrics::{Metric, StreamMetrics};
 pub use panics::Panicked;
 pub use position::{OnGap, Position};
 pub use problem::{Cause, Failure, Problem};
+#[cfg(any(test, feature = "test-util"))]
+#[doc(hidden)]
+pub use random::seed_thread;
 #[cfg(any(test, feature = "test-util"))]
 pub use record::Aggregate;
 pub use record::{HashRange, NotAHashRange, NotASequenceNumber, Record, SequenceNumber};

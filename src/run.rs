@@ -308,7 +308,7 @@ mod tests {
         [ends.stop, ends.cancel, ends.end].map(|at| (at - now).as_millis())
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn the_margin_scales_with_the_run() {
         let margin = Duration::from_secs(5);
         assert_eq!(steps(Duration::from_secs(900), margin), [895_000, 898_500, 899_700]);
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(steps(Duration::ZERO, margin), [0, 0, 0]);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_run_that_is_stopped_early_ends_step_by_step_too() {
         let now = Instant::now();
         let ends = Ends::new(now, now + Duration::from_secs(100), Duration::from_secs(5));
@@ -327,7 +327,7 @@ mod tests {
         assert_eq!(end - now, Duration::from_millis(14_700));
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn slow_releases_take_up_to_half_of_the_calls_time() {
         let now = Instant::now();
         let ends = Ends::after_stop(None, Duration::from_secs(5), now);
@@ -335,7 +335,7 @@ mod tests {
         assert_eq!([0, 1_200, 2_000, 60_000].map(cancel), [3_500, 3_500, 2_700, 1_750]);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn stopped_service_gets_its_whole_margin() {
         let now = Instant::now();
         for (margin, cancel, end) in
@@ -350,7 +350,7 @@ mod tests {
     }
 
     /// §fair-share: a long-lived process uses one `Run` for all of its runs.
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn cloned_runs_acquire_shards_in_different_orders() {
         let (name, clock) = ("orders".parse::<StreamName>().unwrap(), Arc::new(SystemClock));
         let stream = MemoryStream::new(name.clone(), 3, clock);
@@ -376,7 +376,7 @@ mod tests {
         assert_eq!(first.len(), 3, "{first:?}");
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn longest_allowed_durations_work() {
         let (name, clock) = ("orders".parse::<StreamName>().unwrap(), Arc::new(SystemClock));
         let stream = MemoryStream::new(name.clone(), 1, clock);

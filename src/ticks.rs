@@ -33,7 +33,7 @@ impl Ticks {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_timer_that_fires_late_keeps_its_interval() {
         let (ticks, origin, ms) = (Ticks::from_now(), Instant::now(), Duration::from_millis);
         assert_eq!(ticks.before(origin + ms(3_999), ms(1_000)), origin + ms(3_000));

@@ -270,7 +270,7 @@ pub type SharedClock = Arc<dyn Clock>;
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn elapsed_time_follows_the_clock_that_advanced_more() {
         let clock = TestClock::starting_at(Timestamp::from_secs(1_000));
         let then = Moment::now(&*clock);

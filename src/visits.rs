@@ -86,7 +86,7 @@ mod tests {
     }
 
     /// §same-cost-per-shard
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn many_shards_are_looked_at_no_more_often_than_few() {
         let (few, many) = (of_open(100, PLENTY).await, of_open(1_000, PLENTY).await);
         assert!(many < 2 * few, "each {few} times of 100 open ones, {many} of 1,000");

@@ -106,6 +106,17 @@ fn no_file_refers_to_an_unpublished_document() {
     }
 }
 
+#[test]
+fn every_test_on_a_paused_clock_is_seeded() {
+    let unseeded = concat!("start_paused", " = true");
+    for (path, text) in texts() {
+        let is_rust = path.extension().is_some_and(|extension| extension == "rs");
+        if is_rust && !path.starts_with("world/seeded") {
+            assert!(!text.contains(unseeded), "{}: use #[seeded::test]", path.display());
+        }
+    }
+}
+
 /// Operators search for a line by its `event`, whatever its wording.
 #[test]
 fn every_log_line_has_an_event() {

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     /// §run-summary: metrics matter most when something is stuck.
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn metrics_are_logged_while_user_code_blocks() {
         let threads = Builder::new_multi_thread().worker_threads(1).build().unwrap();
         let (go_on, until) = channel::<()>();

@@ -23,7 +23,7 @@ fn vars(settings: &[(&str, &str)]) -> Vec<(String, String)> {
         .collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_broker_is_built_from_the_fields_of_a_config() {
     let until = NOW + Duration::from_secs(10);
     let settings =
@@ -88,7 +88,7 @@ fn the_fields_of_a_config_have_the_values_of_their_settings() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_dynamo_store_takes_a_clock() {
     let config = aws_sdk_dynamodb::Config::builder().behavior_version_latest();
     let config = config.http_client(aws_smithy_mocks::create_mock_http_client());

@@ -275,7 +275,7 @@ mod tests {
 
     /// Sixteen shards with 10 MiB records would otherwise need 224 MB, and crash a small function
     /// every time.
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn bytes_in_flight_are_bounded() {
         let taken = || HttpResponse::new(StatusCode::try_from(200).unwrap(), SdkBody::empty());
         let rule = mock!(Client::put_object).then_http_response(taken);
@@ -295,7 +295,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn rejected_signature_is_signed_again() {
         for code in [
             "InvalidClientTokenId",

@@ -238,7 +238,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn rejected_signature_is_signed_again() {
         for code in [
             "InvalidClientTokenId",

@@ -93,7 +93,7 @@ mod tests {
         CallTime::new(declared, &RunSettings::new(&run, run.ends().as_ref()))
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_batch_is_flushed_early_enough_for_a_call() {
         let (secs, millis) = (Duration::from_secs, Duration::from_millis);
         for (time, call, expected) in [
@@ -109,7 +109,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn the_time_of_a_call_is_learnt_from_the_longest_recent_one() {
         let secs = Duration::from_secs;
         let (mut time, now) = (call_time(secs(100), None), Instant::now());

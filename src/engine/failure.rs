@@ -191,7 +191,7 @@ mod tests {
         SourceError::new(kind, "failed").into()
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_streak_lasts_from_its_first_failure_and_excludes_pauses() {
         let (mut tracker, run) = (FailureTracker::default(), run_of(900));
         for text in ["first", "second"] {
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(problem.text(), "failing for the last 5 s of the run: second");
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn each_operation_has_its_limit_in_long_and_short_runs() {
         use SourceErrorKind::{Throttled, Unavailable};
         let no_memory = Problem::new(Cause::NoMemory, "full");
@@ -237,7 +237,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_batch_or_a_row_must_fail_twice() {
         let (mut tracker, run) = (FailureTracker::default(), run_of(900));
         tracker.record(source(SourceErrorKind::Unavailable));
@@ -246,7 +246,7 @@ mod tests {
         assert_eq!(operations.map(|it| tracker.lasting(it, &run).is_some()), [false, false, true]);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn an_unanswered_read_gets_more_time_once_a_page_has_arrived() {
         for (operation, run_secs, limit) in [
             (Operation::StreamCall, 4, 5),

@@ -350,7 +350,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_load_times_out_after_5_s() {
         fixture(SECOND * 49 / 10, None).provider.credentials().await.unwrap();
         let error = fixture(SECOND * 51 / 10, None).provider.credentials().await.unwrap_err();
@@ -380,7 +380,7 @@ mod tests {
     }
 
     /// A call to the lease table times out after a second.
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_load_continues_after_its_caller_times_out() {
         let fixture = fixture(SECOND * 7 / 2, None);
         for _ in 0..3 {
@@ -390,7 +390,7 @@ mod tests {
         assert_eq!(fixture.requests.load(Ordering::SeqCst), 1);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn concurrent_callers_share_one_load() {
         let fixture = fixture(SECOND * 5 / 2, Some(SECOND * 3_600));
         for loads in 1..=2 {
@@ -402,7 +402,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn preloaded_credentials_serve_the_first_request() {
         let fixture = fixture(SECOND * 3, None);
         fixture.provider.preload().await.unwrap();
@@ -412,7 +412,7 @@ mod tests {
         assert_eq!(fixture.requests.load(Ordering::SeqCst), 2, "once");
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_request_long_before_expiry_rebuilds_the_chain() {
         let Fixture { provider, clock, requests, chains } = fixture(SECOND, Some(SECOND * 3_600));
         provider.credentials().await.unwrap();
@@ -423,7 +423,7 @@ mod tests {
         assert_eq!((chains.load(Ordering::SeqCst), requests.load(Ordering::SeqCst)), (2, 3));
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn credentials_that_expired_before_their_first_use_are_loaded_again() {
         let fixture = fixture(SECOND, Some(SECOND * 3_600));
         fixture.provider.preload().await.unwrap();

@@ -130,7 +130,7 @@ mod tests {
         Arc::new(BrokerInit { env: OnceCell::new_with(Some(env)), ..init })
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_hanging_build_times_out_before_lambda_does() {
         let (init, began) = (init(|_| pending()), Instant::now());
         init.begin().await;
@@ -144,7 +144,7 @@ mod tests {
         assert!(text.contains("lambda::serve"), "{text}");
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_slow_build_runs_once() {
         let calls = Arc::new(AtomicUsize::new(0));
         let count = calls.clone();
@@ -161,7 +161,7 @@ mod tests {
         assert_eq!(calls.load(Ordering::SeqCst), 1);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn each_invocation_retries_a_failed_build() {
         let calls = Arc::new(AtomicUsize::new(0));
         let count = calls.clone();

@@ -4,6 +4,7 @@
 //! without an attribute of their own, in any store, and an older release cannot leave it stale.
 
 use super::OwnerId;
+use crate::random;
 use crate::time::Timestamp;
 
 /// The kinds of run.
@@ -25,7 +26,7 @@ impl DeploymentId {
     /// A unique owner id for the run `name` of this deployment. `recovers`: whether it is a recovery run.
     pub(crate) fn owner(self, name: &str, started: Timestamp, recovers: bool) -> OwnerId {
         let (Self { function, digest }, started) = (self, started.as_millis().max(0));
-        let (random, ..) = uuid::Uuid::new_v4().as_fields();
+        let (random, ..) = random::uuid().as_fields();
         let kind = if recovers { RECOVERY } else { TICK };
         format!("{name}/{kind}-{function:08x}-{digest:08x}-{started:x}-{random:08x}")
             .as_str()

@@ -155,7 +155,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn panics_become_errors_and_a_clock_panic_fails_reads() {
         let broken = Arc::new(Broken(MemoryLeaseStore::new(), AtomicBool::new(false)));
         let store = Guarded::new(broken.clone(), &StreamName::parse("orders").unwrap());

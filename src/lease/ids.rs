@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::random;
 use crate::record::{NotASequenceNumber, SequenceNumber};
 
 /// Identifies a lease's owner. Each run of a broker has its own id; it never stands for a host, a function or a process
@@ -14,9 +15,7 @@ impl OwnerId {
     /// Creates a unique id from a human-readable prefix, such as an invocation's request id, and a random suffix.
     pub fn unique(prefix: &str) -> Self {
         let joint = if prefix.is_empty() { "" } else { "/" };
-        // Uses the system's randomness each time, because a machine snapshot would copy a
-        // generator's state.
-        Self(format!("{prefix}{joint}{}", uuid::Uuid::new_v4().simple()).into())
+        Self(format!("{prefix}{joint}{}", random::uuid().simple()).into())
     }
 
     /// The id as stored in the table.

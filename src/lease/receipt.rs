@@ -14,6 +14,7 @@ pub(crate) use self::applied::{Receipt, RecordStatus};
 use super::attribute::Attribute;
 use super::value::{Stored, map, member};
 use super::{Annotation, Edit, LeaseKey, Value};
+use crate::random;
 use crate::record::Record;
 use crate::time::Timestamp;
 
@@ -39,7 +40,7 @@ pub(crate) struct ReceiptId(String);
 
 impl ReceiptId {
     pub(crate) fn unique() -> Self {
-        Self(uuid::Uuid::new_v4().simple().to_string())
+        Self(random::uuid().simple().to_string())
     }
 
     /// `None` unless the text has the form of an id.

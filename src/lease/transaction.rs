@@ -3,6 +3,7 @@
 use super::{
     Annotation, Change, Condition, LeaseKey, ReceiptWrite, StoreError, StoreErrorKind, Writes,
 };
+use crate::random;
 use crate::truncate::{ONE_ERROR, cut};
 
 /// A request for [`LeaseStore::transact`](super::LeaseStore::transact).
@@ -27,7 +28,7 @@ pub struct Transaction {
 
 impl Transaction {
     pub(crate) fn new(key: LeaseKey, condition: Condition, change: Change, writes: Writes) -> Self {
-        let token = uuid::Uuid::new_v4().to_string();
+        let token = random::uuid().to_string();
         Self { key, condition, change, annotations: Vec::new(), receipt: None, writes, token }
     }
 }

@@ -12,6 +12,7 @@ use super::attribute::{Attribute, Positioned, RowPosition};
 use super::value::{Stored, map, member};
 use super::{Change, Checkpoint, Condition, Edit, LeaseKey, LeaseStore};
 use super::{StoreError, StoreErrorKind, Value, rows};
+use crate::random;
 use crate::time::Timestamp;
 
 /// The only attribute of a state row.
@@ -129,7 +130,7 @@ pub(crate) struct StateRows {
 impl StateRows {
     /// Names new rows for `state`.
     pub(crate) fn new(state: &str, now: Timestamp) -> Self {
-        let (_, random) = uuid::Uuid::new_v4().as_u64_pair();
+        let (_, random) = random::uuid().as_u64_pair();
         Self {
             id: format!("{}-{random:016x}", now.as_millis()),
             parts: u32::try_from(parts(state).count()).unwrap_or(u32::MAX),

@@ -215,7 +215,7 @@ mod tests {
         assert!(batch([small]).accepts(&record("c", "x"), true));
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn only_rejected_entries_are_retried() {
         let mut producer = producer(|index, _| index % 2 == 0);
         let records = (0..9).map(|index| record("key", index.to_string()));
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!((producer.written, producer.has_reordered), (9, true));
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn record_that_is_always_rejected_is_named() {
         let mut producer = producer(|_, data| data != b"xx");
         let records = [record("a", "x"), record("b", "xx"), record("c", "xxx")];

@@ -74,6 +74,7 @@ impl Operator {
         let save = async {
             let row = claim.wait_for_release(&survey.editable(shard)?, timeout).await?;
             tokio::select! {
+                biased;
                 saved = store.save(&batch, receipt.as_ref()) => saved.map(|()| row),
                 never = claim.keep() => match never {},
             }

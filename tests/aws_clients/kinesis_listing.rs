@@ -108,7 +108,7 @@ async fn list(script: Fails) -> (Vec<usize>, Duration) {
     (pages, began.elapsed())
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn listing_2300_shards_takes_three_calls() {
     assert_eq!(list(|_| None).await, (vec![0, 1_000, 2_000], Duration::ZERO));
     let (source, asked) = service(|_| None);
@@ -117,13 +117,13 @@ async fn listing_2300_shards_takes_three_calls() {
     assert_eq!((shards.len(), asked.lock().unwrap().len()), (SHARDS, 3));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn expired_token_restarts_the_listing() {
     let (pages, _) = list(|n| (n == 2).then_some("ExpiredNextTokenException")).await;
     assert_eq!(pages, [0, 1_000, 2_000, 0, 1_000, 2_000]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn throttled_page_is_retried_by_token_with_backoff() {
     let script: Fails = |n| match n {
         2 | 3 => Some("LimitExceededException"),
@@ -137,7 +137,7 @@ async fn throttled_page_is_retried_by_token_with_backoff() {
     assert!(range.contains(&took), "{took:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn persistently_throttled_listing_returns_throttled() {
     let (source, asked) = service(|_| Some("LimitExceededException"));
     let error = source.list_shards(&StreamName::parse("orders").unwrap()).await.unwrap_err();
@@ -148,7 +148,7 @@ async fn persistently_throttled_listing_returns_throttled() {
 }
 
 /// Some emulators answer every token with the first page and a new token.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn pagination_without_progress_is_an_error() {
     let calls = AtomicUsize::new(0);
     let rule = mock!(Client::list_shards).then_compute_response(move |_| {

@@ -86,7 +86,7 @@ fn counting(answer: Option<fn() -> HttpResponse>) -> (KinesisSource, Arc<AtomicU
 }
 
 /// §within-the-limits: the reader paces its own retries, and the SDK's would exceed that pace.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failed_call_is_not_retried_by_the_sdk() {
     let throttled = || fails(400, "ProvisionedThroughputExceededException", "Slow down");
     for answer in [throttled, || fails(500, "InternalFailure", "Oh")] {
@@ -99,7 +99,7 @@ async fn failed_call_is_not_retried_by_the_sdk() {
 }
 
 /// §every-call-ends: `GetRecords` has 10 s, and the other calls 5 s.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn hanging_call_times_out() {
     let (source, requests) = counting(None);
     let begun = Instant::now();
@@ -385,7 +385,7 @@ async fn failing(status: u16, code: &'static str, message: &'static str) -> Sour
     error
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn errors_have_the_right_kind_and_a_remedy() {
     use SourceErrorKind::{ExpiredIterator, Shard, Stream, Throttled, Unavailable};
     let rows = [

@@ -436,7 +436,7 @@ async fn transient_error_is_classified_without_sdk_retries() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unusable_table_error_names_the_remedy() {
     let rows = [
         (

@@ -87,7 +87,7 @@ async fn a_thousand_rows_cost_ten_calls() {
     assert_eq!(*asked.lock().unwrap(), [100; 10]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn only_unprocessed_keys_are_retried() {
     let (store, asked) = reading(40);
     let rows = store.read(&keys(100)).await.unwrap();
@@ -96,7 +96,7 @@ async fn only_unprocessed_keys_are_retried() {
 }
 
 /// An unprocessed key is an error, never an absent row.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn persistently_unprocessed_keys_fail_individually() {
     let (store, asked) = reading(0);
     for row in store.read(&keys(3)).await.unwrap() {
@@ -129,7 +129,7 @@ async fn persistently_unprocessed_keys_fail_individually() {
 }
 
 /// A reply that omits the table, or has rows without a key, does not prove any row absent.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn malformed_reply_does_not_make_rows_absent() {
     let replies = [
         json!({}),
@@ -156,7 +156,7 @@ async fn malformed_reply_does_not_make_rows_absent() {
 }
 
 /// The results of the read's other calls are still used.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn transient_failure_affects_only_that_calls_keys() {
     let rule = mock!(Client::batch_get_item).then_compute_response(|input| {
         let keys = input.request_items().unwrap()["leases"].keys();
@@ -187,7 +187,7 @@ fn answering(answer: impl Fn(Vec<String>) -> Value + Send + Sync + 'static) -> D
 }
 
 /// The paused clock skips the wait, but still measures it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unanswered_call_times_out() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -70,7 +70,7 @@ async fn run(account: &Account, streams: usize) -> Summary {
     broker.run(Run::lasting(60 * SECOND).stop_when_caught_up(true)).await.unwrap()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn forty_streams_are_described_without_throttling() {
     let account = Account::limited_to(20);
     let summary = run(&account, 40).await;
@@ -83,7 +83,7 @@ async fn forty_streams_are_described_without_throttling() {
     assert!(most.max().unwrap() <= 15, "some quota is left for other runs");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn throttling_slows_the_calls_of_all_streams() {
     // Other clients use most of the account's quota.
     let account = Account::limited_to(5);
@@ -95,7 +95,7 @@ async fn throttling_slows_the_calls_of_all_streams() {
     assert_eq!(summary.throttled, (calls - 40) as u64);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_few_streams_are_not_slowed() {
     let account = Account::limited_to(20);
     let began = Instant::now();

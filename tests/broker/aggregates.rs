@@ -44,7 +44,7 @@ fn subscription() -> Subscription {
     Subscription::new(name())
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn user_records_are_delivered_singly_and_checkpointed_together() {
     let scene = Scene::new(1);
     let (shard, seen) = (scene.shard(0), Seen::default());
@@ -62,7 +62,7 @@ async fn user_records_are_delivered_singly_and_checkpointed_together() {
 }
 
 /// This happens after a reshard. The KCL drops such an aggregate.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn user_records_outside_the_shards_hash_range_are_delivered_and_counted() {
     let scene = Scene::new(2);
     let seen = Seen::default();
@@ -74,7 +74,7 @@ async fn user_records_outside_the_shards_hash_range_are_delivered_and_counted() 
     assert_eq!(summary.outside_hash_range, 20, "each key belongs to one of the two shards");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_resumes_in_the_middle_of_an_aggregate() {
     let scene = Scene::new(1);
     let (shard, seen) = (scene.shard(0), Seen::default());
@@ -108,7 +108,7 @@ async fn move_checkpoint_to_1_after_4_user_records(scene: &Scene, seen: &Seen) {
     noting(scene, seen, subscription(), "").run(scene.once()).await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn moved_checkpoint_voids_progress_inside_an_aggregate() {
     let scene = Scene::new(1);
     let (shard, seen) = (scene.shard(0), Seen::default());
@@ -121,7 +121,7 @@ async fn moved_checkpoint_voids_progress_inside_an_aggregate() {
 }
 
 /// The aggregate's finished user records are part of the replay.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rewound_checkpoint_voids_progress_inside_an_aggregate() {
     let scene = Scene::new(1);
     let (shard, seen) = (scene.shard(0), Seen::default());
@@ -134,7 +134,7 @@ async fn rewound_checkpoint_voids_progress_inside_an_aggregate() {
     assert_eq!(texts, ["k=two".to_owned()].into_iter().chain(users).collect::<Vec<_>>());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn aggregate_lookalike_is_one_plain_record() {
     let scene = Scene::new(1);
     let (shard, seen) = (scene.shard(0), Seen::default());
@@ -155,7 +155,7 @@ async fn aggregate_lookalike_is_one_plain_record() {
     assert_eq!(subs, [None; 4]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn empty_aggregate_is_checkpointed() {
     let scene = Scene::new(1);
     let (shard, seen) = (scene.shard(0), Seen::default());
@@ -178,7 +178,7 @@ impl Destination for Letters {
 }
 
 /// §broken-aggregate
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_broken_aggregate_takes_the_failure_path_alone() {
     let scene = Scene::new(1);
     let (shard, seen) = (scene.shard(0), Seen::default());
@@ -210,7 +210,7 @@ fn broken() -> bytes::Bytes {
 }
 
 /// The broken aggregate directly follows the last user record of a good one.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn broken_aggregate_does_not_affect_earlier_user_records() {
     for lanes in [1, 2] {
         for policy in ["destination", "discard", "none"] {
@@ -274,7 +274,7 @@ async fn failing_on_the_fifth(handler: impl leasehold::Handler, bisects: bool) -
 
 /// User records share a sequence number, so a reported failure names all of them. The handler works
 /// in chunks, like a function that receives a batch in several requests.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn finished_user_records_survive_a_reported_failure() {
     for (requests_of, bisects) in [(1, false), (2, false), (1, true), (2, true)] {
         let handled: Arc<Mutex<Vec<String>>> = Arc::default();
@@ -301,7 +301,7 @@ async fn finished_user_records_survive_a_reported_failure() {
 }
 
 /// A per-record handler cannot report a failure of another record.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn per_record_handler_fails_only_its_own_record() {
     for named in ["1", "99"] {
         let handler = each(move |record: leasehold::Record| {
@@ -330,7 +330,7 @@ async fn per_record_handler_fails_only_its_own_record() {
     assert_eq!(all, ["1", "2", "3", "4", "5"], "no record is checkpointed without being delivered");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn without_de_aggregation_an_aggregate_is_one_record() {
     let scene = Scene::new(1);
     let (shard, seen) = (scene.shard(0), Seen::default());
@@ -339,7 +339,7 @@ async fn without_de_aggregation_an_aggregate_is_one_record() {
     assert_eq!(broker.run(scene.once()).await.unwrap().records, 1);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lanes_split_an_aggregate_by_user_record_key() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -376,7 +376,7 @@ async fn lanes_split_an_aggregate_by_user_record_key() {
 }
 
 /// This happens after a switch to an event source mapping's handler, or an import from the KCL.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn partly_done_aggregate_comes_whole_without_deaggregation() {
     let scene = Scene::new(1);
     let (shard, seen) = (scene.shard(0), Seen::default());

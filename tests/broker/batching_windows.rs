@@ -63,7 +63,7 @@ impl Handler for Target {
 }
 
 /// The window is two minutes, and the runs last from 3 to 75 s.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn window_longer_than_the_run_is_cut_short() {
     for (run, takes, timeout) in [
         (secs(75), secs(10), Some(secs(30))),
@@ -99,7 +99,7 @@ async fn window_longer_than_the_run_is_cut_short() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn second_run_without_time_for_a_batch_fails() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -139,7 +139,7 @@ async fn second_run_without_time_for_a_batch_fails() {
 }
 
 /// A deferred batch is not a failure, so the shard does not back off.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn deferred_batch_is_started_by_the_next_run_at_once() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..100);
@@ -154,7 +154,7 @@ async fn deferred_batch_is_started_by_the_next_run_at_once() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn handler_error_is_reported_rather_than_lack_of_time() {
     for begins_again in [true, false] {
         let scene = Scene::new(1);
@@ -194,7 +194,7 @@ async fn handler_error_is_reported_rather_than_lack_of_time() {
 
 /// One lane is between retries when the other runs out of time. The shard must not be marked as
 /// failed.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lanes_pending_retry_does_not_delay_the_next_run() {
     let scene = backlog(20, 10);
     let handler = |batch: Batch| {
@@ -214,7 +214,7 @@ async fn lanes_pending_retry_does_not_delay_the_next_run() {
     assert_eq!(scene.table.row(&scene.shard(0)).await.failure, None);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn handler_error_is_forgotten_after_later_progress() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..10);
@@ -238,7 +238,7 @@ async fn handler_error_is_forgotten_after_later_progress() {
 }
 
 /// A failed call's duration says nothing about a successful one's.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn fast_failure_does_not_shorten_the_call_time_estimate() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -263,7 +263,7 @@ async fn fast_failure_does_not_shorten_the_call_time_estimate() {
 }
 
 /// Otherwise its window would restart with every hand-over.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn waiting_batch_is_handled_before_a_hand_over() {
     let scene = Scene::new(2);
     let (first, second) = (Target::default(), Target::default());
@@ -283,7 +283,7 @@ async fn waiting_batch_is_handled_before_a_hand_over() {
     assert_eq!(*second.calls.lock().unwrap(), []);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stopping_run_handles_a_waiting_batch_if_time_allows() {
     for (takes, done) in [(secs(1), "3"), (secs(10), "2")] {
         let scene = Scene::new(1);
@@ -307,7 +307,7 @@ async fn stopping_run_handles_a_waiting_batch_if_time_allows() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn time_left_shrinks_when_the_run_is_stopped() {
     for run in [Run::lasting(secs(900)), Run::until_stopped()] {
         let scene = Scene::new(1);
@@ -336,7 +336,7 @@ async fn time_left_shrinks_when_the_run_is_stopped() {
 
 /// One lane starts the batch that the previous run deferred. The other finishes its part, and has
 /// no time for later records.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn deferral_after_progress_is_not_reported_as_a_repeat() {
     let scene = backlog(20, 10);
     let handler = |batch: Batch| async move {
@@ -362,7 +362,7 @@ async fn deferral_after_progress_is_not_reported_as_a_repeat() {
 }
 
 /// §take-over-in-time: an owner without time for another call has no use for its shard.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_is_handed_over_once_no_call_fits() {
     for (takes, second) in
         [(millis(100), 200), (millis(100), 203), (millis(100), 206), (secs(20), 200)]
@@ -426,7 +426,7 @@ fn filter() -> Filter {
 }
 
 /// A batch that has filled the budget does not wait for its window.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn batching_window_does_not_slow_a_backlog() {
     const RECORDS: usize = 100_000;
     for lanes in [1, 10] {
@@ -439,7 +439,7 @@ async fn batching_window_does_not_slow_a_backlog() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn filtered_records_hold_no_memory() {
     for lanes in [1, 10] {
         let lanes = NonZeroUsize::new(lanes).unwrap();
@@ -464,7 +464,7 @@ async fn filtered_records_hold_no_memory() {
 }
 
 /// The other nine lanes continue until the stuck lane's queue fills the shard's budget.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stuck_lane_does_not_hold_other_lanes_memory() {
     let scene = backlog(100_000, 1_000);
     let done = Arc::new(Mutex::new(0));

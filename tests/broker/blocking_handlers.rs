@@ -141,7 +141,7 @@ async fn single_threaded_run_uses_the_given_handler_runtime() {
 
 /// §back-in-time: otherwise Lambda would report a timeout without its cause. The paused clock does
 /// not advance until the handler has been called.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn short_run_with_a_blocked_handler_meets_its_deadline() {
     for seconds in [3, 5, 7, 60] {
         let (go_on, until) = channel();

@@ -15,7 +15,7 @@ fn tick() -> Run {
     Run::lasting(secs(900)).relay(secs(130))
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_exits_only_after_the_idle_period() {
     let scene = Scene::new(3);
     let (broker, began) = (scene.noting(Position::TrimHorizon), Instant::now());
@@ -41,7 +41,7 @@ async fn run_exits_only_after_the_idle_period() {
 }
 
 /// §no-silent-failure
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_blocked_shard_is_not_idle() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), ["poison"]);
@@ -55,7 +55,7 @@ async fn a_blocked_shard_is_not_idle() {
 }
 
 /// §take-over-in-time
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_recovery_run_reads_again_within_15_s_of_a_crash() {
     let scene = Scene::new(4);
     let broker = scene.noting(Position::TrimHorizon);
@@ -67,7 +67,7 @@ async fn a_recovery_run_reads_again_within_15_s_of_a_crash() {
     assert_eq!(scene.notes.sorted(), ["0", "1", "2", "3"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_recovery_run_leaves_if_the_leases_are_renewed() {
     for run in [tick(), Run::lasting(secs(900))] {
         let scene = Scene::new(4);

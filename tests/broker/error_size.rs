@@ -38,7 +38,7 @@ async fn failed(
     (text, causes)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn identical_shard_failures_are_reported_once() {
     let (text, causes) = failed(|_, batch| {
         format!("no table for the record {} of {}", batch[0].sequence, batch.shard())
@@ -49,7 +49,7 @@ async fn identical_shard_failures_are_reported_once() {
     assert!(text.len() < 2_000, "{text}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn error_of_600_distinct_failures_stays_below_64_kib() {
     let long = "ä\"\\".repeat(50_000);
     let (text, causes) = failed(move |call, _| format!("cause {call}: {long}")).await;

@@ -210,7 +210,7 @@ async fn check_dynamo_reply(call: &'static str, reply: Reply, what: &str, end: E
     check(Fault::Store { call, error, end }, &format!("{call}: {what}: {end:?}")).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn each_kinesis_error_has_its_expected_effect() {
     for (codes, message, ends) in KINESIS {
         for code in *codes {
@@ -222,7 +222,7 @@ async fn each_kinesis_error_has_its_expected_effect() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn each_dynamodb_error_has_its_expected_effect() {
     for (codes, message, ends) in DYNAMO {
         for code in *codes {
@@ -234,7 +234,7 @@ async fn each_dynamodb_error_has_its_expected_effect() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unknown_error_code_is_classified_by_http_status() {
     for (status, kinesis, dynamo) in UNLISTED {
         let reply = Reply::Fails(*status, "BrandNewException", "new");
@@ -248,7 +248,7 @@ async fn unknown_error_code_is_classified_by_http_status() {
 }
 
 /// The retry is signed again (§sign-again).
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn every_call_survives_one_rejected_signature() {
     for code in REFUSALS {
         for status in [400, 401, 403] {
@@ -266,7 +266,7 @@ async fn every_call_survives_one_rejected_signature() {
 }
 
 /// Invalid credentials are reported after two seconds of retries.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn persistent_signature_rejection_is_reported_within_seconds() {
     for code in REFUSALS {
         let began = Instant::now();

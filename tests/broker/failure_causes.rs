@@ -42,7 +42,7 @@ async fn failure(broker: Broker) -> Failure {
 }
 
 /// The message ends with the handler's own text, after the location.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn handler_error_is_the_cause_of_a_shard_failure() {
     let scene = scene();
     let handler = |_: Batch| std::future::ready(Err::<(), _>(HandlerError::new("no such table")));
@@ -56,7 +56,7 @@ async fn handler_error_is_the_cause_of_a_shard_failure() {
 }
 
 /// The run has no deadline, so lack of time cannot be the reason.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn not_started_without_a_deadline_is_a_handler_failure() {
     let handler = |_: Batch| std::future::ready(Handled::NotStarted);
     let broker = scene().broker().subscribe(subscription(), handler);
@@ -66,7 +66,7 @@ async fn not_started_without_a_deadline_is_a_handler_failure() {
     assert!(matches!(failures[0].problem.cause(), Cause::Handler(_)), "{failures:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failing_destination_replaces_the_handler_as_the_cause() {
     let scene = scene();
     let handler = |_: Batch| std::future::ready(Err::<(), _>(HandlerError::new("no such table")));
@@ -77,7 +77,7 @@ async fn failing_destination_replaces_the_handler_as_the_cause() {
     assert_eq!(error.kind(), DestinationErrorKind::Destination);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn missing_stream_and_invalid_row_have_distinct_causes() {
     let scene = scene();
     scene.table.mark_invalid(&scene.shard(0));

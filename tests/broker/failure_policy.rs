@@ -133,6 +133,7 @@ async fn crash_until_given_up(
         };
         let broker = scene.broker().subscribe(subscription.clone(), handler);
         tokio::select! {
+            biased;
             _ = broker.run(run()) => survived += 1,
             () = dead.notified() => deaths += 1,
         }

@@ -82,7 +82,7 @@ impl Pushed {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_idle_tumbling_window_closes_without_polling() {
     let (pushed, (sender, results)) = (Pushed::new(1), std::sync::mpsc::channel());
     pushed.put(&pushed.shard(0), 0..3);

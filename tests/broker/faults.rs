@@ -35,7 +35,7 @@ fn failed(result: Result<Summary, Error>) -> (String, Summary) {
 }
 
 /// §back-in-time
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn hanging_handler_is_cancelled_and_earlier_progress_is_kept() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -58,7 +58,7 @@ async fn hanging_handler_is_cancelled_and_earlier_progress_is_kept() {
 }
 
 /// §panic-is-contained
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn handler_panic_blocks_only_its_shard_at_that_record() {
     let scene = Scene::new(2);
     let (bad, good) = (scene.shard(0), scene.shard(1));
@@ -88,7 +88,7 @@ async fn handler_panic_blocks_only_its_shard_at_that_record() {
     assert!(summary.failed_records >= 2 * 14, "retried within the run");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn per_record_handler_checkpoints_records_before_a_failure() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -133,7 +133,7 @@ async fn meddled(scene: &Scene, meddle: Change) -> (Result<Summary, Error>, usiz
 }
 
 /// §lost-means-stop
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lease_stolen_mid_batch_stops_the_work_and_writes() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -156,7 +156,7 @@ async fn lease_stolen_mid_batch_stops_the_work_and_writes() {
     assert_eq!((row.owner, row.counter, row.checkpoint), (Some(stranger()), Some(77), None));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lease_released_externally_mid_batch_is_lost() {
     let scene = Scene::new(1);
     let released = Change { owner: Edit::Remove, expiry: Edit::Remove, ..Change::default() };
@@ -167,7 +167,7 @@ async fn lease_released_externally_mid_batch_is_lost() {
     assert_eq!(summary.shards[0].checkpoint, None);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn row_deleted_mid_batch_fails_and_is_not_recreated() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -190,7 +190,7 @@ async fn row_deleted_mid_batch_fails_and_is_not_recreated() {
 }
 
 /// §checkpoint-rises
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn delayed_renewal_never_moves_the_checkpoint_back() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -214,7 +214,7 @@ async fn delayed_renewal_never_moves_the_checkpoint_back() {
     assert_eq!(scene.table.checkpoint(&shard).await.unwrap(), "55");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lost_replies_cost_no_lease_and_no_record() {
     let scene = Scene::new(2);
     let writes = AtomicUsize::new(0);
@@ -234,7 +234,7 @@ async fn lost_replies_cost_no_lease_and_no_record() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failing_writes_of_one_shard_affect_no_other() {
     let scene = Scene::new(2);
     let (bad, good) = (scene.shard(0), scene.shard(1));
@@ -257,7 +257,7 @@ async fn failing_writes_of_one_shard_affect_no_other() {
 }
 
 /// §fenced-before-taken
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn owner_stops_at_its_fence_without_releasing() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -280,7 +280,7 @@ async fn owner_stops_at_its_fence_without_releasing() {
     assert!(*last.lock().unwrap() < secs(9));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn long_handler_call_does_not_delay_renewals() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -294,7 +294,7 @@ async fn long_handler_call_does_not_delay_renewals() {
 }
 
 /// §one-owner-at-work, §owner-per-run
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn runs_in_one_process_never_share_a_shard() {
     let scene = Scene::new(4);
     for index in 0..4 {
@@ -394,7 +394,7 @@ async fn handler_blocked_at_shutdown_keeps_its_lease_and_is_reported() {
     threads.shutdown_background();
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn handler_that_panics_after_finishing_is_not_retried() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..5);
@@ -407,7 +407,7 @@ async fn handler_that_panics_after_finishing_is_not_retried() {
     assert_eq!(broker.run(run).await.unwrap().records, 5);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn empty_failure_list_is_success_for_per_record_handlers() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..5);
@@ -422,7 +422,7 @@ async fn empty_failure_list_is_success_for_per_record_handlers() {
     assert_eq!(scene.notes.all().len(), 5, "each of them was handled");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn batch_cut_off_by_the_deadline_is_reported_without_failing() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -437,7 +437,7 @@ async fn batch_cut_off_by_the_deadline_is_reported_without_failing() {
     assert_eq!(scene.table.checkpoint(&shard).await.unwrap(), summary.records.to_string());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn handler_that_never_has_enough_time_fails_the_run() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..5);

@@ -91,7 +91,7 @@ fn horizon() -> Subscription {
     Subscription::new(name()).start_at(Position::TrimHorizon)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn sixteen_shards_of_large_pages_fit_in_64_mib() {
     let scene = stream(&[(30, MIB); 16]);
     let source = service(&scene);
@@ -104,7 +104,7 @@ async fn sixteen_shards_of_large_pages_fit_in_64_mib() {
     assert!(largest <= Some(64 * MIB / 8), "no page takes more than an eighth: {largest:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn fifteen_stuck_shards_do_not_starve_the_last() {
     for hangs in [true, false] {
         let scene = stream(&[(30, MIB); 16]);
@@ -118,7 +118,7 @@ async fn fifteen_stuck_shards_do_not_starve_the_last() {
 }
 
 /// The budget is that of 128 MB, and the handler copies its batch as `lambda:` does.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn other_lanes_go_on_during_a_slow_call() {
     struct SlowAtFirst(AtomicUsize, Counts);
     impl leasehold::Handler for SlowAtFirst {
@@ -150,7 +150,7 @@ async fn other_lanes_go_on_during_a_slow_call() {
 }
 
 /// A record larger than the budget must not cause a deadlock.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn records_of_10_mib_are_read_with_any_budget() {
     for budget in [1, 10 * MIB, 64 * MIB] {
         let scene = stream(&[(3, 10 * MIB); 16]);
@@ -162,7 +162,7 @@ async fn records_of_10_mib_are_read_with_any_budget() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stuck_large_records_do_not_block_small_ones() {
     let scene = stream(&[(0, 0); 10]);
     let put = |number: usize, records: usize, size: usize| {
@@ -189,7 +189,7 @@ async fn stuck_large_records_do_not_block_small_ones() {
 }
 
 /// A record may have 10 MiB, unless the stream's description gives a lower limit.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn first_page_allows_for_the_streams_largest_record() {
     for (largest, expected) in [(None, 1), (Some(MIB), 4)] {
         let scene = stream(&[(1, 10)]);
@@ -203,7 +203,7 @@ async fn first_page_allows_for_the_streams_largest_record() {
 }
 
 /// §log-obstacles
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_starved_of_memory_is_logged_and_reported() {
     let warnings = Warnings::listen();
     let scene = stream(&[(1, 10 * MIB); 2]);
@@ -231,7 +231,7 @@ fn causes(result: Result<Summary, Error>) -> Vec<Cause> {
 }
 
 /// A caller must be able to distinguish a lack of memory from an outage that it could wait out.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failure_cause_names_the_obstacle_to_reading() {
     let lasting = || Run::lasting(secs(300));
     let scene = stream(&[(1, 10 * MIB); 2]);
@@ -255,7 +255,7 @@ fn slow(time: Duration) -> impl leasehold::Handler {
 }
 
 /// By the end of the run the shard is waiting for memory, and no longer for the service.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn old_read_error_is_not_reported_while_waiting_for_memory() {
     for kind in [SourceErrorKind::Throttled, SourceErrorKind::Unavailable] {
         let scene = stream(&[(1, 10 * MIB); 2]);
@@ -269,7 +269,7 @@ async fn old_read_error_is_not_reported_while_waiting_for_memory() {
 }
 
 /// A shard keeps the memory that it waited for while it gets a new iterator.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn iterator_that_expired_while_waiting_for_memory_is_replaced() {
     let scene = stream(&[(3, 10 * MIB); 2]);
     let source = service(&scene);
@@ -280,7 +280,7 @@ async fn iterator_that_expired_while_waiting_for_memory_is_replaced() {
 }
 
 /// Small records precede large ones in closed shards, so the size estimate is too low.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unexpectedly_large_pages_lose_and_repeat_nothing() {
     let scene = stream(&[(20, 200); 16]);
     let large = Bytes::from(vec![b'.'; 480_000]);
@@ -304,7 +304,7 @@ async fn unexpectedly_large_pages_lose_and_repeat_nothing() {
 
 /// §within-the-limits: pacing applies from the first call, and a burst after silence needs only one
 /// call.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reads_are_paced_at_five_a_second_unless_disabled() {
     for is_paced in [true, false] {
         let scene = stream(&[(50, 10)]);
@@ -333,7 +333,7 @@ async fn reads_are_paced_at_five_a_second_unless_disabled() {
     assert_eq!(source.reads().iter().filter(|read| read.bytes > Some(0)).count(), 1);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn runs_of_one_process_share_the_memory() {
     let scene = stream(&[(30, MIB); 8]);
     let source = service(&scene);
@@ -347,7 +347,7 @@ async fn runs_of_one_process_share_the_memory() {
 }
 
 /// No memory is ever freed, so all runs together fetch at most the budget.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stuck_runs_stay_within_the_budget() {
     let scene = stream(&[(30, MIB); 16]);
     let source = service(&scene);
@@ -361,9 +361,8 @@ async fn stuck_runs_stay_within_the_budget() {
     assert!((16 * MIB..=32 * MIB).contains(&fetched), "{fetched}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn throttled_read_keeps_its_iterator_and_backs_off() {
-    fastrand::seed(11);
     let scene = stream(&[(5, 10)]);
     let source = refusing(&scene, |n| (1..=4).contains(&n).then_some(SourceErrorKind::Throttled));
     let counts = Counts::default();
@@ -384,7 +383,7 @@ async fn throttled_read_keeps_its_iterator_and_backs_off() {
 }
 
 /// §faults-by-class: HTTP 500 and 503 are retried within the run.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn transient_outage_loses_no_record_and_no_lease() {
     let scene = stream(&[(5, 10)]);
     let down = |n| (n < 8).then_some(SourceErrorKind::Unavailable);
@@ -398,7 +397,7 @@ async fn transient_outage_loses_no_record_and_no_lease() {
 }
 
 /// `LEASEHOLD_READ_SHARE` is the fraction of a shard's read quota that a run may use.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn read_share_limits_calls_and_bytes() {
     let scene = stream(&[(40, MIB / 2)]);
     let source = service(&scene);
@@ -418,7 +417,7 @@ async fn read_share_limits_calls_and_bytes() {
 }
 
 /// §every-call-ends: a hanging write times out early enough for a retry.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn hanging_renewals_lose_no_lease() {
     let scene = Scene::new(1);
     let renewals = AtomicUsize::new(0);
@@ -431,7 +430,7 @@ async fn hanging_renewals_lose_no_lease() {
     assert_eq!((summary.records, summary.lost), (10, 0));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lost_lease_logs_a_warning() {
     let (warnings, scene) = (Warnings::listen(), Scene::new(1));
     scene.table.fail(

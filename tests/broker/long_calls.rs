@@ -16,7 +16,7 @@ fn subscription() -> Subscription {
 }
 
 /// A handler may cancel its token to stop the tasks that it has spawned for that call.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn handler_cancelling_its_token_does_not_stop_the_shard() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -37,7 +37,7 @@ async fn handler_cancelling_its_token_does_not_stop_the_shard() {
 }
 
 /// §log-obstacles: a service has no deadline that would end the call.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn hanging_call_in_a_service_is_logged_every_15_minutes() {
     let warnings = Warnings::listen();
     let scene = Scene::new(1);
@@ -45,11 +45,13 @@ async fn hanging_call_in_a_service_is_logged_every_15_minutes() {
     let handler = |_: Batch| std::future::pending::<()>();
     let broker = scene.broker().subscribe(subscription(), handler);
     tokio::select! {
+        biased;
         ended = broker.run(Run::until_stopped()) => panic!("{ended:?}"),
         () = sleep(secs(890)) => warnings.assert_none(),
     }
     sleep(secs(11)).await;
     tokio::select! {
+        biased;
         ended = broker.run(Run::until_stopped()) => panic!("{ended:?}"),
         () = sleep(secs(3_000)) => {}
     }

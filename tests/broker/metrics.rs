@@ -47,7 +47,7 @@ fn verdicts(reports: &[StreamMetrics]) -> Vec<Option<(u64, u64)>> {
     reports.iter().map(|report| report.failed_runs.zip(report.successful_runs)).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_run_is_counted_once_when_it_ends() {
     let scene = Scene::new(2);
     let long = reports(reading(&scene), Run::lasting(secs(150))).await;
@@ -57,7 +57,7 @@ async fn a_run_is_counted_once_when_it_ends() {
     assert_eq!((verdicts(&unopened), unopened[0].unread_shards), (vec![Some((1, 0))], None));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_failure_counts_for_its_own_stream() {
     let (scene, other) = (Scene::new(1), "clicks");
     scene.put(&scene.shard(0), [1]);
@@ -72,7 +72,7 @@ async fn a_failure_counts_for_its_own_stream() {
 }
 
 /// §pause: paused runs succeed and have no lag, so nothing else would reveal a forgotten pause.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn every_paused_run_reports_the_pause() {
     let scene = Scene::new(1);
     let paused = async || {
@@ -89,7 +89,7 @@ async fn every_paused_run_reports_the_pause() {
     assert_eq!(paused().await, [None, None]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_short_run_shows_the_leases_that_it_held() {
     let scene = Scene::new(3);
     for (time, expected) in [(30, &[3][..]), (90, &[3, 0])] {
@@ -98,7 +98,7 @@ async fn a_short_run_shows_the_leases_that_it_held() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_owned_by_another_run_shows_its_checkpoint_and_lag() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -115,7 +115,7 @@ async fn shard_owned_by_another_run_shows_its_checkpoint_and_lag() {
 }
 
 /// Every run succeeds here; only this metric shows that there are too few runs.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rows_that_are_free_for_two_ticks_are_unread() {
     for (away, expected) in [(100, 0), (125, 2)] {
         let scene = Scene::new(3);
@@ -126,7 +126,7 @@ async fn rows_that_are_free_for_two_ticks_are_unread() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_relay_with_slower_ticks_tolerates_more() {
     let scene = Scene::new(3);
     reading(&scene).run(scene.once()).await.unwrap();
@@ -141,7 +141,7 @@ fn fail_acquisitions(scene: &Scene, shard: String, fate: Fate) {
     });
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_without_a_row_is_unread_until_acquired() {
     for fate in [Fate::Throttle, Fate::Reject] {
         let scene = Scene::new(2);
@@ -155,7 +155,7 @@ async fn shard_without_a_row_is_unread_until_acquired() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn child_is_unread_two_ticks_after_its_parent_finishes() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), [1]);
@@ -171,7 +171,7 @@ async fn child_is_unread_two_ticks_after_its_parent_finishes() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn expired_and_invalid_rows_are_unread_but_throttled_ones_are_not() {
     let scene = Scene::new(4);
     reading(&scene).run(scene.once()).await.unwrap();
@@ -184,7 +184,7 @@ async fn expired_and_invalid_rows_are_unread_but_throttled_ones_are_not() {
 }
 
 /// One shard is done at once, and the other takes five minutes.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_nightly_job_leaves_no_shard_unread() {
     let scene = Scene::new(2);
     reading(&scene).run(scene.once()).await.unwrap();
@@ -197,13 +197,13 @@ async fn a_nightly_job_leaves_no_shard_unread() {
 }
 
 /// Ticks are up to 59 s late, one shard splits, and another has a long backlog.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn hand_overs_and_reshards_leave_no_shard_unread() {
     let relay = || Run::lasting(secs(300)).relay(secs(130));
     let capped = || relay().max_shards(NonZeroUsize::new(3).unwrap());
     let ways: [&dyn Fn() -> Run; 3] = [&relay, &capped, &|| Run::lasting(secs(75))];
     for (way, run) in ways.into_iter().enumerate() {
-        let (scene, mut rng) = (&Scene::new(4), fastrand::Rng::with_seed(21));
+        let (scene, mut rng) = (&Scene::new(4), fastrand::Rng::new());
         scene.put(&scene.shard(0), 0..500);
         let starts = (0..12).map(|minute| secs(minute * 60 + rng.u64(0..60)));
         let runs = join_all(starts.map(|start| async move {
@@ -221,7 +221,7 @@ async fn hand_overs_and_reshards_leave_no_shard_unread() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn future_timestamp_does_not_hide_an_unread_shard() {
     let scene = Scene::new(3);
     scene.put(&scene.shard(0), [1]);

@@ -63,7 +63,7 @@ fn assert_all(scene: &Scene, summaries: &[Summary]) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lossless_reshard_logs_no_warning() {
     let warnings = Warnings::listen();
     for pause in [Duration::ZERO, secs(4), secs(40)] {
@@ -79,7 +79,7 @@ async fn lossless_reshard_logs_no_warning() {
 
 /// An unlisted parent is not lost while a run is reading it, or if another run has since finished
 /// it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn parent_unlisted_while_being_read_is_no_gap() {
     let warnings = Warnings::listen();
     // With a two-day backlog, the checkpoint's age does not show that the shard is being read.
@@ -106,7 +106,7 @@ async fn parent_unlisted_while_being_read_is_no_gap() {
     warnings.assert_none();
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unowned_unfinished_parent_that_expires_logs_a_warning() {
     let warnings = Warnings::listen();
     let scene = Scene::new(1);
@@ -122,7 +122,7 @@ async fn unowned_unfinished_parent_that_expires_logs_a_warning() {
 }
 
 /// Covers starts, claims, announced releases and shutdowns.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn overlapping_runs_log_no_warning() {
     let warnings = Warnings::listen();
     let mut scene = Scene::new(6);

@@ -42,7 +42,7 @@ async fn error_of(call: &'static str, error: Option<SourceError>) -> String {
     failures[0].to_string()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn error_names_the_unanswered_opening_call() {
     for call in ["DescribeStreamSummary", "ListShards", "GetItem", "UpdateItem", "BatchGetItem"] {
         let text = error_of(call, None).await;
@@ -51,7 +51,7 @@ async fn error_names_the_unanswered_opening_call() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn error_repeats_the_last_failure_of_an_opening_call() {
     for call in ["DescribeStreamSummary", "ListShards"] {
         for kind in [SourceErrorKind::Unavailable, SourceErrorKind::Throttled] {
@@ -62,7 +62,7 @@ async fn error_repeats_the_last_failure_of_an_opening_call() {
 }
 
 /// Only a call that has been pending for a while makes a stopped run fail.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stop_during_opening_fails_only_after_a_long_wait() {
     for (secs, expected) in [(1, Reason::Stopped), (10, Reason::Failed)] {
         let broker = broker(&Scene::new(1), "DescribeStreamSummary", None);

@@ -27,7 +27,7 @@ fn texts(numbers: impl IntoIterator<Item = u32>) -> Vec<String> {
 }
 
 /// The owner continues from the new checkpoint within one renewal interval.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn manually_moved_checkpoint_is_used_and_never_overwritten() {
     for (at, counter) in [("4", Edit::Leave), ("4", Edit::Set(700))] {
         let scene = Scene::new(1);
@@ -60,7 +60,7 @@ async fn manually_moved_checkpoint_is_used_and_never_overwritten() {
 }
 
 /// The call in progress is dropped, and none of its progress is stored.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn manual_skip_cancels_the_running_handler() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -96,7 +96,7 @@ async fn manual_skip_cancels_the_running_handler() {
 }
 
 /// Its children start too.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn manually_ended_shard_is_finished_and_released() {
     let scene = Scene::new(1);
     let parent = scene.shard(0);
@@ -131,7 +131,7 @@ async fn manually_ended_shard_is_finished_and_released() {
 }
 
 /// The release does not store the owner's own checkpoint.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn edit_just_before_the_release_is_preserved() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -155,7 +155,7 @@ async fn edit_just_before_the_release_is_preserved() {
 
 /// A renewal is applied but its reply is lost. The retry must not mistake the edit for its own
 /// write.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn manual_edit_after_a_lost_reply_is_detected() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -179,7 +179,7 @@ async fn manual_edit_after_a_lost_reply_is_detected() {
     assert_eq!(summary.unwrap().records, 16);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lost_reply_keeps_the_lease_when_rejections_omit_the_row() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 1..=10);
@@ -217,9 +217,9 @@ async fn assert_pauses(
 }
 
 /// §pause: a run notices a pause within 5 s, whatever it is doing at the time.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_pauses_within_5_s_in_any_state() {
-    let random = |most: u64| fastrand::Rng::with_seed(most).u64(20_000..most);
+    let random = |most: u64| fastrand::u64(20_000..most);
     // The run is at its `max_shards`.
     let scene = Scene::new(4);
     let run = Run::lasting(secs(900)).max_shards(NonZeroUsize::MIN);
@@ -235,6 +235,7 @@ async fn run_pauses_within_5_s_in_any_state() {
     };
     let broker = scene.noting(Position::Latest);
     tokio::select! {
+        biased;
         () = stranger => {}
         () = assert_pauses(&scene, random(290_000), broker.run(Run::until_stopped())) => {}
     }
@@ -267,7 +268,7 @@ async fn run_pauses_within_5_s_in_any_state() {
 // Rows that cannot be read.
 
 /// §unknown-is-not-absent
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unreadable_row_fails_the_run_but_stops_no_other_shard() {
     let scene = Scene::new(3);
     let shards = [scene.shard(0), scene.shard(1), scene.shard(2)];
@@ -287,7 +288,7 @@ async fn unreadable_row_fails_the_run_but_stops_no_other_shard() {
 }
 
 /// The row is retried in a read of its own, which fails as a whole.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unreadable_row_does_not_delay_other_acquisitions() {
     let scene = Scene::new(3);
     let [split, unread, released] = [0, 1, 2].map(|index| scene.shard(index));
@@ -316,7 +317,7 @@ async fn unreadable_row_does_not_delay_other_acquisitions() {
     assert!(text.contains(&unread) && !text.contains(&released), "{text}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_starts_as_soon_as_its_row_is_readable() {
     let scene = Scene::new(2);
     let shards = [scene.shard(0), scene.shard(1)];
@@ -337,7 +338,7 @@ async fn shard_starts_as_soon_as_its_row_is_readable() {
 }
 
 /// The parent's state is unknown, so its children neither start nor count as orphans.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn children_wait_while_their_parents_row_is_unreadable() {
     for is_listed in [true, false] {
         let scene = Scene::new(1);
@@ -367,7 +368,7 @@ async fn children_wait_while_their_parents_row_is_unreadable() {
 
 /// §children-inherit: the position found when the child was chosen holds until it is acquired,
 /// however long that takes.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn child_keeps_its_inherited_position_during_a_slow_acquisition() {
     let scene = Scene::new(2);
     let [parent, other] = [scene.shard(0), scene.shard(1)];
@@ -398,7 +399,7 @@ async fn child_keeps_its_inherited_position_during_a_slow_acquisition() {
 }
 
 /// Checking for a pause must not add to the load on a throttled table.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn throttled_pause_checks_back_off() {
     let scene = Scene::new(1);
     let broker = scene.noting(Position::TrimHorizon);

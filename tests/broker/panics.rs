@@ -157,7 +157,7 @@ fn failed(result: Result<Summary, Error>) -> (String, Summary) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn store_panic_in_a_renewal_stops_only_that_shard() {
     let broken = Broken::new();
     let broker = broken.broker(secs(3_600));
@@ -182,7 +182,7 @@ async fn store_panic_in_a_renewal_stops_only_that_shard() {
     broken.assert_released_except(&[0]).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn clock_panic_stops_all_work_before_the_fence() {
     let broken = Broken::new();
     let broker = broken.broker(secs(3_600));
@@ -200,7 +200,7 @@ async fn clock_panic_stops_all_work_before_the_fence() {
 }
 
 /// The stream fails, its handlers finish, and its shards are released.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn panic_in_a_stream_wide_call_shuts_down_cleanly() {
     for what in ["read", "now", "read_stream", "list_shards"] {
         let broken = Broken::new();
@@ -224,7 +224,7 @@ async fn panic_in_a_stream_wide_call_shuts_down_cleanly() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn panic_while_opening_fails_the_stream() {
     for what in ["describe", "list_shards", "read", "now", "read_stream", "open_stream"] {
         let broken = Broken::new();
@@ -241,7 +241,7 @@ async fn panic_while_opening_fails_the_stream() {
     assert!(error.contains("panicked: clock is broken"), "{error}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn panic_in_an_acquisition_or_release_fails_its_shard() {
     for what in ["take", "release"] {
         let broken = Broken::new();
@@ -254,7 +254,7 @@ async fn panic_in_an_acquisition_or_release_fails_its_shard() {
 }
 
 /// The shard is released, so that its successor need not wait for the expiry.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn source_panic_fails_its_shard() {
     for what in ["iterator", "records"] {
         let broken = Broken::new();
@@ -270,7 +270,7 @@ async fn source_panic_fails_its_shard() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn destination_panic_fails_its_shard_without_a_checkpoint() {
     let broken = Broken::new();
     let bad = broken.scene.shard(0);
@@ -291,7 +291,7 @@ async fn destination_panic_fails_its_shard_without_a_checkpoint() {
 }
 
 /// The observer is called once a minute, however long the run lasts.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn observer_panic_is_logged_once_per_run() {
     let warnings = Warnings::listen();
     let scene = Scene::new(1);

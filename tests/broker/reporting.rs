@@ -24,7 +24,7 @@ fn warning_is_captured_even_if_another_thread_logged_it_first() {
 }
 
 /// §lines-say-where: the handler needs no setup for this.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn handler_logs_carry_the_invocation_stream_and_shard() {
     let (scene, warnings) = (Scene::new(2), Warnings::listen());
     let handler = |_: Batch| async { tracing::warn!("it is my turn") };
@@ -53,7 +53,7 @@ impl<S: tracing::Subscriber> Layer<S> for Entered {
 }
 
 /// Entering a span for every record would be expensive.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn spans_are_not_entered_per_record() {
     const RECORDS: usize = 10_000;
     let (scene, entered) = (Scene::new(1), Entered::default());
@@ -67,7 +67,7 @@ async fn spans_are_not_entered_per_record() {
     assert!((1..RECORDS / 10).contains(&times), "{times}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn every_observer_receives_the_metrics() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..7);

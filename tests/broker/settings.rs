@@ -22,7 +22,7 @@ fn of_region(region: &str) -> Subscription {
 
 /// §row-per-shard: their rows would have the same keys, so every run would reject the second
 /// stream.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn two_streams_of_one_name_need_a_namespace() {
     let scene = Scene::new(1);
     let run = async |second: Subscription| {
@@ -42,7 +42,7 @@ async fn two_streams_of_one_name_need_a_namespace() {
 }
 
 /// §row-per-shard: separators in a namespace would make row keys ambiguous.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn invalid_namespace_is_rejected() {
     let scene = Scene::new(1);
     for namespace in ["", "a/b", "a:b", "a b", &"a".repeat(129)] {
@@ -56,7 +56,7 @@ async fn invalid_namespace_is_rejected() {
 }
 
 /// Its rows would be invalid, and their shards skipped until an operator repairs them.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn empty_owner_id_is_rejected() {
     let scene = Scene::new(1);
     let broker = scene.noting(Position::TrimHorizon);
@@ -67,7 +67,7 @@ async fn empty_owner_id_is_rejected() {
     broker.run(scene.once()).await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn invalid_stream_name_is_rejected() {
     let scene = Scene::new(1);
     for name in ["", "a b", "arn:aws:sqs:eu-west-1:000000000000:orders"] {
@@ -80,7 +80,7 @@ async fn invalid_stream_name_is_rejected() {
 }
 
 /// A program can choose its store, source and handler at run time, and deserialize a summary.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn broker_accepts_trait_objects_and_its_summary_round_trips() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), ["one", "two"]);
@@ -103,7 +103,7 @@ async fn broker_accepts_trait_objects_and_its_summary_round_trips() {
 }
 
 /// §blocks-by-default: the same rule applies to environment variables.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn nothing_is_given_up_without_a_destination() {
     let scene = Scene::new(1);
     for subscription in [
@@ -120,7 +120,7 @@ async fn nothing_is_given_up_without_a_destination() {
 }
 
 /// §settings-at-once: settings in code have the same bounds as environment variables.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn out_of_range_settings_are_rejected_not_clamped() {
     let (subscription, run) = (|| Subscription::new(name()), || Run::lasting(secs(60)));
     let eleven = NonZeroUsize::new(11).unwrap();
@@ -157,7 +157,7 @@ async fn out_of_range_settings_are_rejected_not_clamped() {
 }
 
 /// Arithmetic on these times must not overflow.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn extreme_times_and_durations_do_not_overflow() {
     let [first, last] = [i64::MIN, i64::MAX].map(Timestamp::from_millis);
     for time in [Duration::MAX, secs(u64::MAX / 2), secs(1 << 62)] {

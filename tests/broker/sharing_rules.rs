@@ -10,7 +10,7 @@ use leasehold::{Batch, Broker, Error, Outcome, Position, Reason, Run, Subscripti
 use tokio::time::Instant;
 
 /// §one-subscription
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn duplicate_subscription_is_rejected_before_reading() {
     let scene = Scene::new(1);
     let arn = format!("arn:aws:kinesis:us-east-1:000000000000:stream/{STREAM}");
@@ -25,7 +25,7 @@ async fn duplicate_subscription_is_rejected_before_reading() {
 }
 
 /// §shared-by-table
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn brokers_with_separate_stores_each_read_everything() {
     let scene = Scene::new(2);
     scene.put(&scene.shard(0), 0..5);
@@ -42,7 +42,7 @@ async fn brokers_with_separate_stores_each_read_everything() {
     assert_eq!((one.unwrap().records, other.unwrap().records), (10, 10));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn brokers_with_one_table_share_the_shards() {
     let scene = Scene::new(8);
     for index in 0..8 {
@@ -58,7 +58,7 @@ async fn brokers_with_one_table_share_the_shards() {
     assert_eq!((one.lost, other.lost), (0, 0));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn memory_store_restarts_from_start_at() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -85,7 +85,7 @@ async fn memory_store_restarts_from_start_at() {
 }
 
 /// §checkpoint-wins
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_checkpoint_wins_over_start_at() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), ["a", "b"]);
@@ -97,7 +97,7 @@ async fn a_checkpoint_wins_over_start_at() {
 }
 
 /// §durable-latest
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn latest_misses_nothing_between_runs() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), ["before"]);
@@ -113,7 +113,7 @@ async fn latest_misses_nothing_between_runs() {
 }
 
 /// §lease-times
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lease_is_renewed_every_3_s_and_released_with_its_checkpoint() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -134,7 +134,7 @@ async fn lease_is_renewed_every_3_s_and_released_with_its_checkpoint() {
 }
 
 /// §one-write
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn write_count_is_independent_of_record_count() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -144,7 +144,7 @@ async fn write_count_is_independent_of_record_count() {
     assert!(summary.lease_writes <= 3, "{}", summary.lease_writes);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn successor_continues_after_the_checkpoint() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -173,7 +173,7 @@ async fn successor_continues_after_the_checkpoint() {
 }
 
 /// §taken-when-free, §take-over-in-time
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn crashed_owners_lease_is_acquired_when_it_expires() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -201,7 +201,7 @@ async fn crashed_owners_lease_is_acquired_when_it_expires() {
 }
 
 /// §parents-first
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn parents_are_read_before_their_children() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -222,7 +222,7 @@ async fn parents_are_read_before_their_children() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn empty_closed_shard_ends_and_its_children_are_read() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -235,7 +235,7 @@ async fn empty_closed_shard_ends_and_its_children_are_read() {
     assert_eq!(scene.notes.take(), ["1"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn children_of_a_live_split_are_read_in_the_same_run() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -258,7 +258,7 @@ async fn children_of_a_live_split_are_read_in_the_same_run() {
     assert!(from.contains(&leasehold::Origin::Parent), "children begin at their own beginning");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn catch_up_over_100_quiet_shards_makes_few_calls() {
     let scene = Scene::new(100);
     let began = Instant::now();
@@ -276,7 +276,7 @@ async fn catch_up_over_100_quiet_shards_makes_few_calls() {
 }
 
 /// §fair-share
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn max_shards_leaves_the_rest_to_other_runs() {
     let scene = Scene::new(4);
     let two = std::num::NonZeroUsize::new(2).unwrap();
@@ -296,7 +296,7 @@ async fn max_shards_leaves_the_rest_to_other_runs() {
 }
 
 /// §worth-the-wait
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn relay_takes_over_at_an_announced_release_without_a_gap() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -336,7 +336,7 @@ async fn relay_takes_over_at_an_announced_release_without_a_gap() {
     assert!(next - last < Duration::from_secs(1), "{:?}", next - last);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn paused_stream_is_not_read() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), [1]);
@@ -357,7 +357,7 @@ async fn paused_stream_is_not_read() {
     assert_eq!(scene.table.row(&scene.shard(0)).await.owner, None);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rows_of_a_recreated_stream_are_rejected() {
     let scene = Scene::new(1);
     scene.noting(Position::TrimHorizon).run(scene.once()).await.unwrap();
@@ -372,7 +372,7 @@ async fn rows_of_a_recreated_stream_are_rejected() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn latest_skips_old_records_in_child_shards_too() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -390,7 +390,7 @@ async fn latest_skips_old_records_in_child_shards_too() {
     assert_eq!(scene.notes.sorted(), ["new grandchild", "new left"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn child_of_a_foreign_checkpoint_starts_at_its_beginning() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -404,7 +404,7 @@ async fn child_of_a_foreign_checkpoint_starts_at_its_beginning() {
     assert_eq!(scene.notes.all(), ["left over", "child"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn service_waits_for_shards_that_others_hold() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), [1]);
@@ -424,7 +424,7 @@ async fn service_waits_for_shards_that_others_hold() {
     assert_eq!((a.unwrap().records + b.unwrap().records, scene.notes.sorted().len()), (2, 2));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn partial_batch_is_handled_before_the_run_stops() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..3);
@@ -437,7 +437,7 @@ async fn partial_batch_is_handled_before_the_run_stops() {
 }
 
 /// §filtered-is-done
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn filtered_records_count_as_done() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -458,7 +458,7 @@ async fn filtered_records_count_as_done() {
 }
 
 /// §read-ahead-in-bounds
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reading_continues_during_the_batching_window() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -486,7 +486,7 @@ async fn reading_continues_during_the_batching_window() {
 }
 
 /// §faults-by-class
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn denied_table_write_ends_the_run_at_once() {
     let scene = Scene::new(2);
     scene.noting(Position::TrimHorizon).run(scene.once()).await.unwrap();

@@ -41,7 +41,7 @@ async fn meddled_at_its_release(
     tokio::join!(broker.run(scene.once()), meddling).0.unwrap()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lease_stolen_just_before_its_release_is_reported_lost() {
     let scene = Scene::new(1);
     let late = Fate::Delay(Duration::from_millis(100));
@@ -64,7 +64,7 @@ async fn lease_stolen_just_before_its_release_is_reported_lost() {
     assert_eq!(problem.cause(), &Cause::LeaseLost(None));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn release_with_a_lost_reply_is_reported_released() {
     let scene = Scene::new(1);
     let unseen = Fate::LoseReply(Duration::from_millis(100));
@@ -75,7 +75,7 @@ async fn release_with_a_lost_reply_is_reported_released() {
     assert_eq!(scene.table.checkpoint(&scene.shard(0)).await.as_deref(), Some("3"));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn children_waiting_for_their_parent_are_not_reported_as_left() {
     let scene = Scene::new(1);
     let parent = scene.shard(0);
@@ -94,7 +94,7 @@ fn secs(secs: u64) -> Duration {
 }
 
 /// The run continues on the other stream, so the error must not wait for its end (§log-obstacles).
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn missing_stream_is_logged_at_once_while_others_continue() {
     let warnings = Warnings::listen();
     let scene = Scene::new(1);
@@ -126,7 +126,7 @@ async fn with_a_table_that_is_down(from: u64, to: u64) -> (Result<Summary, Error
     (result, warnings.text())
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn table_outage_until_the_deadline_fails_the_run() {
     let (result, log) = with_a_table_that_is_down(5, 900).await;
     let Err(Error::Failed { failures, .. }) = result else { panic!("{result:?}") };
@@ -135,7 +135,7 @@ async fn table_outage_until_the_deadline_fails_the_run() {
     assert!((2..=40).contains(&lines), "logged at once, and then every minute: {lines} lines");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn table_outage_that_ends_does_not_fail_the_run() {
     let (result, log) = with_a_table_that_is_down(5, 800).await;
     assert_eq!(result.unwrap().records, 3);
@@ -146,7 +146,7 @@ async fn table_outage_that_ends_does_not_fail_the_run() {
 
 /// §no-silent-failure: a run at its `max_shards` needs no other shard, and has stopped reading
 /// their rows.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn full_run_does_not_fail_for_shards_it_did_not_need() {
     for (may_hold, is_error) in [(1, false), (2, true)] {
         // The seed decides which shard is tried first.
@@ -172,7 +172,7 @@ async fn full_run_does_not_fail_for_shards_it_did_not_need() {
 }
 
 /// §log-obstacles: a full run does not repeat the scan, so its failure is not a lasting obstacle.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failed_scan_before_answering_a_claim_does_not_fail_the_run() {
     let scene = Scene::new(4);
     let (table, shards) = (scene.table.clone(), scene.stream.shards());
@@ -201,7 +201,7 @@ async fn failed_scan_before_answering_a_claim_does_not_fail_the_run() {
 }
 
 /// §unknown-is-not-absent: only the rows that a run still needs must be readable.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unreadable_row_of_a_caught_up_shard_is_no_failure() {
     let scene = Scene::new(2);
     let [done, busy] = [scene.shard(0), scene.shard(1)];
@@ -219,7 +219,7 @@ async fn unreadable_row_of_a_caught_up_shard_is_no_failure() {
 }
 
 /// The other run releases its shard just before the end, which causes a read of its row.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn row_unreadable_only_at_the_very_end_is_no_failure() {
     let scene = Scene::new(2);
     let run = |millis| {
@@ -234,7 +234,7 @@ async fn row_unreadable_only_at_the_very_end_is_no_failure() {
 }
 
 /// §no-silent-failure: the other run finishes the first shard, or reads it up to the end time.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failed_acquisition_is_excused_once_another_run_finishes_the_shard() {
     for has_an_end in [false, true] {
         let scene = Scene::new(2);
@@ -303,7 +303,7 @@ async fn fail_during_hand_over(secs_long: u64, takes: bool, end: u64) -> Result<
 }
 
 /// The claimant continues with the shard, and reports any failure itself.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failure_on_a_handed_over_shard_does_not_fail_the_run() {
     let summary = fail_during_hand_over(20, true, 300).await.unwrap();
     let outcomes: Vec<_> = summary.shards.iter().map(|shard| shard.outcome).collect();
@@ -311,7 +311,7 @@ async fn failure_on_a_handed_over_shard_does_not_fail_the_run() {
 }
 
 /// The run ends before the claim expires, so it cannot reacquire the shard.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failing_shard_that_no_claimant_acquires_fails_the_run() {
     let result = fail_during_hand_over(20, false, 73).await;
     let Err(Error::Failed { summary, .. }) = result else { panic!("{result:?}") };
@@ -319,7 +319,7 @@ async fn failing_shard_that_no_claimant_acquires_fails_the_run() {
     assert_eq!(outcomes, [Outcome::Failed; 2], "{summary:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn granted_shard_is_reacquired_when_the_claim_expires() {
     fail_during_hand_over(20, false, 110).await.unwrap();
 }

@@ -119,7 +119,7 @@ impl Stage {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn each_batch_is_one_transaction_with_its_checkpoint() {
     let stage = Stage::with(0..25);
     assert_eq!(stage.run(subscription().batch_size(10)).await.unwrap().records, 25);
@@ -133,7 +133,7 @@ async fn each_batch_is_one_transaction_with_its_checkpoint() {
     assert_eq!(checkpoints.collect::<Vec<_>>(), ["10", "20", "25"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_batch_without_writes_needs_no_transaction() {
     let stage = Stage::with(0..5);
     let broker = stage.writing(subscription(), |_| Writes::new());
@@ -142,7 +142,7 @@ async fn a_batch_without_writes_needs_no_transaction() {
     assert_eq!(stage.service.transactions().len(), 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn per_record_handler_gets_one_transaction_per_record() {
     let stage = Stage::with(["a", "a", "b"]);
     let handler = each(|record: Record| async move { increments(&[record]) });
@@ -151,7 +151,7 @@ async fn per_record_handler_gets_one_transaction_per_record() {
     assert_eq!(stage.service.transactions().len(), 3);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn more_than_99_actions_are_split_and_the_size_is_remembered() {
     let stage = Stage::with(0..99);
     stage.run(stage.without_retries()).await.unwrap();
@@ -163,7 +163,7 @@ async fn more_than_99_actions_are_split_and_the_size_is_remembered() {
     assert_eq!((stage.service.counts(), summary.failed_records), (once_each(0..300), 0));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn writes_that_name_an_item_twice_are_split() {
     let stage = Stage::with(["a", "b", "a", "c"]);
     stage.run(stage.without_retries()).await.unwrap();
@@ -171,7 +171,7 @@ async fn writes_that_name_an_item_twice_are_split() {
     assert_eq!((counts, stage.calls()), (vec![2, 1, 1], vec![4, 2, 2]));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn more_than_4_mb_are_split_without_being_sent() {
     let stage = Stage::with(0..12);
     let padded = |batch: &[Record]| {
@@ -188,7 +188,7 @@ async fn more_than_4_mb_are_split_without_being_sent() {
     assert_eq!(stage.service.transactions().len(), 2);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_record_whose_writes_cannot_fit_fails_alone() {
     let writes = |batch: &[Record]| {
         let ids = batch.iter().flat_map(|record| match text(record) {
@@ -209,7 +209,7 @@ async fn a_record_whose_writes_cannot_fit_fails_alone() {
 }
 
 /// The parked key's records lie between others, which must not be committed ahead of the checkpoint.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_failed_condition_is_a_failed_attempt_and_its_key_can_be_parked() {
     let stage = Stage::with(["a", "bad", "b", "c", "d", "bad", "e", "f"]);
     let writes = |batch: &[Record]| {
@@ -226,7 +226,7 @@ async fn a_failed_condition_is_a_failed_attempt_and_its_key_can_be_parked() {
     assert_eq!(reasons, [GivenUp::RetryAttemptsExhausted, GivenUp::KeyParked]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn filtered_records_are_checkpointed_with_their_batch() {
     let record = |n: u32| format!(r#"{{"keep":{},"n":{n}}}"#, n % 3);
     let stage = Stage::with((0..30).map(record));
@@ -235,7 +235,7 @@ async fn filtered_records_are_checkpointed_with_their_batch() {
     assert_eq!(stage.service.counts(), once_each((0..30).step_by(3).map(record)));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_result_that_could_lose_writes_commits_nothing() {
     let foreign =
         |table: &str| Handled::Commit(vec![action(increment("a").table_name(table))].into());
@@ -265,7 +265,7 @@ async fn a_result_that_could_lose_writes_commits_nothing() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn settings_that_break_the_guarantee_are_rejected() {
     let stage = Stage::with(["a"]);
     let with = |subscription| stage.writing(subscription, increments);
@@ -285,7 +285,7 @@ async fn settings_that_break_the_guarantee_are_rejected() {
     assert_eq!(stage.calls(), [0; 0]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_partly_committed_aggregate_is_not_committed_again_whole() {
     let stage = Stage::with_aggregate(4);
     let up_to_two = |batch: &[Record]| match text(&batch[0]).as_str() {
@@ -305,7 +305,7 @@ async fn a_partly_committed_aggregate_is_not_committed_again_whole() {
     assert_eq!(stage.service.counts(), once_each(0..4));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn record_ids_repeat_and_fencing_tokens_grow() {
     let stage = Stage::with_aggregate(2);
     let seen = Arc::new(Mutex::new(Vec::new()));

@@ -219,7 +219,7 @@ async fn suspended_in_the_middle_of_a_call(lasting: Duration) -> (tokio::time::I
     (thawed, calls)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn suspended_run_starts_no_call_after_waking() {
     let (thawed, calls) = suspended_in_the_middle_of_a_call(millis(400)).await;
     let calls = calls.lock().unwrap();
@@ -232,7 +232,7 @@ async fn suspended_run_starts_no_call_after_waking() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn call_spanning_a_suspension_is_cancelled_within_500_ms() {
     let (thawed, calls) = suspended_in_the_middle_of_a_call(secs(3_600)).await;
     let calls = calls.lock().unwrap();
@@ -244,7 +244,7 @@ async fn call_spanning_a_suspension_is_cancelled_within_500_ms() {
 
 /// The lease has not expired, so the cancelled handler gets a moment to end and the shard is
 /// released.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_waking_past_its_deadline_still_shuts_down_cleanly() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..5);

@@ -46,7 +46,7 @@ struct History {
 impl History {
     fn new(seed: u64, blind: Blind) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x5eed);
-        fastrand::seed(seed);
+        leasehold::seed_thread(seed);
         let imported = rng.u32(0..8) == 0;
         let shards = if imported { 1 } else { rng.usize(1..=4) };
         let mut world = World::new(seed, shards, blind);

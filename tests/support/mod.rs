@@ -19,6 +19,7 @@ use leasehold::lease::{
 use leasehold::stream::{MemoryStream, StreamName};
 use leasehold::time::{SharedClock, TestClock, Timestamp};
 use leasehold::{Batch, Broker, Failure, Position, Run, Subscription};
+use leasehold_world::seed;
 use tokio::time::Instant;
 
 /// Joins the messages of a run's failures.
@@ -141,8 +142,8 @@ impl Table {
     }
 
     /// Gives each call a latency of 10 to 30 ms, half before its effect and half after.
-    pub fn with_latency(self, seed: u64) -> Self {
-        *self.latency.lock().unwrap() = Some(fastrand::Rng::with_seed(seed));
+    pub fn with_latency(self, case: u64) -> Self {
+        *self.latency.lock().unwrap() = Some(fastrand::Rng::with_seed(seed::of_case(case)));
         self
     }
 
@@ -367,6 +368,14 @@ pub fn name() -> StreamName {
 /// The number of cases for a property test: `CASES`, or 300.
 pub fn cases() -> u32 {
     std::env::var("CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(300)
+}
+
+/// Plays one case of a test on a paused clock of its own, with seeded jitter and ids.
+pub fn play_seeded<T>(seed: u64, case: impl Future<Output = T>) -> T {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().start_paused(true);
+    leasehold::seed_thread(seed);
+    runtime.build().unwrap().block_on(case)
 }
 
 /// Whether a write releases its lease.

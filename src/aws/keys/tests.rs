@@ -149,7 +149,7 @@ fn loads(provider: &Provider) -> usize {
     provider.loads.load(Ordering::SeqCst)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rejected_credentials_are_reloaded_once() {
     let (provider, service) = (Provider::default(), Service::new(Rejects::KeysBut("key-2")));
     let fixture = Fixture::new(&provider, &service);
@@ -161,7 +161,7 @@ async fn rejected_credentials_are_reloaded_once() {
     assert_eq!((loads(&provider), service.called()), (2, 12), "no further refusal");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn concurrent_rejections_share_one_reload() {
     let (provider, service) = (Provider::default(), Service::new(Rejects::KeysBut("key-2")));
     let fixture = Fixture::new(&provider, &service);
@@ -170,7 +170,7 @@ async fn concurrent_rejections_share_one_reload() {
     assert_eq!(loads(&provider), 2);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn clock_skew_is_corrected_after_one_rejection() {
     for minutes in [-60, -10, 10, 60] {
         let service = Service::new(Rejects::Skewed(minutes * 60_000));
@@ -182,7 +182,7 @@ async fn clock_skew_is_corrected_after_one_rejection() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_failed_load_is_retried() {
     let provider = Provider { fails: 1, ..Provider::default() };
     let service = Service::new(Rejects::KeysBut("key-2"));
@@ -190,7 +190,7 @@ async fn a_failed_load_is_retried() {
     assert_eq!((loads(&provider), service.called()), (2, 1));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rejections_are_retried_for_two_seconds() {
     let service = Service::new(Rejects::All("InvalidClientTokenId"));
     let fixture = Fixture::new(&Provider::default(), &service);
@@ -202,7 +202,7 @@ async fn rejections_are_retried_for_two_seconds() {
     assert!((5..=15).contains(&called), "{called}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn other_errors_are_not_retried() {
     for code in ["AccessDeniedException", "ThrottlingException", "InternalFailure", "NewException"]
     {
@@ -213,7 +213,7 @@ async fn other_errors_are_not_retried() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_timeout_of_the_identity_cache_is_transient() {
     let provider = provide_credentials_fn(std::future::pending);
     let service = Service::new(Rejects::KeysBut("key-1"));

@@ -57,7 +57,7 @@ impl TailScene {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn since_until_and_limit_select_records() {
     let scene = TailScene::new(2);
     for text in ["a", "b", "c"] {
@@ -72,7 +72,7 @@ async fn since_until_and_limit_select_records() {
     assert_eq!((empty.exit, empty.message.contains("later than --since")), (Exit::Usage, true));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_start_in_the_future_waits_for_its_records() {
     let scene = TailScene::new(1);
     let producing = async {
@@ -85,7 +85,7 @@ async fn a_start_in_the_future_waits_for_its_records() {
     assert_eq!(payloads, ["wanted"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reshards_and_expired_iterators_lose_and_repeat_nothing() {
     let scene = TailScene::new(1);
     scene.put(&scene.shards[0], "old");
@@ -104,7 +104,7 @@ async fn reshards_and_expired_iterators_lose_and_repeat_nothing() {
     assert_eq!(payloads.concat(), format!("12{}4", "3".repeat(30)));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_shard_is_read_with_its_descendants_and_a_missing_one_is_named() {
     let scene = TailScene::new(3);
     scene.shards.iter().zip(["0", "1", "2"]).for_each(|(shard, text)| scene.put(shard, text));
@@ -114,7 +114,7 @@ async fn a_shard_is_read_with_its_descendants_and_a_missing_one_is_named() {
     assert_eq!((error.exit, error.message.contains("no shard 9")), (Exit::NotFound, true));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn keys_and_filters_apply_inside_aggregates_and_gzip() {
     let scene = TailScene::new(1);
     let aggregate = Aggregate::default().user("a", r#"{"n":1}"#).user("b", gzip(br#"{"n":2}"#));
@@ -133,7 +133,7 @@ async fn keys_and_filters_apply_inside_aggregates_and_gzip() {
     assert_eq!(line, expected);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn zlib_is_decompressed_and_json_keeps_the_stored_bytes() {
     let (scene, stored) = (TailScene::new(1), zlib(b"plain"));
     scene.put(&scene.shards[0], stored.clone());
@@ -146,7 +146,7 @@ async fn zlib_is_decompressed_and_json_keeps_the_stored_bytes() {
     assert_eq!(line["unpacked"][0]["text"], "plain");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn gzip_that_is_too_large_or_corrupt_is_shown_as_stored() {
     let scene = TailScene::new(1);
     scene.put(&scene.shards[0], gzip(&[0; 1 << 20]).repeat(17));
@@ -155,7 +155,7 @@ async fn gzip_that_is_too_large_or_corrupt_is_shown_as_stored() {
     assert_eq!(output.matches(r#""gzip":false,"text":null,"data":"H4sI"#).count(), 2);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn keys_and_payloads_cannot_control_a_terminal() {
     let (scene, text) = (TailScene::new(1), "é\u{1b}[2J\n\t\u{9b}\u{202e}");
     scene.stream.put(&scene.shards[0], text, [text.as_bytes(), b"\xff"].concat()).unwrap();
@@ -166,7 +166,7 @@ async fn keys_and_payloads_cannot_control_a_terminal() {
     assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["partition_key"], text);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_quarter_of_the_quota_is_used_and_truncated_pages_lose_nothing() {
     let scene = TailScene::new(1);
     let sizes = [[10; 15], [300_000; 15]].concat();
@@ -182,7 +182,7 @@ async fn a_quarter_of_the_quota_is_used_and_truncated_pages_lose_nothing() {
     assert!((scene.stream.calls()["records"] - 1) as f64 / seconds <= 1.25, "{seconds}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_closed_pipe_ends_it_quietly_and_other_write_errors_do_not() {
     struct FailingOutput(io::ErrorKind);
     impl Write for FailingOutput {

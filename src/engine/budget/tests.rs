@@ -7,6 +7,8 @@ use futures_util::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use leasehold_world::seed;
+
 use super::estimate::MOST_RECORDS;
 use super::*;
 use crate::handler::Count;
@@ -67,7 +69,7 @@ fn page(share: &Share, record: usize) -> Option<(usize, Reservation)> {
     Some((page.records, reservation))
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn with_plenty_of_memory_a_page_has_a_second_of_the_quota_or_a_batch() {
     let budget = Budget::new(300 * MIB);
     let limits = [100, KIB, MIB].map(|record| limit(&share(&budget, record)));
@@ -76,7 +78,7 @@ async fn with_plenty_of_memory_a_page_has_a_second_of_the_quota_or_a_batch() {
 }
 
 /// §read-ahead-in-bounds: shrink `Limit` when short.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_page_has_no_more_records_than_there_is_room_for() {
     let budget = Budget::new(64 * MIB);
     let share = share(&budget, MIB);
@@ -93,7 +95,7 @@ async fn a_page_has_no_more_records_than_there_is_room_for() {
 }
 
 /// §read-ahead-in-bounds: one record of 200 B, and then records of 480 kB.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_page_that_is_larger_than_expected_is_truncated() {
     let budget = Budget::new(16 * MIB);
     let mut share = share(&budget, 200);
@@ -106,7 +108,7 @@ async fn a_page_that_is_larger_than_expected_is_truncated() {
 }
 
 /// §read-ahead-in-bounds
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn only_one_record_ends_beyond_the_part_and_only_in_free_memory() {
     let budget = Budget::new(64 * MIB);
     let share = share(&budget, KIB);
@@ -118,7 +120,7 @@ async fn only_one_record_ends_beyond_the_part_and_only_in_free_memory() {
 }
 
 /// §read-ahead-in-bounds
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_shard_with_lanes_reads_on_until_half_of_the_memory_is_taken() {
     for (lanes, mebibytes) in [(1, 5..=7), (5, 27..=28)] {
         let budget = Budget::new(64 * MIB);
@@ -130,7 +132,7 @@ async fn a_shard_with_lanes_reads_on_until_half_of_the_memory_is_taken() {
 }
 
 /// §read-ahead-in-bounds: 16 shards with 10 MiB pages run in 128 MB, though none of them ever releases a page.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn sixteen_stuck_shards_leave_room_for_one_more() {
     let budget = Budget::new(64 * MIB);
     let mut stuck = Vec::new();
@@ -148,7 +150,7 @@ async fn sixteen_stuck_shards_leave_room_for_one_more() {
 }
 
 /// §read-ahead-in-bounds: never deadlock on a single large record.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_record_that_is_larger_than_the_budget_gets_its_turn_alone() {
     let budget = Budget::new(MIB);
     let (one, other) = (share(&budget, 10 * MIB), share(&budget, 10 * MIB));
@@ -162,7 +164,7 @@ async fn a_record_that_is_larger_than_the_budget_gets_its_turn_alone() {
     assert_eq!(budget.shortfall(), None);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_shard_that_holds_nothing_goes_before_one_that_reads_ahead() {
     let budget = Budget::new(64 * MIB);
     let (large, small) = (share(&budget, 10 * MIB), share(&budget, KIB));
@@ -179,7 +181,7 @@ async fn a_shard_that_holds_nothing_goes_before_one_that_reads_ahead() {
     drop(mine);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_waiter_that_leaves_holds_up_nobody() {
     let budget = Budget::new(MIB);
     let (one, other, small) =
@@ -193,7 +195,7 @@ async fn a_waiter_that_leaves_holds_up_nobody() {
     assert_eq!(budget.used(), 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn room_that_was_granted_to_a_waiter_that_left_is_released() {
     let budget = Budget::new(MIB);
     let (one, other) = (share(&budget, 10 * MIB), share(&budget, 10 * MIB));
@@ -206,7 +208,7 @@ async fn room_that_was_granted_to_a_waiter_that_left_is_released() {
     assert_eq!(budget.used(), 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shards_without_records_use_the_estimate_of_their_stream() {
     let budget = Budget::new(64 * MIB);
     let (mut one, mut quiet) =
@@ -220,7 +222,7 @@ async fn shards_without_records_use_the_estimate_of_their_stream() {
     assert_eq!(limit(&quiet), 10, "one page of small records does not erase the large ones");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_waiter_goes_on_when_others_have_ended_and_its_part_of_the_reserve_is_larger() {
     let budget = Budget::new(8 * MIB);
     let (stuck, waits) = (share(&budget, KIB), share(&budget, 20 * KIB));
@@ -234,7 +236,7 @@ async fn a_waiter_goes_on_when_others_have_ended_and_its_part_of_the_reserve_is_
 }
 
 /// §within-the-limits: a burst after silence takes one call.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_shard_at_its_tip_reserves_little_and_keeps_its_limit() {
     let budget = Budget::new(57 * MIB);
     let mut share = share(&budget, KIB);
@@ -247,7 +249,7 @@ async fn a_shard_at_its_tip_reserves_little_and_keeps_its_limit() {
 }
 
 /// Twenty others with a backlog, whose calls take a second each, hold what one large record needs.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_large_record_is_not_passed_for_ever() {
     for is_stuck in [false, true] {
         let budget = Budget::new(24 * MIB);
@@ -279,10 +281,10 @@ async fn a_large_record_is_not_passed_for_ever() {
 }
 
 /// §read-ahead-in-bounds: the budget of a 128 MB function.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn any_mix_of_sizes_on_any_shards_is_read_within_the_budget() {
     for seed in 0..40 {
-        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut rng = fastrand::Rng::with_seed(seed::of_case(seed));
         let budget = Budget::new(57 * MIB);
         let mut shards = JoinSet::new();
         for _ in 0..rng.usize(1..=64) {

@@ -104,7 +104,7 @@ mod tests {
         timeout(10 * PERIOD, quota.lasting_bottleneck(|| shortfall)).await.ok()
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn only_a_lasting_limit_is_reported() {
         let cpu = Bottleneck::Cpu { percent: 100, needed_mb: 192, batch_size: None };
         assert_eq!(bottleneck(100, 900, None).await, Some(cpu));

@@ -90,7 +90,7 @@ impl Deployment {
 }
 
 /// §overload-slows-down
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_overloaded_run_polls_less_often_and_loses_no_lease() {
     let unaware = Deployment::new(250).run(false, 9_999).await;
     assert!(unaware.lost > 0, "the scene overloads the CPU");
@@ -103,7 +103,7 @@ async fn an_overloaded_run_polls_less_often_and_loses_no_lease() {
 }
 
 /// §overload-slows-down
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_run_leaves_the_shards_that_it_cannot_renew_to_later_runs() {
     let deployment = Deployment::new(500);
     let later = sleep(60_000 * MILLI).then(|()| deployment.run(true, 9_999));
@@ -114,7 +114,7 @@ async fn a_run_leaves_the_shards_that_it_cannot_renew_to_later_runs() {
 }
 
 /// §overload-slows-down
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn every_lease_is_released_although_all_calls_are_cancelled_at_the_deadline() {
     let deployment = Deployment::new(256);
     let summary = deployment.run_with(|_: Batch| pending::<()>(), true, 9_999).await;
@@ -126,7 +126,7 @@ async fn every_lease_is_released_although_all_calls_are_cancelled_at_the_deadlin
     assert_eq!(rows.filter_map(|row| row.unwrap().unwrap().owner).count(), 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_last_call_keeps_its_time_when_the_other_leases_are_released() {
     let (deployment, ends_at) = (Deployment::new(256), Instant::now() + 118_400 * MILLI);
     let slow = deployment.stream.shards().remove(0);
@@ -137,7 +137,7 @@ async fn the_last_call_keeps_its_time_when_the_other_leases_are_released() {
 }
 
 /// §call-fits-the-run
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn batching_windows_end_in_time_although_many_leases_shorten_the_run() {
     struct NeedsTenSeconds;
     impl Handler for NeedsTenSeconds {
@@ -152,7 +152,7 @@ async fn batching_windows_end_in_time_although_many_leases_shorten_the_run() {
     assert_eq!(deployment.run_with(NeedsTenSeconds, true, 9_999).await.records, 256);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn streams_share_the_limit_on_leases() {
     let capacity = Arc::<SlowCpu>::default().capacity();
     let (mut one, other) = (LeaseCount::new(&capacity), LeaseCount::new(&capacity));
@@ -165,7 +165,7 @@ async fn streams_share_the_limit_on_leases() {
 }
 
 /// A slow table or a slow handler uses no CPU, and must not hold up other shards.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn work_that_only_waits_keeps_nothing_out() {
     let capacity = Arc::<SlowCpu>::default().capacity();
     let (began, mut waiting) = (Instant::now(), Vec::new());
@@ -175,7 +175,7 @@ async fn work_that_only_waits_keeps_nothing_out() {
     assert!(began.elapsed() < crate::lease::RENEWAL_INTERVAL, "{:?}", began.elapsed());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reads_and_handler_calls_wait_while_lease_writes_are_queued() {
     let capacity = Arc::<SlowCpu>::default().capacity();
     let in_flight: Vec<_> = (0..16).map(|_| capacity.admit_lease_write().now_or_never()).collect();
@@ -188,7 +188,7 @@ async fn reads_and_handler_calls_wait_while_lease_writes_are_queued() {
     assert!(queued.now_or_never().is_some() && read.now_or_never().is_some());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_handler_that_spins_delays_reads_but_does_not_stop_them() {
     let began = Instant::now();
     let capacity = Capacity::measured_by(128, Box::new(move || began.elapsed() * 128 / 1_769));

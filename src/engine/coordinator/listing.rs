@@ -76,7 +76,7 @@ mod tests {
         shards.iter().map(|shard| Arc::from(*shard)).collect()
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn listings_come_about_once_a_minute() {
         let now = Instant::now();
         let mut listing = Listing::new(now);
@@ -88,7 +88,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_new_question_is_asked_at_once_and_again_for_a_while() {
         let start = Instant::now();
         let mut listing = Listing::new(start);

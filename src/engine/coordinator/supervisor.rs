@@ -74,6 +74,7 @@ async fn read(session: &mut Coordinator<'_>, mut previous: Option<SessionEnd>) -
     let stop = &context.phases.stop;
     let stopped = async {
         tokio::select! {
+            biased;
             () = stop.cancelled() => {}
             () = at(context.run.stop_at) => stop.cancel(),
         }

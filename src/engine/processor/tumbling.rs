@@ -249,7 +249,7 @@ mod tests {
     }
 
     /// §what-is-an-attempt
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_cancelled_final_call_fails_the_run_only_after_half_of_it() {
         let stop = CancellationToken::new();
         let run = || Run::lasting(RUN).stopped_by(stop.clone());
@@ -265,7 +265,7 @@ mod tests {
     }
 
     /// §what-is-an-attempt
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_declined_final_call_fails_the_run_only_if_no_run_has_time_for_it() {
         let usual = || Run::lasting(RUN);
         assert_eq!(error_of(&[&usual], RUN / 3, true).await, None);

@@ -167,7 +167,7 @@ mod tests {
 
     const CALL: Duration = Duration::from_secs(25);
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn an_exclusive_call_has_no_other_beside_it() {
         let isolation = Isolation::default();
         let (one, other) =
@@ -182,7 +182,7 @@ mod tests {
     }
 
     /// However many wait for it, and for each other.
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_call_that_does_not_end_is_waited_for_once() {
         let isolation = Isolation::default();
         let began = Instant::now();
@@ -197,7 +197,7 @@ mod tests {
         assert!(began.elapsed() <= ISOLATION_TIMEOUT + 16 * CALL, "{:?}", began.elapsed());
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_reservation_is_waited_for_with_a_timeout() {
         let isolation = Isolation::default();
         let began = Instant::now();
@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(began.elapsed(), ISOLATION_TIMEOUT);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn others_begin_beside_a_call_that_does_not_end() {
         let isolation = Isolation::default();
         let began = Instant::now();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     /// All other calls wait meanwhile.
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_call_that_has_ended_does_not_prolong_the_wait_for_one_that_hangs() {
         let isolation = Isolation::default();
         let began = Instant::now();

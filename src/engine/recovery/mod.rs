@@ -170,7 +170,7 @@ mod tests {
         CrashTracker::new(lanes, CancellationToken::new().drop_guard(), None)
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn recovery_is_complete_when_one_lane_has_done_the_work_of_all() {
         let secs = Duration::from_secs;
         for (lanes, call, expected) in [(1, 0, 10), (10, 2, 120), (10, 600, 900)] {
@@ -185,7 +185,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn records_that_arrive_long_after_the_acquisition_are_not_suspected() {
         let recovery = recovery(1);
         advance(LONGEST_RUN).await;

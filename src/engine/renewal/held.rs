@@ -185,7 +185,7 @@ mod tests {
     use super::*;
     use crate::time::{TestClock, Timestamp};
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn work_ends_at_the_fence_by_either_clock() {
         let clock = TestClock::starting_at(Timestamp::from_secs(1));
         let held = HeldLease::new(
@@ -206,7 +206,7 @@ mod tests {
         assert!(!held.may_work(), "the monotonic clock stood still, the wall clock did not");
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_lost_lease_stays_lost() {
         let clock = TestClock::starting_at(Timestamp::from_secs(1));
         let run = CancellationToken::new();

@@ -260,7 +260,7 @@ mod tests {
     }
 
     /// §state-with-checkpoint
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_checkpoint_is_written_only_with_its_own_state() {
         let shard = KeptShard::new();
         shard.handle(1, INLINE_BYTES);
@@ -282,7 +282,7 @@ mod tests {
         assert_eq!(shard.0.next_garbage(), Some(rows));
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_slow_save_does_not_move_the_checkpoint_back() {
         let shard = KeptShard::new();
         shard.handle(1, INLINE_BYTES + 1);

@@ -83,7 +83,7 @@ async fn a_large_batch_takes_several_calls_of_which_the_first_stay_done() {
     assert_eq!((sizes, ids.len(), batch.done()), (vec![2, 1, 1], 3, 3));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_deadline_is_when_the_call_is_cancelled() {
     let (now, batch) = (Timestamp::from_secs(1_000), Batch::of(["one"]));
     assert_eq!(context(&batch.clone().build(), now).deadline, 1_900_000);
@@ -91,7 +91,7 @@ async fn the_deadline_is_when_the_call_is_cancelled() {
 }
 
 /// §aggregates-opened, however the handler is wrapped.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn aggregates_come_whole_unless_the_subscription_says_otherwise() {
     let clock = crate::time::TestClock::starting_at(Timestamp::from_secs(1_700_000_000));
     let name = StreamName::parse("orders").unwrap();

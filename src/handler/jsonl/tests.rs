@@ -51,7 +51,7 @@ fn lines(path: &Path) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_line_has_every_field_of_its_record() {
     let scratch = Scratch::new();
     let mut full = plain(1);
@@ -122,7 +122,7 @@ fn append(path: &Path, text: &str) {
 }
 
 /// A process that is frozen while it writes keeps the lock.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_wait_for_a_lock_times_out() {
     let scratch = Scratch::new();
     std::fs::write(scratch.file(), "").unwrap();
@@ -150,7 +150,7 @@ async fn the_wait_for_a_lock_times_out() {
 }
 
 /// §what-is-an-attempt
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn waiting_for_the_output_is_not_working_time() {
     let scratch = Scratch::new();
     std::fs::write(scratch.file(), "").unwrap();
@@ -271,7 +271,7 @@ async fn a_full_disk_fails_the_batch() {
     assert_eq!(batch.done(), 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_abandoned_write_fails_other_calls_but_a_slow_one_does_not() {
     let scratch = Scratch::new();
     let jsonl = open(&scratch.file());

@@ -159,7 +159,7 @@ mod tests {
         target.handle(batch([plain(1)])).await.unwrap_err()
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_lost_call_is_an_attempt_only_if_its_body_was_sent() {
         for resets in [true, false] {
             for (reads_body, kind) in [(true, FailureKind::Failed), (false, FailureKind::NotTried)]
@@ -174,7 +174,7 @@ mod tests {
     }
 
     /// §call-fits-the-run: the function cannot be stopped, and would overlap the retry.
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn a_lost_reply_waits_for_a_known_timeout() {
         let minute = Some(Duration::from_secs(60));
         for (reads_body, timeout, waited) in

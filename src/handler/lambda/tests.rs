@@ -229,7 +229,7 @@ async fn a_refusal_is_neither_retried_nor_an_attempt() {
 }
 
 /// §sign-again
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_rejected_signature_is_retried_and_never_an_attempt() {
     let refused = refusal(403, "ExpiredTokenException");
     let answers = vec![refused.clone(), refused.clone(), answer(200, &[], "null")];
@@ -300,7 +300,7 @@ async fn the_batch_records_the_replys_version_and_error() {
 }
 
 /// §call-fits-the-run
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_call_is_started_only_if_the_time_left_covers_it() {
     let with = |timeout_s: Option<u64>| LambdaTargetOptions {
         timeout: timeout_s.map(Duration::from_secs),
@@ -331,7 +331,7 @@ fn an_arns_region_is_the_one_to_call() {
     assert_eq!(target.client.config().region().map(Region::as_ref), Some("us-east-1"));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn each_signature_error_resends_the_same_event() {
     for code in
         ["InvalidSignatureException", "ExpiredTokenException", "UnrecognizedClientException"]

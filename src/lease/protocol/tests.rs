@@ -39,7 +39,7 @@ impl LeaseStore for Suspended {
 }
 
 /// §table-clock
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn renewal_built_with_a_wrong_clock_is_rebuilt() {
     let clock = TestClock::starting_at(Timestamp::from_secs(1_000));
     let store = Suspended(MemoryLeaseStore::with_clock(clock), AtomicBool::new(false));

@@ -36,7 +36,7 @@ impl Site {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rewind_only_keeps_a_lagging_shard_in_place() {
     let site = Site::new(3);
     let first = site.put(1, "x");
@@ -56,14 +56,14 @@ async fn rewind_only_keeps_a_lagging_shard_in_place() {
     assert_eq!(sorted(site.run(Position::Latest).await), format!("a{}z", "y".repeat(20)));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_long_backlog_is_counted_only_in_part() {
     let site = Site::new(1);
     site.put(0, &"a".repeat(10_500));
     assert_eq!(site.effects(&[], LATEST).await, [Skips { records: 10_000, is_exact: false }]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn with_rewind_only_an_unread_child_does_not_inherit_the_time() {
     let site = Site::new(1);
     site.put(0, "a");
@@ -76,7 +76,7 @@ async fn with_rewind_only_an_unread_child_does_not_inherit_the_time() {
     assert_eq!(site.run(Position::Latest).await, "b");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reset_counts_user_records_and_can_stop_inside_an_aggregate() {
     let site = Site::new(1);
     let (a, shard) = (site.put(0, "a"), [id(0)]);
@@ -100,7 +100,7 @@ async fn reset_counts_user_records_and_can_stop_inside_an_aggregate() {
     assert_fails(site.reset(&[0], ResetTo::AfterUser(sequence, 3)).await, Exit::NotFound, "has 3");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn saved_positions_undo_a_reset_even_after_a_split() {
     let site = Site::new(2);
     site.put(1, "i");

@@ -32,7 +32,7 @@ impl Site {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_continues_inside_an_aggregate() {
     for silence in [0, 30, 600] {
         for (user, expected) in [("0", "cde"), ("1", "de"), ("2", "e")] {
@@ -57,7 +57,7 @@ async fn run_continues_inside_an_aggregate() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn sentinels_start_where_the_kcl_would() {
     for (sentinel, has_time, expected) in [
         ("TRIM_HORIZON", true, "abc"),
@@ -79,7 +79,7 @@ async fn sentinels_start_where_the_kcl_would() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shards_without_a_lease_are_placed_by_their_lineage() {
     for start in [Position::Latest, Position::TrimHorizon] {
         let site = Site::new(1);
@@ -102,7 +102,7 @@ async fn shards_without_a_lease_are_placed_by_their_lineage() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn other_streams_of_a_multi_stream_table_are_skipped() {
     let site = Site::new(1);
     site.put(0, "a");
@@ -127,7 +127,7 @@ async fn other_streams_of_a_multi_stream_table_are_skipped() {
     assert_eq!(site.run(Position::Latest).await, "bc");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn every_malformed_row_is_listed() {
     let site = Site::new(8);
     let rows = [
@@ -159,7 +159,7 @@ async fn every_malformed_row_is_listed() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn interrupted_edit_still_needs_overwrite() {
     let site = Site::new(1);
     site.put(0, "a");
@@ -169,7 +169,7 @@ async fn interrupted_edit_still_needs_overwrite() {
     assert_fails(site.import(&items, None).await, Exit::Refused, "--overwrite");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn repeated_import_keeps_the_time_of_latest() {
     let site = Site::new(2);
     let items = [0, 1].map(|shard| lease(&id(shard), "LATEST", &[]));
@@ -182,7 +182,7 @@ async fn repeated_import_keeps_the_time_of_latest() {
     assert_eq!(site.run(Position::Latest).await, "a");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_listing_does_not_prove_that_an_unfinished_shard_is_gone() {
     let site = Site::new(2);
     let items = [0, 1].map(|shard| lease(&id(shard), "TRIM_HORIZON", &[]));
@@ -194,7 +194,7 @@ async fn one_listing_does_not_prove_that_an_unfinished_shard_is_gone() {
     assert!(site.plan(&items, None).await.unwrap().notes[0].contains("UNFINISHED"));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_import_at_latest_warns_and_names_the_option() {
     let site = Site::new(2);
     let items = [lease(&id(0), "LATEST", &[]), lease(&id(1), "TRIM_HORIZON", &[])];
@@ -205,7 +205,7 @@ async fn an_import_at_latest_warns_and_names_the_option() {
     assert_eq!(plan.latest_warning(&survey), None);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_kcl_counts_as_running_only_while_it_renews() {
     let site = Site::new(1);
     let survey = site.survey().await;

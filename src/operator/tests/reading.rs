@@ -27,7 +27,7 @@ async fn between(operator: &Operator, first: u64, last: u64) -> Result<String, T
 }
 
 /// §distrust-one-reply
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn empty_pages_hide_no_record_from_any_command() {
     let sources = [
         (TestSource::kinesis(), 1, Some(0)),
@@ -60,7 +60,7 @@ async fn empty_pages_hide_no_record_from_any_command() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_range_includes_both_ends_over_any_number_of_pages() {
     let source = TestSource::kinesis();
     source.put(&"abcdefghij".repeat(30));
@@ -72,7 +72,7 @@ async fn a_range_includes_both_ends_over_any_number_of_pages() {
     assert_fails(between(&operator, 4, 2).await, Exit::NotFound, "4 to 2");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_range_that_has_partly_expired_is_an_error() {
     for is_rejected in [false, true] {
         let source = TestSource::kinesis();
@@ -86,7 +86,7 @@ async fn a_range_that_has_partly_expired_is_an_error() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn records_that_expire_between_two_pages_of_a_range_are_noticed() {
     let source = TestSource::kinesis();
     source.stream.retain(DAY, false);
@@ -96,7 +96,7 @@ async fn records_that_expire_between_two_pages_of_a_range_are_noticed() {
     assert_fails(between(&operator(&source), 1, 151).await, Exit::NotFound, "past its retention");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_read_outlasts_a_short_outage_and_fails_on_a_long_one() {
     let source = TestSource::kinesis();
     source.put("ab");

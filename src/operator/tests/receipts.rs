@@ -98,7 +98,7 @@ async fn given_up(has_receipt: bool) -> (Site, Bank) {
     (site, bank)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_redrive_that_failed_halfway_is_resumed() {
     for has_receipt in [true, false] {
         let (site, bank) = given_up(has_receipt).await;
@@ -116,7 +116,7 @@ async fn a_redrive_that_failed_halfway_is_resumed() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn redrives_that_are_killed_or_lose_replies_apply_each_record_once() {
     for has_receipt in [true, false] {
         let (site, bank) = given_up(has_receipt).await;
@@ -133,7 +133,7 @@ async fn redrives_that_are_killed_or_lose_replies_apply_each_record_once() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn two_redrives_at_once_apply_each_record_once() {
     for has_receipt in [true, false] {
         let (site, bank) = given_up(has_receipt).await;
@@ -145,7 +145,7 @@ async fn two_redrives_at_once_apply_each_record_once() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_run_that_is_killed_after_giving_up_has_already_passed_the_records() {
     let (site, bank) = payments(10);
     let run = site.pay(&bank, giving_up_to(bank.clone()), failing_on("3"));
@@ -157,7 +157,7 @@ async fn a_run_that_is_killed_after_giving_up_has_already_passed_the_records() {
     assert_eq!(bank.histogram(), [(1, 10)]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_document_without_its_receipt_is_kept_unless_the_operator_decides() {
     let (site, bank) = payments(10);
     bank.inject(|it: &Transaction| if it.receipt.is_some() { Fault::Hang } else { Fault::None });
@@ -186,7 +186,7 @@ async fn a_document_without_its_receipt_is_kept_unless_the_operator_decides() {
     assert_eq!((decided(Unconfirmed::Apply).await, bank.histogram()), ([0, 10, 0], vec![(2, 10)]));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_redrive_leaves_the_records_that_a_rewind_replays() {
     for has_receipt in [true, false] {
         let (site, bank) = given_up(has_receipt).await;
@@ -206,7 +206,7 @@ async fn a_redrive_leaves_the_records_that_a_rewind_replays() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn records_that_are_given_up_again_after_a_rewind_are_applied_once() {
     let (site, bank) = given_up(true).await;
     site.reset(&[0], HORIZON).await.unwrap();
@@ -215,7 +215,7 @@ async fn records_that_are_given_up_again_after_a_rewind_are_applied_once() {
     assert_eq!(bank.histogram(), [(1, 100)]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_skip_issues_a_receipt_even_if_its_reply_is_lost() {
     let (site, bank) = payments(10);
     site.pay(&bank, subscription(), failing_on("3")).await;
@@ -236,7 +236,7 @@ async fn a_skip_issues_a_receipt_even_if_its_reply_is_lost() {
     assert_eq!(bank.histogram(), [(1, 10)]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_aggregate_that_exceeds_a_transaction_is_unpacked_by_a_redrive() {
     let (site, bank) = payments(0);
     let aggregate = (0..150).fold(Aggregate::default(), |all, n| all.user("key", n.to_string()));
@@ -272,7 +272,7 @@ async fn an_aggregate_that_exceeds_a_transaction_is_unpacked_by_a_redrive() {
     assert_eq!(bank.histogram(), [(1, 150)]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_redrive_calls_a_handler_that_returns_no_writes_only_once() {
     let (site, bank) = given_up(true).await;
     let calls = Arc::new(Mutex::new(0));
@@ -289,7 +289,7 @@ async fn a_redrive_calls_a_handler_that_returns_no_writes_only_once() {
     assert_eq!(*calls.lock().unwrap(), 1);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn clean_deletes_only_receipts_that_were_spent_long_ago() {
     let (site, bank) = given_up(true).await;
     let spent = async || site.operator.spent_receipts(&site.table.keys()).await.unwrap();
@@ -311,7 +311,7 @@ async fn clean_deletes_only_receipts_that_were_spent_long_ago() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn discarded_records_have_no_receipt() {
     let (site, bank) = payments(10);
     site.pay(&bank, giving_up_to(crate::Discard), failing_on("3")).await;

@@ -146,7 +146,7 @@ impl Site {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_stored_batch_is_split_to_the_batch_size_in_any_encoding() {
     let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
     let text = format!("\u{feff}{}\r\n\r\n", site.document(&[(1, "a"), (2, "b"), (3, "c")]).await);
@@ -157,7 +157,7 @@ async fn a_stored_batch_is_split_to_the_batch_size_in_any_encoding() {
     assert_eq!(site.redrive(file.path(), 2).await.unwrap(), ["ab", "c"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_repeated_sequence_number_is_dropped_only_with_equal_contents() {
     let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
     let one = site.document(&[(1, "a"), (2, "b")]).await;
@@ -166,7 +166,7 @@ async fn a_repeated_sequence_number_is_dropped_only_with_equal_contents() {
     assert_eq!(site.redrive(file.path(), 100).await.unwrap(), ["ab", "x"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_file_that_is_empty_foreign_malformed_or_too_large_is_named() {
     let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
     let document = site.document(&[(1, "a")]).await;
@@ -183,7 +183,7 @@ async fn a_file_that_is_empty_foreign_malformed_or_too_large_is_named() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_batch_is_kept_if_its_writes_cannot_be_committed() {
     let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, site.document(&[(1, "a")]).await).unwrap();
@@ -201,7 +201,7 @@ async fn a_batch_is_kept_if_its_writes_cannot_be_committed() {
 }
 
 /// §redrive-in-order
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_redrive_stops_at_a_failure_and_names_the_way_past_it() {
     let (site, (handler, accepted)) = (Site::new(1), rejecting_capitals());
     let file = site.letters(&["ab", "cDe", "f"]).await;
@@ -213,7 +213,7 @@ async fn a_redrive_stops_at_a_failure_and_names_the_way_past_it() {
     assert_eq!(*accepted.lock().unwrap(), "ab");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn keep_going_saves_only_the_failing_records() {
     let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
     let (file, kept) = (site.letters(&["abCdecF", "G", "h"]).await, directory.path().join("kept"));
@@ -228,7 +228,7 @@ async fn keep_going_saves_only_the_failing_records() {
 }
 
 /// §parked-keys
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn keep_going_holds_back_later_records_of_a_parked_key() {
     let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
     let (file, kept) = (site.letters(&["aBabc", "bc"]).await, directory.path().join("kept"));
@@ -240,7 +240,7 @@ async fn keep_going_holds_back_later_records_of_a_parked_key() {
     assert_eq!(site.redrive(&kept, 100).await.unwrap(), ["Bb", "b"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn keep_going_ends_early_if_nothing_succeeds_and_loses_nothing() {
     let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
     let (file, kept) = (site.letters(&["aBCDEFgh", "ij"]).await, directory.path().join("kept"));
@@ -250,7 +250,7 @@ async fn keep_going_ends_early_if_nothing_succeeds_and_loses_nothing() {
     assert_eq!(site.redrive(&kept, 100).await.unwrap(), ["BCDEFgh", "ij"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_unavailable_handler_ends_the_redrive_soon_and_blames_no_record() {
     let (site, began) = (Site::new(1), tokio::time::Instant::now());
     let handler = |_: Batch| async { Err::<(), _>(HandlerError::unavailable("no such function")) };
@@ -261,7 +261,7 @@ async fn an_unavailable_handler_ends_the_redrive_soon_and_blames_no_record() {
     assert!(began.elapsed() <= secs(5));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_reported_failure_in_an_unpacked_aggregate_keeps_only_that_user_record() {
     let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
     let aggregate =
@@ -282,7 +282,7 @@ async fn a_reported_failure_in_an_unpacked_aggregate_keeps_only_that_user_record
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_message_of_the_mapping_is_redriven_on_request_while_its_records_are_retained() {
     let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
     site.put(0, "abcde");

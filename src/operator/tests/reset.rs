@@ -2,7 +2,7 @@
 
 use super::*;
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_run_starts_exactly_at_each_kind_of_position() {
     for start in [Position::Latest, Position::TrimHorizon] {
         let site = Site::new(1);
@@ -37,7 +37,7 @@ async fn a_run_starts_exactly_at_each_kind_of_position() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reset_after_idle_days_reports_no_gap() {
     let site = Site::new(1);
     site.put(0, "a");
@@ -67,7 +67,7 @@ fn split() -> Site {
     site
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn interrupted_reset_blocks_runs_and_can_be_repeated() {
     for writes in 1..=4 {
         let site = split();
@@ -84,7 +84,7 @@ async fn interrupted_reset_blocks_runs_and_can_be_repeated() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn requested_pause_outlasts_an_edit() {
     let site = split();
     site.operator.pause().await.unwrap();
@@ -95,7 +95,7 @@ async fn requested_pause_outlasts_an_edit() {
     assert_eq!(site.survey().await.pause, paused::PauseState::Paused);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn replay_survives_a_run_between_plan_and_write() {
     let site = split();
     site.run(Position::TrimHorizon).await;
@@ -110,7 +110,7 @@ async fn replay_survives_a_run_between_plan_and_write() {
     assert!(replay == "abcd" || replay == "abdc", "{replay}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reset_refuses_a_live_lease_but_not_an_expired_one() {
     let site = Site::new(2);
     let survey = site.survey().await;
@@ -124,7 +124,7 @@ async fn reset_refuses_a_live_lease_but_not_an_expired_one() {
     site.reset(&[], HORIZON).await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reset_of_one_shard_skips_nothing_in_related_shards() {
     let site = split();
     assert_fails(site.reset(&[0], LATEST).await, Exit::Refused, "no position of its own");
@@ -135,7 +135,7 @@ async fn reset_of_one_shard_skips_nothing_in_related_shards() {
     assert_eq!(site.run(Position::TrimHorizon).await, "b");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_parent_whose_row_was_deleted_is_not_replayed_with_its_children() {
     let site = split();
     site.run(Position::TrimHorizon).await;
@@ -144,7 +144,7 @@ async fn a_parent_whose_row_was_deleted_is_not_replayed_with_its_children() {
     assert_eq!(sorted(site.run(Position::TrimHorizon).await), "cd");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reset_of_all_shards_refuses_an_incomplete_listing() {
     let site = split();
     site.run(Position::TrimHorizon).await;
@@ -152,7 +152,7 @@ async fn reset_of_all_shards_refuses_an_incomplete_listing() {
     assert_fails(site.reset(&[], HORIZON).await, Exit::Failed, "leaves out");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn in_a_replay_a_child_keeps_its_parked_keys_and_gets_its_parents() {
     let site = split();
     site.put(1, "xy");
@@ -171,7 +171,7 @@ fn split_and_merged() -> Site {
     site
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_run_that_missed_the_whole_pause_replays_parents_first() {
     let site = split_and_merged();
     site.run(Position::TrimHorizon).await;
@@ -191,7 +191,7 @@ async fn a_run_that_missed_the_whole_pause_replays_parents_first() {
     assert!(replay == "abcde" || replay == "abdce", "{replay}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn acquisition_planned_before_a_reset_is_not_retried() {
     let site = split();
     site.reset(&[], HORIZON).await.unwrap();
@@ -199,7 +199,7 @@ async fn acquisition_planned_before_a_reset_is_not_retried() {
     assert_eq!(site.survey().await.editable(&id(1)).unwrap().owner, None);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn later_of_two_concurrent_resets_wins() {
     let site = split();
     site.run(Position::TrimHorizon).await;
@@ -216,7 +216,7 @@ async fn later_of_two_concurrent_resets_wins() {
     assert_eq!(sorted(site.run(Position::Latest).await), "abcd");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn waiting_command_notices_a_resume() {
     let site = split();
     site.run(Position::TrimHorizon).await;
@@ -231,7 +231,7 @@ async fn waiting_command_notices_a_resume() {
     assert_eq!(site.run(Position::Latest).await, "");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_edit_that_was_interrupted_after_this_plan_keeps_the_stream_paused() {
     let site = split();
     let survey = site.survey().await;
@@ -240,7 +240,7 @@ async fn an_edit_that_was_interrupted_after_this_plan_keeps_the_stream_paused() 
     assert_eq!(site.operator.apply(&survey, &moves).await, Ok(paused::PauseState::Paused));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_replay_cannot_leave_out_a_generation() {
     let site = split_and_merged();
     site.run(Position::TrimHorizon).await;
@@ -249,7 +249,7 @@ async fn a_replay_cannot_leave_out_a_generation() {
     assert_eq!(site.run(Position::Latest).await, "ce");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn first_checkpoint_from_a_reset_inherits_parked_keys() {
     let site = Site::new(1);
     site.park(0, "x").await;
@@ -260,7 +260,7 @@ async fn first_checkpoint_from_a_reset_inherits_parked_keys() {
     assert_eq!(site.run(Position::TrimHorizon).await, "b");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_time_of_an_earlier_reset_does_not_reach_a_sibling() {
     let site = split();
     site.reset(&[1], LATEST).await.unwrap();

@@ -57,8 +57,7 @@ struct History {
 
 impl History {
     fn new(seed: u64) -> Self {
-        // Backoffs use the thread's generator.
-        fastrand::seed(seed);
+        crate::seed_thread(seed);
         let (mut site, mut random) = (Site::new(SHARDS), Rng::with_seed(seed));
         let (bank, mut faults) = (Bank::over(&site.table), random.fork());
         site.operator.store = Arc::new(bank.clone());

@@ -65,7 +65,7 @@ fn file(path: &Path) -> SkipStore {
     SkipStore::File(NewFile::create(path).unwrap())
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_held_shard_is_unblocked_and_every_record_is_handled_or_saved() {
     let (site, directory) = (Site::new(2), tempfile::tempdir().unwrap());
     let path = directory.path().join("skipped");
@@ -91,7 +91,7 @@ async fn a_held_shard_is_unblocked_and_every_record_is_handled_or_saved() {
     assert_eq!(site.redrive(&path, 100).await.unwrap(), ["x"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_skip_stays_inside_an_aggregate() {
     let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
     let users =
@@ -108,7 +108,7 @@ async fn a_skip_stays_inside_an_aggregate() {
     assert_eq!(site.run(Position::TrimHorizon).await, "c");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn without_bisection_the_whole_batch_is_saved_unless_a_limit_is_given() {
     for (limit, saved, rest) in [(None, "axb", ""), (Some(2), "ax", "b")] {
         let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
@@ -121,7 +121,7 @@ async fn without_bisection_the_whole_batch_is_saved_unless_a_limit_is_given() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn records_are_not_skipped_for_a_throttled_target() {
     let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
     site.put(0, "x");
@@ -131,7 +131,7 @@ async fn records_are_not_skipped_for_a_throttled_target() {
     assert_eq!(directory.path().read_dir().unwrap().count(), 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_owner_that_denies_the_claim_keeps_its_shard_until_a_pause() {
     let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
     let path = directory.path().join("skipped");
@@ -164,7 +164,7 @@ impl Destination for SlowDestination {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_position_moves_only_after_the_save_and_only_if_it_is_unchanged() {
     let slow = |answer| SkipStore::Destination(AnyDestination::new(SlowDestination(answer)));
     let site = Site::new(1);

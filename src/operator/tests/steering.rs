@@ -4,7 +4,7 @@ use super::*;
 use crate::operator::status::LeaseState;
 
 /// §forced-release: whether or not the owner reaches the table, and whether or not the tool is killed.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn released_shard_stays_unavailable_while_its_handler_runs() {
     for (is_cut_off, is_killed) in [(false, false), (true, false), (true, true)] {
         let site = Site::new(1);
@@ -52,7 +52,7 @@ async fn released_shard_stays_unavailable_while_its_handler_runs() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn release_does_not_affect_a_new_owner() {
     let site = Site::new(1);
     site.take(0, "dead").await;
@@ -67,7 +67,7 @@ async fn release_does_not_affect_a_new_owner() {
 }
 
 /// §pause, §parked-keys
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn running_consumer_notices_a_released_key_and_a_pause() {
     let site = Site::new(1);
     site.park(0, "x").await;
@@ -94,7 +94,7 @@ async fn running_consumer_notices_a_released_key_and_a_pause() {
 }
 
 /// §clean-changes-no-position
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn clean_keeps_rows_that_are_still_needed() {
     let site = Site::new(1);
     site.put(0, "a");
@@ -125,7 +125,7 @@ async fn clean_keeps_rows_that_are_still_needed() {
     assert!(kept(1).await[0].contains("unfinished"));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn status_reports_each_state_and_the_awaited_parents() {
     use LeaseState::{Expired, Finished, Free, Held, Invalid, Waiting};
     let site = Site::new(4);

@@ -60,7 +60,7 @@ impl Site {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_reset_voids_the_state_even_at_the_same_checkpoint() {
     for (replays, expected) in [(true, "abc"), (false, "c")] {
         let site = Site::new(1);
@@ -72,7 +72,7 @@ async fn a_reset_voids_the_state_even_at_the_same_checkpoint() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_skip_keeps_the_state() {
     let site = Site::new(1);
     site.put(0, "axb");
@@ -84,7 +84,7 @@ async fn a_skip_keeps_the_state() {
     assert_eq!(tokio::join!(site.run_windows(secs(1_000)), operate).0, ["ab"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_failing_final_call_is_shown_and_only_a_reset_discards_its_window() {
     let site = Site::new(1);
     let last = site.put(0, "f");
@@ -101,7 +101,7 @@ async fn a_failing_final_call_is_shown_and_only_a_reset_discards_its_window() {
 }
 
 /// §clean-changes-no-position
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn clean_deletes_only_old_states_that_no_row_refers_to() {
     let site = Site::new(1);
     site.put(0, "a");
@@ -122,7 +122,7 @@ async fn clean_deletes_only_old_states_that_no_row_refers_to() {
 }
 
 /// §windows-never-reopen
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_skip_does_not_reopen_a_finished_window() {
     // The failing record is the first of its window, or follows another.
     for (letters, expected) in [("x", "cd"), ("bx", "bcd")] {
@@ -142,7 +142,7 @@ async fn a_skip_does_not_reopen_a_finished_window() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_reset_into_a_finished_window_warns_and_names_its_start() {
     let (site, length) = (Site::new(1), secs(900));
     let at = |time| ResetTo::Position(Position::AtTimestamp(time));
@@ -164,7 +164,7 @@ async fn a_reset_into_a_finished_window_warns_and_names_its_start() {
 }
 
 /// §clean-changes-no-position
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn clean_removes_only_a_void_window_and_leaves_the_lease() {
     let site = Site::new(1);
     site.put(0, "a");

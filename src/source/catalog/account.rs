@@ -142,7 +142,7 @@ mod tests {
         (0..n).map(|_| one()).collect()
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn turns_are_even_after_a_short_burst() {
         let now = Instant::now();
         let mut turns = Turns::new(now);
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(times(&mut turns, later, 7), [0, 0, 0, 0, 0, 100, 200], "none are saved up");
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn concurrent_throttles_delay_all_callers_once() {
         let now = Instant::now();
         let mut turns = Turns::new(now);

@@ -158,7 +158,7 @@ mod tests {
         assert_eq!(closed(&listing), [true, true]);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn an_omitted_shard_can_expire_only_a_day_after_it_was_open() {
         let mut known = TableListing::default();
         known.replace(listing(&[["a", "", "1", "2"], ["b", "a", "3", ""]]));

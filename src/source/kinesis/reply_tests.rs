@@ -72,18 +72,18 @@ async fn read(announced: usize) -> Result<Page, SourceError> {
     source.records(&"orders".parse().unwrap(), "iterator", 1).await
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_page_that_comes_byte_by_byte_is_whole() {
     assert_eq!(read(PAGE.len()).await.unwrap().records[0].data, "one");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn no_memory_is_reserved_for_a_length_that_no_page_has() {
     assert_eq!(read(usize::MAX).await.unwrap().records.len(), 1);
 }
 
 /// §read-ahead-in-bounds
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_reply_that_does_not_fit_leads_nowhere() {
     let record =
         |n| format!(r#"{{"SequenceNumber":"{n}","Data":"b25l","ApproximateArrivalTimestamp":17}}"#);
@@ -102,7 +102,7 @@ async fn a_reply_that_does_not_fit_leads_nowhere() {
 }
 
 /// §within-the-limits: the bytes that are never received still count against the quota.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_long_reply_is_cancelled_once_no_more_of_it_is_kept() {
     let record = |size: usize| {
         let data = "AAAA".repeat(size / 3);
@@ -174,7 +174,7 @@ fn any_reply(rng: &mut fastrand::Rng) -> Vec<u8> {
 }
 
 /// §distrust-one-reply. `SEEDS` tries more of them.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn chunked_replies_decode_as_the_sdk_decodes_them() {
     for seed in 0..std::env::var("SEEDS").map_or(300, |seeds| seeds.parse().unwrap()) {
         let mut rng = fastrand::Rng::with_seed(seed);

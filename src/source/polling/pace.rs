@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(pace.interval(page(10, 100, Some(9))), READ_INTERVAL);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn pacing_after_a_throttle_expires() {
         let pace = unpaced(POLL, 1.0, false);
         pace.refused();

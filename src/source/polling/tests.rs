@@ -54,7 +54,7 @@ fn open(
         .open(&shard, from)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_shard_resumes_at_a_bookmark_and_is_read_to_its_end() {
     let of = stream(5);
     let mut pages = open(&of, None);
@@ -73,7 +73,7 @@ async fn a_shard_resumes_at_a_bookmark_and_is_read_to_its_end() {
 }
 
 /// §read-ahead-in-bounds
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_iterator_that_ages_while_waiting_for_room_is_replaced() {
     let of = stream(1);
     let mut pages = open(&of, None);
@@ -86,7 +86,7 @@ async fn an_iterator_that_ages_while_waiting_for_room_is_replaced() {
     assert_eq!((page.records.len(), of.0.calls()["iterator"]), (1, 2));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_unusable_bookmark_is_silently_discarded() {
     for bookmark in ["nonsense", "shardId-000000000000/0/0/0"] {
         let page = open(&stream(1), Some(bookmark.to_owned()))
@@ -101,7 +101,7 @@ async fn an_unusable_bookmark_is_silently_discarded() {
 }
 
 /// §read-ahead-in-bounds: the reply names the shard's children, but its last records were discarded.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_truncated_last_page_does_not_end_a_closed_shard() {
     let of = stream(5);
     of.0.split(&of.0.shards()[0]);

@@ -46,7 +46,7 @@ impl TestConsumer {
 }
 
 /// §caught-up, §parents-first
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_run_catches_up_through_roll_overs_and_later_runs_wait_for_no_sibling() {
     let source = TestSource::lagless();
     source.put("ab");
@@ -64,7 +64,7 @@ async fn a_run_catches_up_through_roll_overs_and_later_runs_wait_for_no_sibling(
     assert_eq!(source.stream.calls()["list_shards"], listings + 1);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_idle_run_exits_and_polls_slowly_until_then() {
     let source = TestSource::lagless();
     let consumer = TestConsumer::of(&source);
@@ -80,7 +80,7 @@ async fn an_idle_run_exits_and_polls_slowly_until_then() {
 }
 
 /// §distrust-one-reply
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn silence_stores_no_position_and_later_runs_find_the_record_after_it() {
     let source = TestSource::lagless();
     source.start_with_empty_pages(60, None);
@@ -98,7 +98,7 @@ async fn silence_stores_no_position_and_later_runs_find_the_record_after_it() {
 }
 
 /// §caught-up: a single empty page does not prove that the shard has been read to its tip.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_empty_page_does_not_end_a_run() {
     for lag in [Some(0), None] {
         let source = TestSource::kinesis();

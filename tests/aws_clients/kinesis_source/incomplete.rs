@@ -55,7 +55,7 @@ async fn incomplete_listing_closes_no_shard_and_loses_none() {
 }
 
 /// §every-call-ends: only a timeout suggests that the page was too large.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn timeout_is_distinguished_from_other_errors() {
     let (source, _) = counting(None);
     assert!(source.records(&orders(), "i", 10).await.unwrap_err().is_cut_short());

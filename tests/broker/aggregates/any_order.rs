@@ -8,11 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold::destination::DestinationErrorKind;
 use leasehold::{Filter, HandlerError, SequenceNumber};
+use leasehold_world::seed;
 use proptest::prelude::*;
 use proptest::sample::select;
 use tokio::time::sleep;
 
 use super::*;
+use crate::support::play_seeded;
 
 /// One Kinesis record to put.
 #[derive(Clone, Debug)]
@@ -348,11 +350,6 @@ proptest! {
         puts in prop::collection::vec(put(), 0..14),
         settings in settings(),
     ) {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .unwrap();
-        runtime.block_on(read(puts, settings))?;
+        play_seeded(seed::current(), read(puts, settings))?;
     }
 }

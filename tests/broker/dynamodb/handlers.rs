@@ -26,7 +26,7 @@ impl Destination for Documents {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_triggers_handler_gets_its_event_and_reports_failures() {
     let scene = Scene::with(1, Options { pads_sequences: true, ..Options::default() });
     scene.put("a");
@@ -68,7 +68,7 @@ async fn a_triggers_handler_gets_its_event_and_reports_failures() {
     assert_eq!(payload.records, events[1]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_filter_selects_changes() {
     for (pattern, expected) in [
         (r#"{"eventName": ["MODIFY"]}"#, "a"),
@@ -87,7 +87,7 @@ async fn a_filter_selects_changes() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_parked_item_holds_back_only_its_own_changes_across_a_roll_over() {
     let scene = Scene::new(1);
     scene.put("abc");
@@ -109,7 +109,7 @@ async fn a_parked_item_holds_back_only_its_own_changes_across_a_roll_over() {
     assert_eq!(scene.row(&scene.shard()).await.parked.unwrap().first().unwrap(), r#"{"id":"b"}"#);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_window_closes_after_60_empty_pages_or_at_a_roll_over() {
     for rolls_over in [false, true] {
         let scene = Scene::new(1);
@@ -141,7 +141,7 @@ async fn a_window_closes_after_60_empty_pages_or_at_a_roll_over() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_window_closes_in_runs_that_stop_when_caught_up() {
     let scene = Scene::new(1);
     scene.put("ab");
@@ -163,7 +163,7 @@ async fn a_window_closes_in_runs_that_stop_when_caught_up() {
     assert_eq!(*finals.lock().unwrap(), 1);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn overlapping_runs_share_the_shards() {
     let scene = Scene::new(4);
     let changes = async {
@@ -181,7 +181,7 @@ async fn overlapping_runs_share_the_shards() {
     assert!(records[0] > 0 && records[1] > 0 && records[0] + records[1] == 40, "{records:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn settings_that_cannot_work_are_refused_before_any_call() {
     let scene = Scene::new(1);
     let filter = |pattern| Filter::parse(pattern).unwrap();

@@ -11,7 +11,7 @@ fn sorted(text: String) -> String {
     letters.into_iter().collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn open_shards_on_a_later_page_are_read() {
     let scene = Scene::new(3);
     for _ in 0..40 {
@@ -24,7 +24,7 @@ async fn open_shards_on_a_later_page_are_read() {
     assert!(pages.iter().any(|page| page.request["ExclusiveStartShardId"].is_string()));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_empty_page_does_not_end_the_listing() {
     let scene = Scene::new(101);
     let shards = scene.table.open_shards();
@@ -32,7 +32,7 @@ async fn an_empty_page_does_not_end_the_listing() {
     assert_eq!(scene.catch_up().await.shards[0].shard, shards[100]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reading_starts_with_684_shards_and_failing_calls() {
     let scene = Scene::new(114);
     scene.put("abcdefgh");
@@ -47,7 +47,7 @@ async fn reading_starts_with_684_shards_and_failing_calls() {
     assert!(scene.handled.lock().unwrap()[0].1 - began < secs(3));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_last_page_is_delivered_before_the_shard_ends() {
     let scene = Scene::new(1);
     let shard = scene.shard();
@@ -64,7 +64,7 @@ async fn the_last_page_is_delivered_before_the_shard_ends() {
 }
 
 /// §parents-first
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_backlog_is_read_from_parent_to_child() {
     let scene = Scene::new(1);
     let first = scene.shard();
@@ -81,7 +81,7 @@ async fn a_backlog_is_read_from_parent_to_child() {
     assert_eq!(scene.handled(), "abcdef");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_roll_over_pauses_delivery_for_under_two_seconds() {
     for ignores_filter in [false, true] {
         let scene = Scene::with(1, Options { ignores_filter, ..Options::default() });
@@ -102,7 +102,7 @@ async fn a_roll_over_pauses_delivery_for_under_two_seconds() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_roll_over_of_an_idle_shard_takes_one_listing_call() {
     let scene = Scene::new(1);
     let events = async {
@@ -118,7 +118,7 @@ async fn a_roll_over_of_an_idle_shard_takes_one_listing_call() {
     scene.run_during(30, events).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn children_that_are_listed_late_are_found_without_a_restart() {
     let scene = Scene::new(1);
     let events = async {
@@ -135,7 +135,7 @@ async fn children_that_are_listed_late_are_found_without_a_restart() {
     assert_eq!(sorted(scene.handled()), "abcdefgh");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_closed_shard_without_children_blocks_no_other() {
     let scene = Scene::new(2);
     let closed = scene.shard();
@@ -153,7 +153,7 @@ async fn a_closed_shard_without_children_blocks_no_other() {
     assert_eq!(sorted(scene.handled()), "abcdefgh");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_expired_parent_is_a_gap_only_if_it_was_unfinished() {
     for was_finished in [true, false] {
         let scene = Scene::new(1);
@@ -178,7 +178,7 @@ async fn an_expired_parent_is_a_gap_only_if_it_was_unfinished() {
 }
 
 /// §finished-rows-expire
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn only_finished_rows_expire_and_deleting_them_replays_nothing() {
     let scene = Scene::new(1);
     let mut shards = vec![scene.shard()];
@@ -212,7 +212,7 @@ async fn only_finished_rows_expire_and_deleting_them_replays_nothing() {
     assert_eq!(scene.handled(), "abcdd");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_run_starts_as_quickly_on_an_old_table() {
     let scene = Scene::new(1);
     let (mut shards, mut costs) = (vec![scene.shard()], Vec::new());
@@ -228,7 +228,7 @@ async fn a_run_starts_as_quickly_on_an_old_table() {
     assert!(costs.iter().all(|cost| *cost < secs(1)), "{costs:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_replaced_stream_is_drained_before_the_run_fails() {
     for by_arn in [false, true] {
         let scene = Scene::new(1);
@@ -254,7 +254,7 @@ async fn a_replaced_stream_is_drained_before_the_run_fails() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_stream_that_is_disabled_during_a_run_is_drained_and_reported() {
     let scene = Scene::new(2);
     let events = async {
@@ -267,7 +267,7 @@ async fn a_stream_that_is_disabled_during_a_run_is_drained_and_reported() {
     assert_eq!(sorted(scene.handled()), "abcd");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_new_child_that_is_missing_for_a_while_is_not_finished() {
     let scene = Scene::new(1);
     let events = async {

@@ -12,7 +12,7 @@ fn put_in_pages(scene: &Scene, letters: &str) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_iterator_that_expires_behind_a_slow_handler_is_replaced() {
     let scene = Scene::with(1, Options { pads_sequences: true, ..Options::default() });
     put_in_pages(&scene, "abcdef");
@@ -23,7 +23,7 @@ async fn an_iterator_that_expires_behind_a_slow_handler_is_replaced() {
     assert_eq!(reopened.request["ShardIteratorType"], "AFTER_SEQUENCE_NUMBER");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_shard_that_vanishes_behind_a_slow_handler_is_one_gap() {
     for handler_time in [secs(20), secs(20 * 60)] {
         let scene = Scene::new(1);
@@ -50,7 +50,7 @@ async fn a_shard_that_vanishes_behind_a_slow_handler_is_one_gap() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_open_shard_that_cannot_be_found_is_never_finished() {
     let scene = Scene::new(1);
     scene.put("a");
@@ -64,7 +64,7 @@ async fn an_open_shard_that_cannot_be_found_is_never_finished() {
 }
 
 /// §gap-is-counted
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn trimming_that_get_records_reports_follows_the_setting() {
     for on_gap in [OnGap::Continue, OnGap::Fail] {
         let scene = Scene::new(1);
@@ -93,7 +93,7 @@ async fn trimming_that_get_records_reports_follows_the_setting() {
 }
 
 /// §durable-latest
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn changes_between_two_runs_at_latest_arrive() {
     for rejects_timestamps in [false, true] {
         let scene = Scene::with(1, Options { rejects_timestamps, ..Options::default() });
@@ -110,7 +110,7 @@ async fn changes_between_two_runs_at_latest_arrive() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_start_time_includes_its_whole_second() {
     let scene = Scene::new(1);
     scene.put("x");
@@ -123,7 +123,7 @@ async fn a_start_time_includes_its_whole_second() {
 }
 
 /// §ends-at-a-time
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_bounded_read_that_stops_inside_a_closed_shard_does_not_finish_it() {
     let scene = Scene::new(1);
     let shard = scene.shard();
@@ -140,7 +140,7 @@ async fn a_bounded_read_that_stops_inside_a_closed_shard_does_not_finish_it() {
     assert_eq!(scene.handled(), "ab");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn errors_name_the_table_or_the_permission() {
     let scene = Scene::new(1);
     let error = async |stream: &str| {
@@ -156,7 +156,7 @@ async fn errors_name_the_table_or_the_permission() {
     assert!(error("dynamodb:orders").await.contains("table orders has no stream"));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_last_record_that_expires_during_a_run_is_no_gap() {
     let scene = Scene::new(1);
     scene.put("a");
@@ -171,7 +171,7 @@ async fn a_last_record_that_expires_during_a_run_is_no_gap() {
     assert_eq!((&*scene.handled(), gaps), ("ab", 0));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn runs_keep_the_iterator_of_a_shard_that_is_idle_for_over_a_day() {
     let scene = Scene::new(1);
     scene.put("a");

@@ -4,7 +4,7 @@ use leasehold::Reason;
 
 use super::*;
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn empty_pages_before_records_skip_nothing() {
     let scene = Scene::new(1);
     for (letter, pages) in [("a", 1), ("b", 5), ("c", 30)] {
@@ -17,7 +17,7 @@ async fn empty_pages_before_records_skip_nothing() {
 }
 
 /// §silence-moves-nothing
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_record_behind_60_empty_pages_arrives_with_later_runs() {
     let idle_exit = || Run::lasting(secs(300)).idle_exit(secs(5));
     // An hour outlasts the stored iterator.
@@ -43,7 +43,7 @@ async fn a_record_behind_60_empty_pages_arrives_with_later_runs() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_closed_shard_is_read_at_full_pace() {
     let scene = Scene::new(1);
     scene.table.idle(&scene.shard(), 60);
@@ -54,7 +54,7 @@ async fn a_closed_shard_is_read_at_full_pace() {
     assert!(summary.duration_ms < 15_000, "{summary:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn pages_of_two_large_items_follow_each_other_at_once() {
     let scene = Scene::new(1);
     for id in "abcdefgh".chars() {
@@ -68,7 +68,7 @@ async fn pages_of_two_large_items_follow_each_other_at_once() {
     assert!(scene.handled.lock().unwrap()[7].1 - began < secs(2));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_idle_shard_is_polled_at_the_poll_interval() {
     let scene = Scene::new(1);
     scene.run(orders().poll(secs(5)), Run::lasting(secs(65))).await.unwrap();
@@ -76,7 +76,7 @@ async fn an_idle_shard_is_polled_at_the_poll_interval() {
     assert!((16..=19).contains(&calls), "six to find the tip, and one every 5 s: {calls}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_lag_is_the_age_of_the_records_and_zero_at_the_tip() {
     let scene = Scene::new(1);
     scene.put("a");
@@ -97,7 +97,7 @@ async fn the_lag_is_the_age_of_the_records_and_zero_at_the_tip() {
     assert!(lags[2..].iter().all(|lag| lag.is_some_and(|lag| lag < 5_000)), "{lags:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_bounded_read_ends_only_after_60_empty_pages() {
     let scene = Scene::new(1);
     scene.table.idle(&scene.shard(), 59);

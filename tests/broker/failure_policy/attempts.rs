@@ -4,7 +4,7 @@ use leasehold::{Aggregate, Handled, Record, each};
 
 use super::*;
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn call_cut_off_by_the_deadline_is_not_an_attempt() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -27,7 +27,7 @@ async fn call_cut_off_by_the_deadline_is_not_an_attempt() {
     assert_eq!(scene.table.checkpoint(&shard).await.as_deref(), Some("3"), "one in each run");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn call_that_outlasts_a_whole_run_is_an_attempt() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -53,7 +53,7 @@ async fn call_that_outlasts_a_whole_run_is_an_attempt() {
 }
 
 /// For example, a manual invocation whose event shortens the run.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unusually_short_run_counts_no_attempt_or_failure() {
     for begins in [true, false] {
         let scene = Scene::new(1);
@@ -86,7 +86,7 @@ async fn unusually_short_run_counts_no_attempt_or_failure() {
 }
 
 /// They may be manual runs, so nothing is given up. But a schedule of short runs must not fail silently.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn batch_unfinished_by_two_short_runs_fails_the_second() {
     let scene = Scene::new(1);
     let letters = Letters::default();
@@ -108,7 +108,7 @@ async fn batch_unfinished_by_two_short_runs_fails_the_second() {
 }
 
 /// Every run leaves some work near its end. That does not count as the first of two short runs.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn deferred_batch_cut_off_by_a_short_run_is_not_an_attempt() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -131,7 +131,7 @@ async fn deferred_batch_cut_off_by_a_short_run_is_not_an_attempt() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn throttle_is_not_an_attempt() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -156,7 +156,7 @@ async fn throttle_is_not_an_attempt() {
     assert_eq!(scene.table.checkpoint(&shard).await.as_deref(), Some("3"));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn call_cancelled_by_stopping_a_service_is_not_an_attempt() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -177,7 +177,7 @@ async fn call_cancelled_by_stopping_a_service_is_not_an_attempt() {
 }
 
 /// A failure stands until the batch succeeds.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_cut_off_during_a_retry_still_fails() {
     for failure in [HandlerError::new("poison"), HandlerError::unavailable("poison")] {
         let scene = Scene::new(1);
@@ -202,7 +202,7 @@ async fn run_cut_off_during_a_retry_still_fails() {
 
 /// Covers a reported sequence number, an error for the whole batch, and an error for its first
 /// record.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failed_records_counts_only_records_that_failed() {
     let failed_records = async |handler: fn(&Batch) -> Result<Handled, HandlerError>| {
         let scene = Scene::new(1);
@@ -234,7 +234,7 @@ async fn failed_records_counts_only_records_that_failed() {
 }
 
 /// The later records were not started, even those that share its sequence number.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn per_record_failure_gives_up_only_that_record() {
     type Fails = fn() -> Result<Handled, HandlerError>;
     let ways: [Fails; 3] = [

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::*;
 
 /// §what-is-an-attempt: a target with a reserved concurrency of 1, and calls of 1.2 s.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shards_take_turns_at_a_throttled_target() {
     for shards in [2, 8] {
         let (scene, letters) = (Scene::new(shards), Letters::default());
@@ -53,7 +53,7 @@ async fn shards_take_turns_at_a_throttled_target() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn time_spent_on_bad_records_grows_linearly() {
     for (bad, limit) in [(10, 30), (40, 120)] {
         let (scene, letters) = (Scene::new(1), Letters::default());
@@ -71,7 +71,7 @@ async fn time_spent_on_bad_records_grows_linearly() {
 }
 
 /// §no-silent-failure
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_failure_of_the_last_call_is_left_to_the_next_run() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), ["a"]);
@@ -114,7 +114,7 @@ impl Handler for Remote {
 }
 
 /// §call-fits-the-run
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn no_remote_call_starts_that_would_outlast_the_run() {
     for declared in [None, Some(Duration::from_millis(13))] {
         let (scene, warnings) = (Scene::new(1), Warnings::listen());
@@ -133,7 +133,7 @@ async fn no_remote_call_starts_that_would_outlast_the_run() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn inferred_call_time_allows_progress_and_cutoffs_are_logged() {
     let (scene, warnings) = (Scene::new(1), Warnings::listen());
     scene.put(&scene.shard(0), 0..100);
@@ -146,7 +146,7 @@ async fn inferred_call_time_allows_progress_and_cutoffs_are_logged() {
     assert!(warnings.text().contains("was cut off by the end of the run"), "{}", warnings.text());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn short_manual_runs_use_up_no_retries() {
     let (scene, letters) = (Scene::new(1), Letters::default());
     scene.put(&scene.shard(0), ["slow"]);
@@ -161,7 +161,7 @@ async fn short_manual_runs_use_up_no_retries() {
 }
 
 /// §counted-ahead
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn suspect_batch_does_not_wait_for_its_batching_window() {
     let scene = Scene::new(2);
     scene.put(&scene.shard(0), ["suspect"]);
@@ -177,7 +177,7 @@ async fn suspect_batch_does_not_wait_for_its_batching_window() {
 }
 
 /// §inside-an-aggregate: the handler can name only the aggregate, whichever of its user records fails.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_aggregate_that_makes_progress_is_not_given_up() {
     let (scene, letters) = (Scene::new(1), Letters::default());
     let mut aggregate = leasehold::Aggregate::default();
@@ -197,7 +197,7 @@ async fn an_aggregate_that_makes_progress_is_not_given_up() {
 }
 
 /// §filtered-is-done
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn filter_that_cannot_match_warns_once_per_run() {
     for (pattern, event, unreadable) in [
         (r#"{"eventName":["INSERT"]}"#, "filter_cannot_match", 0),
@@ -216,7 +216,7 @@ async fn filter_that_cannot_match_warns_once_per_run() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn blocked_shard_with_lanes_names_the_failing_record() {
     let (scene, warnings) = (Scene::new(1), Warnings::listen());
     for n in 1..=8 {
@@ -235,7 +235,7 @@ async fn blocked_shard_with_lanes_names_the_failing_record() {
 }
 
 /// §no-payload-in-the-log
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn blocked_shard_is_logged_with_optional_redaction() {
     for redacts in [false, true] {
         let (scene, warnings) = (Scene::new(1), Warnings::listen());

@@ -4,7 +4,7 @@ use leasehold::lease::{Attempts, Behind};
 
 use super::*;
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn crashing_record_is_counted_and_given_up() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -30,6 +30,7 @@ async fn crashing_record_is_counted_and_given_up() {
             subscription(&letters).bisect_batch_on_error(true).maximum_retry_attempts(2);
         let broker = scene.broker().subscribe(subscription, handler);
         tokio::select! {
+            biased;
             ended = broker.run(scene.once()) => drop(ended),
             () = dead.notified() => {}
         }
@@ -70,7 +71,7 @@ async fn kill_until_given_up(
 }
 
 /// The record is thousands of records after the checkpoint, and each crash narrows the search.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn crashing_record_is_found_far_after_the_checkpoint() {
     let scene = Scene::new(1);
     let letters = Letters::default();
@@ -81,7 +82,7 @@ async fn crashing_record_is_found_far_after_the_checkpoint() {
     assert_eq!(letters.texts()[0].0, ["2345"], "only that record");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn without_retries_only_the_crashing_batch_is_given_up() {
     let scene = Scene::new(1);
     let letters = Letters::default();
@@ -95,7 +96,7 @@ async fn without_retries_only_the_crashing_batch_is_given_up() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn with_lanes_only_the_crashing_record_is_given_up() {
     let scene = Scene::new(1);
     let letters = Letters::default();
@@ -110,7 +111,7 @@ async fn with_lanes_only_the_crashing_record_is_given_up() {
 }
 
 /// The acquisition's reply is lost, so the run then finds itself as the row's owner.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn takeover_with_a_lost_reply_still_counts_the_attempt() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -140,7 +141,7 @@ async fn takeover_with_a_lost_reply_still_counts_the_attempt() {
 /// One shard's record crashes the process while the other shards' healthy batches are in progress.
 /// They all start together, so none would ever finish. In the last case the record is not in the
 /// first batch.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn crash_does_not_give_up_other_shards_batches() {
     for (retries, fatal, half) in [(0, "3-0", 50), (2, "3-0", 50), (0, "3-12", 1_000)] {
         let half = Duration::from_millis(half);
@@ -158,7 +159,7 @@ async fn crash_does_not_give_up_other_shards_batches() {
 }
 
 /// The bad record crashes the process at once, while healthy batches take minutes.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn slow_batches_are_not_blamed_for_a_concurrent_crash() {
     let scene = Scene::new(8);
     let letters = Letters::default();
@@ -174,7 +175,7 @@ async fn slow_batches_are_not_blamed_for_a_concurrent_crash() {
 }
 
 /// The other shards stop waiting for the slow suspect, and one of them crashes the process.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn suspect_call_is_uncounted_once_other_shards_start() {
     let scene = Scene::new(2);
     let (slow, other) = (scene.shard(0), scene.shard(1));
@@ -201,6 +202,7 @@ async fn suspect_call_is_uncounted_once_other_shards_start() {
         std::future::pending::<()>().await;
     };
     tokio::select! {
+        biased;
         () = later => unreachable!("it never completes"),
         ended = broker.run(Run::lasting(secs(900))) => panic!("{ended:?}"),
         () = dead.notified() => assert!(began.elapsed() > secs(300), "the slow one goes first"),
@@ -211,7 +213,7 @@ async fn suspect_call_is_uncounted_once_other_shards_start() {
 
 /// The lease table fails repeatedly during a call that follows a take-over. The run survives, so it
 /// knows that the call did not crash it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reacquiring_a_lost_lease_does_not_count_a_crash() {
     let scene = Scene::new(1);
     let (shard, letters) = (scene.shard(0), Letters::default());
@@ -235,7 +237,7 @@ async fn reacquiring_a_lost_lease_does_not_count_a_crash() {
 }
 
 /// One crash is not enough evidence to run the shards one at a time.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shards_run_concurrently_after_a_single_crash() {
     let scene = Scene::new(8);
     let letters = Letters::default();
@@ -253,7 +255,7 @@ async fn shards_run_concurrently_after_a_single_crash() {
 
 /// §blocks-by-default: the record crashes the process before any renewal, and nothing is ever given
 /// up.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn crashing_record_blocks_only_its_own_shard() {
     for (lanes, bisects, crashes) in [(1, false, 10), (4, false, 10), (1, true, 14)] {
         let scene = Scene::new(4);
@@ -281,6 +283,7 @@ async fn crashing_record_blocks_only_its_own_shard() {
             };
             let broker = scene.broker().subscribe(subscription.clone(), handler);
             tokio::select! {
+                biased;
                 ended = broker.run(Run::lasting(secs(900)).seed(1)) => panic!("{ended:?}"),
                 () = dead.notified() => {}
             }

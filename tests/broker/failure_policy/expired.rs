@@ -29,7 +29,7 @@ async fn scene_with_expired_batch(letters: &Letters, refuses: bool) -> Scene {
     scene
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn records_after_a_gap_do_not_inherit_attempts() {
     for refuses in [false, true] {
         // New records arrive either before the next run or only before the one after it.
@@ -54,7 +54,7 @@ async fn records_after_a_gap_do_not_inherit_attempts() {
 }
 
 /// The gap is counted once, although several runs find the same position in the row.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn attempts_after_a_gap_are_counted_across_runs() {
     for refuses in [false, true] {
         let letters = Letters::default();

@@ -2,7 +2,7 @@
 
 use super::*;
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn poison_record_blocks_only_its_shard_by_default() {
     let scene = Scene::new(2);
     let (bad, good) = (scene.shard(0), scene.shard(1));
@@ -20,7 +20,7 @@ async fn poison_record_blocks_only_its_shard_by_default() {
     assert!(attempts.tries > 10, "counted over runs: {attempts:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn record_is_given_up_after_attempts_across_runs() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -48,7 +48,7 @@ async fn record_is_given_up_after_attempts_across_runs() {
     scene.table.assert_checkpoints_rose();
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn checkpoint_waits_while_the_destination_is_down() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -72,7 +72,7 @@ async fn checkpoint_waits_while_the_destination_is_down() {
     assert_eq!(scene.table.checkpoint(&shard).await.as_deref(), Some("20"));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn bisecting_isolates_the_failing_records() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -91,7 +91,7 @@ async fn bisecting_isolates_the_failing_records() {
     assert_eq!(scene.notes.of(&shard), expected, "in order, each once");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn oversized_record_is_given_up_at_once_and_alone() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -117,7 +117,7 @@ async fn oversized_record_is_given_up_at_once_and_alone() {
     assert_eq!(scene.notes.of(&shard).len(), 19);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn records_past_the_maximum_age_are_given_up_unhandled() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -134,7 +134,7 @@ async fn records_past_the_maximum_age_are_given_up_unhandled() {
     assert_eq!(scene.notes.of(&shard), ["6", "7", "8", "9"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn limit_without_a_destination_is_rejected_before_reading() {
     let scene = Scene::new(1);
     let limited = [
@@ -177,7 +177,7 @@ impl Destination for LimitedDestination {
 }
 
 /// §done-stays-done: a destination may accept the first messages of a batch and reject the rest.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn records_accepted_by_the_destination_are_not_resent() {
     for (reports_progress, expected) in
         [(true, vec![1, 2, 3, 4, 5]), (false, vec![1, 2, 1, 1, 2, 3, 4, 5])]
@@ -206,7 +206,7 @@ async fn records_accepted_by_the_destination_are_not_resent() {
 }
 
 /// The next run gives up the rest with the same attempt count, without another attempt.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn partly_accepted_batch_is_completed_by_the_next_run() {
     for parks in [false, true] {
         let scene = Scene::new(1);
@@ -236,7 +236,7 @@ async fn partly_accepted_batch_is_completed_by_the_next_run() {
 }
 
 /// The invocation's name is not enough, because several runs may have the same one.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn given_up_batch_names_the_owner_of_its_run() {
     let scene = Scene::new(1);
     let letters = Letters::default();
@@ -253,7 +253,7 @@ async fn given_up_batch_names_the_owner_of_its_run() {
 }
 
 /// With `Discard`, the log is the only trace of these records.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_log_names_the_records_that_are_given_up() {
     let warnings = Warnings::listen();
     let scene = Scene::new(1);
@@ -267,7 +267,7 @@ async fn the_log_names_the_records_that_are_given_up() {
 }
 
 /// §fenced-before-taken: a successor may already be working when a frozen run wakes.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn fenced_run_writes_nothing_to_the_destination() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);

@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use leasehold_world::seed;
+
 use super::*;
 
 /// §in-order: eight lanes, with the run killed 30 times at random moments.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lanes_keep_key_order_and_checkpoints_across_crashes() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
-    let mut rng = fastrand::Rng::with_seed(8);
+    let mut rng = fastrand::Rng::new();
     for n in 0..2_000_u32 {
         let key = format!("key-{}", rng.u32(0..20));
         scene.stream.put(&shard, &key, n.to_string().into_bytes()).unwrap();
@@ -24,7 +26,7 @@ async fn lanes_keep_key_order_and_checkpoints_across_crashes() {
             .batch_size(5)
             .parallelization_factor(NonZeroUsize::new(8).unwrap());
         let (done, most) = (done.clone(), most.clone());
-        let rng = Arc::new(Mutex::new(fastrand::Rng::with_seed(seed)));
+        let rng = Arc::new(Mutex::new(fastrand::Rng::with_seed(seed::of_case(seed))));
         let handler = move |batch: Batch| {
             let (done, most) = (done.clone(), most.clone());
             let delay = rng.lock().unwrap().u64(1..200);
@@ -75,7 +77,7 @@ async fn lanes_keep_key_order_and_checkpoints_across_crashes() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn poison_record_in_one_lane_is_given_up_alone() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -93,7 +95,7 @@ async fn poison_record_in_one_lane_is_given_up_alone() {
 }
 
 /// The next run may have another number of lanes, so its first batch holds other records.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn changing_the_lane_count_gives_up_no_untried_records() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -160,7 +162,7 @@ async fn cost(lanes: usize, bisects: bool) -> Cost {
 }
 
 /// Within a run a failed batch keeps its size, so the lanes do not change what is given up.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn poison_record_costs_the_same_with_and_without_lanes() {
     for lanes in [1, 2, 10] {
         let given_up = vec![(1_000, 3, GivenUp::RetryAttemptsExhausted)];
@@ -182,7 +184,7 @@ fn four_lanes() -> Subscription {
 
 /// §done-stays-done: the failing record's lane is stuck in every run, so the other lanes' work
 /// cannot be checkpointed.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn blocked_runs_do_not_repeat_other_lanes_work() {
     let scene = Scene::new(1);
     for n in 0..200 {
@@ -206,11 +208,11 @@ async fn blocked_runs_do_not_repeat_other_lanes_work() {
 /// At shutdown, slow lanes catch up with the others (§done-stays-done), and no lane overtakes a
 /// record that it leaves to the next run (§in-order). Tested with and without a filter, at the tip
 /// and in a backlog.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shutdown_with_busy_lanes_repeats_nothing_and_keeps_order() {
     for seed in 0..20 {
         let scene = Scene::new(1);
-        let rng = Arc::new(Mutex::new(fastrand::Rng::with_seed(seed)));
+        let rng = Arc::new(Mutex::new(fastrand::Rng::with_seed(seed::of_case(seed))));
         let begun: Arc<Mutex<Vec<(String, u64)>>> = Arc::default();
         let handler = {
             let begun = begun.clone();
@@ -262,11 +264,11 @@ async fn shutdown_with_busy_lanes_repeats_nothing_and_keeps_order() {
 /// §in-order: with a filter, a lane receives the filtered records before the kept ones. There are
 /// so few keys that a lane's next record has the same key as the one that it leaves to the next
 /// run.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lane_starts_nothing_after_a_deferred_record() {
     for seed in 0..20 {
         let scene = Scene::new(1);
-        let rng = Arc::new(Mutex::new(fastrand::Rng::with_seed(seed)));
+        let rng = Arc::new(Mutex::new(fastrand::Rng::with_seed(seed::of_case(seed))));
         for n in 0..6_000_u64 {
             let text = serde_json::json!({"n": n, "kept": n % 11 > 0}).to_string();
             scene
@@ -300,7 +302,7 @@ async fn lane_starts_nothing_after_a_deferred_record() {
 }
 
 /// Only the failed batch is handled first, and not the whole backlog that the outage left.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn all_lanes_resume_once_the_failed_batch_succeeds() {
     let scene = Scene::new(1);
     for n in 0..30_000 {
@@ -327,6 +329,7 @@ async fn all_lanes_resume_once_the_failed_batch_succeeds() {
     };
     let broker = scene.broker().subscribe(subscription, handler);
     tokio::select! {
+        biased;
         ended = broker.run(Run::lasting(secs(900))) => panic!("{ended:?}"),
         () = sleep(Duration::from_millis(10_500)) => {}
     }

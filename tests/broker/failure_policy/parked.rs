@@ -8,7 +8,7 @@ fn released(row: &Row) -> Change {
     Change { counter, parked: Edit::Remove, ..Change::default() }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn parked_key_goes_to_the_destination_while_others_continue() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -48,7 +48,7 @@ async fn parked_key_goes_to_the_destination_while_others_continue() {
 }
 
 /// A child inherits its parent's parked keys only once, even if it has no checkpoint yet.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn key_released_in_a_quiet_child_stays_released() {
     let scene = Scene::new(1);
     let (parent, letters) = (scene.shard(0), Letters::default());
@@ -71,7 +71,7 @@ async fn key_released_in_a_quiet_child_stays_released() {
     assert_eq!((scene.notes.take(), letters.texts().len()), (vec!["14".to_owned()], 1));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn key_released_during_a_lease_is_handled_again() {
     for fate in [Fate::Pass, Fate::Throttle] {
         let scene = Scene::new(1);
@@ -103,7 +103,7 @@ async fn key_released_during_a_lease_is_handled_again() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn parked_key_without_a_destination_blocks_the_shard() {
     let scene = Scene::new(2);
     let (bad, good) = (scene.shard(0), scene.shard(1));
@@ -124,7 +124,7 @@ async fn parked_key_without_a_destination_blocks_the_shard() {
 
 /// A key is parked only once its record is written. Otherwise the next run would report that record
 /// as `KeyParked`.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn delayed_destination_write_keeps_its_original_reason() {
     for lanes in [1, 2] {
         for (is_too_large, reason) in
@@ -180,7 +180,7 @@ async fn delayed_destination_write_keeps_its_original_reason() {
 
 /// With lanes, the row identifies only the failed batch's first record. The others must not be
 /// treated as later records of parked keys.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rest_of_a_failed_lane_batch_is_not_parked() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -205,7 +205,7 @@ async fn rest_of_a_failed_lane_batch_is_not_parked() {
 }
 
 /// Parked and unparked records have different keys, so their relative order does not matter.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn interleaved_parked_key_does_not_fragment_batches() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -234,7 +234,7 @@ async fn interleaved_parked_key_does_not_fragment_batches() {
 }
 
 /// §done-stays-done: the parked and the unparked records belong to the same batch in progress.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stopping_run_finishes_a_partly_parked_batch() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -259,7 +259,7 @@ async fn stopping_run_finishes_a_partly_parked_batch() {
     assert_eq!(scene.table.checkpoint(&shard).await.as_deref(), Some("10"), "nothing is repeated");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn parked_key_limit_error_names_the_remedy() {
     for (already, records, remedy) in [
         (99, 2, "already; redrive and release some"),

@@ -73,7 +73,7 @@ fn numbers(numbers: impl IntoIterator<Item = u64>) -> Vec<String> {
     numbers.into_iter().map(|n| n.to_string()).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unstarted_records_are_not_given_up_after_a_failure() {
     for way in FAILURE_MODES {
         for (in_requests, given_up) in [(true, 4..=6), (false, 4..=4)] {
@@ -102,7 +102,7 @@ async fn unstarted_records_are_not_given_up_after_a_failure() {
 }
 
 /// The batch takes longer than a run, so every run ends in the middle of it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn call_that_progresses_until_the_deadline_has_not_failed() {
     let scene = Scene::new(1);
     let (shard, letters) = (scene.shard(0), Letters::default());
@@ -128,7 +128,7 @@ async fn call_that_progresses_until_the_deadline_has_not_failed() {
 }
 
 /// §counted-ahead
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unstarted_records_are_not_given_up_after_a_crash() {
     for (in_requests, expected) in [(true, 55..=57), (false, 55..=55)] {
         let scene = Scene::new(1);

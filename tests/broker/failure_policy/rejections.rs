@@ -24,7 +24,7 @@ fn forbidden(sizes: &Sizes) -> impl leasehold::Handler + use<> {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rejected_calls_fail_the_run_without_giving_up_records() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -52,7 +52,7 @@ async fn rejected_calls_fail_the_run_without_giving_up_records() {
     assert_eq!(scene.notes.of(&shard).len(), 20);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rejections_back_off_longer_than_failures() {
     for (error, least) in [
         (HandlerError::unavailable(FORBIDDEN), secs(1)),
@@ -77,7 +77,7 @@ async fn rejections_back_off_longer_than_failures() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rejected_records_are_given_up_only_by_age() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -98,7 +98,7 @@ async fn rejected_records_are_given_up_only_by_age() {
 }
 
 /// After a lease has expired, an attempt is recorded before the call. A rejection withdraws it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rejected_call_is_not_counted_after_a_crash() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -122,7 +122,7 @@ async fn rejected_call_is_not_counted_after_a_crash() {
     assert_eq!(scene.notes.of(&shard).len(), 16);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_fails_if_its_last_call_was_rejected() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 1..=3);
@@ -185,7 +185,7 @@ async fn out_of_time(
 
 /// §worth-the-wait: otherwise it would wait for its own retry, and claim shards on which it cannot
 /// start a batch.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_without_time_to_retry_releases_its_shards_and_returns() {
     let poison = || Err(HandlerError::new("poison"));
     for shards in [1, 2, 4] {
@@ -197,7 +197,7 @@ async fn run_without_time_to_retry_releases_its_shards_and_returns() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_without_time_for_a_batch_makes_no_claims() {
     for shards in [2, 4, 8] {
         let (result, lasted, claims) = out_of_time(shards, false, || Ok(Handled::All)).await;
@@ -208,7 +208,7 @@ async fn run_without_time_for_a_batch_makes_no_claims() {
 
 /// The case from AWS's documentation: six records, batches of three, three retries, and the last
 /// record fails. It is delivered five times, and the count is four.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn partial_failure_is_not_an_attempt_for_the_remainder() {
     let scene = Scene::new(1);
     let letters = Letters::default();
@@ -233,7 +233,7 @@ async fn partial_failure_is_not_an_attempt_for_the_remainder() {
     assert_eq!(reply.function_error, None);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn without_bisecting_the_rest_of_the_batch_is_given_up_too() {
     for (bisect, expected) in [(false, 3..=16), (true, 3..=3)] {
         let scene = Scene::new(1);
@@ -254,7 +254,7 @@ async fn without_bisecting_the_rest_of_the_batch_is_given_up_too() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn no_destination_error_lets_the_checkpoint_advance() {
     use DestinationErrorKind::{Batch as Refused, Destination, Throttled, Unavailable};
     for kind in [Throttled, Unavailable, Refused, Destination] {
@@ -277,7 +277,7 @@ async fn no_destination_error_lets_the_checkpoint_advance() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn hanging_destination_fails_the_run() {
     struct Silent;
 

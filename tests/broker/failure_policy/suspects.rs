@@ -49,7 +49,7 @@ fn ten_lanes(letters: &Letters) -> Subscription {
     subscription(letters).batch_size(10).parallelization_factor(ten).maximum_retry_attempts(0)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn service_resumes_all_lanes_after_the_suspect_period() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -90,7 +90,7 @@ async fn service_resumes_all_lanes_after_the_suspect_period() {
 
 /// The crash comes after the suspect period. The next run starts near the record, and is cautious
 /// again.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn crashing_record_after_the_suspect_period_is_found_quickly() {
     let scene = Scene::new(1);
     let letters = Letters::default();

@@ -1,5 +1,7 @@
 //! Runs with `max_shards` (§fair-share, §scan-before-answer), and runs that only catch up.
 
+use leasehold_world::seed;
+
 use super::scene::{Case, Plan, case};
 
 /// Returns each run's final number of shards, and the times of all claims.
@@ -35,7 +37,7 @@ fn newcomer_gets_its_share_from_full_runs() {
 #[test]
 fn runs_with_unequal_caps_converge_and_stay_stable() {
     for seed in 0..60 {
-        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut rng = fastrand::Rng::with_seed(seed::of_case(seed));
         let count = rng.usize(2..=6);
         let shards = rng.usize(count..=30);
         let cap = |rng: &mut fastrand::Rng| if rng.bool() { rng.usize(1..=8) } else { 30 };

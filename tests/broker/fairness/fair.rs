@@ -1,5 +1,7 @@
 //! Shares converge and stay stable (§fair-share).
 
+use leasehold_world::seed;
+
 use super::analysis::part;
 use super::scene::{Case, case};
 
@@ -56,7 +58,7 @@ fn random_cases_become_fair_and_stay_so() {
     let cases = number("CASES").unwrap_or(100);
     let mut times = Vec::new();
     for seed in 0..cases {
-        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut rng = fastrand::Rng::with_seed(seed::of_case(seed));
         let within = if rng.bool() { 0.5 } else { 5.0 };
         let runs = rng.usize(2..=10);
         let starts: Vec<f64> = (0..runs).map(|_| rng.f64() * within).collect();

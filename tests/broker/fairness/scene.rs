@@ -8,13 +8,14 @@ use std::time::Duration;
 use leasehold::lease::{Edit, LeaseStore, OwnerId};
 use leasehold::time::{TestClock, Timestamp};
 use leasehold::{Batch, Broker, Error, HandlerError, Position, Reason, Run, Subscription};
+use leasehold_world::seed;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::service::Service;
 use super::stream::{Broken, Endless, Read, Reads, shard_id, shard_index};
-use crate::support::{Applied, Table, messages, name};
+use crate::support::{Applied, Table, messages, name, play_seeded};
 
 /// The wall-clock time at which a case starts.
 const EPOCH: Timestamp = Timestamp::from_secs(1_800_000_000);
@@ -165,13 +166,7 @@ impl Case {
 
     /// Runs the case concurrently with `script`.
     pub fn play_while(&self, script: impl AsyncFnOnce(&Stage)) -> Played {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .expect("a runtime");
-        fastrand::seed(self.seed);
-        runtime.block_on(self.played(script))
+        play_seeded(seed::of_case(self.seed), self.played(script))
     }
 
     async fn played(&self, script: impl AsyncFnOnce(&Stage)) -> Played {
@@ -244,7 +239,7 @@ impl Case {
         broker: Broker,
     ) -> impl Future<Output = (Reason, Option<String>)> + Send + use<> {
         let relay = self.relay.map(Duration::from_secs_f64);
-        let seed = self.seed.wrapping_mul(31).wrapping_add(index as u64);
+        let seed = seed::of_case(self.seed).wrapping_mul(31).wrapping_add(index as u64);
         async move {
             let run = Run::lasting(Duration::from_secs_f64(plan.lasting));
             let run = run.owner(owner(index)).seed(seed).stop_when_caught_up(plan.catches_up);

@@ -19,6 +19,7 @@ use dynoxide::{Database, DynoxideError};
 use leasehold::DynamoLeaseStore;
 use leasehold::lease::LeaseStore;
 use leasehold::time::{Clock, SharedClock, TestClock};
+use leasehold_world::seed;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -56,7 +57,7 @@ impl Service {
         });
         let table = serde_json::from_value(table).expect("a request");
         database.create_table(table).expect("a table");
-        let latency = Arc::new(Mutex::new(fastrand::Rng::with_seed(seed)));
+        let latency = Arc::new(Mutex::new(fastrand::Rng::with_seed(seed::of_case(seed))));
         Self { database, clock, latency, applied }
     }
 

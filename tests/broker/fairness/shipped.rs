@@ -1,5 +1,7 @@
 //! The schedule and defaults of template.yaml. A tick may be up to a minute late.
 
+use leasehold_world::seed;
+
 use super::scene::{Case, Plan, case};
 use super::steady::schedule;
 use crate::support::template::default_of;
@@ -41,7 +43,7 @@ fn hand_over_between_two_late_ticks_has_no_gap() {
 #[test]
 fn late_ticks_cause_at_most_five_concurrent_runs() {
     let timeout = default_of("Timeout");
-    let mut rng = fastrand::Rng::with_seed(29);
+    let mut rng = fastrand::Rng::with_seed(seed::of_case(29));
     let starts = (0..12 * 60).map(|minute| f64::from(minute) * 60.0 + 59.0 * rng.f64());
     let runs = starts.map(|start| Plan::new(start, timeout)).collect();
     let (relay, horizon) = (Some(standing_by()), 12.0 * 3_600.0);

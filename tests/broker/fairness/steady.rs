@@ -1,5 +1,7 @@
 //! Schedules over hours: how often shards are handed over, and how long they go unread.
 
+use leasehold_world::seed;
+
 use super::analysis::part;
 use super::scene::{Case, Plan, case};
 use super::shipped::relay;
@@ -8,7 +10,7 @@ const HOUR: f64 = 3_600.0;
 
 /// A run every `every` seconds, up to a second late, each lasting `lasting` seconds.
 pub fn schedule(every: f64, lasting: f64, hours: f64, shards: usize) -> Case {
-    let mut rng = fastrand::Rng::with_seed(17);
+    let mut rng = fastrand::Rng::with_seed(seed::of_case(17));
     let ticks = (hours * HOUR / every) as u32;
     let runs =
         (0..ticks).map(|tick| Plan::new(f64::from(tick) * every + rng.f64(), lasting)).collect();
@@ -91,7 +93,7 @@ fn relay_hands_over_once_per_run_within_300_ms() {
 fn relay_resumes_a_killed_runs_shards_within_70_s() {
     let case = relay(6.0, 2);
     let mut kills = Vec::new();
-    let mut rng = fastrand::Rng::with_seed(23);
+    let mut rng = fastrand::Rng::with_seed(seed::of_case(23));
     let played = case.play_while(async |stage| {
         for window in 0..20 {
             stage.at(1_000.0 * f64::from(window) + 100.0 + 800.0 * rng.f64()).await;

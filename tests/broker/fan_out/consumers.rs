@@ -15,7 +15,7 @@ fn only_failure(result: Result<Summary, Error>) -> String {
     text
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shards_are_polled_until_the_consumer_is_active() {
     let (scene, warnings) = (Pushed::new(3), Warnings::listen());
     scene.service.register(1, "CREATING");
@@ -34,7 +34,7 @@ async fn shards_are_polled_until_the_consumer_is_active() {
     assert!(text.lines().count() == 1 && text.contains("consumer_not_active"), "{text}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn deleted_consumer_fails_the_run_and_finishes_no_shard() {
     let scene = Pushed::new(3);
     let broker = scene.noting(subscription());
@@ -55,7 +55,7 @@ async fn deleted_consumer_fails_the_run_and_finishes_no_shard() {
     assert_eq!(scene.notes.all(), texts(0..20));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reregistered_consumer_is_found_by_name() {
     let scene = Pushed::new(1);
     let meanwhile = async {
@@ -67,7 +67,7 @@ async fn reregistered_consumer_is_found_by_name() {
     assert_eq!((scene.notes.all(), scene.polls()), (texts(0..20), 0));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn consumer_of_another_stream_is_rejected_before_reading() {
     let scene = Pushed::new(3);
     scene.put(&scene.shard(0), 0..5);
@@ -81,7 +81,7 @@ async fn consumer_of_another_stream_is_rejected_before_reading() {
     assert_eq!(scene.notes.all(), texts(0..5));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn invalid_consumer_and_unsupported_source_are_rejected() {
     let scene = Pushed::new(1);
     let result = scene.noting(subscription().consumer("a b")).run(scene.once()).await;

@@ -29,7 +29,7 @@ fn measuring(scene: &Pushed, largest: &Arc<AtomicUsize>) -> impl Handler + use<>
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn event_larger_than_the_budget_is_read_in_parts() {
     let (scene, largest) = (Pushed::new(1), Arc::default());
     let mut sizes = vec![10_000; 300];
@@ -43,7 +43,7 @@ async fn event_larger_than_the_budget_is_read_in_parts() {
     assert_eq!((scene.service.fan_out.calls().len(), scene.polls()), (1, 0));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shards_and_records_without_buffer_space_are_polled() {
     let (scene, warnings) = (Pushed::new(4), Warnings::listen());
     let shards = scene.stream.shards();
@@ -66,7 +66,7 @@ async fn shards_and_records_without_buffer_space_are_polled() {
 }
 
 /// A transport holds little, so what is not read during a call is missing from the next batch.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn events_are_read_during_a_slow_call_until_a_batch_is_full() {
     let (scene, sizes) = (Pushed::new(1), Arc::new(Mutex::new(Vec::new())));
     let noted = sizes.clone();
@@ -87,7 +87,7 @@ async fn events_are_read_during_a_slow_call_until_a_batch_is_full() {
     assert!(sizes[2..17].iter().all(|size| size.abs_diff(30 * 65) <= 65), "{sizes:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stalled_subscriptions_are_cancelled_and_later_resumed() {
     let scene = Pushed::new(4);
     let (shards, unblock) = (scene.stream.shards(), CancellationToken::new());

@@ -8,7 +8,7 @@ const SUBSCRIBE: &str = "SubscribeToShard";
 const INTERNAL: Option<(u16, &str)> = Some((500, "InternalFailure"));
 const DENIED: Option<(u16, &str)> = Some((400, "AccessDeniedException"));
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_shard_is_polled_within_its_share_after_thirty_seconds_until_subscribing_works() {
     let (scene, warnings) = (Pushed::new(1), Warnings::listen());
     scene.service.fail(SUBSCRIBE, INTERNAL);
@@ -33,7 +33,7 @@ async fn a_shard_is_polled_within_its_share_after_thirty_seconds_until_subscribi
     assert_eq!(warnings.text().matches("subscription_failing").count(), 1);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_short_run_is_polled_too() {
     let scene = Pushed::new(1);
     scene.service.fail(SUBSCRIBE, INTERNAL);
@@ -41,7 +41,7 @@ async fn a_short_run_is_polled_too() {
     assert_eq!(scene.notes.all(), texts(0..5));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_denied_subscription_fails_the_run_and_is_not_polled() {
     let scene = Pushed::new(1);
     scene.service.fail(SUBSCRIBE, DENIED);
@@ -50,7 +50,7 @@ async fn a_denied_subscription_fails_the_run_and_is_not_polled() {
     assert_eq!(scene.polls(), 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_limit_of_one_call_a_second_does_not_fail_a_short_run_at_a_hand_over() {
     let scene = Pushed::new(1);
     scene.read(1, async {}).await;
@@ -64,7 +64,7 @@ async fn the_limit_of_one_call_a_second_does_not_fail_a_short_run_at_a_hand_over
     assert!(scene.service.count(SUBSCRIBE) > 2);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_denied_look_up_by_name_gives_both_arns() {
     let scene = Pushed::new(1);
     scene.service.fail("DescribeStreamConsumer", DENIED);

@@ -3,7 +3,7 @@
 use super::*;
 
 /// §numbers-are-text
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_run_resumes_at_a_padded_checkpoint_and_the_row_stays_unpadded() {
     for is_pushed in [false, true] {
         let mut scene = Pushed::new(1);

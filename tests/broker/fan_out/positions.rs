@@ -7,7 +7,7 @@ use leasehold_world::kinesis::fan_out::EventFault;
 use super::*;
 
 /// §ends-where-closed
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn final_event_ends_its_shard_after_its_records() {
     let scene = Pushed::new(1);
     let parent = scene.shard(0);
@@ -27,7 +27,7 @@ async fn final_event_ends_its_shard_after_its_records() {
 }
 
 /// §distrust-one-reply
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn incomplete_final_event_ends_no_shard() {
     for fault in [EventFault::NoContinuation, EventFault::EarlyChildren] {
         let scene = Pushed::new(1);
@@ -40,7 +40,7 @@ async fn incomplete_final_event_ends_no_shard() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn runs_end_at_the_tip_at_an_end_time_and_when_idle() {
     let scene = Pushed::new(2);
     scene.produce(0..5).await;
@@ -61,7 +61,7 @@ async fn runs_end_at_the_tip_at_an_end_time_and_when_idle() {
     assert_eq!(scene.polls(), 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn latest_skips_older_records_and_misses_none_between_runs() {
     let scene = Pushed::new(1);
     scene.put(&scene.shard(0), ["old"]);
@@ -74,7 +74,7 @@ async fn latest_skips_older_records_and_misses_none_between_runs() {
 }
 
 /// §gap-is-counted
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn records_that_expired_unread_are_counted_as_one_gap() {
     for refuses in [false, true] {
         let scene = Pushed::new(1);
@@ -93,7 +93,7 @@ async fn records_that_expired_unread_are_counted_as_one_gap() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn polling_and_subscribing_runs_share_checkpoints() {
     let scene = Pushed::new(1);
     for round in 0..4 {
@@ -105,7 +105,7 @@ async fn polling_and_subscribing_runs_share_checkpoints() {
     assert_eq!(scene.notes.all(), texts(0..20));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn quiet_shard_resumes_at_its_continuation_number() {
     let scene = Pushed::new(1);
     scene.read(30, scene.produce(0..3)).await;
@@ -116,7 +116,7 @@ async fn quiet_shard_resumes_at_its_continuation_number() {
     assert_eq!(resumed["SequenceNumber"].as_str().unwrap().len(), 60, "{resumed}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn continuation_number_is_not_stored_past_unhandled_records() {
     let scene = Pushed::new(1);
     scene.put(&scene.shard(0), 0..3);

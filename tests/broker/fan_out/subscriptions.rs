@@ -8,7 +8,7 @@ use super::*;
 use crate::support::messages;
 use crate::support::warnings::Warnings;
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn subscription_renewal_loses_and_repeats_nothing() {
     let (scene, warnings) = (Pushed::new(1), Warnings::listen());
     let produce = async {
@@ -36,7 +36,7 @@ async fn subscription_renewal_loses_and_repeats_nothing() {
     assert_eq!(scene.table.checkpoint(&scene.shard(0)).await.unwrap(), "410");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn events_queued_when_a_subscription_expires_are_delivered_once() {
     let scene = Pushed::new(1);
     scene.service.fan_out.behave(|it| (it.lifetime, it.event_records) = (secs(7), 3));
@@ -52,7 +52,7 @@ async fn events_queued_when_a_subscription_expires_are_delivered_once() {
     assert!(scene.service.fan_out.calls().len() > 10);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn next_owner_waits_five_seconds_without_a_warning() {
     let (scene, warnings) = (Pushed::new(1), Warnings::listen());
     scene.read(2, scene.produce(0..1)).await;
@@ -74,7 +74,7 @@ async fn take_over(scene: &Pushed) -> bool {
     scene.service.fan_out.subscribe(scene.service.backend(), &input).await.is_ok()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn subscription_taken_by_a_stale_owner_is_recovered() {
     for reports_takeover in [true, false] {
         let (scene, warnings) = (Pushed::new(1), Warnings::listen());
@@ -91,7 +91,7 @@ async fn subscription_taken_by_a_stale_owner_is_recovered() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_fails_if_it_can_never_subscribe() {
     let scene = Pushed::new(1);
     assert!(take_over(&scene).await);
@@ -107,6 +107,7 @@ async fn run_fails_if_it_can_never_subscribe() {
         broker.run(Run::lasting(secs(40))).await
     };
     let result = tokio::select! {
+        biased;
         result = run => result,
         () = rival => unreachable!(),
     };
@@ -114,7 +115,7 @@ async fn run_fails_if_it_can_never_subscribe() {
     assert!(messages(&failures).contains("ResourceInUseException"), "{failures:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn no_fault_of_the_event_stream_loses_or_repeats_a_record() {
     for (fault, logged) in [
         (EventFault::Exception("InternalFailureException"), "InternalFailureException"),
@@ -142,7 +143,7 @@ async fn no_fault_of_the_event_stream_loses_or_repeats_a_record() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn permanent_stream_error_fails_the_run_after_earlier_records() {
     let scene = Pushed::new(1);
     scene.service.fan_out.behave(|it| it.event_records = 10);
@@ -158,7 +159,7 @@ async fn permanent_stream_error_fails_the_run_after_earlier_records() {
     assert_eq!(scene.notes.all(), texts(0..20));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_is_polled_if_its_subscriptions_end_immediately() {
     let (scene, warnings) = (Pushed::new(1), Warnings::listen());
     scene.service.fan_out.behave(|it| it.lifetime = Duration::ZERO);

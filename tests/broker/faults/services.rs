@@ -21,7 +21,7 @@ fn broken(scene: &Scene, how: &'static str) -> Scripted {
 }
 
 /// §no-silent-failure
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_that_could_read_nothing_fails_by_its_deadline() {
     let cases = [
         ("records", "records fails"),
@@ -41,9 +41,8 @@ async fn run_that_could_read_nothing_fails_by_its_deadline() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn throttled_reads_lose_nothing_and_are_counted() {
-    fastrand::seed(7);
     let scene = Scene::new(2);
     let feed = async {
         for n in 0..40 {
@@ -60,7 +59,7 @@ async fn throttled_reads_lose_nothing_and_are_counted() {
     assert!(summary.throttled > 10, "{}", summary.throttled);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn three_second_run_on_a_new_table_handles_records() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..100);
@@ -68,7 +67,7 @@ async fn three_second_run_on_a_new_table_handles_records() {
     assert_eq!((summary.records, summary.shards[0].outcome), (100, Outcome::Released));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shards_are_released_with_the_smallest_margin() {
     let scene = Scene::new(2);
     let broker = scene.noting(HORIZON);
@@ -77,7 +76,7 @@ async fn shards_are_released_with_the_smallest_margin() {
 }
 
 /// §every-call-ends: the final release has a timeout too.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn hanging_release_does_not_outlast_the_deadline() {
     let scene = Scene::new(2);
     let (hung, good) = (scene.shard(0), scene.shard(1));
@@ -99,7 +98,7 @@ async fn hanging_release_does_not_outlast_the_deadline() {
 
 /// §faults-by-class: the run does not wait for its deadline when only an operator can fix the
 /// error.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn expired_credentials_end_the_run_and_release_its_shards() {
     let scene = Scene::new(2);
     for shard in [scene.shard(0), scene.shard(1)] {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::reshards::{KEYS, Keys};
 use super::{millis, secs};
 use crate::support::scripted::Scripted;
-use crate::support::{Scene, cases};
+use crate::support::{Scene, cases, play_seeded};
 
 /// An event in the stream's history.
 #[derive(Clone, Copy, Debug)]
@@ -207,11 +207,6 @@ proptest! {
         steps in prop::collection::vec(step(), 1..50),
         plans in prop::collection::vec(plan(), 1..5),
     ) {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .unwrap();
-        runtime.block_on(play(seed, steps, plans));
+        play_seeded(seed, play(seed, steps, plans));
     }
 }

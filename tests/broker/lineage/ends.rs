@@ -8,7 +8,7 @@ use super::{millis, secs};
 use crate::support::scripted::Scripted;
 use crate::support::{Scene, name};
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_listing_finds_the_children_of_simultaneous_splits() {
     let mut scene = Scene::new(16);
     scene.table = scene.table.with_latency(7);
@@ -39,7 +39,7 @@ async fn one_listing_finds_the_children_of_simultaneous_splits() {
 }
 
 /// §nothing-skipped: this holds even if the whole shard was read ahead when the run ends.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn closed_shard_is_not_finished_before_its_records() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -56,7 +56,7 @@ async fn closed_shard_is_not_finished_before_its_records() {
 }
 
 /// A catch-up run does not exit before it has started the children (§caught-up).
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stale_listing_is_repeated_until_the_children_appear() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -78,7 +78,7 @@ async fn stale_listing_is_repeated_until_the_children_appear() {
     assert!(began.elapsed() < secs(3), "{:?}", began.elapsed());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_stops_waiting_for_children_that_are_never_listed() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -95,7 +95,7 @@ async fn run_stops_waiting_for_children_that_are_never_listed() {
 
 /// A run lists the shards when it sees a new `SHARD_END`, because the children's owner may have
 /// crashed.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn children_of_a_crashed_owner_are_found_by_another_run() {
     let scene = Scene::new(2);
     let (root, other) = (scene.shard(0), scene.shard(1));

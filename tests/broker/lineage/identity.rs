@@ -22,7 +22,7 @@ async fn read_once() -> Scene {
 }
 
 /// A stream of the same name in another account or region uses the same table.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn different_arn_is_rejected_with_a_namespace_hint() {
     let scene = read_once().await;
     let other = Scene { stream: MemoryStream::new(name(), 1, scene.clock.clone()), ..scene };
@@ -51,7 +51,7 @@ async fn different_arn_is_rejected_with_a_namespace_hint() {
 }
 
 /// The deleted stream's checkpoints would skip the new stream's records.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn recreated_stream_is_rejected_with_a_reset_hint() {
     let scene = read_once().await;
     let new_scene = Scene { stream: MemoryStream::new(name(), 1, scene.clock.clone()), ..scene };
@@ -70,7 +70,7 @@ async fn recreated_stream_is_rejected_with_a_reset_hint() {
     assert_eq!(new_scene.notes.take().len(), 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn missing_creation_time_is_stored_once_known() {
     let scene = Scene::new(1);
     let stream = Scripted::new(&scene)
@@ -90,7 +90,7 @@ async fn stored(scene: &Scene) -> StreamRow {
 
 /// §distrust-one-reply: a field that a description omits is unknown, whether or not an earlier one
 /// had it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn incomplete_description_is_neither_stored_nor_a_mismatch() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), ["first"]);
@@ -113,7 +113,7 @@ async fn incomplete_description_is_neither_stored_nor_a_mismatch() {
 }
 
 /// Earlier releases stored the SDK's defaults for missing fields.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stored_empty_arn_and_epoch_count_as_unknown() {
     let scene = Scene::new(1);
     let empty = StreamRow {
@@ -130,7 +130,7 @@ async fn stored_empty_arn_and_epoch_count_as_unknown() {
 }
 
 /// The subscription's ARN identifies the stream even if the description omits it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn subscribed_arn_is_checked_despite_an_incomplete_description() {
     let scene = read_once().await;
     let subscription = Subscription::new(OTHER);
@@ -143,7 +143,7 @@ async fn subscribed_arn_is_checked_despite_an_incomplete_description() {
 }
 
 /// §distrust-one-reply
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn zero_retention_counts_as_unknown() {
     let scene = read_once().await;
     tokio::time::advance(secs(3_600)).await;

@@ -41,7 +41,7 @@ fn counted(table: &Table, calls: &Calls) -> Hooked<Table> {
 }
 
 /// The run lasts 60 s, of which 5 are the shutdown margin.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn idle_run_makes_only_the_expected_calls() {
     let scene = Scene::new(100);
     let calls = Calls::default();
@@ -91,7 +91,7 @@ async fn idle_run_makes_only_the_expected_calls() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn catch_up_over_100_quiet_shards_ends_within_3_s() {
     let scene = Scene::new(100);
     let broker = scene.noting(Position::Latest);

@@ -12,7 +12,7 @@ use super::{millis, secs};
 use crate::support::scripted::Scripted;
 use crate::support::{Fate, STREAM, Scene, is_acquisition};
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shards_are_listed_about_once_a_minute() {
     let scene = Scene::new(2);
     let stream = Scripted::new(&scene);
@@ -24,7 +24,7 @@ async fn shards_are_listed_about_once_a_minute() {
     assert!(gaps.windows(2).any(|pair| pair[0] != pair[1]), "the intervals have jitter");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn children_listed_early_wait_for_their_parents_end() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -57,7 +57,7 @@ async fn children_listed_early_wait_for_their_parents_end() {
 }
 
 /// §unlisted-parent-blocks: a parent that is missing from one listing has not necessarily expired.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn children_wait_for_a_parent_missing_from_the_first_listing() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -75,7 +75,7 @@ async fn children_wait_for_a_parent_missing_from_the_first_listing() {
 }
 
 /// Several listings within seconds may all come from a stale replica.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn children_wait_for_a_parent_missing_from_several_listings() {
     for (lacking, was_read) in [(2, true), (3, true), (2, false), (4, false)] {
         let scene = Scene::new(1);
@@ -97,7 +97,7 @@ async fn children_wait_for_a_parent_missing_from_several_listings() {
 }
 
 /// The parent's recent checkpoint proves that it has not expired, although no listing shows it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn recently_read_parent_blocks_its_children_even_if_unlisted() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -120,7 +120,7 @@ async fn recently_read_parent_blocks_its_children_even_if_unlisted() {
 
 /// §nothing-lost: a child that was chosen while its parent seemed expired does not prove the parent
 /// finished.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn parent_relisted_during_its_childrens_acquisition_is_read() {
     for throttled in [0, 60] {
         relist_parent_during_acquisitions(throttled).await;
@@ -128,7 +128,7 @@ async fn parent_relisted_during_its_childrens_acquisition_is_read() {
 }
 
 /// §nothing-lost: neither does a child that this run has already read to its end.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn parent_relisted_after_its_child_ended_is_read() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -171,7 +171,7 @@ async fn relist_parent_during_acquisitions(throttled: usize) {
 }
 
 /// The shard is read without interruption.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn open_shard_missing_from_one_listing_is_still_read() {
     let scene = Scene::new(2);
     let root = scene.shard(0);
@@ -196,7 +196,7 @@ async fn open_shard_missing_from_one_listing_is_still_read() {
 }
 
 /// §take-over-in-time: scans and acquisitions do not wait for a listing.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn takeover_proceeds_while_listings_are_throttled() {
     let scene = Scene::new(2);
     let doomed = scene.noting(Position::TrimHorizon);
@@ -225,7 +225,7 @@ async fn takeover_proceeds_while_listings_are_throttled() {
 }
 
 /// §faults-by-class
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn denied_listing_fails_the_run_and_releases_its_shards() {
     let scene = Scene::new(1);
     let stream = Scripted::new(&scene).listing(|n, shards| match n {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold::{Broker, Position, Reason, Run, Subscription};
+use leasehold_world::seed;
 use tokio::time::{sleep, timeout};
 
 use super::{millis, secs};
@@ -95,7 +96,7 @@ async fn put_and_reshard(keys: &mut Keys<'_>, rng: &mut fastrand::Rng) {
 
 /// Four overlapping runs, some of which are killed.
 async fn runs(scene: &Scene, seed: u64) {
-    let mut rng = fastrand::Rng::with_seed(seed);
+    let mut rng = fastrand::Rng::with_seed(seed::of_case(seed));
     let each = (0..4).map(|n| {
         let (wait, lasts) = (millis(rng.u64(..60_000)), secs(rng.u64(20..90)));
         let killed = if rng.u32(..3) == 0 { lasts / 2 } else { secs(3_600) };
@@ -122,14 +123,14 @@ async fn runs(scene: &Scene, seed: u64) {
     futures_util::future::join_all(each.collect::<Vec<_>>()).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn keys_stay_in_order_across_random_reshards_and_crashes() {
     let mut ends = 0;
     for seed in 0..40 {
         let mut scene = Scene::new(1);
         scene.table = scene.table.with_latency(seed);
         let scene = &scene;
-        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut rng = fastrand::Rng::with_seed(seed::of_case(seed));
         let mut keys = Keys::new(scene);
         tokio::join!(put_and_reshard(&mut keys, &mut rng), runs(scene, seed));
         // Wait for the killed runs' leases to expire.
@@ -143,7 +144,7 @@ async fn keys_stay_in_order_across_random_reshards_and_crashes() {
 
 /// §caught-up, §durable-latest: each night starts a new process, and several generations of shards
 /// come and go between two nights.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn nightly_job_catches_up_across_several_reshards() {
     let scene = Scene::new(1);
     scene.stream.retain(secs(48 * 3_600), false);

@@ -23,7 +23,7 @@ async fn started_scene() -> (Scene, String) {
     (scene, root)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn finished_parent_that_expired_is_not_a_gap() {
     let (scene, root) = started_scene().await;
     let [left, right] = scene.stream.split(&root);
@@ -49,7 +49,7 @@ async fn finished_parent_that_expired_is_not_a_gap() {
 }
 
 /// Only the first run that continues without the parent counts the gap.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unfinished_parent_that_expired_is_one_gap() {
     let (scene, root) = started_scene().await;
     scene.put(&root, ["lost"]);
@@ -78,7 +78,7 @@ async fn unfinished_parent_that_expired_is_one_gap() {
 
 /// §unlisted-parent-blocks: raising the retention after a loss restores nothing, and must not block
 /// the children.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn raised_retention_does_not_block_children_of_an_expired_parent() {
     for is_started in [true, false] {
         let (scene, root) = started_scene().await;
@@ -104,7 +104,7 @@ async fn raised_retention_does_not_block_children_of_an_expired_parent() {
 }
 
 /// The first listing may be stale, so it is repeated for some seconds before the children start.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn expired_parent_that_was_never_read_is_not_a_gap() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -128,7 +128,7 @@ async fn expired_parent_that_was_never_read_is_not_a_gap() {
 }
 
 /// A finished parent's row may be deleted as soon as its children have rows.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn deleting_finished_parents_rows_causes_no_replay() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -153,7 +153,7 @@ async fn deleting_finished_parents_rows_causes_no_replay() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn deleting_a_parents_row_causes_no_replay_with_empty_children() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -169,7 +169,7 @@ async fn deleting_a_parents_row_causes_no_replay_with_empty_children() {
 }
 
 /// A long run forgets expired shards.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn service_continues_when_finished_parents_expire() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -196,7 +196,7 @@ async fn service_continues_when_finished_parents_expire() {
 }
 
 /// Only an operator can reopen a finished shard, so a failed read of its row changes nothing.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn finished_parent_stays_finished_while_its_row_is_unreadable() {
     let scene = Scene::new(1);
     let root = scene.shard(0);
@@ -216,7 +216,7 @@ async fn finished_parent_stays_finished_while_its_row_is_unreadable() {
 }
 
 /// §quiet-costs-little: the row is read in the regular scans, and not after every event.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn invalid_row_of_an_expired_parent_costs_few_extra_reads() {
     let mut reads = Vec::new();
     for is_invalid in [false, true] {

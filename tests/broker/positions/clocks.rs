@@ -20,7 +20,7 @@ fn reading_ahead(scene: &Scene, ahead: Duration, subscription: Subscription) -> 
     stream.broker(scene).subscribe(subscription, scene.notes.handler())
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn server_time_ahead_skips_no_records_on_resume() {
     for ahead in [5 * MINUTE, 24 * HOUR] {
         let scene = Scene::new(1);
@@ -37,7 +37,7 @@ async fn server_time_ahead_skips_no_records_on_resume() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn server_time_ahead_does_not_end_a_bounded_read_early() {
     let scene = Scene::new(1);
     let start = scene.clock.wall();

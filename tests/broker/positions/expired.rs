@@ -49,7 +49,7 @@ async fn blocked_at_its_beginning(start_at: Position, is_child: bool) -> (Scene,
     (scene, shard)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_without_a_checkpoint_counts_its_gap() {
     for (start_at, is_child) in
         [(Position::TrimHorizon, false), (Position::TrimHorizon, true), (Position::Latest, true)]
@@ -79,7 +79,7 @@ async fn shard_without_a_checkpoint_counts_its_gap() {
 }
 
 /// The checkpoint is older than the retention, but the record after it is not.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failing_record_that_has_not_expired_is_no_gap() {
     for refuses in [false, true] {
         let scene = Scene::new(1);
@@ -98,7 +98,7 @@ async fn failing_record_that_has_not_expired_is_no_gap() {
 }
 
 /// Its first owner is killed before it writes anything, or the stream is paused.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_that_was_never_started_counts_its_gap() {
     for (start_at, is_killed) in
         [(Position::Latest, true), (Position::TrimHorizon, true), (Position::Latest, false)]
@@ -141,7 +141,7 @@ async fn resharded() -> (Scene, String, String) {
     (scene, parent, child)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unstarted_child_has_a_gap_only_if_its_parent_expired() {
     let (scene, ..) = resharded().await;
     pass(HOUR).await;
@@ -157,7 +157,7 @@ async fn unstarted_child_has_a_gap_only_if_its_parent_expired() {
 }
 
 /// What was read is unknown, so one gap is counted and reading continues.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn deleted_row_counts_one_gap_and_does_not_fail() {
     let scene = Scene::new(1);
     scene.stream.retain(DAY, false);

@@ -38,7 +38,7 @@ async fn failing(scene: &Scene) -> (String, Summary) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reading_continues_at_the_horizon_and_counts_one_gap() {
     // A service may reject an expired position, or silently start at the horizon.
     for refuses in [false, true] {
@@ -53,7 +53,7 @@ async fn reading_continues_at_the_horizon_and_counts_one_gap() {
 }
 
 /// Raising the retention does not restore expired records.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn gap_is_counted_even_if_retention_was_raised_since() {
     for refuses in [false, true] {
         let scene = scene_with_gap(refuses).await;
@@ -66,7 +66,7 @@ async fn gap_is_counted_even_if_retention_was_raised_since() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_retention_that_was_raised_in_time_makes_no_gap() {
     for refuses in [false, true] {
         let scene = Scene::new(1);
@@ -83,7 +83,7 @@ async fn a_retention_that_was_raised_in_time_makes_no_gap() {
 }
 
 /// No run saw the retention being raised, so the oldest records seem to have expired.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn records_saved_by_an_unobserved_retention_increase_are_no_gap() {
     for refuses in [false, true] {
         let scene = Scene::new(1);
@@ -123,7 +123,7 @@ async fn records_saved_by_an_unobserved_retention_increase_are_no_gap() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_refused_position_is_a_gap_even_if_nothing_is_left() {
     let scene = Scene::new(1);
     scene.stream.retain(DAY, true);
@@ -138,7 +138,7 @@ async fn a_refused_position_is_a_gap_even_if_nothing_is_left() {
 }
 
 /// This run records the shard as caught up, so the next one could not detect the gap.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn gap_is_counted_at_once_when_no_records_remain() {
     let scene = Scene::new(1);
     scene.stream.retain(DAY, false);
@@ -154,7 +154,7 @@ async fn gap_is_counted_at_once_when_no_records_remain() {
     assert_eq!((read_all(&scene).await.gaps, scene.notes.all().len()), (0, 2));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn on_gap_fail_names_both_ends_of_the_gap() {
     for refuses in [false, true] {
         let scene = scene_with_gap(refuses).await;
@@ -176,7 +176,7 @@ async fn on_gap_fail_names_both_ends_of_the_gap() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_quiet_shard_that_was_seen_empty_lately_has_no_gap() {
     for refuses in [false, true] {
         let scene = Scene::new(1);
@@ -192,7 +192,7 @@ async fn a_quiet_shard_that_was_seen_empty_lately_has_no_gap() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rejected_foreign_checkpoint_is_an_error_not_a_gap() {
     // Another consumer's checkpoint has no timestamp.
     let scene = Scene::new(1);
@@ -209,7 +209,7 @@ async fn rejected_foreign_checkpoint_is_an_error_not_a_gap() {
     assert_eq!(scene.table.checkpoint(&shard).await.as_deref(), Some("1"));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn long_absence_within_the_retention_is_no_gap() {
     let scene = Scene::new(1);
     scene.stream.retain(7 * DAY, false);
@@ -222,7 +222,7 @@ async fn long_absence_within_the_retention_is_no_gap() {
 
 /// The retention was raised while no run was reading. The times that the manual edit leaves in the
 /// row belong to the old checkpoint.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reading_starts_at_a_rewound_checkpoint_without_a_gap() {
     for refuses in [false, true] {
         let scene = Scene::new(1);
@@ -249,7 +249,7 @@ async fn reading_starts_at_a_rewound_checkpoint_without_a_gap() {
 
 /// Replays yesterday's first hour, which has expired, or its first two, of which one record
 /// remains.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn bounded_read_of_expired_records_fails_or_counts_a_gap() {
     let scene = Scene::new(1);
     scene.stream.retain(DAY, false);
@@ -318,7 +318,7 @@ async fn run_stalled(refuses: bool, raised: bool) -> (Scene, Summary) {
     (scene, summary)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reader_stalled_past_the_retention_counts_a_gap() {
     for (refuses, raised) in [(false, false), (true, false), (false, true), (true, true)] {
         let (scene, summary) = run_stalled(refuses, raised).await;
@@ -358,13 +358,14 @@ async fn at_the_edge(each: u64, on_gap: OnGap) -> (Vec<u64>, Result<Summary, Err
     let subscription = Subscription::new(name()).start_at(Position::TrimHorizon).on_gap(on_gap);
     let broker = scene.broker().subscribe(subscription.batch_size(12), handler);
     let summary = tokio::select! {
+        biased;
         summary = broker.run(Run::lasting(2 * HOUR)) => summary,
         () = later => unreachable!("it has no end"),
     };
     (scene.notes.all().iter().map(|text| text.parse().unwrap()).collect(), summary)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn slow_reader_at_the_horizon_counts_each_gap() {
     let (handled, summary) = at_the_edge(12, OnGap::Continue).await;
     let holes = handled.windows(2).filter(|pair| pair[1] != pair[0] + 1).count();
@@ -379,14 +380,14 @@ async fn slow_reader_at_the_horizon_counts_each_gap() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reader_that_keeps_up_from_the_horizon_has_no_gap() {
     let (handled, summary) = at_the_edge(5, OnGap::Fail).await;
     assert_eq!(summary.unwrap().gaps, 0);
     assert_eq!(handled, (handled[0]..).take(handled.len()).collect::<Vec<_>>());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn expired_iterator_in_a_quiet_shard_is_no_gap() {
     let scene = Scene::new(1);
     scene.stream.retain(HOUR, false);

@@ -30,7 +30,7 @@ async fn opened_at(scene: &Scene) -> Option<Timestamp> {
     scene.table.read_stream(&LeaseKey::stream(None, STREAM)).await.unwrap().opened_at
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn start_time_survives_a_crash_of_the_first_run() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), ["before"]);
@@ -52,7 +52,7 @@ async fn start_time_survives_a_crash_of_the_first_run() {
     assert_eq!(opened_at(&scene).await, opened);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn first_runs_that_overlap_open_the_stream_once() {
     let scene = Scene::new(4);
     let start = scene.clock.wall();
@@ -76,7 +76,7 @@ async fn first_runs_that_overlap_open_the_stream_once() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_that_loses_the_opening_race_uses_the_stored_time() {
     // The earlier run's write is delayed, so the later run stores its time first.
     let scene = Scene::new(2);
@@ -98,7 +98,7 @@ async fn run_that_loses_the_opening_race_uses_the_stored_time() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn records_before_the_position_are_dropped() {
     // §after-the-checkpoint: the first pages report no lag, which must not count as caught up.
     let scene = Scene::new(1);
@@ -121,7 +121,7 @@ async fn records_before_the_position_are_dropped() {
     assert_eq!(read().await, ["second"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn empty_page_with_lag_does_not_count_as_caught_up() {
     // §caught-up
     let scene = Scene::new(1);
@@ -139,7 +139,7 @@ async fn empty_page_with_lag_does_not_count_as_caught_up() {
     assert_eq!(scene.notes.take(), ["behind"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn future_start_time_is_waited_for() {
     // Kinesis rejects a timestamp ahead of its clock.
     let scene = Scene::new(1);
@@ -173,7 +173,7 @@ async fn refusal(broker: &Broker, scene: &Scene) -> String {
 }
 
 /// §no-start-ahead: otherwise every run would succeed and read nothing, possibly for years.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn start_over_a_minute_ahead_is_rejected_without_writes() {
     let scene = Scene::new(1);
     let now = scene.clock.wall();
@@ -197,7 +197,7 @@ async fn start_over_a_minute_ahead_is_rejected_without_writes() {
 }
 
 /// A future end is valid: the read continues until then.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn future_end_time_is_accepted() {
     let scene = Scene::new(1);
     let until = scene.clock.wall() + 24 * HOUR;
@@ -208,7 +208,7 @@ async fn future_end_time_is_accepted() {
 }
 
 /// §no-start-ahead: the stored time for `LATEST` may be a mistaken manual edit.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn future_opened_at_is_rejected_only_for_latest() {
     let scene = Scene::new(1);
     let opened_at = Some(scene.clock.wall() + HOUR);
@@ -223,7 +223,7 @@ async fn future_opened_at_is_rejected_only_for_latest() {
     assert_eq!(scene.notes.all(), ["there"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn descendants_of_an_imported_position_start_at_their_beginning() {
     // §children-inherit: the parent's row comes from another consumer or an import.
     for checkpoint in ["1", "SHARD_END"] {
@@ -241,7 +241,7 @@ async fn descendants_of_an_imported_position_start_at_their_beginning() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn start_time_uses_the_kinesis_clock() {
     for ahead in [true, false] {
         let scene = Scene::new(1);
@@ -265,7 +265,7 @@ async fn start_time_uses_the_kinesis_clock() {
 }
 
 /// §children-inherit: children inherit the start time that their parent actually used.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reopening_at_the_horizon_updates_the_stored_start() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);

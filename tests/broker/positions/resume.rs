@@ -20,7 +20,7 @@ async fn started_scene() -> (Scene, String) {
     (scene, shard)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stored_iterator_is_reused_within_four_minutes() {
     let (scene, shard) = started_scene().await;
     assert_eq!(calls(&scene, "iterator"), 1);
@@ -36,7 +36,7 @@ async fn stored_iterator_is_reused_within_four_minutes() {
     assert_eq!((calls(&scene, "iterator"), scene.notes.take()), (2, vec!["third".to_owned()]));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn expired_or_invalid_stored_iterator_is_replaced() {
     let (scene, shard) = started_scene().await;
     scene.stream.expire_iterators();
@@ -55,7 +55,7 @@ async fn expired_or_invalid_stored_iterator_is_replaced() {
     assert_eq!(scene.notes.take(), ["third"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn moved_checkpoint_voids_the_resume_position() {
     // §bound-to-the-checkpoint
     let (scene, shard) = started_scene().await;
@@ -69,7 +69,7 @@ async fn moved_checkpoint_voids_the_resume_position() {
     assert_eq!(scene.notes.take(), ["second", "third"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn short_runs_cross_hours_of_empty_pages_within_the_quota() {
     // §caught-up
     let scene = Scene::new(1);
@@ -109,7 +109,7 @@ async fn runs(scene: &Scene, apart: Duration, all: &[&str]) -> (usize, u64) {
 }
 
 /// The stored iterator expires between runs, and the tip keeps moving.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn infrequent_runs_cross_days_of_empty_pages() {
     for is_started in [true, false] {
         let (scene, shard) = started_scene().await;
@@ -127,7 +127,7 @@ async fn infrequent_runs_cross_days_of_empty_pages() {
 }
 
 /// §gap-is-counted: the gap is detected long before the tip is reached.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn infrequent_runs_cross_empty_pages_after_a_gap() {
     let (scene, shard) = started_scene().await;
     scene.stream.retain(24 * HOUR, false);
@@ -139,7 +139,7 @@ async fn infrequent_runs_cross_empty_pages_after_a_gap() {
     assert_eq!(gaps, 1);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn quiet_shard_is_not_reread_from_its_old_checkpoint() {
     let (scene, shard) = started_scene().await;
     for _ in 0..10 {
@@ -157,7 +157,7 @@ async fn quiet_shard_is_not_reread_from_its_old_checkpoint() {
     assert!(pages < 90, "little more than an hour, not eleven: {pages} pages");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn record_with_an_early_arrival_time_is_still_delivered() {
     // Reading resumes an hour before the shard was seen empty, without filtering by arrival time.
     let (scene, shard) = started_scene().await;
@@ -176,7 +176,7 @@ async fn record_with_an_early_arrival_time_is_still_delivered() {
     assert_eq!(scene.notes.take(), ["second", "third"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_without_a_checkpoint_keeps_its_start_time() {
     // §durable-latest
     let scene = Scene::new(1);
@@ -198,7 +198,7 @@ async fn shard_without_a_checkpoint_keeps_its_start_time() {
     assert_eq!(scene.table.row(&child).await.since, Some(start), "the children keep it too");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn iterator_expiring_mid_run_repeats_and_skips_nothing() {
     // §reopen-iterator
     for first in [&["first"][..], &[]] {
@@ -225,7 +225,7 @@ async fn iterator_expiring_mid_run_repeats_and_skips_nothing() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn resume_times_use_the_kinesis_clock() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -254,7 +254,7 @@ async fn resume_times_use_the_kinesis_clock() {
 }
 
 /// The poll interval may be as long as an iterator's lifetime, or longer than a run.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn rarely_polled_shard_opens_once_and_can_finish() {
     let scene = Scene::new(1);
     let subscription = || Subscription::new(name()).poll(4 * MINUTE);
@@ -269,7 +269,7 @@ async fn rarely_polled_shard_opens_once_and_can_finish() {
     assert_eq!(summary.reason, leasehold::Reason::Finished);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn discarded_resume_position_is_not_used_by_later_runs() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -287,7 +287,7 @@ async fn discarded_resume_position_is_not_used_by_later_runs() {
 }
 
 /// Otherwise a service would cross all the empty pages again while new records wait.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reopened_quiet_shard_skips_days_of_empty_pages() {
     let scene = Scene::new(1);
     scene.stream.look_through(MINUTE);
@@ -301,6 +301,7 @@ async fn reopened_quiet_shard_skips_days_of_empty_pages() {
         sleep(2 * MINUTE).await;
     };
     tokio::select! {
+        biased;
         ended = broker.run(Run::until_stopped()) => panic!("{ended:?}"),
         () = later => {}
     }

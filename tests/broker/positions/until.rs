@@ -33,7 +33,7 @@ async fn put_hourly(scene: &Scene, shard: &str, texts: &[&str]) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn empty_time_range_is_rejected_before_reading() {
     let scene = Scene::new(1);
     let noon = scene.clock.wall();
@@ -46,7 +46,7 @@ async fn empty_time_range_is_rejected_before_reading() {
     assert!(scene.stream.calls().is_empty(), "{:?}", scene.stream.calls());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn bounded_read_delivers_its_range_and_finishes() {
     let scene = Scene::new(2);
     let (shard, quiet) = (scene.shard(0), scene.shard(1));
@@ -70,7 +70,7 @@ async fn bounded_read_delivers_its_range_and_finishes() {
     assert_eq!(live, [scene.table.row(&shard).await, scene.table.row(&quiet).await]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn finished_bounded_read_does_no_further_work() {
     let scene = Scene::new(2);
     let start = scene.clock.wall();
@@ -95,7 +95,7 @@ async fn finished_bounded_read_does_no_further_work() {
 }
 
 /// §checkpoint-wins: the start time matters only for shards without a checkpoint.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn earlier_start_applies_to_shards_without_a_checkpoint() {
     let scene = Scene::new(2);
     let (busy, quiet) = (scene.shard(0), scene.shard(1));
@@ -113,7 +113,7 @@ async fn earlier_start_applies_to_shards_without_a_checkpoint() {
 }
 
 /// A quiet child inherits its parent's start time, whatever the current setting.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn earlier_start_does_not_keep_a_quiet_child_unfinished() {
     let scene = Scene::new(1);
     let (parent, start) = (scene.shard(0), scene.clock.wall());
@@ -129,7 +129,7 @@ async fn earlier_start_does_not_keep_a_quiet_child_unfinished() {
 
 /// §no-start-ahead: `LATEST` means the time at which the stream was opened, and the end is before
 /// that.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn end_before_latest_is_rejected_without_writes() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), ["there"]);
@@ -149,7 +149,7 @@ async fn end_before_latest_is_rejected_without_writes() {
     assert_eq!((run(&broker).await.reason, scene.notes.all().len()), (Reason::Finished, 1));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn bounded_read_follows_splits_and_merges() {
     let scene = Scene::new(1);
     let start = scene.clock.wall();
@@ -190,7 +190,7 @@ async fn bounded_read_follows_splits_and_merges() {
     assert_eq!(scene.notes.all(), Vec::<String>::new());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn open_shard_finishes_once_kinesis_time_passes_the_end() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -206,7 +206,7 @@ async fn open_shard_finishes_once_kinesis_time_passes_the_end() {
     assert!(after >= Duration::from_secs(1) && after < Duration::from_secs(5), "{after:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn bounded_read_is_unfinished_while_a_record_fails() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -227,7 +227,7 @@ async fn bounded_read_is_unfinished_while_a_record_fails() {
     assert_eq!(scene.notes.all(), ["bad"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn checkpoint_stops_before_the_first_excluded_record() {
     // Arrival times are approximate, so they need not follow the sequence numbers.
     let scene = Scene::new(1);
@@ -248,7 +248,7 @@ async fn checkpoint_stops_before_the_first_excluded_record() {
 }
 
 /// Exactly the records that arrived before the end are delivered, wherever they are in the shard.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn arrival_times_may_step_back_across_pages_and_lanes() {
     for lanes in [1, 3] {
         let scene = Scene::new(1);
@@ -289,7 +289,7 @@ async fn arrival_times_may_step_back_across_pages_and_lanes() {
 }
 
 /// The next run repeats everything after the excluded record.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_failing_after_an_excluded_record_loses_nothing() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -323,7 +323,7 @@ async fn run_failing_after_an_excluded_record_loses_nothing() {
     assert_eq!(scene.notes.take(), ["good", "bad", "last"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn closed_shard_with_excluded_records_is_not_finished() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -342,7 +342,7 @@ async fn closed_shard_with_excluded_records_is_not_finished() {
 }
 
 /// The clock that stamps a child's records may be behind its parent's.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn child_is_read_although_its_parent_passed_the_end() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -373,7 +373,7 @@ async fn child_is_read_although_its_parent_passed_the_end() {
 }
 
 /// At the tip, Kinesis's clock decides when no earlier record can arrive any more.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn read_continues_for_a_minute_after_an_excluded_record() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -394,7 +394,7 @@ async fn read_continues_for_a_minute_after_an_excluded_record() {
     assert!((MINUTE..MINUTE + Duration::from_secs(5)).contains(&after), "{after:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn children_of_a_shard_split_before_the_range_are_read() {
     // The parent's last page is empty, but that says nothing about its children.
     let scene = Scene::new(1);
@@ -410,7 +410,7 @@ async fn children_of_a_shard_split_before_the_range_are_read() {
 }
 
 /// §gap-is-counted: no record can be lost from before the stream's creation.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn start_before_the_streams_creation_is_not_itself_a_gap() {
     for (before, late, gaps) in [(20, 6, 0), (100, 6, 0), (20, 23, 1), (100, 23, 1)] {
         let scene = Scene::new(1);

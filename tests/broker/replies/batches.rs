@@ -66,7 +66,7 @@ fn growing(scene: &Scene) -> Scripted {
     })
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn backlog_of_300_records_makes_three_full_batches() {
     for slow in [false, true] {
         let scene = waiting(300);
@@ -78,7 +78,7 @@ async fn backlog_of_300_records_makes_three_full_batches() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lanes_get_full_batches_too() {
     let scene = waiting(1_200);
     let (broker, batches) = hundreds(&growing(&scene), &scene, 4, false);
@@ -90,7 +90,7 @@ async fn lanes_get_full_batches_too() {
     assert!(sizes.iter().filter(|size| **size < 100).count() <= 4 + 1, "{sizes:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn partial_batch_at_the_tip_is_delivered_at_once() {
     let scene = waiting(1);
     let came = Arc::<Mutex<Vec<Instant>>>::default();
@@ -115,7 +115,7 @@ async fn partial_batch_at_the_tip_is_delivered_at_once() {
 }
 
 /// It waits neither for a retry nor for a call that is delayed by pacing.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn batch_waits_only_for_a_call_in_flight() {
     let scene = waiting(10);
     let service = Scripted::new(&scene)
@@ -148,7 +148,7 @@ async fn batch_waits_only_for_a_call_in_flight() {
 }
 
 /// A backlog of 30 s, in which the filter matches one record per page, or only the very first.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn filtered_batch_does_not_wait_for_the_whole_backlog() {
     for each in [100, 100_000] {
         let scene = Scene::new(1);

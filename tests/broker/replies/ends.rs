@@ -21,7 +21,7 @@ fn in_order(texts: std::ops::Range<usize>) -> Vec<String> {
     texts.map(|n| n.to_string()).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reply_without_an_iterator_does_not_end_an_open_shard() {
     type Change = fn(Page) -> Page;
     let changes: [(&str, bool, Change); 4] = [
@@ -58,7 +58,7 @@ async fn reply_without_an_iterator_does_not_end_an_open_shard() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn malformed_reply_neither_catches_up_nor_finishes_a_read() {
     let (scene, _) = ten();
     let wrong_first = |service: Scripted| {
@@ -78,7 +78,7 @@ async fn malformed_reply_neither_catches_up_nor_finishes_a_read() {
     assert_eq!((summary.reason, scene.notes.take().len()), (Reason::Finished, 10));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_listing_confirms_the_ends_of_many_shards() {
     let scene = Scene::new(16);
     for parent in scene.stream.shards() {
@@ -102,7 +102,7 @@ async fn one_listing_confirms_the_ends_of_many_shards() {
 }
 
 /// If a service names no children, a shard's end looks like a malformed reply.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_bad_reply_does_not_end_a_closed_shard_early() {
     let wrong: [fn(Page) -> Page; 3] =
         [|_| thin(), |_| nothing(), |page| Page { next: None, behind_ms: Some(0), ..page }];
@@ -122,7 +122,7 @@ async fn one_bad_reply_does_not_end_a_closed_shard_early() {
 }
 
 /// A day without records has many pages. A false end is forgotten once later pages make progress.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn scattered_bad_replies_do_not_end_a_closed_shard_early() {
     // Three bad replies in a row cause a new iterator.
     for (wrong, every, in_a_row) in
@@ -144,7 +144,7 @@ async fn scattered_bad_replies_do_not_end_a_closed_shard_early() {
 }
 
 /// Reopening a quiet shard rereads its last hour.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn frequent_false_ends_in_a_quiet_hour_lose_nothing() {
     for wrong in [thin, nothing] {
         let (scene, shard) = ten();
@@ -162,7 +162,7 @@ async fn frequent_false_ends_in_a_quiet_hour_lose_nothing() {
 }
 
 /// Each reopening rereads some of the empty pages.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn closed_shard_ends_after_a_day_without_records() {
     let (scene, shard) = ten();
     sleep(secs(24 * 3_600)).await;
@@ -179,7 +179,7 @@ async fn closed_shard_ends_after_a_day_without_records() {
 }
 
 /// Some emulators start before the requested position, so every reopening repeats the last page.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn closed_shard_ends_although_its_last_page_repeats() {
     let (scene, shard) = ten();
     let children = scene.stream.split(&shard);
@@ -190,7 +190,7 @@ async fn closed_shard_ends_although_its_last_page_repeats() {
     assert_eq!((scene.notes.all(), summary.malformed_replies), (in_order(0..12), 0));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn closed_shard_ends_although_its_replies_omit_the_lag() {
     let (scene, shard) = ten();
     scene.stream.split(&shard);
@@ -201,7 +201,7 @@ async fn closed_shard_ends_although_its_replies_omit_the_lag() {
     assert!(scene.table.row(&shard).await.is_finished());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_ends_only_once_a_listing_shows_it_closed() {
     let (scene, shard) = ten();
     scene.stream.split(&shard);
@@ -225,7 +225,7 @@ async fn shard_ends_only_once_a_listing_shows_it_closed() {
     assert!(summary.malformed_replies > 0, "an unconfirmed end counts as malformed");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn persistent_malformed_replies_back_off_and_fail_the_run() {
     let (scene, shard) = ten();
     for wrong in [thin, nothing] {
@@ -248,7 +248,7 @@ async fn persistent_malformed_replies_back_off_and_fail_the_run() {
 }
 
 /// Following the same iterator after a page with records would repeat them forever.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn iterator_that_points_back_is_replaced() {
     let (scene, _) = ten();
     let service = Scripted::new(&scene).pages_of(2).replying(|asked, page| {
@@ -262,7 +262,7 @@ async fn iterator_that_points_back_is_replaced() {
 }
 
 /// Every reply has records, but no new ones.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn page_that_always_points_back_fails_the_run() {
     for has_iterator in [true, false] {
         let (scene, _) = ten();
@@ -279,7 +279,7 @@ async fn page_that_always_points_back_fails_the_run() {
 }
 
 /// §no-silent-failure: a malformed reply stands as an error until the shard makes progress.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn malformed_page_followed_by_silence_fails_the_run() {
     let (scene, _) = ten();
     let service = Scripted::new(&scene)
@@ -296,7 +296,7 @@ async fn malformed_page_followed_by_silence_fails_the_run() {
     assert!(failures[0].to_string().contains("malformed reply"), "{failures:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unordered_records_are_sorted_and_deduplicated() {
     let (scene, _) = ten();
     let service = Scripted::new(&scene).pages_of(5).replying(|_, mut page| {
@@ -310,7 +310,7 @@ async fn unordered_records_are_sorted_and_deduplicated() {
     assert!(summary.malformed_replies >= 2);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn repeating_page_does_not_cause_a_busy_loop() {
     let (scene, _) = ten();
     let mut first = None;
@@ -346,7 +346,7 @@ fn like_kinesalite(scene: &Scene, closed_at: Timestamp, more: usize) -> Scripted
 }
 
 /// §caught-up: this holds even if no records are left in it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn catch_up_run_reads_a_closed_shard_to_its_end() {
     let (scene, shard) = ten();
     scene.noting(Position::TrimHorizon).run(scene.once()).await.unwrap();
@@ -360,7 +360,7 @@ async fn catch_up_run_reads_a_closed_shard_to_its_end() {
     assert_eq!(scene.notes.of(&children[0]), ["10", "11"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn closed_shard_ends_although_its_last_page_reports_lag() {
     for has_records in [true, false] {
         let scene = Scene::new(1);
@@ -379,7 +379,7 @@ async fn closed_shard_ends_although_its_last_page_reports_lag() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_fails_if_every_iterator_is_expired() {
     let (scene, shard) = ten();
     let expired = || SourceError::new(SourceErrorKind::ExpiredIterator, "it has expired");
@@ -395,7 +395,7 @@ async fn run_fails_if_every_iterator_is_expired() {
 }
 
 /// A reply that names the children ends the shard, even without a lag.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn gap_is_counted_when_the_final_page_omits_the_lag() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);

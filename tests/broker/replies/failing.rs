@@ -30,7 +30,7 @@ async fn failing(kind: SourceErrorKind, from: u64, to: u64) -> (Result<Summary, 
     (result, warnings.text())
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reads_failing_until_the_deadline_fail_the_run() {
     for kind in KINDS {
         let (result, log) = failing(kind, 3, 900).await;
@@ -43,7 +43,7 @@ async fn reads_failing_until_the_deadline_fail_the_run() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn recovered_or_brief_read_failures_do_not_fail_the_run() {
     for kind in KINDS {
         for (from, to) in [(3, 850), (893, 900)] {
@@ -54,14 +54,14 @@ async fn recovered_or_brief_read_failures_do_not_fail_the_run() {
 }
 
 /// Throttling is normal when other consumers read the shard too.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn brief_throttling_is_neither_a_warning_nor_an_error() {
     let (result, log) = failing(SourceErrorKind::Throttled, 860, 900).await;
     assert!(result.unwrap().throttled > 5);
     assert_eq!(log, "");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unanswered_read_fails_the_run() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), ["first"]);
@@ -76,7 +76,7 @@ async fn unanswered_read_fails_the_run() {
 }
 
 /// No further read is made while the handler has enough to do.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn malformed_page_with_records_does_not_fail_a_busy_run() {
     for has_iterator in [true, false] {
         let scene = Scene::new(1);
@@ -94,7 +94,7 @@ async fn malformed_page_with_records_does_not_fail_a_busy_run() {
 }
 
 /// §gap-is-counted: for example, the role has lacked read permission since the first deployment.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_that_was_never_readable_counts_its_gap() {
     const DAY: Duration = Duration::from_secs(24 * 3_600);
     let scene = Scene::new(1);
@@ -109,7 +109,7 @@ async fn shard_that_was_never_readable_counts_its_gap() {
 }
 
 /// Any call may fail briefly, including a shard's first.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_acquired_near_the_deadline_may_fail_briefly() {
     for kind in KINDS {
         for (taken, is_failure) in [(53, false), (30, true)] {
@@ -135,7 +135,7 @@ async fn shard_acquired_near_the_deadline_may_fail_briefly() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn permanent_read_error_is_logged_while_the_handler_hangs() {
     let (warnings, scene) = (Warnings::listen(), Scene::new(1));
     scene.put(&scene.shard(0), ["first"]);

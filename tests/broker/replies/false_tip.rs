@@ -51,7 +51,7 @@ fn subscription() -> Subscription {
 }
 
 /// A later, older record disproves the tip, however often it was reported.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failed_record_after_a_false_tip_is_not_skipped() {
     for lies in [0..1, 0..3, 1..2, 1..4] {
         let scene = waiting(&["good", "bad", "last"]).await;
@@ -66,7 +66,7 @@ async fn failed_record_after_a_false_tip_is_not_skipped() {
 }
 
 /// §caught-up
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn catch_up_run_does_not_end_at_one_false_tip() {
     for at in 0..3 {
         let scene = waiting(&["0", "1", "2"]).await;
@@ -77,7 +77,7 @@ async fn catch_up_run_does_not_end_at_one_false_tip() {
 }
 
 /// §caught-up: the run ends once it has read the records that existed at its start.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn catch_up_run_ends_on_a_continuously_written_shard() {
     for (share, apart) in [(1.0, secs(1) / 200), (1.0, secs(1) / 30), (0.1, secs(1) / 2)] {
         let scene = waiting(&["0", "1", "2"]).await;
@@ -92,6 +92,7 @@ async fn catch_up_run_ends_on_a_continuously_written_shard() {
         let broker = scene.broker().subscribe(subscription, scene.notes.handler());
         let (began, run) = (Instant::now(), Run::until_stopped().stop_when_caught_up(true));
         let summary = tokio::select! {
+            biased;
             summary = broker.run(run) => summary.unwrap(),
             () = feed => panic!("{apart:?}: the run does not catch up"),
         };
@@ -102,7 +103,7 @@ async fn catch_up_run_ends_on_a_continuously_written_shard() {
 }
 
 /// §resume: the service reveals a record only half an hour after it was put.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn late_visible_records_are_read_by_a_later_run() {
     let scene = Scene::new(1);
     let clock = scene.clock.clone();
@@ -123,7 +124,7 @@ async fn late_visible_records_are_read_by_a_later_run() {
 }
 
 /// §ends-at-a-time
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn bounded_read_does_not_finish_at_one_false_tip() {
     for behind_ms in [0, 9] {
         let scene = Scene::new(1);
@@ -139,7 +140,7 @@ async fn bounded_read_does_not_finish_at_one_false_tip() {
 }
 
 /// §gap-is-counted
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn false_tip_after_an_old_checkpoint_loses_nothing() {
     let scene = Scene::new(1);
     scene.stream.retain(24 * HOUR, false);

@@ -5,12 +5,13 @@ use std::sync::{Arc, Mutex};
 
 use leasehold::Run;
 use leasehold::stream::{Page, SourceError};
+use leasehold_world::seed;
 use proptest::prelude::*;
 use tokio::time::sleep;
 
 use super::{cut_off, nothing, secs, thin};
-use crate::support::Scene;
 use crate::support::scripted::{Asked, Scripted};
+use crate::support::{Scene, play_seeded};
 
 /// How a reply is corrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,11 +152,6 @@ proptest! {
         closes: bool,
         names_children: bool,
     ) {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .unwrap();
-        runtime.block_on(read(faults, closes, names_children))?;
+        play_seeded(seed::current(), read(faults, closes, names_children))?;
     }
 }

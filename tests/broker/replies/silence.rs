@@ -9,11 +9,12 @@ use std::sync::Mutex;
 use fastrand::Rng;
 use leasehold::stream::{Page, Start};
 use leasehold::{Batch, HandlerError, Position, Run, SequenceNumber, Subscription};
+use leasehold_world::seed;
 use tokio::time::{sleep, timeout};
 
 use super::{cut_off, nothing, secs, thin};
 use crate::support::scripted::{Asked, Scripted};
-use crate::support::{Scene, cases, name};
+use crate::support::{Scene, cases, name, play_seeded};
 
 /// The payload of the last record of a shard that is split.
 const LAST: &str = "the last";
@@ -163,7 +164,6 @@ async fn run(scene: &Scene, scenario: Scenario, rng: &mut Rng, put: &mut Put) {
 }
 
 async fn play(seed: u64) {
-    fastrand::seed(seed);
     let mut rng = Rng::with_seed(seed);
     let (scenario, scene, mut put) = (Scenario::new(&mut rng), Scene::new(1), Put::new());
     scene.stream.look_through(secs(scenario.span));
@@ -201,12 +201,8 @@ async fn play(seed: u64) {
 
 #[test]
 fn nothing_is_lost_or_repeated_in_hours_of_silence() {
-    for seed in 0..u64::from(cases() / 3) {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .unwrap();
-        runtime.block_on(play(seed));
+    for case in 0..u64::from(cases() / 3) {
+        let seed = seed::of_case(case);
+        play_seeded(seed, play(seed));
     }
 }

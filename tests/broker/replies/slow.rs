@@ -27,7 +27,7 @@ fn slow_link(scene: &Scene) -> Scripted {
         .replying(|_, page| if page.records.len() > IN_TIME { Err(cut_off()) } else { Ok(page) })
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn page_size_is_halved_after_a_timeout() {
     let scene = waiting(50_000);
     let service = slow_link(&scene);
@@ -46,7 +46,7 @@ async fn page_size_is_halved_after_a_timeout() {
     assert!(service.asked.lock().unwrap()[before].limit < 10_000);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_fails_if_every_page_times_out() {
     let scene = waiting(10);
     // A call that outlasts the run, and one short enough for its timeout to be seen.
@@ -59,7 +59,7 @@ async fn run_fails_if_every_page_times_out() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn other_errors_do_not_reduce_the_page_size() {
     let scene = waiting(10);
     let service = Scripted::new(&scene).replying(|asked, page| match asked.n {

@@ -52,7 +52,7 @@ fn stalling(scene: &Scene, lag: impl Fn(usize) -> u64 + Send + 'static) -> Scrip
 
 const A_DAY_BEHIND: u64 = 24 * 3_600_000;
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stalled_expired_position_falls_back_to_the_horizon() {
     for is_known in [true, false] {
         let scene = scene_with_gap(is_known).await;
@@ -64,7 +64,7 @@ async fn stalled_expired_position_falls_back_to_the_horizon() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_minute_run_detects_the_stall() {
     let scene = scene_with_gap(true).await;
     let service = stalling(&scene, |_| A_DAY_BEHIND);
@@ -72,7 +72,7 @@ async fn one_minute_run_detects_the_stall() {
     assert_eq!((scene.notes.all(), summary.gaps), (vec!["left".to_owned()], 1));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stalled_expired_position_obeys_on_gap_fail() {
     let scene = scene_with_gap(true).await;
     let subscription =
@@ -89,7 +89,7 @@ async fn stalled_expired_position_obeys_on_gap_fail() {
 }
 
 /// It is reopened every minute, never at the horizon, and the run finally fails.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stalled_position_within_the_retention_is_reopened_in_place() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
@@ -116,7 +116,7 @@ async fn stalled_position_within_the_retention_is_reopened_in_place() {
 }
 
 /// Falling back would deliver the record and count a false gap.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stalled_start_time_does_not_fall_back_to_the_horizon() {
     let scene = Scene::new(1);
     scene.stream.retain(DAY, false);
@@ -129,7 +129,7 @@ async fn stalled_start_time_does_not_fall_back_to_the_horizon() {
     assert_eq!((scene.notes.all().len(), service.calls("iterator")), (0, 5));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn falling_lag_counts_as_progress() {
     let scene = scene_with_gap(true).await;
     // The lag falls by 1 ms every 200 calls.
@@ -140,7 +140,7 @@ async fn falling_lag_counts_as_progress() {
 }
 
 /// A slow or throttled reader gets few replies per minute.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn minute_with_one_reply_is_not_a_stall() {
     let scene = scene_with_gap(true).await;
     let service = stalling(&scene, |_| A_DAY_BEHIND).taking(|_, _| secs(70));
@@ -149,7 +149,7 @@ async fn minute_with_one_reply_is_not_a_stall() {
 }
 
 /// Reopening does not help: the page has only records that were already delivered.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn endlessly_repeating_page_fails_the_run() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..10);

@@ -10,7 +10,7 @@ use super::streams::noted;
 use crate::support::{Scene, name};
 
 /// §as-the-next-run: lack of time cannot be the reason, and no other run comes for hours.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn long_run_retries_a_batch_that_was_not_started() {
     let scene = Scene::new(1);
     let is_first = AtomicBool::new(true);

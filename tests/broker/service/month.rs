@@ -11,6 +11,8 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
+use leasehold_world::seed;
+
 use super::instances::Service;
 use super::troubles::{ALL, Producer, RETENTION, Trouble};
 use super::{MINUTE, number, secs};
@@ -174,15 +176,14 @@ impl Month {
 }
 
 /// Simulates one day, or `DAYS`.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn long_lived_service_recovers_from_random_faults() {
     let sizes = Sizes::default();
     let subscriber = tracing_subscriber::registry().with(sizes.clone());
     let _guard = crate::support::warnings::on_this_thread(subscriber);
-    let (days, seed) = (number("DAYS", 1) as f64, number("SEED", 1));
+    let days = number("DAYS", 1) as f64;
     let started = std::time::Instant::now();
-    let mut month = Month::new(seed);
-    fastrand::seed(seed);
+    let mut month = Month::new(seed::current());
     let applied = month.service.scene.table.applied.clone();
     tokio::spawn(async move {
         loop {

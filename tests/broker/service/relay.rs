@@ -47,7 +47,7 @@ async fn holders(scene: &Scene, streams: &Streams) -> BTreeSet<String> {
 }
 
 /// Otherwise two standbys would each get one stream, and both stay alive.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_standby_acquires_both_streams() {
     for seed in 0..20 {
         let (scene, streams) = &scene(seed);
@@ -63,7 +63,7 @@ async fn one_standby_acquires_both_streams() {
 }
 
 /// Two runs have one stream each. When the first ends, the other gets both.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn streams_split_between_runs_are_reunited() {
     for seed in 0..20 {
         let (scene, streams) = &scene(seed);

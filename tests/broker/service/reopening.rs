@@ -15,7 +15,7 @@ use crate::support::warnings::Warnings;
 use crate::support::{Fate, STREAM, Scene, is_acquisition};
 
 /// Both in a service and in a run with a distant deadline.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unpaused_stream_is_resumed_while_others_are_read() {
     for run in [Run::until_stopped, || Run::lasting(15 * MINUTE)] {
         let (run, stop) = stopped(run());
@@ -61,7 +61,7 @@ async fn unpaused_stream_is_resumed_while_others_are_read() {
 }
 
 /// Each failure is logged, and the run succeeds once the stream is back.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn missing_stream_is_retried_every_minute_until_it_returns() {
     let warnings = Warnings::listen();
     let scene = Scene::new(1);
@@ -99,7 +99,7 @@ fn failures(result: Result<Summary, Error>) -> Vec<String> {
 }
 
 /// The run ends either between retries or during one.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stream_that_stays_missing_fails_the_run() {
     for after in [Duration::from_secs(90), Duration::from_millis(120_005)] {
         let scene = Scene::new(1);
@@ -116,7 +116,7 @@ async fn stream_that_stays_missing_fails_the_run() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn run_ends_when_all_streams_are_paused_or_missing() {
     let scene = Scene::new(1);
     let streams = Streams::new(&scene, 1);
@@ -145,7 +145,7 @@ async fn run_ends_when_all_streams_are_paused_or_missing() {
 
 /// A handler that is still running keeps its shard, but does not delay the stream's other shards.
 /// Its old error no longer affects the stream.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reopened_stream_waits_only_for_the_busy_shard() {
     for (is_paused, within) in [(true, 6), (false, 61)] {
         let scene = Scene::new(2);
@@ -199,7 +199,7 @@ async fn reopened_stream_waits_only_for_the_busy_shard() {
 }
 
 /// The metrics show the release even while the stream's reopening is still being retried.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn shard_released_during_a_reopening_is_no_longer_counted() {
     let scene = Scene::new(1);
     let streams = Streams::new(&scene, 1);
@@ -228,7 +228,7 @@ async fn shard_released_during_a_reopening_is_no_longer_counted() {
 }
 
 /// The next run starts soon enough, and a catch-up run does not return to a stream.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn stream_is_not_reopened_near_the_deadline_or_when_catching_up() {
     for catches_up in [false, true] {
         let scene = Scene::new(1);
@@ -249,7 +249,7 @@ async fn stream_is_not_reopened_near_the_deadline_or_when_catching_up() {
 }
 
 /// The retention may change, or the stream be recreated, while a service reads it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn service_describes_its_streams_every_15_minutes() {
     let scene = Scene::new(1);
     let streams = Streams::new(&scene, 1);
@@ -274,7 +274,7 @@ async fn service_describes_its_streams_every_15_minutes() {
 }
 
 /// The run no longer reads the row, but saw another run acquire it before the pause.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failed_acquisition_stays_excused_after_a_pause() {
     let scene = Scene::new(2);
     let streams = Streams::new(&scene, 1);

@@ -14,7 +14,7 @@ use crate::support::{Scene, name};
 
 /// A deletion is taken as deliberate for the length of a scheduled run, or until the row is
 /// recreated.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn deleted_row_is_skipped_for_15_minutes_or_until_recreated() {
     let scene = Scene::new(2);
     let [deleted, recreated] = [scene.shard(0), scene.shard(1)];
@@ -43,7 +43,7 @@ async fn deleted_row_is_skipped_for_15_minutes_or_until_recreated() {
 }
 
 /// A service has no next run that would retry.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn service_reacquires_a_shard_whose_batch_was_not_started() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), [1]);
@@ -72,7 +72,7 @@ async fn service_reacquires_a_shard_whose_batch_was_not_started() {
 }
 
 /// By then another instance holds the released shards.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn instance_claims_its_share_again_after_not_started() {
     let scene = Scene::new(4);
     let calls = AtomicUsize::new(0);
@@ -111,7 +111,7 @@ async fn instance_claims_its_share_again_after_not_started() {
 }
 
 /// Its children have started, and continue.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn reopened_shard_is_read_again_within_minutes() {
     for run in [Run::until_stopped, || Run::lasting(15 * MINUTE)] {
         let (run, stop) = stopped(run());
@@ -138,7 +138,7 @@ async fn reopened_shard_is_read_again_within_minutes() {
 }
 
 /// The shard failed in this run, but another owner has read it since.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn old_failure_expires_once_another_owner_reads_the_shard() {
     for (minutes, is_error) in [(5, true), (20, false)] {
         let scene = Scene::new(1);
@@ -161,7 +161,7 @@ async fn old_failure_expires_once_another_owner_reads_the_shard() {
 }
 
 /// The shard has expired, so its row no longer matters.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn invalid_row_of_an_expired_shard_does_not_block_the_end() {
     let scene = Scene::new(1);
     let parent = scene.shard(0);

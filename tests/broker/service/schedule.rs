@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use leasehold::lease::{LEASE_DURATION, OwnerId};
 use leasehold::{Batch, Broker, Error, HandlerError, Position, Run, Subscription, Summary};
+use leasehold_world::seed;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -427,7 +428,7 @@ impl History {
 }
 
 async fn play(mode: Mode, seed: u64, hours: f64) -> Vec<String> {
-    fastrand::seed(seed);
+    leasehold::seed_thread(seed);
     let mut history = History::new(mode, seed);
     let schedule = history.schedule.clone();
     let ticking = tokio::spawn(schedule.clone().tick());
@@ -451,12 +452,12 @@ async fn play(mode: Mode, seed: u64, hours: f64) -> Vec<String> {
     work.violations
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn scheduled_runs_recover_from_random_faults() {
-    let (first, seeds) = (number("SEED", 2), number("SEEDS", 1));
+    let first = seed::current();
     let modes = std::env::var("MODE").ok().map(|_| number("MODE", 0) as usize);
     let mut violations = Vec::new();
-    for seed in first..first + seeds {
+    for seed in first..first + number("SEEDS", 1) {
         for (index, mode) in MODES.into_iter().enumerate() {
             if modes.is_none_or(|only| only == index) {
                 let found = play(mode, seed, number("HOURS", 1) as f64).await;

@@ -30,7 +30,7 @@ fn are_identical(requests: &[Request]) -> bool {
     requests.iter().all(|request| request.body == requests[0].body)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn after_a_lost_reply_the_identical_request_is_resent() {
     let stage = Stage::with(0..3);
     first(&stage, [Fault::AppliedWith("InternalServerError")]);
@@ -40,7 +40,7 @@ async fn after_a_lost_reply_the_identical_request_is_resent() {
     assert_eq!((stage.service.counts(), stage.calls()), (once_each(0..3), vec![3]));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn transaction_in_progress_is_resent_without_rehandling() {
     let stage = Stage::with(0..3);
     stage.service.inject(|request| match (request.is_transaction, request.number) {
@@ -58,7 +58,7 @@ async fn transaction_in_progress_is_resent_without_rehandling() {
 }
 
 /// Inside an aggregate the checkpoint does not move, so only the counter tells a late request from a new one.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unanswered_transaction_is_applied_once_whenever_it_lands() {
     for millis in [0, 1_000, 2_950, 3_050, 4_000, 9_000] {
         for stage in [Stage::with(0..6), Stage::with_aggregate(6)] {
@@ -71,7 +71,7 @@ async fn unanswered_transaction_is_applied_once_whenever_it_lands() {
 }
 
 /// The run never learns of the commit, so its release must not store the earlier position.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn release_after_an_unknown_outcome_keeps_the_commit() {
     for stage in [Stage::with(0..6), Stage::with_aggregate(6)] {
         first(&stage, [Fault::None, Fault::Late(Duration::ZERO)]);
@@ -83,7 +83,7 @@ async fn release_after_an_unknown_outcome_keeps_the_commit() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn cancellation_reasons_decide_between_retry_and_failure() {
     let failed = Some(GivenUp::RetryAttemptsExhausted);
     for (fault, given_up) in [
@@ -105,7 +105,7 @@ async fn cancellation_reasons_decide_between_retry_and_failure() {
 }
 
 /// A failed condition takes precedence over a conflict, after which the same writes would be sent again.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_failed_condition_calls_the_handler_again_and_counts_no_attempt() {
     let stage = Stage::with(0..3);
     first(&stage, [Fault::Cancelled(&["ConditionalCheckFailed"], "TransactionConflict")]);
@@ -113,7 +113,7 @@ async fn a_failed_condition_calls_the_handler_again_and_counts_no_attempt() {
     assert_eq!((stage.service.counts(), stage.calls()), (once_each(0..3), vec![3, 3]));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn renewals_keep_the_lease_while_the_users_table_is_throttled() {
     let stage = Stage::with(0..3);
     stage.service.inject(|request| match request.is_transaction {
@@ -130,7 +130,7 @@ async fn renewals_keep_the_lease_while_the_users_table_is_throttled() {
     assert_eq!((stage.service.counts(), stage.calls()), (once_each(0..3), vec![3]));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn denied_or_missing_table_blocks_without_giving_up() {
     for (code, says) in [
         (
@@ -170,7 +170,7 @@ async fn run_with_edit(stage: &Stage, update: &str, value: serde_json::Value) ->
     summary.unwrap().shards.iter().map(|shard| shard.outcome).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn owner_that_lost_its_lease_commits_nothing() {
     let stage = Stage::with(0..3);
     let outcomes = run_with_edit(&stage, "SET lease_owner = :value", json!({ "S": "other" })).await;
@@ -178,14 +178,14 @@ async fn owner_that_lost_its_lease_commits_nothing() {
     assert_eq!((stage.given_up(), stage.service.counts()), (vec![], once_each(0..0)));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_transaction_is_not_rebuilt_on_a_moved_checkpoint() {
     let stage = Stage::with(0..3);
     run_with_edit(&stage, "SET checkpoint = :value", json!({ "S": "2" })).await;
     assert_eq!(stage.service.counts(), once_each([2]));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_raised_counter_costs_only_a_retry() {
     let stage = Stage::with(0..3);
     let outcomes = run_with_edit(&stage, "ADD lease_counter :value", json!({ "N": "1" })).await;

@@ -25,7 +25,7 @@ async fn with_repeated_payment() -> Stage {
     stage
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn only_a_repeated_payment_is_given_up() {
     let stage = with_repeated_payment().await;
     stage.writing(stage.without_retries(), with_markers).run(stage.scene.once()).await.unwrap();
@@ -34,7 +34,7 @@ async fn only_a_repeated_payment_is_given_up() {
     assert_eq!(stage.calls()[1..4], [40, 40, 20]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn only_a_repeated_payment_blocks_and_the_error_names_its_action() {
     let stage = with_repeated_payment().await;
     let error =
@@ -45,9 +45,9 @@ async fn only_a_repeated_payment_blocks_and_the_error_names_its_action() {
     assert_eq!(stage.service.counts(), once_each(0..8));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_action_per_payment_warns_once_to_sum_by_item() {
-    let mut random = fastrand::Rng::with_seed(1);
+    let mut random = fastrand::Rng::new();
     let (stage, warnings) =
         (Stage::with((0..1_000).map(|_| random.u32(0..20))), Warnings::listen());
     stage.run(subscription()).await.unwrap();
@@ -56,7 +56,7 @@ async fn one_action_per_payment_warns_once_to_sum_by_item() {
     assert!(stage.calls().len() <= 653, "{} calls", stage.calls().len());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_write_per_record_fills_the_transactions() {
     let stage = Stage::with(0..4_060);
     stage.run(subscription()).await.unwrap();
@@ -64,7 +64,7 @@ async fn one_write_per_record_fills_the_transactions() {
     assert_eq!(stage.calls(), [&[100, 99, 1][..], &[99; 40]].concat());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_aggregate_that_exceeds_a_transaction_names_the_setting() {
     let stage = Stage::with([""; 0]);
     let packed = (0..150).fold(Aggregate::default(), |all, n| all.user("key", n.to_string()));
@@ -75,7 +75,7 @@ async fn an_aggregate_that_exceeds_a_transaction_names_the_setting() {
     assert!(error.to_string().contains("LEASEHOLD_DEAGGREGATE=true"), "{error}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_handler_that_keeps_returning_no_writes_is_called_once_a_minute() {
     let stage = Stage::with(0..3);
     let calls = stage.calls.clone();
@@ -89,7 +89,7 @@ async fn a_handler_that_keeps_returning_no_writes_is_called_once_a_minute() {
     assert!(error.to_string().contains("a version that writes by itself"), "{error}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_missing_or_throttled_table_is_blamed_and_not_the_handler() {
     for code in ["ResourceNotFoundException", "ProvisionedThroughputExceededException"] {
         let (stage, warnings) = (Stage::with(0..3), Warnings::listen());

@@ -14,7 +14,7 @@ use super::*;
 use crate::support::Scene;
 
 /// §windows-never-reopen. A handler may store its total before it looks at the records.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn final_call_is_separate_and_no_batch_spans_windows() {
     let site = Site::new(1);
     site.put("a b c");
@@ -45,7 +45,7 @@ async fn final_call_is_separate_and_no_batch_spans_windows() {
 }
 
 /// §windows-never-reopen
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn late_stamped_record_counts_once_in_the_open_window() {
     for hands_over in [false, true] {
         let site = Site::new(1);
@@ -66,7 +66,7 @@ async fn late_stamped_record_counts_once_in_the_open_window() {
 }
 
 /// §windows-never-reopen
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn window_closed_while_idle_is_not_reopened() {
     let site = Site::new(1);
     site.put("a");
@@ -78,7 +78,7 @@ async fn window_closed_while_idle_is_not_reopened() {
     assert_eq!(site.calls.results(), ["0: a", "60: b"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_idle_window_closes_a_minute_after_its_end() {
     let site = Site::new(1);
     site.put("a");
@@ -92,7 +92,7 @@ async fn an_idle_window_closes_a_minute_after_its_end() {
     assert_eq!(site.calls.all().len(), 2, "a window without records has no call");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn an_old_window_stays_open_until_its_backlog_is_read() {
     let site = Site::new(1);
     site.put("a");
@@ -106,7 +106,7 @@ async fn an_old_window_stays_open_until_its_backlog_is_read() {
     assert_eq!(site.calls.results(), ["0: a b"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn early_exit_makes_a_due_final_call_first() {
     for run in [once, || Run::lasting(secs(600)).idle_exit(secs(30))] {
         let site = Site::new(1);
@@ -128,7 +128,7 @@ async fn early_exit_makes_a_due_final_call_first() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_shards_end_closes_its_window_and_children_start_fresh() {
     let site = Site::new(1);
     site.put("a b");
@@ -142,7 +142,7 @@ async fn a_shards_end_closes_its_window_and_children_start_fresh() {
     assert_eq!((site.stored("window").await, site.table.state_rows().await), (None, vec![]));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_state_above_one_mebibyte_ends_its_window_early() {
     let frame = r#"{"payloads":["a"],"padding":""}"#.len();
     let site = Site::new(1);
@@ -155,7 +155,7 @@ async fn a_state_above_one_mebibyte_ends_its_window_early() {
     assert_eq!(finals.map(|call| call.is_early).collect::<Vec<_>>(), [true, false]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_call_that_sets_no_state_fails() {
     let site = Site::new(1);
     site.put("a");
@@ -164,7 +164,7 @@ async fn a_call_that_sets_no_state_fails() {
     assert_eq!(site.stored("checkpoint").await, None);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_failed_call_leaves_the_state_as_it_was() {
     let site = Site::new(1);
     site.put("a b x c d");
@@ -180,7 +180,7 @@ async fn a_failed_call_leaves_the_state_as_it_was() {
     assert_eq!((site.calls.results(), summary.given_up), (vec!["0: a b c d".to_owned()], 1));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn partial_failure_counts_each_record_once_even_if_the_handler_goes_on() {
     for (is_aggregate, goes_on) in [(false, false), (false, true), (true, false), (true, true)] {
         let site = Site::new(1);
@@ -206,7 +206,7 @@ async fn partial_failure_counts_each_record_once_even_if_the_handler_goes_on() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn failing_final_call_blocks_and_is_never_given_up() {
     let site = Site::new(1);
     site.put("a");
@@ -230,7 +230,7 @@ async fn failing_final_call_blocks_and_is_never_given_up() {
 }
 
 /// Unlike Lambda's event source mapping, leasehold allows a filter together with tumbling windows.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn filtered_records_affect_neither_state_nor_closing() {
     let site = Site::new(1);
     let filter = Filter::parse(r#"{"partitionKey":["a","b"]}"#).unwrap();
@@ -248,7 +248,7 @@ async fn filtered_records_affect_neither_state_nor_closing() {
     assert_eq!(site.calls.all().len(), 2);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_bounded_read_closes_only_a_window_that_it_covers() {
     let site = Site::new(1);
     for (millis, word) in [(0, "a"), (40_000, "b"), (70_000, "d")] {
@@ -269,7 +269,7 @@ async fn a_bounded_read_closes_only_a_window_that_it_covers() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn event_source_mapping_handler_runs_unchanged() {
     let (site, results) = (Site::new(1), Arc::new(Mutex::new(Vec::new())));
     site.put("a b c");
@@ -297,7 +297,7 @@ async fn event_source_mapping_handler_runs_unchanged() {
     assert_eq!(*results.lock().unwrap(), [(Some(SHARD.to_owned()), end, 3)]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unsupported_combinations_are_rejected_at_start() {
     let site = Site::new(1);
     let handler = || site.calls.handler(0);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold::lease::Edit;
 use leasehold::{Aggregate, Discard};
+use leasehold_world::seed;
 use tokio::time::timeout;
 
 use super::*;
@@ -12,7 +13,7 @@ use crate::support::warnings::Warnings;
 /// A padding that puts the state into rows of its own.
 const LARGE: usize = 2_000;
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_window_outlasts_its_runs() {
     for (padding, rows) in [(0, 0), (LARGE, 1), (900_000, 4)] {
         let site = Site::new(1);
@@ -28,7 +29,7 @@ async fn a_window_outlasts_its_runs() {
 }
 
 /// The cost in docs/windows.md.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn large_state_is_written_rarely_and_only_if_changed() {
     for (length, produces_for, writes) in [(900, 600, 17..=21), (900, 1, 1..=1), (20, 600, 1..=2)] {
         let site = Site::new(1);
@@ -46,7 +47,7 @@ async fn large_state_is_written_rarely_and_only_if_changed() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn unsaved_state_holds_back_the_checkpoint_but_keeps_the_lease() {
     let (mut site, warnings) = (Site::new(1), Warnings::listen());
     site.put("a");
@@ -62,7 +63,7 @@ async fn unsaved_state_holds_back_the_checkpoint_but_keeps_the_lease() {
     assert_eq!(site.calls.results(), ["0: a b"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_role_that_may_not_delete_loses_nothing() {
     let (mut site, warnings) = (Site::new(1), Warnings::listen());
     site.fail(|action, _| if action == "DeleteItem" { Fault::Denied } else { Fault::None });
@@ -76,7 +77,7 @@ async fn a_role_that_may_not_delete_loses_nothing() {
     assert!(warnings.text().contains("window_state_not_deleted"), "{}", warnings.text());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_stale_owners_write_does_not_change_its_successors_state() {
     let mut site = Site::new(1);
     site.put("a");
@@ -91,7 +92,7 @@ async fn a_stale_owners_write_does_not_change_its_successors_state() {
     assert_eq!(site.calls.results(), ["0: a b"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn missing_state_fails_its_shard() {
     let site = Site::new(1);
     site.put("a");
@@ -106,7 +107,7 @@ async fn missing_state_fails_its_shard() {
 }
 
 /// An older release, or its tool, moves the checkpoint and leaves the attribute.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_window_is_void_at_another_checkpoint() {
     let (site, warnings) = (Site::new(1), Warnings::listen());
     site.put("a b");
@@ -124,7 +125,7 @@ async fn a_window_is_void_at_another_checkpoint() {
     assert!(warnings.text().contains("window_discarded"), "{}", warnings.text());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn parked_key_keeps_state_and_checkpoint_in_step() {
     let site = Site::new(1);
     let park = Change { parked: Edit::Add(["x".to_owned()].into()), ..Change::default() };
@@ -170,7 +171,7 @@ async fn produce(site: &Site, rng: &mut fastrand::Rng) -> Totals {
 
 /// Starts one run after another for five minutes, and kills half of them.
 async fn run_and_kill(site: &Site, seed: u64) {
-    let mut rng = fastrand::Rng::with_seed(seed);
+    let mut rng = fastrand::Rng::with_seed(seed::of_case(seed));
     let (calls, handler_rng) = (site.calls.clone(), Mutex::new(rng.fork()));
     let handler = Arc::new(move |batch: Batch| {
         let mut rng = handler_rng.lock().unwrap();
@@ -189,11 +190,11 @@ async fn run_and_kill(site: &Site, seed: u64) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn totals_are_exact_across_crashes_late_writes_and_a_split() {
     let mut repeated = 0;
     for seed in 0..u64::from(crate::support::cases()).div_ceil(75) {
-        let (mut site, mut rng) = (Site::new(2), fastrand::Rng::with_seed(seed));
+        let (mut site, mut rng) = (Site::new(2), fastrand::Rng::with_seed(seed::of_case(seed)));
         let faults = Mutex::new(rng.fork());
         site.fail(move |_, _| match faults.lock().unwrap().u64(..200) {
             delay @ ..15 => Fault::Late(secs(delay)),

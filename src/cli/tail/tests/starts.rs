@@ -13,7 +13,7 @@ fn sorted(mut payloads: Vec<String>) -> String {
     payloads.concat()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn last_records_are_found_across_shards_however_old() {
     let scene = TailScene::new(2);
     assert!(scene.payloads("--last 3 --no-follow").await.is_empty());
@@ -37,7 +37,7 @@ async fn last_records_are_found_across_shards_however_old() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn last_counts_user_records_and_then_follows() {
     let scene = TailScene::new(1);
     scene.put(&scene.shards[0], "a");
@@ -52,7 +52,7 @@ async fn last_counts_user_records_and_then_follows() {
     assert_eq!(payloads.concat(), "cde");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn at_and_after_start_at_a_record_or_inside_an_aggregate() {
     let scene = TailScene::new(1);
     scene.put(&scene.shards[0], "a");
@@ -70,7 +70,7 @@ async fn at_and_after_start_at_a_record_or_inside_an_aggregate() {
     assert!(error.message.contains("--shard exactly once"), "{error}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn payload_is_exact_except_on_a_terminal() {
     let scene = TailScene::new(1);
     scene.put(&scene.shards[0], gzip(b"a\tb\x1b"));

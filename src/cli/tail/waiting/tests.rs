@@ -31,7 +31,7 @@ async fn letters(source: &TestSource, line: &str) -> Result<String, ToolError> {
 }
 
 /// §distrust-one-reply
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn one_empty_page_is_not_the_end() {
     for lag in [Some(0), None] {
         let source = TestSource::kinesis();
@@ -44,7 +44,7 @@ async fn one_empty_page_is_not_the_end() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn many_empty_pages_are_noted_and_read_through() {
     let source = TestSource::kinesis();
     source.start_with_empty_pages(40, Some(60_000));
@@ -58,7 +58,7 @@ async fn many_empty_pages_are_noted_and_read_through() {
     assert!(notes.len() == 1 && notes[0].contains("5 empty pages, 36m"), "{notes:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_follower_says_what_it_waits_for_and_outlasts_it() {
     use SourceErrorKind::{Throttled, Unavailable};
     for (failure, reason) in [(Throttled, "read quota"), (Unavailable, "waiting for Kinesis")] {
@@ -83,7 +83,7 @@ async fn a_follower_says_what_it_waits_for_and_outlasts_it() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_read_with_an_end_gives_up_on_an_unreachable_service() {
     for (fails_after, ends_within) in [(0, 20..25), (2, 120..130)] {
         let (source, began) = (TestSource::kinesis(), Instant::now());
@@ -101,7 +101,7 @@ async fn a_read_with_an_end_gives_up_on_an_unreachable_service() {
 }
 
 /// §parents-first
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_source_without_a_lag_is_read_through_roll_overs_and_sixty_empty_pages() {
     let source = TestSource::lagless();
     source.put("a");
@@ -120,7 +120,7 @@ async fn a_source_without_a_lag_is_read_through_roll_overs_and_sixty_empty_pages
     assert_eq!(letters(&source, ALL).await.unwrap(), "abc");
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_shard_whose_parent_has_expired_is_read_at_once() {
     let (source, began) = (TestSource::kinesis(), Instant::now());
     let parent = source.open_shard();
@@ -131,7 +131,7 @@ async fn a_shard_whose_parent_has_expired_is_read_at_once() {
     assert_eq!(began.elapsed(), Duration::ZERO);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_closed_shard_without_children_is_an_error() {
     let source = TestSource::kinesis();
     source.roll_over();
@@ -141,7 +141,7 @@ async fn a_closed_shard_without_children_is_an_error() {
 }
 
 /// §parents-first
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_shard_that_a_later_listing_omits_is_still_read() {
     let source = TestSource::kinesis();
     source.put("a");

@@ -113,7 +113,7 @@ mod tests {
         warnings
     }
 
-    #[tokio::test(start_paused = true)]
+    #[seeded::test]
     async fn one_run_warns_once_of_a_lasting_scale_out_and_at_once_at_the_limit() {
         let (busy, strained, idle) = (load(70, None), load(100, Some(250)), load(20, None));
         let lasting = ScaledOut { runs: 2, percent: 140, is_capped: false };

@@ -202,11 +202,12 @@ fn most_working(samples: &[Sample]) -> usize {
 
 /// `SCALING_SEEDS` plays more histories.
 fn seeds() -> std::ops::Range<u64> {
-    0..std::env::var("SCALING_SEEDS").map_or(1, |seeds| seeds.parse().unwrap())
+    let first = leasehold_world::seed::current();
+    first..first + std::env::var("SCALING_SEEDS").map_or(1, |seeds| seeds.parse().unwrap())
 }
 
 /// §strain-recruits, §one-run-again
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_relay_follows_a_threefold_load_and_returns_to_one_run() {
     for seed in seeds() {
         let mut schedule = Schedule::new(seed, scaling);
@@ -231,7 +232,7 @@ async fn a_relay_follows_a_threefold_load_and_returns_to_one_run() {
 }
 
 /// §strain-recruits, §one-run-again: one run manages 1.1 times the load, and alone would take ten hours.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_relay_works_off_the_backlog_of_an_hour_and_returns_to_one_run() {
     for seed in seeds() {
         let mut schedule = Schedule::new(seed, scaling);
@@ -251,7 +252,7 @@ async fn a_relay_works_off_the_backlog_of_an_hour_and_returns_to_one_run() {
 }
 
 /// §strain-recruits
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_limit_on_runs_holds_across_hand_overs() {
     let mut schedule = Schedule::new(1, |run| run.max_runs(NonZeroUsize::new(2).unwrap()));
     let samples = schedule.ticks(20, 300).await;
@@ -259,7 +260,7 @@ async fn the_limit_on_runs_holds_across_hand_overs() {
 }
 
 /// §strain-recruits
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn lag_that_more_cpu_would_not_cure_recruits_nobody() {
     // A blocked shard does not count even while the others use most of the CPU.
     for (trouble, percent) in
@@ -273,7 +274,7 @@ async fn lag_that_more_cpu_would_not_cure_recruits_nobody() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn runs_spread_by_a_shard_limit_do_not_scale_out() {
     let mut schedule =
         Schedule::new(1, |run| scaling(run).max_shards(NonZeroUsize::new(6).unwrap()));
@@ -281,7 +282,7 @@ async fn runs_spread_by_a_shard_limit_do_not_scale_out() {
 }
 
 /// §take-over-in-time
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_recovery_run_replaces_one_of_several_runs() {
     let mut schedule = Schedule::new(1, scaling);
     assert_eq!(schedule.ticks(4, 150).await[3].working, 2);
@@ -290,7 +291,7 @@ async fn a_recovery_run_replaces_one_of_several_runs() {
 }
 
 /// §one-standby
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_permanent_standby_takes_over_without_an_event() {
     let mut schedule = Schedule::new(1, |run| scaling(run).standby(true));
     let samples = schedule.ticks(40, 10).await;

@@ -163,7 +163,7 @@ async fn ended(run: Started) -> Summary {
     timeout(Duration::ZERO, run).await.expect("the run has ended").unwrap().unwrap()
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_first_tick_replaces_a_run_whose_target_denies_it() {
     let catching_up = |run| shipped(run).stop_when_caught_up(true);
     for settings in [shipped, balanced, catching_up] {
@@ -182,7 +182,7 @@ async fn the_first_tick_replaces_a_run_whose_target_denies_it() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_call_under_way_finishes_before_the_hand_over() {
     let mut site = Site::new(&["orders"]);
     site.target.lock().unwrap().call_time = secs(40);
@@ -198,7 +198,7 @@ async fn the_call_under_way_finishes_before_the_hand_over() {
     assert_eq!(ended(old).await.records, SHARDS as u64);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_balanced_tick_replaces_all_earlier_runs() {
     let mut site = Site::new(&["orders"]);
     let first = site.tick("old-1", OLD, balanced);
@@ -214,7 +214,7 @@ async fn a_balanced_tick_replaces_all_earlier_runs() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_tick_keeps_to_its_limit_and_a_superseded_run_acquires_nothing_more() {
     let mut site = Site::new(&["orders"]);
     let old = site.tick("old", OLD, shipped);
@@ -235,7 +235,7 @@ async fn a_tick_keeps_to_its_limit_and_a_superseded_run_acquires_nothing_more() 
     assert_eq!(ended(old).await.reason, Reason::Superseded);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_scaled_out_relay_is_replaced_one_run_per_tick() {
     let mut site = Site::new(&["orders", "clicks"]);
     for name in ["old-1", "old-2"] {
@@ -251,7 +251,7 @@ async fn a_scaled_out_relay_is_replaced_one_run_per_tick() {
     site.assert_each_record_once();
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_superseded_standby_ends_and_a_new_one_takes_its_place() {
     let with_standby = |run| shipped(run).standby(true);
     for (owner, successor) in [(OLD, "new-2"), (OTHER_FUNCTION, "new-1")] {
@@ -271,7 +271,7 @@ async fn a_superseded_standby_ends_and_a_new_one_takes_its_place() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_relay_standby_of_the_old_deployment_does_not_inherit_the_shards() {
     // The tick comes before the old run's release, or just after it.
     for delay in [secs(30), Duration::from_millis(54_900), Duration::from_millis(55_200)] {
@@ -288,7 +288,7 @@ async fn a_relay_standby_of_the_old_deployment_does_not_inherit_the_shards() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn other_runs_cause_no_contest_and_no_write() {
     // A laptop, a service and an older release all have plain owner ids.
     let plain = |site: &Site, name| site.start(shipped(Run::lasting(secs(900)).named(name)));
@@ -316,7 +316,7 @@ async fn other_runs_cause_no_contest_and_no_write() {
     assert_eq!(ended(new).await.lease_writes, 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn alternating_versions_cost_one_hand_over_per_tick() {
     for settings in [shipped, balanced] {
         let (mut site, mut runs) = (Site::new(&["orders"]), Vec::new());
@@ -335,7 +335,7 @@ async fn alternating_versions_cost_one_hand_over_per_tick() {
 }
 
 /// §failed-shards-rest
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn only_a_changed_deployment_retries_a_failed_shard_at_once() {
     for (deployment, held) in [(OLD, SHARDS - 1), (NEW, SHARDS)] {
         let mut site = Site::new(&["orders"]);

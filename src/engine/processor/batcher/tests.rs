@@ -92,7 +92,7 @@ fn lengths(ready: Option<Ready>) -> Option<usize> {
     })
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn without_a_window_a_page_is_cut_and_its_rest_goes_at_once() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 4, 0);
@@ -104,7 +104,7 @@ async fn without_a_window_a_page_is_cut_and_its_rest_goes_at_once() {
     assert!(batcher.next().await.is_none());
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn what_cannot_be_handled_is_a_batch_of_its_own() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 4, 300);
@@ -155,6 +155,7 @@ async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
         }
     });
     while let Some(ready) = tokio::select! {
+        biased;
         ready = batcher.next() => ready,
         () = &mut overdue => panic!("the batches do not end: {all:?}"),
     } {
@@ -170,7 +171,7 @@ async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
     all
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn what_cannot_be_handled_takes_nothing_along_that_stands_before_it() {
     let broken = |index, key| single(index, key, Disposition::Broken("it is torn".into()));
     let all = || {
@@ -215,7 +216,7 @@ async fn what_cannot_be_handled_takes_nothing_along_that_stands_before_it() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn what_the_filter_leaves_out_does_not_bring_a_broken_one_into_a_batch() {
     let filter = Filter::parse(r#"{"Filters":[{"Pattern":"{\"partitionKey\":[\"a\"]}"}]}"#);
     let mut batcher = batcher(lane().1, 10, 0);
@@ -225,7 +226,7 @@ async fn what_the_filter_leaves_out_does_not_bring_a_broken_one_into_a_batch() {
     assert_eq!(batches_of(batcher, entries).await, ["(1 3)", "0 2", "[4]", "5"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_batch_that_is_not_full_waits_for_the_window() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 10, 5);
@@ -236,7 +237,7 @@ async fn a_batch_that_is_not_full_waits_for_the_window() {
     assert_eq!(began.elapsed(), Duration::from_secs(5));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_record_waits_from_when_it_was_read_however_long_the_lane_was_busy() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 10, 5);
@@ -253,7 +254,7 @@ fn at_once(batcher: &mut Batcher) -> Option<Option<usize>> {
     batcher.next().now_or_never().map(lengths)
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_batch_waits_for_the_page_that_is_being_fetched_and_no_longer() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 10, 0);
@@ -280,7 +281,7 @@ async fn a_batch_waits_for_the_page_that_is_being_fetched_and_no_longer() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_batch_takes_in_what_has_been_read_already() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 10, 0);
@@ -289,7 +290,7 @@ async fn a_batch_takes_in_what_has_been_read_already() {
     assert_eq!(at_once(&mut batcher), Some(Some(6)));
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn the_end_of_the_reader_ends_the_wait() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 10, 300);
@@ -299,7 +300,7 @@ async fn the_end_of_the_reader_ends_the_wait() {
     assert_eq!(lengths(batcher.next().await), None);
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn with_a_window_a_batch_is_no_larger_than_an_event() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 10_000, 300);
@@ -321,7 +322,7 @@ async fn with_a_window_a_batch_is_no_larger_than_an_event() {
 }
 
 /// §read-ahead-in-bounds: what is held is what is there.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_batch_holds_the_memory_of_what_is_in_it() {
     let filter =
         Filter::parse(r#"{"Filters":[{"Pattern":"{\"partitionKey\":[\"a\"]}"}]}"#).unwrap();
@@ -353,7 +354,7 @@ async fn a_batch_holds_the_memory_of_what_is_in_it() {
 }
 
 /// §read-ahead-in-bounds: of an aggregate, whose records are slices of it.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn what_a_filter_keeps_of_an_aggregate_does_not_hold_the_rest() {
     let filter = Filter::parse(r#"{"Filters":[{"Pattern":"{\"partitionKey\":[\"a\"]}"}]}"#);
     let (sender, lane) = lane();
@@ -370,7 +371,7 @@ async fn what_a_filter_keeps_of_an_aggregate_does_not_hold_the_rest() {
 }
 
 /// A lane that has always something to take in looks at the clock all the same.
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn a_batch_that_is_due_does_not_wait_for_the_end_of_what_is_there() {
     for window in [0, 5] {
         let (sender, lane) = lane();
@@ -385,7 +386,7 @@ async fn a_batch_that_is_due_does_not_wait_for_the_end_of_what_is_there() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn others_have_the_thread_while_a_lane_looks_through_what_is_not_its_own() {
     let users = [0x1A, 4, 0x08, 0, 0x1A, 0].repeat(200 * LOOKS);
     let data = Aggregate::seal_message(&[&[0x0A, 1, b'k'][..], &users].concat());
