@@ -505,7 +505,7 @@ ENDPOINT ?= aws
 SMOKE = python -m smoke --endpoint $(ENDPOINT) $(if $(filter 1,$(YES)),--yes) $(if $(DELETE),--delete $(DELETE))
 
 .PHONY: smoke-aws
-smoke-aws: tools ## Deploy to your AWS account, check docs/internals/assumptions.md, delete all (asks first; ENDPOINT=local needs no account)
+smoke-aws: tools ## Deploy to your AWS account, probe part of docs/internals/assumptions.md, delete all (asks first; ENDPOINT=local needs no account)
 ifeq ($(ENDPOINT),local)
 smoke-aws: $(MOTO_EXTRAS)/installed
 	$(CARGO) build $(EVERYTHING) --bin shard-processor --example local

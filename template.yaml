@@ -307,7 +307,7 @@ Parameters:
     Default: 900
     Description: >-
       How long a run may last, in seconds; it releases its shards shortly before. 900 suits a relay; with RelayMs=off
-      use 130 plus your function's timeout. Above 900 the deployment fails wherever Lambda still has that limit.
+      use 130 plus your function's timeout.
     MinValue: 3
     MaxValue: 1800
   MarginMs:
@@ -386,8 +386,8 @@ Parameters:
     Default: 0
     Description: >-
       Concurrent executions set aside for the function, which is also the most it can run at once. Leave it at 0 in a new
-      account: with a quota of 10, Lambda refuses any reservation. A relay needs 5: one that works, and up to four around
-      a hand-over. Multiply that if the shards need several runs (more than two for each MB of memory).
+      account: with a quota of 10, Lambda refuses any reservation. A relay needs MaxRuns + 4, which is 9 by default, and
+      one more with Standby. Multiply that if the shards need several runs (more than two for each MB of memory).
     MinValue: 0
     MaxValue: 10000
 

@@ -194,8 +194,7 @@ export interface LeaseholdParameters {
   readonly scheduleState?: "ENABLED" | "DISABLED";
   /**
    * How long a run may last, in seconds; it releases its shards shortly before. 900 suits a relay; with
-   * relayMs=off use 130 plus your function's timeout. Above 900 the deployment fails wherever Lambda still has
-   * that limit.
+   * relayMs=off use 130 plus your function's timeout.
    * @default 900
    */
   readonly timeout?: number;
@@ -259,8 +258,9 @@ export interface LeaseholdParameters {
   readonly memorySize?: number;
   /**
    * Concurrent executions set aside for the function, which is also the most it can run at once. Leave it at 0 in
-   * a new account: with a quota of 10, Lambda refuses any reservation. A relay needs 5: one that works, and up to
-   * four around a hand-over. Multiply that if the shards need several runs (more than two for each MB of memory).
+   * a new account: with a quota of 10, Lambda refuses any reservation. A relay needs maxRuns + 4, which is 9 by
+   * default, and one more with standby. Multiply that if the shards need several runs (more than two for each MB
+   * of memory).
    * @default 0
    */
   readonly reservedConcurrency?: number;

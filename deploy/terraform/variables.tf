@@ -420,7 +420,7 @@ variable "schedule_state" {
 }
 
 variable "timeout" {
-  description = "How long a run may last, in seconds; it releases its shards shortly before. 900 suits a relay; with relay_ms=off use 130 plus your function's timeout. Above 900 the deployment fails wherever Lambda still has that limit."
+  description = "How long a run may last, in seconds; it releases its shards shortly before. 900 suits a relay; with relay_ms=off use 130 plus your function's timeout."
   type        = number
   nullable    = false
   default     = 900
@@ -537,7 +537,7 @@ variable "memory_size" {
 }
 
 variable "reserved_concurrency" {
-  description = "Concurrent executions set aside for the function, which is also the most it can run at once. Leave it at 0 in a new account: with a quota of 10, Lambda refuses any reservation. A relay needs 5: one that works, and up to four around a hand-over. Multiply that if the shards need several runs (more than two for each MB of memory)."
+  description = "Concurrent executions set aside for the function, which is also the most it can run at once. Leave it at 0 in a new account: with a quota of 10, Lambda refuses any reservation. A relay needs max_runs + 4, which is 9 by default, and one more with standby. Multiply that if the shards need several runs (more than two for each MB of memory)."
   type        = number
   nullable    = false
   default     = 0
