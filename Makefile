@@ -260,6 +260,14 @@ ticks: ## Measure a hand-over of the real binary under late ticks, with the temp
 simulate: ## Replay a simulated history (SEED=17), or play a range of them (FROM=10000 SEEDS=50000)
 	SEED=$(SEED) FROM=$(FROM) SEEDS=$(SEEDS) $(TEST) --test simulation no_history -- --nocapture
 
+# A test's own FROM and SEEDS would multiply the sweep.
+.PHONY: sweep
+sweep: ## Run the tests on a paused clock with other seeds (FROM=1 SEEDS=30; TESTS="--test broker fairness" for some)
+	first=$(or $(FROM),1) failed=; for ((seed = first; seed < first + $(or $(SEEDS),30); seed++)); do \
+		env -u FROM -u SEEDS SEED=$$seed $(CARGO) test $(EVERYTHING) --quiet --no-fail-fast \
+			$(or $(TESTS),--lib --test broker --test aws_clients) || failed+=" $$seed"; done; \
+		test -z "$$failed" || { echo "Tests failed with these seeds:$$failed"; exit 1; }
+
 .PHONY: simulate-repairs
 simulate-repairs: ## The same for histories in which an operator repairs a stream with transactions
 	SEED=$(SEED) FROM=$(FROM) SEEDS=$(SEEDS) $(TEST) --lib no_history_of_repairs -- --nocapture
