@@ -21,9 +21,16 @@ pub(crate) struct Target(Mutex<TargetState>);
 struct TargetState {
     running: usize,
     limit: Option<ConcurrencyLimit>,
-    queue: VecDeque<Arc<Notify>>,
+    queue: VecDeque<Waiter>,
     /// The longest call, and when it ended.
     longest: Option<(Duration, Instant)>,
+}
+
+/// A call in the queue.
+#[derive(Debug)]
+struct Waiter {
+    woken: Arc<Notify>,
+    was_throttled: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +47,7 @@ impl TargetState {
     }
 
     fn wake_first(&self) {
-        self.queue.front().into_iter().for_each(|first| first.notify_one());
+        self.queue.front().into_iter().for_each(|first| first.woken.notify_one());
     }
 }
 
@@ -53,9 +60,9 @@ impl Target {
                 state.running += 1;
                 return CallTurn(self.clone());
             }
-            let (woken, at) =
-                (Arc::new(Notify::new()), if was_throttled { 0 } else { state.queue.len() });
-            state.queue.insert(at, woken.clone());
+            let woken = Arc::new(Notify::new());
+            let at = if was_throttled { 0 } else { state.queue.len() };
+            state.queue.insert(at, Waiter { woken: woken.clone(), was_throttled });
             QueuePlace { target: self, woken }
         };
         while !place.try_start() {
@@ -86,8 +93,9 @@ struct QueuePlace<'a> {
 impl QueuePlace<'_> {
     fn try_start(&self) -> bool {
         let mut state = lock(&self.target.0);
-        let may_start = state.queue.front().is_some_and(|first| Arc::ptr_eq(first, &self.woken))
-            && state.has_room();
+        let may_start =
+            state.queue.front().is_some_and(|first| Arc::ptr_eq(&first.woken, &self.woken))
+                && state.has_room();
         state.running += usize::from(may_start);
         may_start
     }
@@ -96,7 +104,7 @@ impl QueuePlace<'_> {
 impl Drop for QueuePlace<'_> {
     fn drop(&mut self) {
         let mut state = lock(&self.target.0);
-        state.queue.retain(|woken| !Arc::ptr_eq(woken, &self.woken));
+        state.queue.retain(|waiter| !Arc::ptr_eq(&waiter.woken, &self.woken));
         state.wake_first();
     }
 }
@@ -117,11 +125,12 @@ impl CallTurn {
         others > 0
     }
 
-    /// Ends a successful call. If others are waiting, a higher limit is tried now and then.
+    /// Ends a successful call. If others are waiting, a higher limit is tried now and then, but not on a call
+    /// that was throttled before: a second throttle would make that one back off, and lose its turn.
     pub(super) fn succeeded(self) {
         let state = &mut *lock(&self.0.0);
         if let Some(limit) = &mut state.limit
-            && !state.queue.is_empty()
+            && state.queue.front().is_some_and(|first| !first.was_throttled)
             && limit.changed.elapsed() >= LIMIT_RAISE
         {
             (limit.calls, limit.changed) = (limit.calls + limit.calls.div_ceil(4), Instant::now());

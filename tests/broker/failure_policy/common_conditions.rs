@@ -45,10 +45,9 @@ async fn shards_take_turns_at_a_throttled_target() {
                 .zip(std::iter::once(&began).chain(starts))
                 .map(|(at, before)| *at - *before);
             let longest = waits.max().unwrap();
-            assert!(
-                longest <= secs(if shards == 2 { 15 } else { 30 }),
-                "{shard} waited {longest:?}"
-            );
+            // One round of all shards' calls, and one call for the first throttling.
+            let round = Duration::from_millis(1_220) * (shards as u32 + 1);
+            assert!(longest <= round, "{shard} waited {longest:?}");
         }
     }
 }
