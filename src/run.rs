@@ -299,7 +299,7 @@ mod tests {
     use crate::lease::MemoryLeaseStore;
     use crate::stream::MemoryStream;
     use crate::subscription::{BATCHING_WINDOW, MAXIMUM_RECORD_AGE, POLL};
-    use crate::time::SystemClock;
+    use crate::time::{TestClock, Timestamp};
     use crate::{Batch, Broker, Discard, Position, Subscription};
 
     fn steps(total: Duration, margin: Duration) -> [u128; 3] {
@@ -352,8 +352,9 @@ mod tests {
     /// §fair-share: a long-lived process uses one `Run` for all of its runs.
     #[seeded::test]
     async fn cloned_runs_acquire_shards_in_different_orders() {
-        let (name, clock) = ("orders".parse::<StreamName>().unwrap(), Arc::new(SystemClock));
-        let stream = MemoryStream::new(name.clone(), 3, clock);
+        let name: StreamName = "orders".parse().unwrap();
+        let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
+        let stream = MemoryStream::new(name.clone(), 3, clock.clone());
         for shard in stream.shards() {
             stream.put(&shard, "key", "text").unwrap();
         }
@@ -368,7 +369,9 @@ mod tests {
                 std::future::ready(())
             };
             let subscription = Subscription::new(name.clone()).start_at(Position::TrimHorizon);
-            let broker = Broker::new(stream.clone(), MemoryLeaseStore::new())
+            let store = MemoryLeaseStore::with_clock(clock.clone());
+            let broker = Broker::new(stream.clone(), store)
+                .clock(clock.clone())
                 .subscribe(subscription, handler);
             broker.run(run.clone()).await.unwrap();
             first.insert(read.lock().unwrap()[0].clone());
@@ -378,8 +381,9 @@ mod tests {
 
     #[seeded::test]
     async fn longest_allowed_durations_work() {
-        let (name, clock) = ("orders".parse::<StreamName>().unwrap(), Arc::new(SystemClock));
-        let stream = MemoryStream::new(name.clone(), 1, clock);
+        let name: StreamName = "orders".parse().unwrap();
+        let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
+        let stream = MemoryStream::new(name.clone(), 1, clock.clone());
         stream.put(&stream.shards()[0], "key", "text").unwrap();
         let subscription = Subscription::new(name)
             .start_at(Position::TrimHorizon)
@@ -388,7 +392,9 @@ mod tests {
             .on_failure(Discard)
             .poll(POLL.longest());
         let handler = |_: Batch| std::future::ready(());
-        let broker = Broker::new(stream, MemoryLeaseStore::new()).subscribe(subscription, handler);
+        let store = MemoryLeaseStore::with_clock(clock.clone());
+        let broker =
+            Broker::new(stream, store).clock(clock.clone()).subscribe(subscription, handler);
         let run = Run::lasting(Duration::from_secs(60)).margin(MARGIN.longest());
         let run = run.relay(RELAY.longest());
         assert_eq!(broker.run(run).await.unwrap().records, 1);

@@ -11,10 +11,15 @@ use aws_smithy_mocks::{MockResponse, mock};
 use leasehold::lease::{
     DynamoLeaseStore, LeaseKey, LeaseStore, OwnerId, StoreErrorKind, StreamRow,
 };
-use leasehold::time::Timestamp;
+use leasehold::time::{TestClock, Timestamp};
 use serde_json::{Value, json};
 
 use crate::scripted_dynamodb::{client, config, fails, reply};
+
+fn store_of(client: Client) -> DynamoLeaseStore {
+    let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
+    DynamoLeaseStore::new(client, "leases").clock(clock)
+}
 
 /// Each call names its own IAM action.
 #[tokio::test]
@@ -25,7 +30,7 @@ async fn a_missing_permission_to_read_is_named() {
         mock!(Client::get_item).then_http_response(denied),
         mock!(Client::update_item).then_http_response(denied),
     ];
-    let store = DynamoLeaseStore::new(client(&rules), "leases");
+    let store = store_of(client(&rules));
     let stream = LeaseKey::stream(None, "orders");
     let offered = StreamRow { opened_at: Some(Timestamp::from_secs(1)), ..StreamRow::default() };
     let errors = [
@@ -71,7 +76,7 @@ fn reading(most: usize) -> (DynamoLeaseStore, Arc<Mutex<Vec<usize>>>) {
         };
         MockResponse::Http(reply(200, &body))
     });
-    (DynamoLeaseStore::new(client(&[rule]), "leases"), asked)
+    (store_of(client(&[rule])), asked)
 }
 
 /// §quiet-costs-little: 100 rows a call.
@@ -167,7 +172,7 @@ async fn transient_failure_affects_only_that_calls_keys() {
             false => reply(200, &json!({ "Responses": { "leases": [] } })),
         })
     });
-    let store = DynamoLeaseStore::new(client(&[rule]), "leases");
+    let store = store_of(client(&[rule]));
     let rows = store.read(&keys(150)).await.unwrap();
     let unread = rows.iter().filter(|row| row.is_err()).count();
     assert_eq!((unread, rows.len()), (50, 150));
@@ -183,7 +188,7 @@ fn answering(answer: impl Fn(Vec<String>) -> Value + Send + Sync + 'static) -> D
         let keys = keys.iter().map(|key| key["lease_key"].as_s().unwrap().clone()).collect();
         MockResponse::Http(reply(200, &answer(keys)))
     });
-    DynamoLeaseStore::new(client(&[rule]), "leases")
+    store_of(client(&[rule]))
 }
 
 /// The paused clock skips the wait, but still measures it.
@@ -192,7 +197,7 @@ async fn unanswered_call_times_out() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let config = config().endpoint_url(url);
-    let store = DynamoLeaseStore::new(Client::from_conf(config.build()), "leases");
+    let store = store_of(Client::from_conf(config.build()));
     let begun = tokio::time::Instant::now();
     let error = store.acquire(&keys(1)[0], &OwnerId::from("me"), None, None).await.unwrap_err();
     assert_eq!(error.kind(), StoreErrorKind::Unavailable, "{error}");

@@ -8,6 +8,7 @@ use leasehold::lease::{
     Change, Condition, DynamoLeaseStore, LeaseKey, LeaseStore, OwnerId, StoreError, StreamRow,
 };
 use leasehold::stream::{KinesisApi, KinesisSource, SourceError, Start, StreamName};
+use leasehold::time::{TestClock, Timestamp};
 use serde_json::json;
 
 use super::STREAMS;
@@ -44,7 +45,8 @@ fn dynamo(replies: &[Reply]) -> DynamoLeaseStore {
         mock!(Client::batch_get_item).then_http_response(script(replies)),
         mock!(Client::get_item).then_http_response(script(replies)),
     ];
-    DynamoLeaseStore::new(crate::scripted_dynamodb::client(&rules), "leases")
+    let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
+    DynamoLeaseStore::new(crate::scripted_dynamodb::client(&rules), "leases").clock(clock)
 }
 
 /// A reply of either service.
