@@ -1,7 +1,4 @@
-"""`make local`, `make watch` and `make invoke`, as the README and docs/local.md show them, with every file in events/.
-
-The stand-ins have fixed ports, which tools/local.env names. So this test fails while `make local` is running.
-"""
+"""`make local`, `make watch` and `make invoke`, as the README and docs/local.md show them, with every file in events/."""
 
 import base64
 import contextlib
@@ -24,7 +21,6 @@ from emulator.instance import POLL_SECONDS, WAIT_SECONDS
 from emulator.processes import exit_on_signals, process_group, signal_group
 
 PAGE = "docs/local.md"
-STATUS = "http://127.0.0.1:4568/status"
 # The reasons for which each event's run may end. On a busy machine, a short run can end before it has caught up.
 REASONS = {"tick.json": {"deadline"}, "short-run.json": {"caught_up", "deadline"}, "recover.json": {"deadline"}}
 
@@ -63,6 +59,18 @@ class Watch(unittest.TestCase):
         self.wait_for(f"`{command}`", lambda: is_ready(log.read_text("utf-8")) or process.poll() is not None)
         self.assertIsNone(process.poll(), f"`{command}` ended:\n{log.read_text('utf-8')}")
 
+    def start_stand_ins(self, command):
+        """Runs `make local` on free ports, and points tools/local.env there."""
+        self.start(command.replace('LOCAL="', 'LOCAL="--free-ports '), lambda output: "ready" in output.splitlines())
+        [urls] = map(json.loads, re.findall(r"^\{.*", (self.folder / "local.log").read_text("utf-8"), re.M))
+        self.status_url = urls["status"]
+        path = self.checkout / "tools/local.env"
+        variables = path.read_text("utf-8")
+        for service, port in ("kinesis", 4567), ("dynamodb", 8000):
+            self.assertIn(f"http://{LOOPBACK}:{port}\n", variables)
+            variables = variables.replace(f"http://{LOOPBACK}:{port}\n", f"{urls[service]}\n")
+        path.write_text(variables, "utf-8")
+
     def wait_for(self, description, probe):
         deadline = time.monotonic() + WAIT_SECONDS
         while not probe():
@@ -70,7 +78,8 @@ class Watch(unittest.TestCase):
             time.sleep(POLL_SECONDS)
 
     def shards(self):
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(STATUS, timeout=WAIT_SECONDS) as reply:
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with direct.open(self.status_url, timeout=WAIT_SECONDS) as reply:
             return json.load(reply)["shards"]
 
     def invoke(self, command):
@@ -96,7 +105,7 @@ class Watch(unittest.TestCase):
         self.assertEqual(events, sorted(REASONS))
         self.assertEqual(sorted(re.findall(r"^\| \[events/(.+?)\]", (ROOT / PAGE).read_text("utf-8"), re.M)), events)
 
-        self.start(local, lambda output: "ready" in output.splitlines())
+        self.start_stand_ins(local)
         with network.listen() as free:
             port = free.getsockname()[1]
         self.start(f"{watch} WATCH_PORT={port}", lambda _: is_listening(port))

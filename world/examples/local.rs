@@ -31,16 +31,28 @@ struct Options {
     /// Stop putting after so many records
     #[arg(long)]
     total: Option<u64>,
+    /// Listen on free ports, and print their URLs as JSON before `ready`
+    #[arg(long)]
+    free_ports: bool,
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let Options { produce, total } = Options::parse();
-    let listener = TcpListener::bind("127.0.0.1:4568").await;
+    let Options { produce, total, free_ports } = Options::parse();
+    let port = |usual: u16| if free_ports { 0 } else { usual };
+    let listener = TcpListener::bind(("127.0.0.1", port(4568))).await;
     let listener =
         listener.map_err(|error| format!("port 4568: {error}: is `make local` running?"))?;
-    let kinesis = kinesis::Options::default().port(4567);
-    let local = Arc::new(Local::start(kinesis, dynamo::Options::default().port(8000)).await);
+    let kinesis = kinesis::Options::default().port(port(4567));
+    let dynamo = dynamo::Options::default().port(port(8000));
+    let local = Arc::new(Local::start(kinesis, dynamo).await);
+    if free_ports {
+        let status = format!("http://{}/status", listener.local_addr()?);
+        println!(
+            "{}",
+            json!({ "kinesis": local.kinesis.url(), "dynamodb": local.dynamo.url(), "status": status })
+        );
+    }
     let producer = local.clone();
     let producing =
         tokio::spawn(async move { producer.produce(produce, total.unwrap_or(u64::MAX)).await });
