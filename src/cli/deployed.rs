@@ -16,10 +16,13 @@ pub(super) async fn variables_of(
     function: &str,
 ) -> Result<HashMap<String, String>, ToolError> {
     let lambda = Client::new(aws);
-    let may_be_stack = !function.contains(':');
+    // A policy that names only the stack's function denies the call for the stack's name.
+    let may_be_stack = |error: &ToolError| {
+        !function.contains(':') && matches!(error.exit, Exit::NotFound | Exit::Denied)
+    };
     let configuration = match configuration_of(&lambda, function).await {
-        Err(not_found) if not_found.exit == Exit::NotFound && may_be_stack => {
-            let name = function_of_stack(&lambda, function, not_found).await?;
+        Err(error) if may_be_stack(&error) => {
+            let name = function_of_stack(&lambda, function, error).await?;
             configuration_of(&lambda, &name).await?
         }
         result => result?,
@@ -61,21 +64,23 @@ async fn configuration_of(
 }
 
 /// CloudFormation generates the function's name, but the template names its log group after the stack. If no function
-/// can be found that way either, the error is `not_found`, with the reason.
+/// can be found that way either, the error is `by_name`, with the reason.
 async fn function_of_stack(
     lambda: &Client,
     stack: &str,
-    not_found: ToolError,
+    by_name: ToolError,
 ) -> Result<String, ToolError> {
     let group = format!("/aws/lambda/{stack}");
     let names = match functions_logging_to(lambda, &group).await {
         Ok(names) => names,
+        // Credentials that may do nothing need no second explanation.
+        Err(_) if by_name.exit == Exit::Denied => return Err(by_name),
         Err(error) => {
-            return Err(not_found.and(format!("looking for a stack of that name failed: {error}")));
+            return Err(by_name.and(format!("looking for a stack of that name failed: {error}")));
         }
     };
     match &names[..] {
-        [] => Err(not_found.and(format!("no stack's function logs to {group} either"))),
+        [] => Err(by_name.and(format!("no stack's function logs to {group} either"))),
         [name] => {
             progress(format!("note: using function {name}, whose log group is {group}"));
             Ok(name.clone())

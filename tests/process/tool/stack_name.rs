@@ -37,6 +37,7 @@ fn error(status: StatusCode, kind: &str) -> Response {
 async fn configuration(Path(name): Path<String>) -> Response {
     match FUNCTIONS.into_iter().find(|function| function.0 == name) {
         Some(function) => Json(described(function)).into_response(),
+        None if name == "reader-2" => error(StatusCode::FORBIDDEN, "AccessDeniedException"),
         None => error(StatusCode::NOT_FOUND, "ResourceNotFoundException"),
     }
 }
@@ -69,6 +70,8 @@ async fn stack_name_finds_the_function_by_its_log_group() {
     let [out, note] = tool.run("--function named status", 0).await;
     assert!(out.starts_with("named/orders") && !note.contains("log group"), "{out}{note}");
 
+    assert!(tool.ok("--function reader-2 status").await.starts_with("reader-2-Function-a1/"));
+
     tool.fails("--function twins pause", 2, "one of twins-Function-b1, twins-Function-b2").await;
     tool.fails("--function read status", 3, "logs to /aws/lambda/read either").await;
     tool.fails("--function reader:live status", 3, "reader:live was not found").await;
@@ -80,5 +83,6 @@ async fn denied_listing_is_still_not_found_and_names_the_permission() {
     let deny = async || error(StatusCode::FORBIDDEN, "AccessDeniedException");
     let tool = tool(&world, Router::new().fallback(deny)).await;
     tool.fails("--function reader status", 3, "lambda:ListFunctions on this account is not").await;
+    tool.fails("--function reader-2 status", 4, "lambda:GetFunctionConfiguration on").await;
     tool.ok("--function named status").await;
 }
