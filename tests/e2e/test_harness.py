@@ -160,13 +160,13 @@ class Confinement(WithFolder):
         self.assertEqual([name for name in names if name in environment], ["EDITOR"])
 
     def test_the_programs_restore_the_endpoint(self):
-        self.script(workspace.TOOL, 'echo "$AWS_ENDPOINT_URL ${AWS_PROFILE-none}"')
+        self.script(workspace.TOOL, 'echo "$AWS_ENDPOINT_URL ${AWS_PROFILE-none} ${AWS_ENDPOINT_URL_KINESIS-none}"')
         self.script(workspace.FUNCTION, "")
         workspace.copy_binaries(self.folder, self.folder)
         workspace.write_programs(self.folder, workspace.confinement("the endpoint", "the proxy"))
-        changed = {"AWS_ENDPOINT_URL": "another", "AWS_PROFILE": "another"}
+        changed = {"AWS_ENDPOINT_URL": "another", "AWS_PROFILE": "another", "AWS_ENDPOINT_URL_KINESIS": "another"}
         shown = subprocess.check_output(self.folder / "bin/leasehold", env=changed, text=True, timeout=PATIENCE)
-        self.assertEqual(shown, "the endpoint none\n")
+        self.assertEqual(shown, "the endpoint none none\n")
 
     def test_the_shell_skips_the_users_start_up_file(self):
         home = self.folder / "home"

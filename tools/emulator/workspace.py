@@ -80,6 +80,8 @@ def write_programs(folder: Path, confined: Mapping[str, str]) -> None:
     preamble = [
         "#!/bin/sh",
         "unset AWS_PROFILE AWS_DEFAULT_PROFILE AWS_SESSION_TOKEN AWS_IGNORE_CONFIGURED_ENDPOINT_URLS",
+        # A service's own endpoint would override the emulator's.
+        r"unset $(env | sed -n 's/^\(AWS_ENDPOINT_URL[A-Z0-9_]*\)=.*/\1/p') AWS_ENDPOINT_URL",
         *(f"export {name}={shlex.quote(value)}" for name, value in variables.items()),
         f'export AWS_REGION="${{AWS_REGION:-{REGION}}}" AWS_DEFAULT_REGION="${{AWS_DEFAULT_REGION:-{REGION}}}"',
     ]
