@@ -265,7 +265,7 @@ simulate: ## Replay a simulated history (SEED=17), or play a range of them (FROM
 sweep: ## Run the tests on a paused clock with other seeds (FROM=1 SEEDS=30; TESTS="--test broker fairness" for some)
 	first=$(or $(FROM),1) failed=; for ((seed = first; seed < first + $(or $(SEEDS),30); seed++)); do \
 		env -u FROM -u SEEDS SEED=$$seed $(CARGO) test $(EVERYTHING) --quiet --no-fail-fast \
-			$(or $(TESTS),--lib --test broker --test aws_clients) || failed+=" $$seed"; done; \
+			$(or $(TESTS),--lib --test broker) || failed+=" $$seed"; done; \
 		test -z "$$failed" || { echo "Tests failed with these seeds:$$failed"; exit 1; }
 
 .PHONY: simulate-repairs

@@ -108,11 +108,12 @@ fn no_file_refers_to_an_unpublished_document() {
 
 #[test]
 fn every_test_on_a_paused_clock_is_seeded() {
-    let unseeded = concat!("start_paused", " = true");
+    let unseeded = [concat!("start_paused", " = true"), concat!("time::", "pause(")];
     for (path, text) in texts() {
         let is_rust = path.extension().is_some_and(|extension| extension == "rs");
         if is_rust && !path.starts_with("world/seeded") {
-            assert!(!text.contains(unseeded), "{}: use #[seeded::test]", path.display());
+            let is_unseeded = unseeded.iter().any(|way| text.contains(way));
+            assert!(!is_unseeded, "{}: use #[seeded::test]", path.display());
         }
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use leasehold::stream::Shard;
 use leasehold::{Error, Failure, Position, Reason, Run};
+use leasehold_world::seed;
 use proptest::prelude::*;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -207,6 +208,6 @@ proptest! {
         steps in prop::collection::vec(step(), 1..50),
         plans in prop::collection::vec(plan(), 1..5),
     ) {
-        play_seeded(seed, play(seed, steps, plans));
+        play_seeded(seed::of_case(seed), play(seed, steps, plans));
     }
 }
