@@ -1,6 +1,6 @@
 """template.yaml as CloudFormation resolves it for given parameters: constraints, Rules, conditions and functions.
 
-No offline tool evaluates Rules, so this module does. lifecycle.py compares the rest of its results with moto's.
+No offline tool evaluates Rules, so this module does. lifecycle.py compares the rest of its results with the emulator's.
 """
 
 import re
