@@ -3,17 +3,12 @@
 //!
 //! The processes and stand-ins share this machine, so any other load affects the figures.
 
-#[path = "takeover/fairness.rs"]
 mod fairness;
-#[path = "takeover/gaps.rs"]
 mod gaps;
-#[path = "../tests/support/processes.rs"]
+#[path = "../../tests/support/processes.rs"]
 mod processes;
-#[path = "takeover/report.rs"]
 mod report;
-#[path = "takeover/scale.rs"]
 mod scale;
-#[path = "takeover/scene.rs"]
 mod scene;
 
 use report::Report;

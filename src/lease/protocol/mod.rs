@@ -486,5 +486,4 @@ fn contended(key: &LeaseKey) -> StoreError {
 }
 
 #[cfg(test)]
-#[path = "protocol/tests.rs"]
 mod tests;

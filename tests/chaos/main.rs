@@ -9,11 +9,9 @@
 //! `make chaos` runs longer, with a random seed; `CHAOS_SEED` repeats one. With `CHAOS_FAN_OUT=1`
 //! the runs use enhanced fan-out, and their event streams break too.
 
-#[path = "support/processes.rs"]
+#[path = "../support/processes.rs"]
 mod processes;
-#[path = "chaos/schedule.rs"]
 mod schedule;
-#[path = "chaos/throttled.rs"]
 mod throttled;
 
 use std::collections::BTreeSet;

@@ -392,5 +392,4 @@ impl Watermark {
 }
 
 #[cfg(test)]
-#[path = "watermark/tests.rs"]
 mod tests;

@@ -192,5 +192,4 @@ fn go_on(begin: &mut StartPosition, row: &Row, resume: Resume, terms: &StartTerm
 }
 
 #[cfg(test)]
-#[path = "start/tests.rs"]
 mod tests;

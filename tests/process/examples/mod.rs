@@ -3,7 +3,7 @@
 
 mod python_windows;
 // The tests of the project template, run here so that they need no binary of their own.
-#[path = "../../examples/rust-handler/template/src/handler.rs"]
+#[path = "../../../examples/rust-handler/template/src/handler.rs"]
 mod rust_template;
 
 use std::path::Path;

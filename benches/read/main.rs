@@ -6,9 +6,7 @@
 //! BYTES"`. If `OLD_PROCESSOR` names an earlier release's binary, the two releases are compared
 //! instead.
 
-#[path = "read/changes.rs"]
 mod changes;
-#[path = "read/releases.rs"]
 mod releases;
 
 use std::process::Stdio;
