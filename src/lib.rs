@@ -109,66 +109,39 @@
 
 #[cfg(feature = "aws")]
 mod aws;
-mod backoff;
 mod broker;
 #[cfg(feature = "cli")]
 pub mod cli;
 #[cfg(feature = "environment")]
 pub mod config;
-mod counters;
-mod cpu;
-mod deprecated;
 pub mod destination;
 #[cfg(feature = "dynamodb-streams")]
 pub mod dynamodb;
 mod engine;
 #[cfg(feature = "environment")]
 mod environment;
-mod error;
 mod esm;
 #[cfg(feature = "json")]
 mod filter;
 #[cfg(not(feature = "json"))]
 #[path = "filter/none.rs"]
 mod filter;
-#[cfg(test)]
-mod generated;
 pub mod handler;
-#[cfg(feature = "json")]
-mod json;
 #[cfg(feature = "lambda")]
 pub mod lambda;
 pub mod lease;
-mod limit;
 mod lineage;
-mod metrics;
-#[cfg(feature = "cli")]
-mod operator;
 #[cfg(feature = "otel")]
 pub mod otel;
-mod panics;
-mod position;
-mod problem;
-mod random;
 mod record;
-mod run;
+mod report;
 #[cfg(feature = "aws")]
 pub mod sdk;
-#[cfg(any(feature = "lambda", feature = "cli"))]
-mod signals;
 mod source;
-mod spans;
 pub mod stream;
 mod subscription;
-mod summary;
-mod sync;
-mod ticks;
 pub mod time;
-mod truncate;
-#[cfg(feature = "environment")]
-mod variables;
-mod vcpu;
-mod visits;
+mod util;
 
 // Re-exports of items in this crate's signatures, so that users need not match their versions.
 pub use async_trait::async_trait;
@@ -182,7 +155,6 @@ pub use broker::Broker;
 pub use destination::{Destination, Discard};
 #[cfg(feature = "environment")]
 pub use environment::Environment;
-pub use error::Error;
 #[cfg(feature = "json")]
 pub use filter::{Filter, FilterError};
 #[cfg(all(feature = "esm", feature = "dynamodb-streams"))]
@@ -193,21 +165,22 @@ pub use handler::{esm, esm_windowed};
 #[cfg(feature = "dynamodb-lease")]
 pub use lease::DynamoLeaseStore;
 pub use lease::{LeaseStore, MemoryLeaseStore};
-pub use limit::ConfigError;
-pub use metrics::{Metric, StreamMetrics};
-pub use panics::Panicked;
-pub use position::{OnGap, Position};
-pub use problem::{Cause, Failure, Problem};
-#[cfg(any(test, feature = "test-util"))]
-#[doc(hidden)]
-pub use random::seed_thread;
 #[cfg(any(test, feature = "test-util"))]
 pub use record::Aggregate;
+pub use record::position::{OnGap, Position};
 pub use record::{HashRange, NotAHashRange, NotASequenceNumber, Record, SequenceNumber};
-pub use run::Run;
+pub use report::error::Error;
+pub use report::metrics::{Metric, StreamMetrics};
+pub use report::problem::{Cause, Failure, Problem};
+pub use report::summary::{Origin, Outcome, Reason, ShardSummary, Summary};
 pub use stream::{InvalidStreamName, StreamName};
 pub use subscription::Subscription;
-pub use summary::{Origin, Outcome, Reason, ShardSummary, Summary};
+pub use subscription::run::Run;
+pub use util::limit::ConfigError;
+pub use util::panics::Panicked;
+#[cfg(any(test, feature = "test-util"))]
+#[doc(hidden)]
+pub use util::random::seed_thread;
 
 /// Its programs are compiled as they stand there.
 #[cfg(doctest)]

@@ -1,5 +1,6 @@
 //! The ready-made function: reads the configured streams, and passes their records to the configured handler.
 
+#[path = "util/vcpu.rs"]
 mod vcpu;
 
 use std::io::Write;

@@ -11,7 +11,7 @@ use aws_smithy_runtime_api::client::result::{ConnectorError, DispatchFailure, Sd
 use aws_smithy_types::error::metadata::{ErrorMetadata, ProvideErrorMetadata};
 
 use super::errors::{CallKind, Meaning, Reaction, meaning, reaction};
-use crate::truncate::{ONE_ERROR, ONE_NAME, cut};
+use crate::util::truncate::{ONE_ERROR, ONE_NAME, cut};
 
 /// A failed call: its classification, and the message of the service or the SDK.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! The broker: a lease store, the streams that are read through it, and runs.
 
 pub(crate) mod awake;
+mod deprecated;
 mod handlers;
 mod observers;
 mod report;
@@ -16,27 +17,27 @@ use tracing::Instrument;
 use self::awake::Awake;
 use self::observers::{Observer, Observers};
 use self::report::{finish, summarise};
-use crate::counters::Counters;
-use crate::counters::Metered;
-use crate::cpu::CpuSpan;
 use crate::engine::budget::Budget;
 use crate::engine::capacity::Capacity;
 use crate::engine::context::{Context, Phases, RunSettings};
 use crate::engine::coordinator::{Membership, SiblingStreams, StreamReport, supervise};
 use crate::engine::recovery::Isolation;
 use crate::engine::target::Target;
-use crate::error::Error;
 use crate::handler::{ErasedHandler, Handler};
 use crate::lease::{Guarded, LeaseStore, OwnerId};
-use crate::limit::{ConfigError, Wrong};
-use crate::metrics::{Meter, StreamMetrics};
-use crate::panics::{catch_panic, catch_panic_sync};
-use crate::run::{Ends, Run};
-use crate::spans;
+use crate::report::counters::Counters;
+use crate::report::counters::Metered;
+use crate::report::error::Error;
+use crate::report::metrics::{Meter, StreamMetrics};
+use crate::report::spans;
+use crate::report::summary::Summary;
 use crate::stream::{Source, StreamName};
 use crate::subscription::Subscription;
-use crate::summary::Summary;
+use crate::subscription::run::{Ends, Run};
 use crate::time::{Moment, SharedClock, SystemClock, at};
+use crate::util::cpu::CpuSpan;
+use crate::util::limit::{ConfigError, Wrong};
+use crate::util::panics::{catch_panic, catch_panic_sync};
 
 /// The default budget for pages, in bytes.
 const DEFAULT_BUDGET: usize = 200 * 1024 * 1024;

@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
 use super::LAST_MOMENT;
-use crate::metrics::{Meter, StreamMetrics};
-use crate::panics::{Panicked, catch_panic_sync};
+use crate::report::metrics::{Meter, StreamMetrics};
+use crate::util::panics::{Panicked, catch_panic_sync};
 
 /// The interval between reports.
 const INTERVAL: Duration = Duration::from_secs(60);

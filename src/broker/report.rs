@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::counters::Counters;
 use crate::engine::coordinator::StreamReport;
-use crate::error::Error;
-use crate::error::problem::Failure;
 use crate::lease::OwnerId;
-use crate::run::Run;
-use crate::summary::{Outcome, Reason, ShardSummary, Summary};
+use crate::report::counters::Counters;
+use crate::report::error::Error;
+use crate::report::problem::Failure;
+use crate::report::summary::{Outcome, Reason, ShardSummary, Summary};
+use crate::subscription::run::Run;
 
 /// The summary of a run over these streams.
 pub(super) fn summarise(

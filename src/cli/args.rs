@@ -8,8 +8,8 @@ use clap::{ArgGroup, Args, Subcommand};
 
 use super::redrive::RedriveArguments;
 use crate::destination::DestinationArn;
-use crate::position::Position;
 use crate::record::SequenceNumber;
+use crate::record::position::Position;
 use crate::source::is_name;
 use crate::time::{Clock, InvalidTime, SystemClock, parse_relative};
 

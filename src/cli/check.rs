@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::args::CheckArguments;
 use super::session::Session;
 use super::text::{reserve_stdout, say, say_json, say_table, warn};
+use crate::cli::operator::check::{self, Access, Probe};
+use crate::cli::operator::{Exit, ToolError};
 use crate::config::HandlerSetting;
 use crate::destination::Service;
-use crate::operator::check::{self, Access, Probe};
-use crate::operator::{Exit, ToolError};
 use crate::source::DynamoStreamsSource;
 
 pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<(), ToolError> {

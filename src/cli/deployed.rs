@@ -7,8 +7,8 @@ use aws_sdk_lambda::Client;
 use aws_sdk_lambda::operation::get_function_configuration::GetFunctionConfigurationOutput;
 
 use super::text::progress;
+use crate::cli::operator::{Exit, ToolError};
 use crate::handler::FunctionName;
-use crate::operator::{Exit, ToolError};
 
 /// The variables of a function, which is given by its own name or ARN, or by its stack's name.
 pub(super) async fn variables_of(

@@ -7,7 +7,7 @@ use super::text::progress;
 use super::top::GlobalArguments;
 use super::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
 use super::{check, commands, redrive, watch};
-use crate::operator::{Exit, ToolError};
+use crate::cli::operator::{Exit, ToolError};
 
 pub(super) async fn on_stream(
     global: &GlobalArguments,

@@ -10,6 +10,7 @@ mod deployed;
 mod dispatch;
 mod escape;
 mod hint;
+mod operator;
 mod payload;
 mod program;
 mod put;
@@ -32,7 +33,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 
 use self::top::{Arguments, Command};
-use crate::operator::{Exit, ToolError};
+use crate::cli::operator::{Exit, ToolError};
 
 /// Runs the tool with the arguments of this process, and returns its exit code.
 pub fn main() -> ExitCode {

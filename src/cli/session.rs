@@ -12,6 +12,8 @@ use super::deployed::variables_of;
 use super::text::progress;
 use super::top::GlobalArguments;
 use super::variables::{drop_unused_invalid, naming_flags};
+use crate::cli::operator::table::RawTable;
+use crate::cli::operator::{Exit, Operator, ToolError};
 use crate::config::{Config, FunctionConfig, HandlerSetting};
 use crate::destination::{DestinationArn, OnFailure};
 use crate::environment;
@@ -19,8 +21,6 @@ use crate::environment::credentials::with_credentials;
 use crate::environment::stream_role::aws_for_streams;
 use crate::handler::FunctionName;
 use crate::lease::DynamoLeaseStore;
-use crate::operator::table::RawTable;
-use crate::operator::{Exit, Operator, ToolError};
 use crate::stream::StreamName;
 use crate::subscription::transactions::TransactionSettings;
 

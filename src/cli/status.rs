@@ -8,9 +8,9 @@ use console::{Style, measure_text_width, style};
 use super::commands::consumption;
 use super::hint::Hint;
 use super::text::{count, printable, root_error, short_shard, span, table};
+use crate::cli::operator::status::{BlockedStatus, LeaseState, ShardStatus, StreamStatus};
 use crate::lease::blocked::BlockedBy;
 use crate::lease::{LEASE_DURATION, LeaseKey};
-use crate::operator::status::{BlockedStatus, LeaseState, ShardStatus, StreamStatus};
 use crate::time::Timestamp;
 
 const HEADER: [&str; 8] = ["SHARD", "STATE", "OWNER", "LEASE", "CHECKPOINT", "AGE", "LAG", "NOTE"];

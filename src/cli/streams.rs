@@ -10,8 +10,8 @@ use tokio::time::interval;
 use super::session::ToolAccount;
 use super::text::{ProgressDisplay, progress, say_json, say_table, warn};
 use super::top::GlobalArguments;
-use crate::operator::streams::{describe, list};
-use crate::operator::{Exit, ToolError};
+use crate::cli::operator::streams::{describe, list};
+use crate::cli::operator::{Exit, ToolError};
 use crate::source::StreamName;
 
 /// The time between descriptions. Running consumers share the account's limit for that call.

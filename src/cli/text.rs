@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::escape::write_json_escaped;
 use super::hint::with_typed_options;
-use crate::operator::{Exit, ToolError};
+use crate::cli::operator::{Exit, ToolError};
 
 /// The progress displays on standard error. They are hidden while a line is printed.
 static DISPLAYS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);

@@ -11,7 +11,7 @@ use super::run::RunArguments;
 use super::streams::StreamsArguments;
 use super::tail::TailArguments;
 use super::timeline::{TimelineArguments, usage};
-use crate::operator::ToolError;
+use crate::cli::operator::ToolError;
 use crate::stream::StreamName;
 use crate::time::{Clock, InvalidTime, SystemClock, Timestamp, parse_relative};
 

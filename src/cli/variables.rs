@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
+use crate::cli::operator::{Exit, ToolError};
 use crate::config::{ConfigError, FunctionConfig};
-use crate::operator::{Exit, ToolError};
 
 pub(super) const HANDLER: &str = "LEASEHOLD_HANDLER";
 pub(super) const TARGET_TIMEOUT: &str = "LEASEHOLD_TARGET_TIMEOUT_MS";

@@ -11,9 +11,9 @@ use super::args::StatusArguments;
 use super::session::Session;
 use super::status::{Screen, render};
 use super::text::{printable, progress, say_json};
-use crate::operator::ToolError;
-use crate::operator::status::StreamStatus;
-use crate::operator::survey::Survey;
+use crate::cli::operator::ToolError;
+use crate::cli::operator::status::StreamStatus;
+use crate::cli::operator::survey::Survey;
 
 /// The shards are listed only this often: the runs share the account's limit for `DescribeStreamSummary`.
 const LISTING: Duration = Duration::from_secs(10);

@@ -3,7 +3,7 @@
 #[cfg(test)]
 use super::reference::{Preset, SettingDoc, text};
 use crate::subscription::ReadSettings;
-use crate::variables::EnvReader;
+use crate::util::variables::EnvReader;
 
 /// [`ReadSettings::check`] validates the value.
 pub(super) fn read(vars: &mut EnvReader, read: &mut ReadSettings) {

@@ -19,7 +19,7 @@ pub(crate) mod value;
 
 #[allow(deprecated)]
 pub use self::deprecated::{FailureConfig, ReadShare};
-pub use crate::limit::ConfigError;
+pub use crate::util::limit::ConfigError;
 #[cfg(feature = "lambda-target")]
 pub use handler::HandlerSetting;
 
@@ -30,17 +30,17 @@ use std::time::Duration;
 use self::value::{account, filter, on_gap, point_in_time, position, read_share, streams, table};
 use crate::destination::OnFailure;
 use crate::filter::Filter;
-use crate::limit::Limit;
-use crate::metrics::Monitoring;
-use crate::position::{OnGap, Position};
-use crate::run::{IDLE_EXIT, MARGIN, MAX_RUNS, MAX_SHARDS, RELAY, Run};
+use crate::record::position::{OnGap, Position};
+use crate::report::metrics::Monitoring;
 use crate::stream::StreamName;
+use crate::subscription::run::{IDLE_EXIT, MARGIN, MAX_RUNS, MAX_SHARDS, RELAY, Run};
 use crate::subscription::{
     BATCH_SIZE, BATCHING_WINDOW, MAXIMUM_RECORD_AGE, MAXIMUM_RETRY_ATTEMPTS,
     PARALLELIZATION_FACTOR, POLL, ReadSettings, Subscription, namespace,
 };
 use crate::time::Timestamp;
-use crate::variables::{EnvReader, batch_item_failures, boolean, environment};
+use crate::util::limit::Limit;
+use crate::util::variables::{EnvReader, batch_item_failures, boolean, environment};
 
 const RUN: Limit = Limit::millis("RUN_MS", "", 1..=DAY_MS);
 

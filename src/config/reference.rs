@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use self::Preset::{Is, Required, Unset};
 use super::*;
-use crate::generated::assert_table;
+use crate::util::generated::assert_table;
 
 /// A setting's default.
 pub(super) enum Preset {
@@ -233,7 +233,7 @@ const SETTINGS: &[SettingDoc] = &[
         "End the run once it has read all records that existed when it started.",
     ),
     number(
-        &crate::run::IDLE_EXIT,
+        &crate::subscription::run::IDLE_EXIT,
         Unset,
         "End the run once its shards are read to their tips and no record has arrived for this long. The first \
          record after a silence then waits for the next tick.",

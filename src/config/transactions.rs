@@ -4,7 +4,7 @@
 use super::reference::{Preset, SettingDoc, text};
 use crate::subscription::ReadSettings;
 use crate::subscription::transactions::{TABLES, TransactionSettings};
-use crate::variables::EnvReader;
+use crate::util::variables::EnvReader;
 
 pub(super) fn read(vars: &mut EnvReader, read: &mut ReadSettings) {
     read.transactions.tables = vars.optional(TABLES, |list| Ok(TransactionSettings::names(list)));

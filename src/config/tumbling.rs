@@ -4,7 +4,7 @@
 use super::reference::{Preset, SettingDoc, number};
 use crate::subscription::ReadSettings;
 use crate::subscription::tumbling::TUMBLING_WINDOW;
-use crate::variables::EnvReader;
+use crate::util::variables::EnvReader;
 
 pub(super) fn read(vars: &mut EnvReader, read: &mut ReadSettings) {
     let length = &mut read.tumbling.length;

@@ -1,8 +1,8 @@
 //! Parsers for the values of settings. Each error describes the allowed values.
 
 use crate::filter::Filter;
-use crate::metrics::Monitoring;
-use crate::position::{OnGap, Position};
+use crate::record::position::{OnGap, Position};
+use crate::report::metrics::Monitoring;
 use crate::stream::{StreamName, is_name};
 use crate::subscription::READ_SHARE;
 use crate::time::{InvalidTime, Timestamp};

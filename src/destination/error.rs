@@ -1,6 +1,6 @@
 //! Destination errors.
 
-use crate::truncate::{ONE_ERROR, cut};
+use crate::util::truncate::{ONE_ERROR, cut};
 
 /// An error from a destination. Its message names the destination, the action and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

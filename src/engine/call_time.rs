@@ -86,7 +86,7 @@ impl CallTime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::Run;
+    use crate::subscription::run::Run;
 
     fn call_time(run_length: Duration, declared: Option<Duration>) -> CallTime {
         let run = Run::lasting(run_length);

@@ -8,7 +8,6 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::counters::Counters;
 use crate::engine::budget::Budget;
 use crate::engine::call_time::CallTime;
 use crate::engine::capacity::Capacity;
@@ -18,11 +17,12 @@ use crate::engine::timing::LONGEST_RUN;
 use crate::handler::ErasedHandler;
 use crate::lease::load::OwnerLoad;
 use crate::lease::{LeaseKey, LeaseStore, OwnerId};
-use crate::run::{Ends, Run};
+use crate::report::counters::Counters;
 use crate::stream::{Source, StreamName};
 use crate::subscription::ReadSettings;
-use crate::sync::lock;
+use crate::subscription::run::{Ends, Run};
 use crate::time::{SharedClock, Timestamp};
+use crate::util::sync::lock;
 
 /// The steps of a shutdown, in order.
 #[derive(Clone, Debug, Default)]

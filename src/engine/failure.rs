@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::context::RunSettings;
 use super::timing::{LASTING_CONTENTION, LASTING_FAILURE, LOG_INTERVAL};
-use crate::error::problem::{Cause, Problem};
+use crate::report::problem::{Cause, Problem};
 use crate::stream::SourceErrorKind;
 
 /// The operations whose failures can fail a run.
@@ -176,8 +176,8 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
-    use crate::run::Run;
     use crate::stream::SourceError;
+    use crate::subscription::run::Run;
 
     const SECOND: Duration = Duration::from_secs(1);
     const MILLI: Duration = Duration::from_millis(1);

@@ -9,8 +9,8 @@ use super::gap::Horizon;
 use super::timing::{GAP_CHECK, LONGEST_RUN};
 use crate::lease::{LeaseStore, Retention, StreamRow};
 use crate::stream::{StreamDescription, StreamFacts, StreamName};
-use crate::sync::lock;
 use crate::time::Timestamp;
+use crate::util::sync::lock;
 
 /// A stream that is open for reading. The coordinator and the workers share it.
 pub(crate) struct OpenStream {

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::timing::{LIMIT_LIFETIME, LIMIT_RAISE, LONGEST_RUN};
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// Shared by all shards, streams and runs that use one handler.
 ///

@@ -27,9 +27,9 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::aws::{causes, http_client};
-use crate::error::Error;
+use crate::report::error::Error;
 use crate::time::{SharedClock, SystemClock, Timestamp};
-use crate::truncate::{ONE_NAME, cut};
+use crate::util::truncate::{ONE_NAME, cut};
 
 /// The timeout for the EC2 metadata service. On a host without one, the SDK would keep retrying for many seconds.
 const METADATA_TIMEOUT: Duration = Duration::from_millis(1_500);

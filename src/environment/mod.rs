@@ -13,12 +13,12 @@ use crate::config::Config;
 use crate::destination;
 use crate::engine::budget::Budget;
 use crate::engine::capacity::Capacity;
-use crate::error::Error;
 use crate::handler::Handler;
 use crate::lease::{DynamoLeaseStore, LeaseStore, MemoryLeaseStore};
-use crate::run::Run;
+use crate::report::error::Error;
 use crate::source::{KinesisApi, KinesisSource};
 use crate::subscription::Subscription;
+use crate::subscription::run::Run;
 
 /// The share of the program's memory for pages, from their fetch until they are handled. The process itself needs about
 /// 20 MiB, and the allocator retains some freed memory. `benches/memory.rs` measures the result.

@@ -9,7 +9,7 @@ use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvid
 use super::credentials::refreshing;
 use crate::aws::{TransientCredentialsError, causes, is_transient};
 use crate::config::Config;
-use crate::error::Error;
+use crate::report::error::Error;
 
 /// The session name, which the role's account sees in CloudTrail.
 const SESSION_NAME: &str = "leasehold";

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use crate::json::{Text, Token};
+use crate::util::json::{Text, Token};
 
 /// A value that is neither an array nor an object.
 #[derive(Clone, Copy, Debug)]

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use super::leaf::{Leaf, Number};
 use super::wildcard::Wildcard;
-use crate::json::Text;
+use crate::util::json::Text;
 
 /// An object of a pattern: all of its fields must match.
 #[derive(Clone, Debug, PartialEq, Eq)]

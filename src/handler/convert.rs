@@ -171,7 +171,7 @@ mod tests {
     use super::super::{Batch, Handled, Handler, each};
     use super::*;
     use crate::destination::GivenUp;
-    use crate::truncate::ONE_ERROR;
+    use crate::util::truncate::ONE_ERROR;
 
     /// An error whose message omits its source.
     #[derive(Debug, thiserror::Error)]

@@ -61,7 +61,7 @@ use self::convert::ErrorContent;
 use crate::destination::GivenUp;
 use crate::record::SequenceNumber;
 use crate::source::StreamName;
-use crate::truncate::{ONE_ERROR, cut};
+use crate::util::truncate::{ONE_ERROR, cut};
 
 /// The result of handling a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 #[cfg(feature = "json")]
 use super::HandlerError;
-use crate::sync::lock;
 use crate::time::Timestamp;
+use crate::util::sync::lock;
 
 /// The tumbling window of a batch: see [`Batch::window`](super::Batch::window) and
 /// [`Subscription::tumbling_window`](crate::Subscription::tumbling_window).

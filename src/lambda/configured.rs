@@ -5,7 +5,7 @@ use std::future::ready;
 use super::{Function, serve_function};
 use crate::config::FunctionConfig;
 use crate::environment::Environment;
-use crate::error::Error;
+use crate::report::error::Error;
 
 /// Serves the ready-made function, whose handler is set by `LEASEHOLD_HANDLER`: see [`FunctionConfig`]. Returns under
 /// the same conditions as [`run`](super::run).

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::json;
-use crate::run::Run;
 use crate::stream::StreamName;
+use crate::subscription::run::Run;
 use crate::time::Timestamp;
+use crate::util::json;
 
 /// A deadline further ahead is implausible. Lambda's longest timeout is 15 minutes (90 on managed instances), and this
 /// leaves room for increases.

@@ -17,9 +17,9 @@ use crate::broker::Broker;
 use crate::broker::awake::Awake;
 use crate::config::Config;
 use crate::environment::Environment;
-use crate::error::Error;
-use crate::panics::{Panicked, catch_panic};
+use crate::report::error::Error;
 use crate::time::with_reminders;
+use crate::util::panics::{Panicked, catch_panic};
 
 /// A step is logged after this long, and again at doubling intervals.
 const SLOW: Duration = Duration::from_secs(5);

@@ -38,14 +38,14 @@ use crate::aws::causes;
 use crate::broker::Broker;
 use crate::config::{self, Config, ConfigError};
 use crate::environment::Environment;
-use crate::error::Error;
 use crate::handler::{AnyHandler, Handler};
-use crate::metrics::{Monitoring, NO_VALUE, StreamMetrics};
-use crate::run::Run;
-use crate::signals::Signals;
-use crate::spans;
-use crate::summary::Summary;
+use crate::report::error::Error;
+use crate::report::metrics::{Monitoring, NO_VALUE, StreamMetrics};
+use crate::report::spans;
+use crate::report::summary::Summary;
+use crate::subscription::run::Run;
 use crate::time::{Clock, SystemClock, Timestamp};
+use crate::util::signals::Signals;
 
 /// Serves Lambda invocations, passing every batch to `handler`. This can be all of your `main`.
 ///

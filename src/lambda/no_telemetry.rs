@@ -5,7 +5,7 @@ use tracing::Subscriber;
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Identity;
 
-use crate::metrics::StreamMetrics;
+use crate::report::metrics::StreamMetrics;
 
 pub(super) fn layer<S: Subscriber>() -> impl Layer<S> + Send + Sync {
     Identity::new()

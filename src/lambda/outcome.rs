@@ -3,10 +3,10 @@
 use lambda_runtime::Diagnostic;
 use serde_json::Value;
 
-use crate::error::Error;
-use crate::error::problem::Problem;
-use crate::summary::{Outcome, ShardSummary, Summary};
-use crate::truncate::{ONE_NAME, WHOLE_ERROR, cut, cut_in_json, in_json};
+use crate::report::error::Error;
+use crate::report::problem::Problem;
+use crate::report::summary::{Outcome, ShardSummary, Summary};
+use crate::util::truncate::{ONE_NAME, WHOLE_ERROR, cut, cut_in_json, in_json};
 
 /// The size limit of a summary. Together with an error message of [`WHOLE_ERROR`] bytes, a log line stays below 64 KiB.
 const SUMMARY: usize = 32 * 1024;
@@ -128,8 +128,8 @@ fn size(value: &impl serde::Serialize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::problem::Cause;
-    use crate::summary::Reason;
+    use crate::report::problem::Cause;
+    use crate::report::summary::Reason;
 
     fn shard(index: usize, outcome: Outcome, error: Option<&str>) -> ShardSummary {
         ShardSummary {

@@ -12,7 +12,7 @@ use std::future::pending;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::signals::Signals;
+use crate::util::signals::Signals;
 
 /// Whether a shutdown was requested, and whether an invocation is in progress.
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@ use tracing::Subscriber;
 use tracing_subscriber::Layer;
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::metrics::StreamMetrics;
 use crate::otel::Telemetry;
+use crate::report::metrics::StreamMetrics;
 
 /// The longest wait for the collector. With the timer's own delay, the reply is at most 300 ms late.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(250);

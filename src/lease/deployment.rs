@@ -4,8 +4,8 @@
 //! without an attribute of their own, in any store, and an older release cannot leave it stale.
 
 use super::OwnerId;
-use crate::random;
 use crate::time::Timestamp;
+use crate::util::random;
 
 /// The kinds of run.
 const TICK: &str = "t";

@@ -1,6 +1,6 @@
 //! Lease store errors.
 
-use crate::truncate::{ONE_ERROR, cut};
+use crate::util::truncate::{ONE_ERROR, cut};
 
 /// An error from a lease store. Its message names the table, the action and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

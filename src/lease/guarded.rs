@@ -8,10 +8,10 @@ use tokio::time::Instant;
 
 use super::{Attributes, Change, Condition, LeaseKey, LeaseStore, StoreError, StoreErrorKind};
 use super::{Transacted, Transaction, Update};
-use crate::panics::{Panicked, catch_panic, catch_panic_sync};
 use crate::stream::StreamName;
-use crate::sync::lock;
 use crate::time::Timestamp;
+use crate::util::panics::{Panicked, catch_panic, catch_panic_sync};
+use crate::util::sync::lock;
 
 /// How long reads keep failing after the store's clock has panicked. By then the work on the stream
 /// has ended, and may restart.

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::random;
 use crate::record::{NotASequenceNumber, SequenceNumber};
+use crate::util::random;
 
 /// Identifies a lease's owner. Each run of a broker has its own id; it never stands for a host, a function or a process
 /// (§owner-per-run).

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use async_trait::async_trait;
 
 use super::{Attributes, Change, Condition, LeaseKey, LeaseStore, StoreError, Update};
-use crate::sync::lock;
 use crate::time::{SharedClock, SystemClock, Timestamp};
+use crate::util::sync::lock;
 
 /// The default store, which keeps leases in the process's memory.
 ///

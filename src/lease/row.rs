@@ -8,7 +8,7 @@ use super::claim::{Claim, LONGEST_CLAIM, ReleasePlan};
 use super::ids::{Checkpoint, OwnerId};
 use super::progress::{Resume, ShardFailure};
 use super::value::{Attributes, Odd};
-use crate::position::BoundedRead;
+use crate::record::position::BoundedRead;
 use crate::time::Timestamp;
 
 impl StreamRow {

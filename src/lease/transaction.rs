@@ -3,8 +3,8 @@
 use super::{
     Annotation, Change, Condition, LeaseKey, ReceiptWrite, StoreError, StoreErrorKind, Writes,
 };
-use crate::random;
-use crate::truncate::{ONE_ERROR, cut};
+use crate::util::random;
+use crate::util::truncate::{ONE_ERROR, cut};
 
 /// A request for [`LeaseStore::transact`](super::LeaseStore::transact).
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,8 +12,8 @@ use super::attribute::{Attribute, Positioned, RowPosition};
 use super::value::{Stored, map, member};
 use super::{Change, Checkpoint, Condition, Edit, LeaseKey, LeaseStore};
 use super::{StoreError, StoreErrorKind, Value, rows};
-use crate::random;
 use crate::time::Timestamp;
+use crate::util::random;
 
 /// The only attribute of a state row.
 const STATE: Attribute<String> = Attribute::named("state");

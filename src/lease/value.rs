@@ -8,7 +8,7 @@ use std::fmt;
 
 use super::ids::{Checkpoint, OwnerId};
 use crate::time::Timestamp;
-use crate::truncate::cut;
+use crate::util::truncate::cut;
 
 /// A row's attributes by name, including those unknown to this release.
 pub type Attributes = BTreeMap<String, Value>;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::{Lineage, Rows, is_started};
 use crate::lease::Row;
-use crate::position::BoundedRead;
-use crate::visits::visit;
+use crate::record::position::BoundedRead;
+use crate::util::visits::visit;
 
 /// The facts about one shard that do not depend on its parents or children.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

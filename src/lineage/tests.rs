@@ -1,6 +1,6 @@
 use super::*;
 use crate::lease::{Behind, Resume};
-use crate::position::{BoundedRead, Position};
+use crate::record::position::{BoundedRead, Position};
 use crate::time::Timestamp;
 
 impl Rows for Table {

@@ -9,7 +9,7 @@ use tracing::{Span, error_span};
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
 use crate::handler::{Batch, Propagators, TraceContext};
-use crate::spans::{SpanOutcome, TARGET};
+use crate::report::spans::{SpanOutcome, TARGET};
 
 /// The consumer group of a reader without a lease namespace.
 const DEFAULT_GROUP: &str = "default";

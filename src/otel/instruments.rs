@@ -12,9 +12,9 @@ use std::time::Duration;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Histogram, Meter};
 
-use crate::counters::counted;
-use crate::metrics::{Metric, StreamMetrics};
-use crate::sync::lock;
+use crate::report::counters::counted;
+use crate::report::metrics::{Metric, StreamMetrics};
+use crate::util::sync::lock;
 
 /// The bucket boundaries in seconds: those of the messaging conventions, and more up to Lambda's longest call.
 const DURATION_BUCKETS: [f64; 18] = [

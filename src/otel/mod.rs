@@ -47,9 +47,9 @@ use tracing_subscriber::registry::LookupSpan;
 use self::pipelines::Pipelines;
 use self::settings::OtelSettings;
 use crate::aws::is_from_transport;
-use crate::limit::ConfigError;
-use crate::metrics::StreamMetrics;
-use crate::spans;
+use crate::report::metrics::StreamMetrics;
+use crate::report::spans;
+use crate::util::limit::ConfigError;
 
 static TELEMETRY: OnceLock<Result<Telemetry, ConfigError>> = OnceLock::new();
 

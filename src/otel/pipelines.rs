@@ -25,7 +25,7 @@ use super::queue::{BoundedQueue, SpanCounts};
 use super::settings::{OtelSettings, OtlpTarget};
 use super::transport::{self, OtlpTransport};
 use crate::handler::{Batch, Propagators};
-use crate::spans::{SpanExport, SpanOutcome};
+use crate::report::spans::{SpanExport, SpanOutcome};
 
 /// The running exporters. A signal that is turned off has none.
 #[derive(Default)]

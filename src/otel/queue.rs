@@ -14,7 +14,7 @@ use opentelemetry_sdk::trace::{BatchSpanProcessor, Span, SpanData, SpanExporter,
 use tokio::time::Instant;
 
 use crate::engine::timing::LOG_INTERVAL;
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 #[derive(Debug, Default)]
 pub(super) struct SpanCounts {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::Uri;
 
 use crate::handler::Propagators;
-use crate::limit::ConfigError;
+use crate::util::limit::ConfigError;
 
 const DEFAULT_TIMEOUT_MS: u64 = 10_000;
 const DAY_MS: u64 = 86_400_000;

@@ -22,8 +22,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::settings::OtlpTarget;
 use crate::aws::{PlainClient, causes};
 use crate::engine::timing::LOG_INTERVAL;
-use crate::sync::lock;
 use crate::time::SystemClock;
+use crate::util::sync::lock;
 
 /// The most bytes that are read of a response. A collector's has a few.
 const MAX_RESPONSE: usize = 64 * 1024;

@@ -7,6 +7,7 @@
 pub(crate) mod change;
 mod hash;
 pub(crate) mod kpl;
+pub(crate) mod position;
 mod sequence;
 
 pub use hash::{HashRange, NotAHashRange};

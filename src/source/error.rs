@@ -1,6 +1,6 @@
 //! The errors of a source.
 
-use crate::truncate::{ONE_ERROR, cut};
+use crate::util::truncate::{ONE_ERROR, cut};
 
 /// An error from a stream's source. Its message names the stream, the action and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use super::StreamName;
 use super::{KinesisApi, Page, Shard, SourceError, SourceErrorKind, Start, StreamDescription};
 use crate::record::{HashRange, Record, SequenceNumber};
-use crate::sync::lock;
 use crate::time::{SharedClock, Timestamp};
+use crate::util::sync::lock;
 
 /// How long an iterator is valid.
 const ITERATOR_LIFE: Duration = Duration::from_secs(300);

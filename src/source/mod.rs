@@ -53,7 +53,7 @@ use self::polling::Polling;
 use self::polling::pace::Pace;
 pub(crate) use self::profile::SourceProfile;
 pub(crate) use self::tracker::tip::Tip;
-use crate::ticks::Ticks;
+use crate::util::ticks::Ticks;
 
 /// Where a [`Broker`](crate::Broker) reads from.
 ///

@@ -19,9 +19,9 @@ use super::{
     Consumer, KinesisApi, Onward, Opening, PageSettings, Retrieved, ShardCursor, SourceError,
     SourceErrorKind, SourceProfile, Start, StreamFacts, StreamName,
 };
-use crate::backoff::Backoff;
 use crate::record::SequenceNumber;
 use crate::time::Timestamp;
+use crate::util::backoff::Backoff;
 
 /// The most bytes that are kept of a page, unless it is a single record. The rest is read again.
 pub(crate) const PAGE_BYTES: usize = 1024 * 1024;

@@ -6,8 +6,8 @@ use super::transactions::TABLES;
 use super::{ReadSettings, Subscription};
 use crate::handler::ErasedHandler;
 use crate::lease::LeaseStore;
-use crate::limit::Wrong;
 use crate::source::StreamName;
+use crate::util::limit::Wrong;
 
 impl ReadSettings {
     /// The settings that cannot apply to `stream`. `lease_table` is that table's name or ARN.

@@ -1,8 +1,8 @@
 //! A subscription's settings for enhanced fan-out.
 
 use super::{ReadSettings, Subscription};
-use crate::limit::Wrong;
 use crate::source::fan_out::choice::ConsumerChoice;
+use crate::util::limit::Wrong;
 
 impl Subscription {
     /// Reads by enhanced fan-out through this registered consumer, given by name or ARN, instead of polling.

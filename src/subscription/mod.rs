@@ -6,6 +6,7 @@
 mod dynamodb;
 pub(crate) mod failure;
 pub(crate) mod fan_out;
+pub(crate) mod run;
 pub(crate) mod transactions;
 pub(crate) mod tumbling;
 
@@ -16,10 +17,10 @@ use std::time::Duration;
 
 use crate::destination::Destination;
 use crate::filter::Filter;
-use crate::limit::{Limit, Wrong};
-use crate::position::{BoundedRead, OnGap, Position};
+use crate::record::position::{BoundedRead, OnGap, Position};
 use crate::stream::{InvalidStreamName, PageSettings, StreamName, is_name};
 use crate::time::Timestamp;
+use crate::util::limit::{Limit, Wrong};
 
 /// The most records that the event source mapping puts in a batch.
 pub(crate) const BATCH_SIZE: Limit =

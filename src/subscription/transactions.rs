@@ -3,8 +3,8 @@
 use super::{PARALLELIZATION_FACTOR, ReadSettings, Subscription};
 use crate::handler::{ErasedHandler, HandlerError, Writes};
 use crate::lease::{LeaseStore, MOST_ACTIONS};
-use crate::limit::Wrong;
 use crate::stream::is_name;
+use crate::util::limit::Wrong;
 
 /// The setting's name, without the prefix.
 pub(crate) const TABLES: &str = "TRANSACTION_TABLES";

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{PARALLELIZATION_FACTOR, ReadSettings, Subscription};
 use crate::handler::ErasedHandler;
 use crate::lease::LeaseStore;
-use crate::limit::{Limit, Wrong};
+use crate::util::limit::{Limit, Wrong};
 
 pub(crate) const TUMBLING_WINDOW: Limit =
     Limit::seconds("TUMBLING_WINDOW_IN_SECONDS", "Subscription::tumbling_window", 0..=900);

@@ -115,7 +115,7 @@ fn millis_ago(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::position::Position;
+    use crate::record::position::Position;
 
     const TEN: Timestamp = Timestamp::from_secs(1_796_119_200);
 

@@ -21,7 +21,7 @@ use super::buffered::buffered;
 use super::error::{ConnectError, SendError};
 use super::http1::{self, Http1Driver, Http1Sender, RequestTarget};
 use super::http2::{self, Http2Driver, Http2Sender};
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 type TlsConfig = Result<Arc<ClientConfig>, rustls::Error>;
 

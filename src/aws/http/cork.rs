@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
 use super::connect::Transport;
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// As much as rustls accepts in one write.
 const WRITE_SIZE: usize = 64 * 1024;

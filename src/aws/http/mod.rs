@@ -62,8 +62,8 @@ use self::region::SigningRegion;
 #[cfg(feature = "cli")]
 pub(crate) use self::region::region_of;
 pub(crate) use self::send_time::SendTime;
-use crate::sync::lock;
 use crate::time::SharedClock;
+use crate::util::sync::lock;
 
 /// How long a connection may be silent during a long call before the kernel sends a probe. Classic load
 /// balancers drop a silent connection after 60 s, NAT gateways after 350 s.

@@ -16,8 +16,8 @@ use tracing::{Instrument, Span};
 use super::connect::{Dialer, Sender};
 use super::error::{ConnectError, SendError};
 use super::policy::{AbandonedCall, Distrust, MAX_IDLE, PoolDemand, STALL, Traffic, fails_waiter};
-use crate::sync::lock;
 use crate::time::{Moment, SharedClock};
+use crate::util::sync::lock;
 
 pub(super) struct HostPool {
     origin: Uri,

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;
 
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// When a request was sent. If the request carries this as an extension, the client clears it whenever the
 /// server turns out not to have processed the request.

@@ -27,8 +27,8 @@ use tokio::time::{Instant, sleep};
 
 use super::errors::Meaning;
 use super::failure::SdkFailure;
-use crate::backoff::Backoff;
-use crate::sync::lock;
+use crate::util::backoff::Backoff;
+use crate::util::sync::lock;
 
 /// How long a call with a rejected signature is retried. New keys take about a second to become valid everywhere.
 const RETRY_TIME: Duration = Duration::from_secs(2);

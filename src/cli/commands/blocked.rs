@@ -6,6 +6,11 @@ use std::time::Duration;
 use super::records::{record_id, record_json, record_lines};
 use crate::cli::args::{InspectArguments, SkipArguments};
 use crate::cli::hint::Hint;
+use crate::cli::operator::blockage::{Blockage, NextRecords};
+use crate::cli::operator::files::{NewFile, is_dash};
+use crate::cli::operator::skip::SkipStore;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Exit, ToolError};
 use crate::cli::session::Session;
 use crate::cli::text::{
     confirm, count, plan, progress, report, say, say_json, short_shard, warn, with_progress,
@@ -13,11 +18,6 @@ use crate::cli::text::{
 use crate::config::HandlerSetting;
 use crate::destination::{DestinationArn, OnFailure, Service, from_settings};
 use crate::lease::blocked::{Blocked, BlockedBy};
-use crate::operator::blockage::{Blockage, NextRecords};
-use crate::operator::files::{NewFile, is_dash};
-use crate::operator::skip::SkipStore;
-use crate::operator::survey::Survey;
-use crate::operator::{Exit, ToolError};
 use crate::record::Record;
 
 pub(in crate::cli) async fn inspect(

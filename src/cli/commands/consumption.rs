@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::cli::operator::{Operator, ToolError};
 use crate::cli::session::Session;
 use crate::cli::text::warn;
 use crate::config::HandlerSetting;
 use crate::lease::consumption::Consumption;
-use crate::operator::{Operator, ToolError};
 use crate::subscription::transactions::TransactionSettings;
 
 const DEAGGREGATE: &str = "LEASEHOLD_DEAGGREGATE";

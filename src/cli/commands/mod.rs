@@ -13,9 +13,9 @@ use futures_util::future::try_join_all;
 use super::args::ReleaseArguments;
 use super::session::Session;
 use super::text::{count, dry_run, plan, progress, report, say, say_table, with_progress};
-use crate::operator::paused::PauseState;
-use crate::operator::survey::Survey;
-use crate::operator::{Operator, ToolError};
+use crate::cli::operator::paused::PauseState;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Operator, ToolError};
 
 /// A survey before an edit.
 async fn survey(operator: &Operator) -> Result<Survey, ToolError> {

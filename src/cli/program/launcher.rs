@@ -17,9 +17,9 @@ use super::output::{Forwarder, ProcessOutput};
 use super::process::Process;
 use super::{Printer, ProgramArguments, ProgramSettings, Sink};
 use crate::HandlerError;
+use crate::cli::operator::{Exit, ToolError};
 use crate::cli::text::warn;
-use crate::operator::{Exit, ToolError};
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 pub(super) struct Launcher {
     /// The program's name in messages.

@@ -27,10 +27,10 @@ pub(super) use self::output::escaped;
 pub(super) use self::printer::{Printer, Sink};
 use self::runtime::RuntimePool;
 use super::top::GlobalArguments;
+use crate::cli::operator::ToolError;
 use crate::esm::base64_len;
 use crate::handler::delivery;
 use crate::handler::reply::ReplyReader;
-use crate::operator::ToolError;
 use crate::{Batch, Handled, Handler, HandlerError};
 
 /// A running program takes up to seven file descriptors, and macOS allows a process 256 by default.

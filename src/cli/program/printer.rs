@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::HandlerError;
-use crate::operator::{Exit, ToolError};
+use crate::cli::operator::{Exit, ToolError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cli) enum Sink {

@@ -4,7 +4,7 @@ use memchr::memmem;
 
 use crate::handler::reply::state::STATE;
 use crate::handler::reply::writes::TRANSACT_ITEMS;
-use crate::json;
+use crate::util::json;
 
 /// How much of one call's output is kept, in MiB. More is passed on, but cannot contain a reply.
 pub(super) const KEPT_MIB: usize = 8;

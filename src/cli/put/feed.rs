@@ -9,8 +9,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 
 use super::input::{Input, RecordReader};
-use crate::operator::put::{NewRecord, PutBatch};
-use crate::operator::{Exit, ToolError};
+use crate::cli::operator::put::{NewRecord, PutBatch};
+use crate::cli::operator::{Exit, ToolError};
 
 /// How far the thread reads ahead. The largest record must fit.
 const QUEUED_RECORDS: usize = 1_000;

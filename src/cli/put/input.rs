@@ -7,9 +7,9 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::key::KeySource;
-use crate::operator::files::{decode_text, is_dash, open_input};
-use crate::operator::put::NewRecord;
-use crate::operator::{Exit, ToolError};
+use crate::cli::operator::files::{decode_text, is_dash, open_input};
+use crate::cli::operator::put::NewRecord;
+use crate::cli::operator::{Exit, ToolError};
 
 /// The size limit of an input with `--format json`, which is parsed in memory.
 const JSON_MIB: u64 = 64;

@@ -17,12 +17,12 @@ use self::key::KeySource;
 use super::session::ToolAccount;
 use super::text::{ProgressDisplay, count, progress, report, say, short_shard, warn};
 use super::top::GlobalArguments;
-use crate::operator::files::is_dash;
-use crate::operator::put::Producer;
-use crate::operator::streams::describe;
-use crate::operator::{Exit, ToolError};
-use crate::signals::Signals;
+use crate::cli::operator::files::is_dash;
+use crate::cli::operator::put::Producer;
+use crate::cli::operator::streams::describe;
+use crate::cli::operator::{Exit, ToolError};
 use crate::source::StreamName;
+use crate::util::signals::Signals;
 
 /// A stream's maximum record size by default, and the highest that it can be set to.
 const DEFAULT_RECORD_KIB: usize = 1_024;

@@ -3,15 +3,15 @@
 use super::RedriveArguments;
 use super::handler::RedriveTarget;
 use super::report::Report;
+use crate::cli::operator::redrive::{
+    Handling, HandlingSettings, KeepGoing, Redrive, Unconfirmed, Worklist,
+};
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Exit, Operator, ToolError};
 use crate::cli::session::Session;
 use crate::cli::text::{ProgressDisplay, progress, warn};
 use crate::config::HandlerSetting;
 use crate::destination::GivenUp;
-use crate::operator::redrive::{
-    Handling, HandlingSettings, KeepGoing, Redrive, Unconfirmed, Worklist,
-};
-use crate::operator::survey::Survey;
-use crate::operator::{Exit, Operator, ToolError};
 use crate::subscription::transactions::{TransactionSettings, check_table};
 
 pub(super) async fn settings(

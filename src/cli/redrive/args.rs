@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 
 use crate::cli::args::{account, records, shard, trimmed};
+use crate::cli::operator::files::is_dash;
+use crate::cli::operator::redrive::{RedriveSource, Unconfirmed};
 use crate::cli::program::ProgramArguments;
 use crate::destination::DestinationArn;
-use crate::operator::files::is_dash;
-use crate::operator::redrive::{RedriveSource, Unconfirmed};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RedriveArguments {

@@ -19,12 +19,12 @@ use super::text::{
     say_table, unapplied, warn, with_progress,
 };
 use super::top::GlobalArguments;
-use crate::operator::files::{NewFile, is_dash};
-use crate::operator::redrive::{
+use crate::cli::operator::files::{NewFile, is_dash};
+use crate::cli::operator::redrive::{
     Redrive, RedriveSource, Selection, StoreAccess, StoredBatch, Worklist,
 };
-use crate::operator::{Exit, Operator, ToolError};
-use crate::signals::Signals;
+use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::util::signals::Signals;
 
 pub(super) async fn run(
     session: &Session,

@@ -7,11 +7,11 @@ use serde_json::Value;
 
 use super::RedriveArguments;
 use crate::cli::commands::records::record_id;
-use crate::cli::text::{count, progress, warn};
-use crate::operator::redrive::{
+use crate::cli::operator::redrive::{
     BatchOutcome, Kept, KeptBecause, RedriveSource, StoredBatch, Uncertainty, Worklist,
 };
-use crate::operator::{Exit, Operator, ToolError};
+use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::cli::text::{count, progress, warn};
 
 /// The result of a redrive. Its JSON is the output of `--json`.
 #[derive(Debug, Default, Serialize)]

@@ -2,8 +2,8 @@
 
 use super::failures::FailureTarget;
 use crate::cli::hint::Hint;
+use crate::cli::operator::{Exit, ToolError};
 use crate::cli::text::{count, progress};
-use crate::operator::{Exit, ToolError};
 use crate::{Cause, Error, Reason, Summary};
 
 /// What the runs of one command have done. There are several if the stream was paused.

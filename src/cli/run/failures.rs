@@ -5,11 +5,11 @@ use std::io::{self, Cursor, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use crate::cli::operator::files::sync;
 use crate::cli::program::{Printer, Sink, escaped};
 use crate::destination::{
     AnyDestination, Destination, DestinationError, DestinationErrorKind, FailedBatch, Fit,
 };
-use crate::operator::files::sync;
 use crate::time::{Clock, SystemClock};
 
 /// Every document has its records, and is small enough for a redrive.

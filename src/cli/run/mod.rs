@@ -22,10 +22,10 @@ use super::program::{Program, ProgramArguments, ProgramSettings};
 use super::session::ToolAccount;
 use super::text::progress;
 use super::top::GlobalArguments;
+use crate::cli::operator::{Exit, ToolError};
 use crate::config::Config;
-use crate::operator::{Exit, ToolError};
-use crate::signals::Signals;
 use crate::subscription::transactions::TransactionSettings;
+use crate::util::signals::Signals;
 use crate::{Broker, Environment, Error, MemoryLeaseStore, Position, Reason, Run};
 
 /// How long the leases may take to be released after a second signal.

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, HashMap};
 use super::RunArguments;
 use super::failures::{FailureTarget, default_path};
 use crate::Position;
+use crate::cli::operator::{Exit, ToolError};
 use crate::cli::top::GlobalArguments;
 use crate::config::{Config, FunctionConfig};
-use crate::operator::{Exit, ToolError};
 use crate::stream::StreamName;
 
 const PREFIX: &str = "LEASEHOLD_";

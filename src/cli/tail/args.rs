@@ -6,8 +6,8 @@ use super::start::RecordPlace;
 use crate::cli::args::{position, record, shard};
 use crate::cli::top::time;
 use crate::filter::Filter;
-use crate::position::Position;
 use crate::record::SequenceNumber;
+use crate::record::position::Position;
 use crate::time::Timestamp;
 
 #[derive(Clone, Debug, clap::Args)]

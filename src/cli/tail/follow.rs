@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep};
 use super::printer::Printer;
 use super::shard::{ShardSource, TailEnd};
 use super::waiting;
+use crate::cli::operator::{Exit, ToolError};
 use crate::cli::text::short_shard;
 use crate::lease::{Checkpoint, Row};
 use crate::lineage::{Doubt, Lineage, Marks, Rows};
-use crate::operator::{Exit, ToolError};
 use crate::source::view::Patience;
 use crate::source::{Shard, SourceProfile};
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use aws_smithy_types::date_time::{DateTime, Format};
 use serde_json::Value;
 
-use crate::truncate::{ONE_ERROR, ONE_NAME, cut};
+use crate::util::truncate::{ONE_ERROR, ONE_NAME, cut};
 
 /// Times that a log may have, in epoch milliseconds: the years 2000 to 2999.
 const PLAUSIBLE: Range<i64> = 946_684_800_000..32_503_680_000_000;

@@ -11,8 +11,8 @@ use flate2::read::MultiGzDecoder;
 use super::event::LogEvent;
 use super::scan::Scanner;
 use super::usage;
+use crate::cli::operator::ToolError;
 use crate::cli::text::{ProgressDisplay, count, progress};
-use crate::operator::ToolError;
 
 const GZIP: &[u8] = b"\x1f\x8b";
 /// How many layers of gzip are undone.

@@ -21,8 +21,8 @@ use std::path::PathBuf;
 use self::input::LogReader;
 use self::model::{LaneFilter, Period, Timeline};
 use super::text::{ProgressDisplay, progress, say};
-use crate::operator::files::is_dash;
-use crate::operator::{Exit, ToolError};
+use crate::cli::operator::files::is_dash;
+use crate::cli::operator::{Exit, ToolError};
 use crate::time::{InvalidTime, Timestamp};
 
 /// The most runs in one picture.

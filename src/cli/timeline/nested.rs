@@ -2,7 +2,7 @@
 //!
 //! The scanner tries an object at every `{`. Without this, text that is nested n levels deep would be parsed n times.
 
-use crate::json::{JsonReader, Token};
+use crate::util::json::{JsonReader, Token};
 
 /// The deepest nesting that an entry may have.
 const MOST_LEVELS: usize = 64;

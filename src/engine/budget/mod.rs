@@ -35,8 +35,8 @@ pub(crate) use self::estimate::{PageCost, PageSize};
 pub(crate) use self::page::PageAllowance;
 pub(crate) use self::reservation::Reservation;
 pub(crate) use self::share::Share;
-use crate::sync::lock;
-use crate::visits::visit;
+use crate::util::sync::lock;
+use crate::util::visits::visit;
 
 /// A shard may hold one in this many of the free bytes: 16 stuck shards leave a seventh to the next one.
 const PART: usize = 8;

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use super::{PageCost, Reservation};
 use crate::source::bound::{PageBytes, PageMemory};
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// A reservation that grows with the records that are decoded.
 #[derive(Debug)]

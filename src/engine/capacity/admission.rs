@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use crate::cpu::CpuMeter;
-use crate::sync::lock;
+use crate::util::cpu::CpuMeter;
+use crate::util::sync::lock;
 
 /// How long a permit counts while there is CPU to spare.
 const SHORT_LIFE: Duration = Duration::from_millis(100);

@@ -24,11 +24,11 @@ pub(crate) use self::admission::Permit;
 use self::advice::Demand;
 pub(crate) use self::advice::{Invocations, PageLoad};
 pub(crate) use self::leases::LeaseCount;
-use crate::cpu::{self, CpuClock, CpuMeter, CpuSpan};
-use crate::sync::lock;
-pub(crate) use crate::ticks::Ticks;
+use crate::util::cpu::{self, CpuClock, CpuMeter, CpuSpan};
+use crate::util::sync::lock;
+pub(crate) use crate::util::ticks::Ticks;
 
-pub(crate) use crate::vcpu::MB_PER_VCPU;
+pub(crate) use crate::util::vcpu::MB_PER_VCPU;
 
 /// The leases that a run holds at most, per MB. At 0.4 ms of CPU for a renewal, these use half of the quota. A CPU
 /// that is four times slower still renews each before its fence.

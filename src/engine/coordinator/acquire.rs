@@ -2,13 +2,13 @@
 
 use tokio::time::sleep;
 
-use crate::backoff::Backoff;
 use crate::engine::context::Context;
 use crate::engine::timing::WRITE_BACKOFF;
-use crate::error::problem::{Cause, Problem};
 use crate::lease::{Acquire, Row, StoreError, StoreErrorKind};
-use crate::panics;
+use crate::report::problem::{Cause, Problem};
 use crate::time::{Moment, Timestamp};
+use crate::util::backoff::Backoff;
+use crate::util::panics;
 
 /// A throttled acquisition was not applied, and is attempted up to this many times.
 const ATTEMPTS: u32 = 40;

@@ -5,15 +5,15 @@ use std::sync::Mutex;
 
 use tokio::time::{Instant, sleep};
 
-use crate::backoff::Backoff;
 use crate::engine::context::{Context, RunSettings};
 use crate::engine::failure::{FailureTracker, Operation};
 use crate::engine::timing::STREAM_CALL_BACKOFF;
-use crate::error::problem::Problem;
 use crate::lease::{LeaseKey, StoreError, StoreErrorKind};
+use crate::report::problem::Problem;
 use crate::source::SourceProfile;
 use crate::stream::{SourceError, SourceErrorKind, StreamName};
-use crate::sync::lock;
+use crate::util::backoff::Backoff;
+use crate::util::sync::lock;
 
 /// A call, by its service and action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,9 +15,9 @@ use super::table::ShardTable;
 use crate::engine::context::Context;
 use crate::engine::renewal::ClaimSeen;
 use crate::engine::timing::OWNER_ALIVE;
-use crate::error::problem::Problem;
 use crate::lease::protocol::claim;
 use crate::lease::{CLAIM_DURATION, Claim, OwnerId, Row};
+use crate::report::problem::Problem;
 use crate::time::Timestamp;
 
 pub(super) enum ClaimEvent {

@@ -14,7 +14,7 @@ use super::opening::list;
 use super::table::ShardTable;
 use crate::engine::context::Context;
 use crate::engine::open_stream::OpenStream;
-use crate::error::problem::Problem;
+use crate::report::problem::Problem;
 use crate::stream::Shard;
 
 /// The listings of one session. At most one is in progress.

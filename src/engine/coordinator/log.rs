@@ -3,9 +3,9 @@
 use crate::engine::context::Context;
 use crate::engine::reader::start::StartPosition;
 use crate::engine::worker::ShardReport;
-use crate::error::problem::Problem;
 use crate::lease::{Row, Taken};
-use crate::summary::Outcome;
+use crate::report::problem::Problem;
+use crate::report::summary::Outcome;
 use crate::time::Timestamp;
 
 /// Logs an acquired lease. `before` is the last row seen before the acquisition.

@@ -54,11 +54,11 @@ use self::workers::Workers;
 use super::context::Context;
 use super::open_stream::OpenStream;
 use super::timing::{IDLE_CHECK, LONGEST_RUN, ROW_READ_BACKOFF};
-use crate::error::problem::Problem;
 use crate::lease::{OPERATOR_PREFIX, StoreError};
-use crate::panics::catch_panic;
+use crate::report::problem::Problem;
+use crate::report::summary::Reason;
 use crate::stream::StreamFacts;
-use crate::summary::Reason;
+use crate::util::panics::catch_panic;
 
 /// Turns a panic in work for the whole stream into an error.
 async fn guarded<T>(

@@ -10,10 +10,10 @@ use crate::engine::context::Context;
 use crate::engine::gap;
 use crate::engine::open_stream::{OpenStream, retention};
 use crate::engine::timing::CLOCK_RESOLUTION;
-use crate::error::problem::{Cause, Problem};
 use crate::lease::rows::update_stream;
 use crate::lease::{LeaseKey, Retention, StoreError, StreamRow};
-use crate::position::{Position, is_ahead};
+use crate::record::position::{Position, is_ahead};
+use crate::report::problem::{Cause, Problem};
 use crate::stream::{Shard, SourceError, SourceErrorKind, StreamDescription, StreamName};
 use crate::time::Timestamp;
 

@@ -7,10 +7,10 @@ use tokio::time::Instant;
 
 use crate::engine::timing::LONGEST_RUN;
 use crate::engine::worker::ShardReport;
-use crate::error::problem::Problem;
 use crate::lease::Row;
-use crate::panics::Panicked;
-use crate::summary::{Outcome, Reason, ShardSummary};
+use crate::report::problem::Problem;
+use crate::report::summary::{Outcome, Reason, ShardSummary};
+use crate::util::panics::Panicked;
 
 /// What became of a stream in a run.
 #[derive(Debug)]

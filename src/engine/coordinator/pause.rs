@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use tokio::time::{Instant, sleep_until};
 
 use super::calls::{Call, StreamCalls};
-use crate::backoff::Backoff;
 use crate::engine::context::Context;
 use crate::engine::timing::{PAUSE_BACKOFF, PAUSE_POLL};
-use crate::error::problem::Problem;
 use crate::lease::rows::read_stream_attributes;
 use crate::lease::{Attributes, StoreError};
+use crate::report::problem::Problem;
+use crate::util::backoff::Backoff;
 
 /// Reads whether the stream is paused, and updates the metric. Also returns the stream's row.
 pub(super) async fn read_paused(context: &Context) -> Result<(bool, Attributes), StoreError> {

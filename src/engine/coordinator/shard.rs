@@ -2,9 +2,9 @@
 
 use crate::engine::failure::FailureTracker;
 use crate::engine::timing::{LONGEST_RUN, RELEASE_OVERDUE, ROW_READ_BACKOFF};
-use crate::error::problem::Problem;
 use crate::lease::load::OwnerLoad;
 use crate::lease::{FAILED_AGAIN, OwnerId, ReleasePlan, Row, ShardFailure};
+use crate::report::problem::Problem;
 use crate::time::Timestamp;
 
 /// This run's part in a shard's lease.

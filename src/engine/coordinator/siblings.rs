@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::plan::Succession;
 use super::scaling::Peers;
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// The streams of a run.
 #[derive(Clone, Debug, Default)]

@@ -19,9 +19,9 @@ use super::workers::Workers;
 use super::{Coordinator, guarded, pause};
 use crate::engine::context::{Context, RunSettings};
 use crate::engine::timing::{STREAM_RETRY, USEFUL_TIME};
-use crate::error::problem::Problem;
 use crate::lease::LEASE_DURATION;
-use crate::summary::Reason;
+use crate::report::problem::Problem;
+use crate::report::summary::Reason;
 use crate::time::at;
 
 /// Why a session ended.

@@ -22,13 +22,13 @@ use crate::engine::reader::start::{StartTerms, begin};
 use crate::engine::renewal::ClaimSeen;
 use crate::engine::timing::{ACQUIRE_RETRY, CLAIM_BACKOFF};
 use crate::engine::worker::{Control, HeldShard, ShardReport, Worker};
-use crate::error::problem::{Cause, Problem};
 use crate::lease::{Acquire, FAILED_AGAIN, StoreErrorKind, Taken};
-use crate::panics::catch_panic;
-use crate::spans;
+use crate::report::problem::{Cause, Problem};
+use crate::report::spans;
+use crate::report::summary::Outcome;
 use crate::stream::{Consumer, StreamFacts};
-use crate::summary::Outcome;
 use crate::time::{Moment, Timestamp};
+use crate::util::panics::catch_panic;
 
 pub(super) enum WorkerEvent {
     Acquired(Arc<str>, Result<Acquisition, Problem>),

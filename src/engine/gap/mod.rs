@@ -11,9 +11,9 @@ use std::fmt::Display;
 
 pub(super) use self::horizon::Horizon;
 use super::context::Context;
-use crate::error::problem::{Cause, Problem};
 use crate::lease::{Checkpoint, Retention, StreamRow};
-use crate::position::{OnGap, Position};
+use crate::record::position::{OnGap, Position};
+use crate::report::problem::{Cause, Problem};
 use crate::source::tracker::gap::Gap;
 use crate::stream::{SourceError, SourceErrorKind};
 use crate::time::Timestamp;

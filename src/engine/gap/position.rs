@@ -2,7 +2,7 @@
 
 use crate::engine::reader::start::StartTerms;
 use crate::lease::{Resume, Row};
-use crate::position::is_ahead;
+use crate::record::position::is_ahead;
 use crate::source::profile::TipEvidence;
 use crate::time::Timestamp;
 

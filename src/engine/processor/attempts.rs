@@ -14,9 +14,9 @@ use super::held_lane::HeldLane;
 use crate::engine::recovery::{CallPlan, CallSlot, CrashTracker};
 use crate::engine::target::CallTurn;
 use crate::engine::timing::{ISOLATION_TIMEOUT, LOG_INTERVAL};
-use crate::error::problem::{Cause, Problem, Signature};
 use crate::handler::HandlerError;
 use crate::lease::Attempts;
+use crate::report::problem::{Cause, Problem, Signature};
 use crate::time::with_reminders;
 
 /// A call that may start.

@@ -8,11 +8,11 @@ use super::ProcessEnd;
 use super::delivery::Work;
 use super::held_lane::HeldLane;
 use crate::engine::failure::{FailureTracker, Operation};
-use crate::error::problem::{Cause, Problem};
 use crate::handler::FailureKind;
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::record::SequenceNumber;
-use crate::truncate::{ONE_NAME, cut};
+use crate::report::problem::{Cause, Problem};
+use crate::util::truncate::{ONE_NAME, cut};
 
 /// The failures of a lane since it last made progress.
 #[derive(Debug, Default)]

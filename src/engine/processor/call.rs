@@ -11,10 +11,10 @@ use tracing::Instrument;
 
 use crate::destination::{FunctionReply, GivenUp};
 use crate::handler::{Batch, ErasedHandler, FailureKind, Handled, HandlerError, Writes};
-use crate::panics::text;
 use crate::record::{Record, SequenceNumber};
-use crate::spans::{self, SpanOutcome};
+use crate::report::spans::{self, SpanOutcome};
 use crate::time::with_reminders;
+use crate::util::panics::text;
 
 /// The outcome of one handler call.
 #[derive(Debug)]

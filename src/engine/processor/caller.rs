@@ -14,9 +14,9 @@ use crate::engine::call_time::CallTime;
 use crate::engine::target::CallTurn;
 use crate::engine::timing::{CLOCK_RESOLUTION, LIMIT_LIFETIME, LONGEST_RUN};
 use crate::engine::worker::HeldShard;
-use crate::error::problem::{Cause, Problem};
 use crate::handler::{Batch, FailureKind, HandlerError};
 use crate::lease::Attempts;
+use crate::report::problem::{Cause, Problem};
 use crate::time::Timestamp;
 
 /// Calls the handler for one lane, and remembers how its calls went.

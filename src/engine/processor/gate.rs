@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::task::Poll;
 
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// Lets the processors of one shard work until it is shut.
 #[derive(Debug, Default)]
@@ -79,7 +79,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::panics::catch_panic;
+    use crate::util::panics::catch_panic;
 
     #[tokio::test]
     async fn a_waiting_task_is_never_polled_after_the_gate_shuts() {

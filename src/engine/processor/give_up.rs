@@ -10,18 +10,18 @@ use super::call::{place, warn_while_pending};
 use super::delivery::{COMMIT_BACKOFF, Failed, Work, table_problem};
 use super::held_lane::HeldLane;
 use super::parked::cut_at_parked;
-use crate::backoff::Backoff;
 use crate::destination::{
     DestinationError, DestinationErrorKind, ErasedDestination, FailedBatch, GivenUp,
 };
 use crate::engine::renewal::commit::Committed;
 use crate::engine::timing::{LONGEST_RUN, REJECTION_BACKOFF};
 use crate::engine::worker::HeldShard;
-use crate::error::problem::{Cause, Problem};
 use crate::lease::Attempts;
 use crate::lease::receipt::{Issue, ReceiptId};
-use crate::panics::catch_panic;
 use crate::record::Record;
+use crate::report::problem::{Cause, Problem};
+use crate::util::backoff::Backoff;
+use crate::util::panics::catch_panic;
 
 /// The most parked keys of a shard. A row holds 400 KB.
 const MOST_PARKED: usize = 100;

@@ -13,10 +13,10 @@ use super::held_lane::HeldLane;
 use super::tumbling::{self, FinalCalls};
 use crate::destination::GivenUp;
 use crate::engine::renewal::commit::Committed;
-use crate::error::problem::Problem;
 use crate::handler::{Batch, TumblingWindow, Writes};
 use crate::lease::{Attempts, Cancellation};
 use crate::record::Record;
+use crate::report::problem::Problem;
 
 /// The parts of a lane's processor that a delivery uses.
 pub(super) struct LaneHost {

@@ -39,7 +39,7 @@ use self::item::{Item, Items};
 use self::lanes::Lane;
 use super::recovery::CrashTracker;
 use super::worker::HeldShard;
-use crate::error::problem::Problem;
+use crate::report::problem::Problem;
 use crate::time::{Timestamp, at};
 
 /// Why a processor ended, from best to worst. The worst of a shard's lanes counts.

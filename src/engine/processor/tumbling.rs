@@ -12,13 +12,13 @@ use super::call::{BatchFailure, Called};
 use super::caller::{Caller, no_time};
 use super::delivery::Work;
 use super::held_lane::HeldLane;
-use crate::backoff::Backoff;
 use crate::engine::timing::{HANDLER_BACKOFF, IDLE_WINDOW_CHECK};
 use crate::engine::tumbling::schedule::WindowProgress;
-use crate::error::problem::{Cause, Problem};
 use crate::handler::{Batch, FailureKind, HandlerError, TumblingWindow};
+use crate::report::problem::{Cause, Problem};
 use crate::stream::StreamFacts;
 use crate::time::Timestamp;
+use crate::util::backoff::Backoff;
 
 const NO_STATE: &str = "it set no state, which a tumbling window requires of every call but the final one: \
                         call TumblingWindow::set_state";

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use crate::engine::failure::{FailureTracker, Operation};
 use crate::engine::timing::LONGEST_RUN;
 use crate::engine::worker::HeldShard;
-use crate::error::problem::{Cause, Problem, Signature};
+use crate::report::problem::{Cause, Problem, Signature};
 use crate::stream::{Onward, Retrieved, SourceError, SourceErrorKind};
 
 /// The failures of one reader since its last good page.

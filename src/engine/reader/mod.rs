@@ -25,15 +25,15 @@ use super::processor::lanes::{Entry, Lanes};
 use super::renewal::watermark::Reached;
 use super::timing::{MEMORY_WAIT_CHECK, READ_INTERVAL};
 use super::worker::HeldShard;
-use crate::error::problem::Problem;
 use crate::record::{Record, SequenceNumber};
+use crate::report::problem::Problem;
 use crate::source::bound::{PageBound, PageBytes};
 use crate::source::tracker::tip::ReadTo;
 use crate::source::{
     Consumer, Onward, Opening, Retrieved, ShardCursor, SourceError, StreamFacts, Tip,
 };
-use crate::sync::lock;
 use crate::time::Timestamp;
+use crate::util::sync::lock;
 
 /// Why a reader ended.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::engine::timing::ISOLATION_TIMEOUT;
 use crate::lease::LEASE_DURATION;
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// The lock. Clones share it.
 #[derive(Clone, Debug, Default)]

@@ -8,14 +8,14 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::watermark::{Mark, Watermark};
 use super::{ReleaseOrder, Renewer};
-use crate::backoff::Backoff;
 use crate::engine::timing::{WRITE_BACKOFF, WRITE_TIMEOUT};
 use crate::handler::Batch;
 use crate::lease::protocol::{self, Commit, CommitState};
 use crate::lease::{
     CancelReason, Cancellation, RENEWAL_INTERVAL, ReceiptWrite, StoreErrorKind, Writes,
 };
-use crate::sync::lock;
+use crate::util::backoff::Backoff;
+use crate::util::sync::lock;
 
 /// What a transaction stores beside the checkpoint.
 pub(crate) enum Committed {

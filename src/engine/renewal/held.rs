@@ -12,8 +12,8 @@ use super::commit::CommitSlot;
 use super::watermark::Watermark;
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::lease::{FENCE_AFTER, ShardFailure, Standing};
-use crate::sync::lock;
 use crate::time::{Moment, SharedClock};
+use crate::util::sync::lock;
 
 /// A held lease: its fence, and the progress to store with the next write.
 pub(crate) struct HeldLease {

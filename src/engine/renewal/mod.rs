@@ -17,13 +17,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use self::commit::{AfterCommit, PendingCommit};
 use super::timing::{CLAIM_POLL, FENCE_CHECK, RENEWAL_TICK, WRITE_BACKOFF, WRITE_TIMEOUT};
 use super::worker::{Control, HeldShard};
-use crate::backoff::Backoff;
-use crate::error::problem::{Cause, Problem};
 use crate::lease::attribute::RowPosition;
 use crate::lease::extras::{ExtraChange, row_expiry};
 use crate::lease::{CLAIM_DURATION, Checkpoint, Claim, Edit, FENCE_AFTER, Hold, Lease};
 use crate::lease::{OPERATOR_PREFIX, RENEWAL_INTERVAL, Row, Standing, StoreError, StoreErrorKind};
+use crate::report::problem::{Cause, Problem};
 use crate::time::Moment;
+use crate::util::backoff::Backoff;
 
 /// How a lease ended.
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use crate::engine::timing::STATE_SAVE_INTERVAL;
 use crate::lease::Standing;
 use crate::lease::blocked::Blocked;
 use crate::lease::tumbling::{INLINE_BYTES, StateRows, StoredState, StoredWindow};
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// The window of a held shard. Its lock is taken before the lease's.
 #[derive(Debug, Default)]

@@ -8,13 +8,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::keeper::WindowKeeper;
 use super::schedule::{OpenWindow, WindowProgress};
-use crate::backoff::Backoff;
 use crate::engine::processor::ProcessEnd;
 use crate::engine::timing::{ROW_READ_BACKOFF, STATE_CALL_TIMEOUT, STATE_RELEASE_TIMEOUT};
 use crate::engine::worker::HeldShard;
-use crate::error::problem::{Cause, Problem};
 use crate::lease::tumbling::{self, RowWindow, StateRows, StoredState, StoredWindow};
 use crate::lease::{Checkpoint, LeaseKey, StoreError, StoreErrorKind, Taken};
+use crate::report::problem::{Cause, Problem};
+use crate::util::backoff::Backoff;
 
 /// How often a call is made while it fails with a transient error.
 const CALL_ATTEMPTS: u32 = 8;

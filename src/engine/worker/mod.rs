@@ -31,16 +31,16 @@ use super::renewal::{ClaimSeen, Fate, LeaseEnd, Renewer};
 use super::timing::JOIN_TIMEOUT;
 use super::tumbling::keeper::WindowKeeper;
 use super::tumbling::storage::WindowStorage;
-use crate::counters::Counter;
-use crate::error::problem::{Cause, Problem};
 use crate::handler::TumblingWindow;
 use crate::lease::{FAILED_AGAIN, ShardFailure, Taken};
-use crate::panics::{Panicked, catch_panic};
 use crate::record::HashRange;
+use crate::report::counters::Counter;
+use crate::report::problem::{Cause, Problem};
 use crate::stream::Consumer;
-use crate::sync::lock;
 use crate::time::{Moment, Timestamp, at};
-use crate::truncate::{ONE_NAME, cut};
+use crate::util::panics::{Panicked, catch_panic};
+use crate::util::sync::lock;
+use crate::util::truncate::{ONE_NAME, cut};
 
 const NO_THREAD: &str = "the handlers of other shards block all handler threads, so this shard's never ran; \
      its records are left for the next run";

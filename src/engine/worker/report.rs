@@ -5,11 +5,11 @@ use std::sync::Arc;
 use crate::engine::processor::ProcessEnd;
 use crate::engine::reader::{Read, ReadEnd};
 use crate::engine::renewal::{Fate, LeaseEnd};
-use crate::error::problem::{Cause, Problem};
 use crate::lease::Row;
-use crate::panics::Panicked;
+use crate::report::problem::{Cause, Problem};
+use crate::report::summary::{Origin, Outcome};
 use crate::stream::SourceErrorKind;
-use crate::summary::{Origin, Outcome};
+use crate::util::panics::Panicked;
 
 /// The error for a shard whose handler cannot be stopped.
 const STUCK: &str = "the handler blocks its thread and could not be cancelled, so its shard was not released; \

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{Matcher, PAYLOAD, Verdicts};
-use crate::json::{JsonReader, NotJson, RawText, Token};
+use crate::util::json::{JsonReader, NotJson, RawText, Token};
 
 /// A value in the payload, and the place in the patterns that it belongs to.
 #[derive(Clone, Copy)]

@@ -11,7 +11,7 @@ use std::cmp::Ordering;
 
 use super::leaf::Leaf;
 use super::pattern::{Child, Node, Rule, matches_one};
-use crate::json::{JsonReader, NotJson, RawText, Token};
+use crate::util::json::{JsonReader, NotJson, RawText, Token};
 
 /// The payload patterns of a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::super::parse;
 use super::super::pattern::{Child, Node, Rule, matches_one};
-use crate::json::{JsonReader, Token};
+use crate::util::json::{JsonReader, Token};
 
 /// Whether any of the filter's patterns matches. They must name only `data`.
 pub(super) fn keeps(filter: &str, payload: &str) -> bool {

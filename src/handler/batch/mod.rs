@@ -18,7 +18,7 @@ use crate::destination::FunctionReply;
 use crate::esm::EventId;
 use crate::record::Record;
 use crate::stream::StreamName;
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// Records of one shard, in order. Cheap to clone; derefs to a slice of [`Record`].
 #[derive(Clone)]

@@ -63,7 +63,7 @@ where
     E: Into<Diagnostic> + fmt::Debug,
 {
     EsmDynamoDb { esm: Esm { function, replies: ReplyReader::default() }, event: PhantomData }
-        .report_batch_item_failures(crate::variables::reports_batch_item_failures())
+        .report_batch_item_failures(crate::util::variables::reports_batch_item_failures())
 }
 
 impl<F, P, Fut, R, E> Handler for EsmDynamoDb<F, P>

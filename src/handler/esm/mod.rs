@@ -21,8 +21,8 @@ use super::{Batch, FailureKind, Handled, Handler, HandlerError, WITHHELD};
 use crate::esm::{EventId, PAYLOAD_LIMIT, size_of};
 use crate::record::Record;
 use crate::source::StreamName;
-use crate::sync::lock;
 use crate::time::{Clock, SystemClock, Timestamp};
+use crate::util::sync::lock;
 
 /// The time left that the context shows in a run without a deadline: Lambda's usual maximum.
 const NOMINAL_TIMEOUT: Duration = Duration::from_secs(900);
@@ -122,7 +122,7 @@ where
     E: Into<Diagnostic> + fmt::Debug,
 {
     Esm { function, replies: ReplyReader::default() }
-        .report_batch_item_failures(crate::variables::reports_batch_item_failures())
+        .report_batch_item_failures(crate::util::variables::reports_batch_item_failures())
 }
 
 impl<F, Fut, R, E> Handler for Esm<F>

@@ -18,8 +18,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::sink::{Appended, Sink};
 use super::{Batch, Handled, Handler, HandlerError};
-use crate::backoff::Backoff;
 use crate::time::{SharedClock, SystemClock};
+use crate::util::backoff::Backoff;
 
 /// The shortest and the longest wait between attempts to lock the file.
 const LOCK_BACKOFF: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));

@@ -6,7 +6,7 @@ use super::refusal::Refusal;
 use super::request::Unfit;
 use crate::aws::{Meaning, SdkFailure, region_text};
 use crate::handler::{HandlerError, WITHHELD};
-use crate::json;
+use crate::util::json;
 
 /// The most characters of a function's error that are shown.
 const SHOWN: usize = 300;

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use self::once::OncePerRun;
 use super::{Batch, HandlerError};
-use crate::json;
 use crate::record::{Record, SequenceNumber};
+use crate::util::json;
 
 /// Why a reply is invalid, which fails the whole request. The messages never quote the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

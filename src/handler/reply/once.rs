@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// Few runs overlap in one process. A forgotten run only gets the warning again.
 const REMEMBERED: usize = 32;

@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::ReplyReader;
 use crate::handler::{Batch, Handled, HandlerError};
-use crate::json;
+use crate::util::json;
 
 /// The key of the state in a reply.
 pub(crate) const STATE: &str = "state";

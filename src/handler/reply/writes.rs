@@ -2,8 +2,8 @@
 
 use super::{BatchResponse, FAILURES, ReplyReader};
 use crate::handler::{Batch, Handled, HandlerError, WITHHELD, Writes, WritesFault};
-use crate::json;
 use crate::lease::MOST_ACTIONS;
+use crate::util::json;
 
 pub(crate) const TRANSACT_ITEMS: &str = "TransactItems";
 

@@ -11,7 +11,7 @@ use tracing_subscriber::fmt::{FmtContext, FormattedFields};
 use tracing_subscriber::registry::{LookupSpan, SpanRef};
 
 use crate::lambda::outcome;
-use crate::spans;
+use crate::report::spans;
 
 /// The fields that every line has. A program's fields with these names get the prefix `fields.`.
 const RESERVED: [&str; 3] = ["timestamp", "level", "target"];

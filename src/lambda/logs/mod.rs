@@ -16,8 +16,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 use self::line::Flat;
 use super::telemetry;
 use crate::aws::{is_from_transport, without_tokens};
-use crate::spans;
-use crate::truncate::cut;
+use crate::report::spans;
+use crate::util::truncate::cut;
 
 /// The size limit of a line. CloudWatch Logs truncates events at 256 KiB, which would break their JSON.
 const MAX_LINE: usize = 64 * 1024;

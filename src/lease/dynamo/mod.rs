@@ -34,8 +34,8 @@ use self::offset::ServerOffset;
 use super::{Attributes, Change, Condition, LeaseKey, LeaseStore, Row, StoreError, Update};
 use super::{Transacted, Transaction};
 use crate::aws::{DateSeen, DateWatch, Keys, SdkFailure, no_retries, region_text, timeouts};
-use crate::sync::lock;
 use crate::time::{Moment, SharedClock, SystemClock, Timestamp};
+use crate::util::sync::lock;
 
 /// The timeout of a call. Each call is one attempt, because lease owners do their own retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -14,9 +14,9 @@ pub(crate) use self::applied::{Receipt, RecordStatus};
 use super::attribute::Attribute;
 use super::value::{Stored, map, member};
 use super::{Annotation, Edit, LeaseKey, Value};
-use crate::random;
 use crate::record::Record;
 use crate::time::Timestamp;
+use crate::util::random;
 
 /// Follows the stream's key and a colon in the key of a receipt: `orders:receipt:SHARD:ID`.
 pub(crate) const RECEIPT_PREFIX: &str = "receipt:";

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::backoff::Backoff;
 use crate::source::{SourceError, SourceErrorKind};
-use crate::sync::lock;
+use crate::util::backoff::Backoff;
+use crate::util::sync::lock;
 
 /// The interval between calls. It allows half of the account's rate limit, which other runs share.
 const INTERVAL: Duration = Duration::from_millis(100);

@@ -9,9 +9,9 @@ use tokio::time::sleep;
 
 use super::client::StreamsClient;
 use super::listing::TableListing;
-use crate::backoff::Backoff;
 use crate::source::{Shard, SourceError, SourceErrorKind, StreamName};
-use crate::sync::lock;
+use crate::util::backoff::Backoff;
+use crate::util::sync::lock;
 
 /// How often a page of a listing is requested while that fails transiently, and the waits in between. A long listing
 /// exceeds the ten calls a second, and would never end if it began again each time.

@@ -15,8 +15,8 @@ use crate::aws::{Keys, SdkFailure, no_retries, region_text, timeouts};
 use crate::source::bound::{PageBound, PageBuilder};
 use crate::source::sdk::{CONTROL_TIMEOUT, FirstRecords, PAGE_TIMEOUT, date, is_cut_short};
 use crate::source::{SourceError, SourceProfile, StreamName};
-use crate::sync::lock;
 use crate::time::Timestamp;
+use crate::util::sync::lock;
 
 /// Where an iterator starts, as the service is asked for it.
 pub(super) enum IteratorStart {

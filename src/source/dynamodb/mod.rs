@@ -23,7 +23,7 @@ use super::{
 };
 use crate::aws::Meaning;
 use crate::record::SequenceNumber;
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 const RETENTION: Duration = Duration::from_secs(24 * 3_600);
 

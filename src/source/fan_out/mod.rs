@@ -26,9 +26,9 @@ use super::cursor::{CONTINUATION_PREFIX, Consumer, Opening, Retrieved, Room, Sha
 use super::polling::pushed::{EventPage, Sequel};
 use super::polling::{Poller, Polling};
 use super::{KinesisApi, SourceError, SourceErrorKind, Start, StreamName};
-use crate::backoff::Backoff;
 use crate::record::SequenceNumber;
 use crate::source::timing::READ_BACKOFF;
+use crate::util::backoff::Backoff;
 
 /// Kinesis accepts one call a second for each shard and consumer ...
 const CALL_INTERVAL: Duration = Duration::from_secs(1);

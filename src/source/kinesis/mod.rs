@@ -36,9 +36,9 @@ use super::{
     KinesisApi, Page, Shard, SourceError, SourceErrorKind, Start, StreamDescription, StreamName,
 };
 use crate::aws::{CallKind, Keys, Reaction, SdkFailure, no_retries, region_text, timeouts};
-use crate::backoff::Backoff;
 use crate::record::{HashRange, NotASequenceNumber, Record, SequenceNumber};
-use crate::sync::lock;
+use crate::util::backoff::Backoff;
+use crate::util::sync::lock;
 
 /// The most records that `GetRecords` takes as its limit.
 const MOST_RECORDS: u32 = 10_000;

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use crate::record::SequenceNumber;
 use crate::source::StreamName;
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// The widths of padded shards, for each stream that has been listed.
 #[derive(Debug, Default)]

@@ -26,7 +26,7 @@ use crate::source::fan_out::api::{
     ConsumerId, EventPart, Interruption, MayHold, RegisteredConsumer, ShardEvents,
 };
 use crate::source::{SourceError, SourceErrorKind, Start, StreamName};
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 const SUBSCRIBE: &str = "SubscribeToShard";
 

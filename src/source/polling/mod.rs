@@ -22,8 +22,8 @@ use super::timing::{ITERATOR_AGE, READ_BACKOFF};
 use super::tracker::tip::TipState;
 use super::tracker::{ArrivedPage, Lead, OpenAt, ShardTracker};
 use super::{KinesisApi, SourceError, SourceErrorKind, SourceProfile, StreamName};
-use crate::backoff::Backoff;
 use crate::time::Timestamp;
+use crate::util::backoff::Backoff;
 
 /// Polls the shards of one stream in one run.
 pub(super) struct Polling(Arc<PolledStream>);

@@ -15,9 +15,9 @@ use crate::source::PageSettings;
 use crate::source::SourceProfile;
 use crate::source::profile::TipEvidence;
 use crate::source::tracker::tip::Tip;
-use crate::sync::lock;
-use crate::ticks::Ticks;
 use crate::time::SCHEDULED;
+use crate::util::sync::lock;
+use crate::util::ticks::Ticks;
 
 /// The properties of the last page that decide the pace.
 #[derive(Clone, Copy, Debug)]

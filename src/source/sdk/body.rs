@@ -19,7 +19,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame};
 
 use crate::source::bound::{PageBound, PageBuilder};
-use crate::sync::lock;
+use crate::util::sync::lock;
 
 /// A reply is cancelled only to save more bytes than this. With HTTP/2 half as many may be on their way already, and
 /// with HTTP/1.1 it costs a new connection.

@@ -12,8 +12,8 @@ use super::{
     KinesisApi, MemoryStream, Page, Shard, SourceError, SourceErrorKind, SourceProfile, Start,
     StreamDescription, StreamName,
 };
-use crate::sync::lock;
 use crate::time::{TestClock, Timestamp};
+use crate::util::sync::lock;
 
 /// A source like DynamoDB Streams.
 const LAGLESS: SourceProfile = SourceProfile {

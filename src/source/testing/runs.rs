@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::TestSource;
 use crate::lease::{Guarded, LeaseKey, LeaseStore};
-use crate::sync::lock;
+use crate::util::sync::lock;
 use crate::{Batch, Broker, MemoryLeaseStore, Position, Run, Subscription};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -10,17 +10,17 @@ use self::warnings::ConsumerSettings;
 use super::note_if_unread;
 use crate::cli::args::{ImportArguments, ResetArguments};
 use crate::cli::hint::Hint;
+use crate::cli::operator::files::{NewFile, is_dash};
+use crate::cli::operator::moves::Move;
+use crate::cli::operator::paused::PauseState;
+use crate::cli::operator::reset::ResetTo;
+use crate::cli::operator::snapshot::PositionSnapshot;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Exit, Operator, ToolError};
 use crate::cli::session::Session;
 use crate::cli::text::{
     confirm, count, dry_run, plan, report, reserve_stdout, say, say_json, warn, with_progress,
 };
-use crate::operator::files::{NewFile, is_dash};
-use crate::operator::moves::Move;
-use crate::operator::paused::PauseState;
-use crate::operator::reset::ResetTo;
-use crate::operator::snapshot::PositionSnapshot;
-use crate::operator::survey::Survey;
-use crate::operator::{Exit, Operator, ToolError};
 
 pub(in crate::cli) async fn reset(
     session: &Session,

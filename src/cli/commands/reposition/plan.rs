@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use crate::cli::hint::with_typed_options;
+use crate::cli::operator::Operator;
+use crate::cli::operator::edits::Place;
+use crate::cli::operator::effect::MoveEffect;
+use crate::cli::operator::moves::Move;
+use crate::cli::operator::paused::PauseState;
+use crate::cli::operator::survey::Survey;
 use crate::cli::text::count;
 use crate::lease::Checkpoint;
-use crate::operator::Operator;
-use crate::operator::edits::Place;
-use crate::operator::effect::MoveEffect;
-use crate::operator::moves::Move;
-use crate::operator::paused::PauseState;
-use crate::operator::survey::Survey;
 
 /// What it means that a shard moves past records.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use crate::cli::operator::edits::Place;
+use crate::cli::operator::moves::Move;
+use crate::cli::operator::snapshot::PositionSnapshot;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Operator, ToolError};
 use crate::cli::session::Session;
 use crate::cli::text::{count, short_shard, span};
 use crate::destination::DestinationArn;
-use crate::operator::edits::Place;
-use crate::operator::moves::Move;
-use crate::operator::snapshot::PositionSnapshot;
-use crate::operator::survey::Survey;
-use crate::operator::{Operator, ToolError};
 use crate::subscription::transactions::TransactionSettings;
 
 const MAXIMUM_AGE: &str = "LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS";

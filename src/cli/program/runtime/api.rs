@@ -23,8 +23,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::sync::lock;
 use crate::time::Timestamp;
+use crate::util::sync::lock;
 
 /// The most bytes of a function's reply, as in Lambda.
 const REPLY_LIMIT: usize = 6 * 1024 * 1024 + 100;

@@ -9,10 +9,10 @@ use std::sync::Mutex;
 
 use self::instance::Instance;
 use super::launcher::Launcher;
+use crate::cli::operator::{Exit, ToolError};
 use crate::handler::delivery::{self, InvokedFunction};
 use crate::handler::reply::ReplyReader;
-use crate::operator::{Exit, ToolError};
-use crate::sync::lock;
+use crate::util::sync::lock;
 use crate::{Batch, Handled, HandlerError};
 
 /// The idle processes. A busy one belongs to its call, so it is killed if that call is dropped.

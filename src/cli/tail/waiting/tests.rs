@@ -7,9 +7,9 @@ use std::time::Duration;
 use clap::Parser;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::cli::operator::{Exit, ToolError};
 use crate::cli::tail::tail;
 use crate::cli::top::{Arguments, Command};
-use crate::operator::{Exit, ToolError};
 use crate::source::SourceErrorKind;
 use crate::source::testing::TestSource;
 

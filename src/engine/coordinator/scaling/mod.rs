@@ -15,8 +15,8 @@ use super::workers::Workers;
 use crate::engine::context::Context;
 use crate::engine::timing::{INHERITANCE, LONGEST_RUN, STRAIN_CHECK};
 use crate::lease::OwnerId;
-use crate::sync::lock;
 use crate::time::Timestamp;
+use crate::util::sync::lock;
 
 /// What a run's streams know of other runs. They share one CPU quota and one limit on runs.
 #[derive(Debug, Default)]

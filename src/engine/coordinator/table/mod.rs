@@ -17,10 +17,10 @@ use crate::engine::timing::LEAST_RETENTION;
 use crate::lease::{OwnerId, Row, StoreError};
 use crate::lineage::Inherited;
 use crate::lineage::{Doubt, Lineage, Marks, Rows};
-use crate::position::{BoundedRead, is_ahead};
+use crate::record::position::{BoundedRead, is_ahead};
 use crate::stream::Shard;
 use crate::time::Timestamp;
-use crate::visits::visit;
+use crate::util::visits::visit;
 
 /// The shards of a stream as one session knows them.
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@ use crate::engine::context::{Context, RunSettings};
 use crate::engine::coordinator::shard::{LineageWarning, Ownership};
 use crate::engine::failure::Operation;
 use crate::engine::gap;
-use crate::error::problem::{Cause, Problem};
 use crate::lease::{StoreError, StoreErrorKind};
+use crate::report::problem::{Cause, Problem};
 use crate::time::Timestamp;
 
 const UNLISTED: &str = "ListShards omits a shard that is unfinished and cannot have expired yet, so its \

@@ -24,7 +24,6 @@ use tokio::time::Instant;
 
 use super::item::{Disposition, Item, Items};
 use super::lanes::{Ahead, Entry, Lane, Records};
-use crate::counters::Counters;
 use crate::engine::budget::memory::{BatchMemory, PartMemory};
 use crate::engine::context::Context;
 use crate::engine::renewal::watermark::Mark;
@@ -33,6 +32,7 @@ use crate::esm;
 use crate::filter::{Filter, FilterVerdict};
 use crate::handler::ErasedHandler;
 use crate::record::Record;
+use crate::report::counters::Counters;
 use crate::time::at;
 
 /// How many records of other lanes are skipped before giving other tasks a chance to run.

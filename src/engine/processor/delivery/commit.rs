@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Host, Rules, Work};
-use crate::backoff::Backoff;
 use crate::engine::processor::call::BatchFailure;
-use crate::error::problem::{Cause, Problem};
 use crate::handler::{Batch, FailureKind, HandlerError, Writes, WritesFault};
 use crate::lease::{Cancellation, MOST_ACTIONS};
+use crate::report::problem::{Cause, Problem};
+use crate::util::backoff::Backoff;
 
 /// The waits before the same writes are sent again. Most conflicts last milliseconds.
 pub(crate) const COMMIT_BACKOFF: (Duration, Duration) =

@@ -16,12 +16,12 @@ use self::commit::{Committer, Uncommitted};
 use self::retry::Backoffs;
 pub(crate) use self::work::{Failed, Work};
 use super::call::{BatchFailure, Called};
-use crate::counters::Counters;
 use crate::destination::GivenUp;
-use crate::error::problem::Problem;
 use crate::handler::{Batch, ErasedHandler, Writes};
 use crate::lease::{Attempts, CancelReason, Cancellation};
 use crate::record::Record;
+use crate::report::counters::Counters;
+use crate::report::problem::Problem;
 use crate::subscription::failure::FailurePolicy;
 use crate::subscription::transactions::TransactionSettings;
 

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::commit::table_problem;
 use super::{Delivery, Failed, FailedCall, Host, Work};
-use crate::backoff::Backoff;
 use crate::engine::processor::call::{BatchFailure, Called, place};
 use crate::engine::timing::{HANDLER_BACKOFF, REJECTION_BACKOFF};
-use crate::error::problem::{Cause, Problem};
 use crate::handler::{FailureKind, HandlerError, WritesFault};
 use crate::lease::Attempts;
 use crate::record::{Record, kpl};
+use crate::report::problem::{Cause, Problem};
 use crate::subscription::failure::Remedy;
+use crate::util::backoff::Backoff;
 
 /// A handler that returns no writes so many times in a row has probably been replaced by one that writes by itself.
 const REPLIES_WITHOUT_WRITES: u32 = 3;

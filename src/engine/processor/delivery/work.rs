@@ -4,10 +4,10 @@ use crate::destination::FunctionReply;
 use crate::engine::processor::call::begun;
 use crate::engine::processor::item::Items;
 use crate::engine::renewal::watermark::Mark;
-use crate::error::problem::Problem;
 use crate::handler::{Batch, ErasedHandler};
 use crate::lease::Attempts;
 use crate::record::Record;
+use crate::report::problem::Problem;
 
 /// The failure of the last handler call.
 #[derive(Debug)]

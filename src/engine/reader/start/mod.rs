@@ -6,12 +6,12 @@ use crate::engine::gap::position::{expired_position, waiting_since};
 use crate::engine::timing::{CLOCK_RESOLUTION, LATE_VISIBILITY};
 use crate::lease::{Checkpoint, Progress, Resume, Row};
 pub(crate) use crate::lineage::Inherited;
-use crate::position::{BoundedRead, Position, is_ahead};
 use crate::record::SequenceNumber;
+use crate::record::position::{BoundedRead, Position, is_ahead};
+use crate::report::summary::Origin;
 use crate::source::SourceProfile;
 use crate::source::tracker::tip::after_silence;
 use crate::stream::Start;
-use crate::summary::Origin;
 use crate::time::Timestamp;
 
 /// The inputs to a shard's start position that do not come from its row.

@@ -8,7 +8,7 @@ use std::mem::replace;
 use std::sync::Arc;
 
 use crate::lease::{Attempts, Checkpoint, IssuedIterator, Partial, Progress, Resume, Standing};
-use crate::position::BoundedRead;
+use crate::record::position::BoundedRead;
 use crate::record::{Record, SequenceNumber};
 use crate::time::Timestamp;
 

@@ -1,0 +1,90 @@
+//! Given-up batches in an S3 bucket. Each object is read twice, so that only one is in memory at a time.
+
+use async_trait::async_trait;
+use aws_config::SdkConfig;
+use aws_sdk_s3::Client;
+
+use super::{FailureStore, LARGEST_DOCUMENT, Remainder, Worklist, too_large};
+use crate::cli::operator::{Exit, ToolError, object_prefix, retry};
+use crate::destination::{DestinationArn, S3Destination, put_batch};
+use crate::lease::LeaseKey;
+
+pub(super) struct FailureBucket {
+    client: Client,
+    arn: DestinationArn,
+    prefix: String,
+    /// The account that must own the bucket, whose ARN does not name one.
+    owner: Option<String>,
+}
+
+impl FailureBucket {
+    pub(super) fn new(
+        aws: &SdkConfig,
+        arn: &DestinationArn,
+        owner: Option<String>,
+        stream: &LeaseKey,
+    ) -> Self {
+        Self { client: Client::new(aws), arn: arn.clone(), prefix: object_prefix(stream), owner }
+    }
+}
+
+#[async_trait]
+impl FailureStore for FailureBucket {
+    async fn collect(&mut self, list: &mut Worklist) -> Result<(), ToolError> {
+        let request = self.client.list_objects_v2().bucket(self.arn.name()).prefix(&self.prefix);
+        let request = request.set_expected_bucket_owner(self.owner.clone());
+        let pages = request.into_paginator().send().try_collect().await;
+        let pages =
+            pages.map_err(|error| ToolError::of_call("s3:ListBucket", &self.arn, &error))?;
+        let objects = pages.into_iter().flat_map(|page| page.contents.unwrap_or_default());
+        for key in objects.filter_map(|object| object.key).collect::<Vec<_>>() {
+            list.check_interrupt()?;
+            // An archived object cannot be read, and must not block all others for good.
+            if !list.skips(&key) {
+                let body = self
+                    .body(&key)
+                    .await
+                    .map_err(|error| error.and("--skip KEY leaves an object out"))?;
+                list.offer(&key, &body);
+            }
+        }
+        Ok(())
+    }
+
+    async fn body(&mut self, key: &str) -> Result<Vec<u8>, ToolError> {
+        let name = format!("{}/{key}", self.arn);
+        let request = self.client.get_object().bucket(self.arn.name()).key(key);
+        let object = request.set_expected_bucket_owner(self.owner.clone()).send().await;
+        let mut object =
+            object.map_err(|error| ToolError::of_call("s3:GetObject", &name, &error))?;
+        let broken =
+            |error| ToolError::new(Exit::Failed, format!("the download of {name} failed: {error}"));
+        if object.content_length > Some(LARGEST_DOCUMENT as i64) {
+            return Err(too_large(&name));
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) = object.body.try_next().await.map_err(broken)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > LARGEST_DOCUMENT {
+                return Err(too_large(&name));
+            }
+        }
+        Ok(body)
+    }
+
+    async fn keep(&mut self, remainder: &Remainder) -> Result<bool, ToolError> {
+        let Remainder { batch, receipt, has_failed, is_whole, .. } = remainder;
+        if *is_whole || !has_failed {
+            return Ok(false);
+        }
+        let bucket =
+            S3Destination::of(&self.client, self.arn.clone()).owned_by(self.owner.as_deref());
+        retry(|| put_batch(&bucket, batch, receipt.as_ref())).await.map(|()| true)
+    }
+
+    async fn delete(&mut self, key: &str) -> Result<(), ToolError> {
+        let request = self.client.delete_object().bucket(self.arn.name()).key(key);
+        let deleted = request.set_expected_bucket_owner(self.owner.clone()).send().await;
+        deleted.map(drop).map_err(|error| ToolError::of_call("s3:DeleteObject", &self.arn, &error))
+    }
+}

@@ -1,0 +1,335 @@
+//! Chooses which records of a stored batch to deliver, and passes them through the engine's retry loop.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use sha2::{Digest, Sha256};
+
+use super::document::{FailureDocument, StoredBatch};
+use super::host::{Failures, Halt, StoredHost};
+use super::ledger::{Ledger, Uncertainty, Unconfirmed, Verdict};
+use super::worklist::Worklist;
+use crate::cli::operator::files::sync;
+use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::destination::{Discard, GivenUp};
+use crate::engine::processor::delivery::{Delivery, Host, Rules, Work};
+use crate::engine::processor::item::{Disposition, Item, Items};
+use crate::engine::unpack;
+use crate::handler::{AnyHandler, Handler};
+use crate::record::{Record, SequenceNumber};
+use crate::subscription::failure::FailurePolicy;
+use crate::subscription::transactions::TransactionSettings;
+
+type RecordIdentity = (SequenceNumber, Option<u64>, Option<String>, [u8; 32]);
+
+/// How a redrive delivers records.
+pub(crate) struct HandlingSettings {
+    pub(crate) handler: AnyHandler,
+    /// The file that the handler writes to, if it does.
+    pub(crate) output: Option<PathBuf>,
+    pub(crate) batch_size: usize,
+    /// Whether aggregates that were stored whole are unpacked.
+    pub(crate) deaggregates: bool,
+    /// If these are on, the handler returns writes, and the redrive commits them.
+    pub(crate) transactions: TransactionSettings,
+    pub(crate) unconfirmed: Unconfirmed,
+    /// `None`: the redrive stops at the first failure.
+    pub(crate) keep_going: Option<KeepGoing>,
+}
+
+/// How a redrive goes on after a record that fails.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeepGoing {
+    /// It ends early after so many failed records in a row.
+    pub(crate) most_failures: usize,
+    /// Whether later records with the partition key of a failed one are kept too.
+    pub(crate) holds_keys: bool,
+}
+
+/// Why records were not delivered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum KeptBecause {
+    Failed(Arc<str>),
+    /// An earlier record of their key was kept.
+    HeldBack,
+    /// The redrive ended before them.
+    NotReached,
+    Unconfirmed(Uncertainty),
+}
+
+impl KeptBecause {
+    pub(crate) fn is_failure(&self) -> bool {
+        !matches!(self, Self::Unconfirmed(_))
+    }
+}
+
+/// Consecutive records that stay stored for one reason.
+#[derive(Debug)]
+pub(crate) struct Kept {
+    pub(crate) records: Vec<Record>,
+    pub(crate) because: KeptBecause,
+}
+
+/// What a redrive did with one stored batch.
+#[derive(Debug)]
+pub(crate) struct BatchOutcome {
+    pub(crate) batch: StoredBatch,
+    pub(crate) delivered: usize,
+    /// How many records were not delivered because they had been before.
+    pub(crate) repeated: usize,
+    pub(crate) kept: Vec<Kept>,
+    /// Set if the records could not be loaded. The batch is then kept.
+    pub(crate) unreadable: Option<ToolError>,
+    /// Set if the redrive must end.
+    pub(crate) error: Option<ToolError>,
+}
+
+impl BatchOutcome {
+    fn of(batch: StoredBatch) -> Self {
+        Self { batch, delivered: 0, repeated: 0, kept: Vec::new(), unreadable: None, error: None }
+    }
+
+    pub(super) fn unreadable(batch: StoredBatch, error: ToolError) -> Self {
+        Self { unreadable: Some(error), ..Self::of(batch) }
+    }
+
+    pub(crate) fn kept_records(&self) -> usize {
+        let unreadable = self.unreadable.as_ref().map_or(0, |_| self.batch.records);
+        unreadable + self.kept.iter().map(|kept| kept.records.len()).sum::<usize>()
+    }
+
+    fn add(&mut self, record: Record, fate: RecordFate) {
+        let because = match fate {
+            RecordFate::Delivered => return self.delivered += 1,
+            RecordFate::Repeated => return self.repeated += 1,
+            RecordFate::Open => KeptBecause::NotReached,
+            RecordFate::Kept(because) => because,
+        };
+        match self.kept.last_mut().filter(|last| last.because == because) {
+            Some(last) => last.records.push(record),
+            None => self.kept.push(Kept { records: vec![record], because }),
+        }
+    }
+}
+
+/// What has become of a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RecordFate {
+    Open,
+    Delivered,
+    Repeated,
+    Kept(KeptBecause),
+}
+
+pub(super) struct StoredRecord {
+    item: Item,
+    pub(super) fate: RecordFate,
+}
+
+/// The deliveries of one redrive.
+pub(crate) struct Handling {
+    settings: HandlingSettings,
+    failures: Failures,
+    shard: Option<ShardHandling>,
+}
+
+struct ShardHandling {
+    id: String,
+    delivery: Delivery,
+    /// The fates of the shard's earlier records. A run that crashes before its checkpoint leaves a batch that the next
+    /// run gives up again.
+    seen: HashMap<RecordIdentity, RecordFate>,
+}
+
+impl Handling {
+    pub(crate) fn new(settings: HandlingSettings) -> Self {
+        Self { settings, failures: Failures::default(), shard: None }
+    }
+
+    pub(super) fn keeps_going(&self) -> bool {
+        self.settings.keep_going.is_some()
+    }
+
+    pub(super) fn is_transactional(&self) -> bool {
+        self.settings.transactions.is_on()
+    }
+
+    /// Delivers the `records` of a stored batch. If it fails, none was delivered durably.
+    pub(super) async fn deliver(
+        &mut self,
+        operator: &Operator,
+        list: &Worklist,
+        (stored, document): (StoredBatch, &FailureDocument),
+        records: Vec<Record>,
+    ) -> Result<BatchOutcome, ToolError> {
+        let Self { settings, failures, shard } = self;
+        shard.take_if(|shard| shard.id != stored.shard);
+        let shard = shard.get_or_insert_with(|| ShardHandling::new(settings, &stored.shard, list));
+        let ledger = match settings.transactions.is_on() {
+            true => Some(Ledger::open(operator, (&stored, document), settings.unconfirmed).await?),
+            false => None,
+        };
+        // Receipts tell copies apart better: one may be void, and the other not.
+        let drops_copies = ledger.is_none() || stored.receipt.is_none();
+        let entries = records
+            .into_iter()
+            .flat_map(|record| unpack(record, false))
+            .map(StoredRecord::open)
+            .collect();
+        let id = &stored.shard;
+        let mut host = StoredHost {
+            operator,
+            list,
+            shard: id,
+            settings,
+            failures,
+            ledger,
+            entries,
+            rejected_since: None,
+        };
+        // A malformed aggregate was given up because it cannot be unpacked.
+        let deaggregates = settings.deaggregates && document.reason() != GivenUp::BrokenAggregate;
+        let halt = loop {
+            choose(&mut host, deaggregates, Some(&shard.seen).filter(|_| drops_copies));
+            match deliver_open(&mut shard.delivery, &mut host).await {
+                Err(Halt::Outdated) => {}
+                result => break result.err(),
+            }
+        };
+        let entries = host.entries;
+        let has_delivered = entries.iter().any(|entry| entry.fate == RecordFate::Delivered);
+        settings.output.as_deref().filter(|_| has_delivered).map_or(Ok(()), sync)?;
+        let (all, mut outcome) = (entries.len(), BatchOutcome::of(stored));
+        for StoredRecord { item, fate } in entries {
+            if drops_copies
+                && !matches!(fate, RecordFate::Open | RecordFate::Kept(KeptBecause::Unconfirmed(_)))
+            {
+                shard.seen.insert(identity(&item.record), fate.clone());
+            }
+            outcome.add(item.record, fate);
+        }
+        outcome.error =
+            halt.and_then(|halt| error_of(halt, outcome.delivered + outcome.repeated, all));
+        Ok(outcome)
+    }
+}
+
+impl ShardHandling {
+    fn new(settings: &HandlingSettings, id: &str, list: &Worklist) -> Self {
+        let keeps_going = settings.keep_going.is_some();
+        // The host keeps what is given up, but a policy without a destination would retry for ever.
+        let policy = FailurePolicy {
+            retries: Some(keeps_going.into()),
+            bisect: keeps_going,
+            destination: Some(Arc::new(Discard)),
+            ..FailurePolicy::default()
+        };
+        let delivery = Delivery::new(Rules {
+            shard: id.into(),
+            handler: Arc::new(settings.handler.clone()),
+            is_remote: settings.handler.function_arn(&list.stream_arn).is_some(),
+            policy,
+            transactions: settings.transactions.clone(),
+            redacts_errors: false,
+            counters: Arc::default(),
+        });
+        Self { id: id.to_owned(), delivery, seen: HashMap::new() }
+    }
+}
+
+impl StoredRecord {
+    fn open(item: Item) -> Self {
+        Self { item, fate: RecordFate::Open }
+    }
+}
+
+/// Unpacks the open records that need it, and closes those that must not be delivered.
+fn choose(
+    host: &mut StoredHost<'_>,
+    deaggregates: bool,
+    seen: Option<&HashMap<RecordIdentity, RecordFate>>,
+) {
+    let mut entries = Vec::new();
+    for entry in std::mem::take(&mut host.entries) {
+        let record = &entry.item.record;
+        let is_begun =
+            host.ledger.as_ref().is_some_and(|ledger| ledger.verdict(record) == Verdict::Unpack);
+        if entry.fate != RecordFate::Open
+            || record.sub_sequence.is_some()
+            || !(deaggregates || is_begun)
+        {
+            entries.push(entry);
+            continue;
+        }
+        let (sequence, items) = (record.sequence.clone(), unpack(entry.item.record, true));
+        if let Some(ledger) = &mut host.ledger {
+            ledger.unpacked.insert(sequence, items.len() as u64);
+        }
+        entries.extend(items.into_iter().map(StoredRecord::open));
+    }
+    for (index, StoredRecord { item, fate }) in
+        entries.iter_mut().enumerate().filter(|(_, it)| it.fate == RecordFate::Open)
+    {
+        item.mark.index = index as u64;
+        let earlier = seen.and_then(|seen| seen.get(&identity(&item.record)));
+        *fate = match (host.ledger.as_ref().map(|ledger| ledger.verdict(&item.record)), earlier) {
+            (Some(Verdict::Applied), _)
+            | (_, Some(RecordFate::Delivered | RecordFate::Repeated)) => RecordFate::Repeated,
+            (Some(Verdict::Unconfirmed(Uncertainty::NoReceipt | Uncertainty::Rewound(_))), _)
+                if host.settings.unconfirmed == Unconfirmed::Delete =>
+            {
+                RecordFate::Repeated
+            }
+            (Some(Verdict::Unconfirmed(doubt)), _) => {
+                RecordFate::Kept(KeptBecause::Unconfirmed(doubt))
+            }
+            (Some(Verdict::Unpack), _) => RecordFate::Kept(KeptBecause::Failed(
+                "it was partly applied as an aggregate, and is none now".into(),
+            )),
+            (_, Some(kept)) => kept.clone(),
+            _ if item.what == Disposition::Pass => RecordFate::Delivered,
+            _ => RecordFate::Open,
+        };
+    }
+    host.entries = entries;
+}
+
+/// Delivers the open records, in batches.
+async fn deliver_open(delivery: &mut Delivery, host: &mut StoredHost<'_>) -> Result<(), Halt> {
+    let mut next = 0;
+    loop {
+        let (mut items, size) = (Items::default(), delivery.batch_size(host.settings.batch_size));
+        while let Some(entry) = host.entries.get(next).filter(|_| items.len() < size) {
+            if entry.fate == RecordFate::Open && items.push(entry.item.clone()).is_some() {
+                break;
+            }
+            next += 1;
+        }
+        if items.len() == 0 {
+            return Ok(());
+        }
+        let mut work = Work::new(items, |records| host.batch_of(records));
+        delivery.deliver(host, &mut work).await?;
+    }
+}
+
+fn error_of(halt: Halt, done: usize, all: usize) -> Option<ToolError> {
+    match halt {
+        Halt::Outdated => None,
+        Halt::Error(error) => Some(error),
+        Halt::Failed(why) => {
+            let text = format!(
+                "stopped after {done} of {all} records: {why}; --keep-going keeps the records that fail, and delivers \
+                 the others"
+            );
+            Some(ToolError::new(Exit::Failed, text))
+        }
+    }
+}
+
+/// What makes two records the same. The numbers alone do not: a document may have been edited or forged.
+fn identity(record: &Record) -> RecordIdentity {
+    let digest = Sha256::digest(&record.data).into();
+    (record.sequence.clone(), record.sub_sequence, record.partition_key.clone(), digest)
+}

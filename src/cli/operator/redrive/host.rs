@@ -1,0 +1,198 @@
+//! A stored batch as the host of the engine's retry loop. It has no lease, age limit, filter or destination.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::handling::{HandlingSettings, KeptBecause, RecordFate, StoredRecord};
+use super::ledger::{Entered, Ledger};
+use super::worklist::{Worklist, interrupted};
+use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::destination::GivenUp;
+use crate::engine::processor::call::{BatchFailure, Called, call};
+use crate::engine::processor::delivery::{Failed, Host, Work};
+use crate::engine::processor::parked::cut_at_parked;
+use crate::handler::{Batch, BatchContext, FailureKind, Writes, WritesFault};
+use crate::lease::{Attempts, Cancellation};
+use crate::record::Record;
+use crate::report::problem::{Cause, Problem};
+
+/// How long a handler or a table that rejects calls is retried. Someone is waiting, and can repeat the command.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Why a delivery ends early.
+pub(super) enum Halt {
+    /// The handler has failed, with this message.
+    Failed(String),
+    Error(ToolError),
+    /// The ledger has changed, so the records must be chosen again.
+    Outdated,
+}
+
+/// What the failures of earlier batches mean for later ones.
+#[derive(Default)]
+pub(super) struct Failures {
+    /// The partition keys of kept records, if keys are parked.
+    pub(super) held_keys: BTreeSet<String>,
+    /// How many records have failed since the last success.
+    in_a_row: usize,
+}
+
+pub(super) struct StoredHost<'a> {
+    pub(super) operator: &'a Operator,
+    pub(super) list: &'a Worklist,
+    pub(super) shard: &'a str,
+    pub(super) settings: &'a HandlingSettings,
+    pub(super) failures: &'a mut Failures,
+    /// Set if transactions are on.
+    pub(super) ledger: Option<Ledger<'a>>,
+    /// The batch's records. A [`Work`]'s marks are indexes into it.
+    pub(super) entries: Vec<StoredRecord>,
+    /// Since when every call or commit has been rejected.
+    pub(super) rejected_since: Option<Instant>,
+}
+
+impl StoredHost<'_> {
+    /// Sets the fate of the first `count` records of the current part.
+    fn decide(&mut self, work: &mut Work, count: usize, fate: &RecordFate) {
+        for mark in &work.marks()[..count] {
+            self.entries[mark.index as usize].fate = fate.clone();
+        }
+        work.done(count);
+    }
+}
+
+/// Fails if further calls could do harm: a handler that returns no writes may be applying them by itself.
+fn check_returns_writes(problem: &Problem) -> Result<(), Halt> {
+    match problem.cause() {
+        Cause::Handler(error) if error.fault() == Some(WritesFault::Missing) => {
+            Err(ended_by(problem))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn ended_by(problem: &Problem) -> Halt {
+    Halt::Error(ToolError::new(Exit::Failed, format!("the handler failed: {}", problem.text())))
+}
+
+impl Host for StoredHost<'_> {
+    type End = Halt;
+    type Call = ();
+
+    fn batch_of(&self, records: Vec<Record>) -> Batch {
+        let batch =
+            Batch::of_records(records).stream(self.operator.stream.clone(), &self.list.stream_arn);
+        let is_transactional = self.ledger.is_some();
+        let context = BatchContext { fencing_token: None, is_transactional, is_redrive: true };
+        batch.shard(self.shard).invocation("redrive").build().with_context(context)
+    }
+
+    async fn next_part(&mut self, work: &mut Work, _: bool) -> Result<Option<Attempts>, Halt> {
+        if cut_at_parked(&self.failures.held_keys, work) {
+            self.decide(work, work.records().len(), &RecordFate::Kept(KeptBecause::HeldBack));
+            return Ok(None);
+        }
+        let before = work.attempts().unwrap_or_default();
+        work.cut(before.size);
+        Ok(Some(before))
+    }
+
+    async fn prepare(&mut self, _: &mut Work, _: &mut Attempts) -> Result<Option<()>, Halt> {
+        Ok(Some(()))
+    }
+
+    /// A call is never dropped, because it would go on in the target.
+    async fn call(&mut self, _: &Work, batch: &mut Batch, (): &mut ()) -> (Called, usize) {
+        call(&self.settings.handler, batch, &CancellationToken::new()).await
+    }
+
+    async fn commit(
+        &mut self,
+        _: &Work,
+        batch: &Batch,
+        writes: &Writes,
+    ) -> Result<Result<(), Cancellation>, Halt> {
+        // Without a ledger, the call has already failed for returning writes.
+        let ledger = self.ledger.as_mut().ok_or(Halt::Failed("transactions are off".to_owned()))?;
+        match ledger.commit(batch, writes).await.map_err(Halt::Error)? {
+            Entered::Committed => Ok(Ok(())),
+            Entered::Cancelled(cancellation) => Ok(Err(cancellation)),
+            Entered::Outdated => Err(Halt::Outdated),
+        }
+    }
+
+    fn complete(&mut self, work: &mut Work, _: &Batch, done: usize) -> Result<(), BatchFailure> {
+        if done > 0 {
+            (self.failures.in_a_row, self.rejected_since) = (0, None);
+        }
+        self.decide(work, done, &RecordFate::Delivered);
+        Ok(())
+    }
+
+    async fn abandon(
+        &mut self,
+        _: &mut Work,
+        _: (Called, &Batch, usize),
+        (): (),
+        _: Attempts,
+    ) -> Halt {
+        let error = self.list.check_interrupt().err();
+        Halt::Error(
+            error.unwrap_or_else(|| ToolError::new(Exit::Failed, "the handler did not start")),
+        )
+    }
+
+    async fn back_off(
+        &mut self,
+        _: &Work,
+        wait: Option<Duration>,
+        problem: &Problem,
+    ) -> Result<(), Halt> {
+        check_returns_writes(problem)?;
+        let wait = wait.unwrap_or_default();
+        let is_attempt = matches!(problem.cause(), Cause::Handler(error)
+            if !matches!(error.kind(), FailureKind::NotTried | FailureKind::Throttled));
+        if is_attempt {
+            self.rejected_since = None;
+        } else if self.rejected_since.get_or_insert_with(Instant::now).elapsed() + wait > PATIENCE {
+            return Err(match problem.cause() {
+                Cause::Handler(_) => ended_by(problem),
+                _ => Halt::Error(ToolError::new(Exit::Failed, problem.text())),
+            });
+        }
+        let waited = self.list.stop.run_until_cancelled(sleep(wait)).await;
+        waited.ok_or_else(|| Halt::Error(interrupted()))
+    }
+
+    async fn give_up(
+        &mut self,
+        work: &mut Work,
+        reason: GivenUp,
+        _: Attempts,
+        last_call: Option<Failed>,
+    ) -> Result<(), Halt> {
+        last_call.iter().try_for_each(|failed| check_returns_writes(&failed.error))?;
+        let error = last_call.map_or(reason.to_string(), |failed| failed.error.text().to_owned());
+        let Some(keep_going) = &self.settings.keep_going else { return Err(Halt::Failed(error)) };
+        let keys = work.records().iter().filter_map(|record| record.partition_key.clone());
+        self.failures.held_keys.extend(keys.filter(|_| keep_going.holds_keys));
+        self.failures.in_a_row += work.records().len();
+        self.decide(
+            work,
+            work.records().len(),
+            &RecordFate::Kept(KeptBecause::Failed(Arc::from(error))),
+        );
+        if self.failures.in_a_row < keep_going.most_failures {
+            return Ok(());
+        }
+        let text = format!(
+            "ended early, because {} records in a row have failed: fix the handler, or raise --max-failures",
+            self.failures.in_a_row
+        );
+        Err(Halt::Error(ToolError::new(Exit::Failed, text)))
+    }
+}

@@ -1,0 +1,261 @@
+//! Given-up batches in an SQS queue.
+//!
+//! A standard queue has no order, so all of it is received before anything is handled; the bodies wait in a temporary
+//! file. A FIFO queue shows the first messages of each shard, and the next ones when those are deleted.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use aws_config::SdkConfig;
+use aws_sdk_sqs::Client;
+use aws_sdk_sqs::types::{
+    ChangeMessageVisibilityBatchRequestEntry, Message, MessageSystemAttributeName,
+    QueueAttributeName,
+};
+use sha2::{Digest, Sha256};
+
+use super::spool::{Spool, Spooled};
+use super::{FailureDocument, FailureStore, Remainder, Worklist};
+use crate::cli::operator::{Exit, ToolError, retry};
+use crate::destination::{DestinationArn, SqsDestination, put_batch, url_of};
+use crate::lease::receipt::ReceiptId;
+use crate::time::Timestamp;
+
+/// How long a received message is hidden, in seconds: the longest that a function may work on it.
+const HIDDEN_FOR: i32 = 1_800;
+
+/// The most messages in one call.
+const PER_CALL: u8 = 10;
+
+/// All has been received after so many long polls in a row that bring nothing new; after more, if the queue has
+/// counted more messages than came.
+const QUIET_POLLS: u32 = 2;
+const QUIET_POLLS_IF_SHORT: u32 = 5;
+
+/// By how much the queue's clock may be ahead of the table's, as that is known here.
+const CLOCK_MARGIN: Duration = Duration::from_secs(2);
+
+/// A message that was received and not deleted.
+struct InFlight {
+    receipt: String,
+    /// Empty unless it is to be handled.
+    body: Spooled,
+}
+
+pub(super) struct FailureQueue {
+    client: Client,
+    arn: DestinationArn,
+    url: String,
+    /// What was sent later is left for the next redrive, or this one might never end.
+    cutoff: Timestamp,
+    /// By id.
+    in_flight: HashMap<String, InFlight>,
+    bodies: Spool,
+    /// The bodies that this redrive has sent back to the queue, by their hashes. They are left for the next one.
+    sent: HashSet<[u8; 32]>,
+}
+
+impl FailureQueue {
+    pub(super) fn new(
+        aws: &SdkConfig,
+        arn: &DestinationArn,
+        now: Timestamp,
+    ) -> Result<Self, ToolError> {
+        Ok(Self {
+            client: Client::new(aws),
+            arn: arn.clone(),
+            url: url_of(arn),
+            cutoff: now + CLOCK_MARGIN,
+            in_flight: HashMap::new(),
+            bodies: Spool::new()?,
+            sent: HashSet::new(),
+        })
+    }
+
+    /// About how many messages are visible, and how many are hidden.
+    async fn counts(&self) -> Result<[usize; 2], ToolError> {
+        let names = [
+            QueueAttributeName::ApproximateNumberOfMessages,
+            QueueAttributeName::ApproximateNumberOfMessagesNotVisible,
+        ];
+        let request = self.client.get_queue_attributes().queue_url(&self.url);
+        let answer = request.set_attribute_names(Some(names.to_vec())).send().await;
+        let answer = answer
+            .map_err(|error| ToolError::of_call("sqs:GetQueueAttributes", &self.arn, &error))?;
+        let count = |name| answer.attributes()?.get(&name)?.parse().ok();
+        Ok(names.map(|name| count(name).unwrap_or_default()))
+    }
+
+    /// Receives once, and says how many new messages from before the cutoff came.
+    ///
+    /// In a FIFO queue every batch counts, also a later one or one that has become visible again: it may have taken
+    /// the place of the shard that is waited for. That ends, as each blocks its group.
+    async fn receive(&mut self, list: &mut Worklist) -> Result<usize, ToolError> {
+        list.check_interrupt()?;
+        // With it, the retry after a lost reply brings the same messages.
+        let attempt = self.arn.is_fifo().then(|| uuid::Uuid::new_v4().to_string());
+        let request = self
+            .client
+            .receive_message()
+            .queue_url(&self.url)
+            .max_number_of_messages(PER_CALL.into())
+            .visibility_timeout(HIDDEN_FOR)
+            .wait_time_seconds(1)
+            .set_receive_request_attempt_id(attempt)
+            .message_system_attribute_names(MessageSystemAttributeName::SentTimestamp);
+        let answer = request
+            .send()
+            .await
+            .map_err(|error| ToolError::of_call("sqs:ReceiveMessage", &self.arn, &error))?;
+        let mut new = 0;
+        for message in answer.messages() {
+            let is_new = self.hold(message, list)?;
+            let batch = || FailureDocument::parse(message.body()?.as_bytes());
+            new += usize::from(is_new || (self.arn.is_fifo() && batch().is_some()));
+        }
+        Ok(new)
+    }
+
+    fn hold(&mut self, message: &Message, list: &mut Worklist) -> Result<bool, ToolError> {
+        let Some((id, receipt)) = message.message_id().zip(message.receipt_handle.clone()) else {
+            return Ok(false);
+        };
+        if let Some(known) = self.in_flight.get_mut(id) {
+            // Only the newest receipt deletes it.
+            known.receipt = receipt;
+            return Ok(false);
+        }
+        let bytes = message.body().unwrap_or_default().as_bytes();
+        let known = InFlight { receipt, body: Spooled::default() };
+        let known = self.in_flight.entry(id.to_owned()).or_insert(known);
+        let sent = message
+            .attributes()
+            .and_then(|all| all.get(&MessageSystemAttributeName::SentTimestamp)?.parse().ok());
+        if !self.sent.is_empty() && self.sent.contains::<[u8; 32]>(&Sha256::digest(bytes).into()) {
+            return Ok(false);
+        }
+        if sent.map(Timestamp::from_millis) > Some(self.cutoff) {
+            list.left += 1;
+            return Ok(false);
+        }
+        if !list.skips(id) && list.offer(id, bytes) {
+            known.body = self.bodies.push(bytes)?;
+        }
+        Ok(true)
+    }
+
+    fn message(&self, id: &str) -> Result<&InFlight, ToolError> {
+        let unknown = || {
+            ToolError::new(Exit::Failed, format!("message {id} of {} was not received", self.arn))
+        };
+        self.in_flight.get(id).ok_or_else(unknown)
+    }
+
+    /// Hides up to [`PER_CALL`] messages for so many seconds from now, and says for how many that failed.
+    async fn hide(&self, messages: &[&InFlight], seconds: i32) -> Result<usize, ToolError> {
+        let mut request = self.client.change_message_visibility_batch().queue_url(&self.url);
+        for (index, message) in messages.iter().enumerate() {
+            let entry = ChangeMessageVisibilityBatchRequestEntry::builder().id(index.to_string());
+            let entry = entry.receipt_handle(&message.receipt).visibility_timeout(seconds).build();
+            request = request
+                .entries(entry.map_err(|error| ToolError::new(Exit::Failed, error.to_string()))?);
+        }
+        let answer = request.send().await.map(|answer| answer.failed.len());
+        answer.map_err(|error| ToolError::of_call("sqs:ChangeMessageVisibility", &self.arn, &error))
+    }
+
+    fn refuse_hidden(&self, hidden: usize) -> Result<(), ToolError> {
+        let text = format!(
+            "about {hidden} of the messages in {} are hidden, so the order cannot be kept: stop its other \
+             consumers, or wait a minute after a redrive, and {} minutes after one that was killed",
+            self.arn,
+            HIDDEN_FOR / 60
+        );
+        if hidden == 0 { Ok(()) } else { Err(ToolError::new(Exit::Refused, text)) }
+    }
+}
+
+#[async_trait]
+impl FailureStore for FailureQueue {
+    async fn collect(&mut self, list: &mut Worklist) -> Result<(), ToolError> {
+        let [visible, hidden] = self.counts().await?;
+        // The sum is right even while the counts lag behind a dry run. Of a FIFO queue not all can come.
+        let mut missing = visible + hidden;
+        if self.arn.is_fifo() {
+            self.refuse_hidden(hidden)?;
+            missing = 0;
+        }
+        let mut quiet = 0;
+        while quiet < if missing == 0 { QUIET_POLLS } else { QUIET_POLLS_IF_SHORT } {
+            let new = self.receive(list).await?;
+            missing = missing.saturating_sub(new);
+            quiet = if new == 0 { quiet + 1 } else { 0 };
+        }
+        // The first count lags, and what arrived since may have made up for messages that a lost reply has hidden.
+        let [_, hidden] = self.counts().await?;
+        self.refuse_hidden(missing.max(hidden.saturating_sub(self.in_flight.len())))
+    }
+
+    async fn collect_more(&mut self, list: &mut Worklist, shard: &str) -> Result<(), ToolError> {
+        let mut quiet = 0;
+        while self.arn.is_fifo() && quiet < QUIET_POLLS && !list.has(shard) {
+            quiet = if self.receive(list).await? == 0 { quiet + 1 } else { 0 };
+        }
+        Ok(())
+    }
+
+    async fn body(&mut self, id: &str) -> Result<Vec<u8>, ToolError> {
+        let message = self.message(id)?;
+        // Once it is visible again, somebody else may have it, and this receipt may not delete it.
+        if self.hide(&[message], HIDDEN_FOR).await? > 0 {
+            let text = format!(
+                "the messages of {} have become visible again: run the command again to go on",
+                self.arn
+            );
+            return Err(ToolError::new(Exit::Failed, text));
+        }
+        let body = message.body;
+        self.bodies.get(body)
+    }
+
+    /// In a FIFO queue even a whole batch is sent again, because it would hide the later ones of its shard. One that
+    /// was cut short keeps its place instead.
+    async fn keep(&mut self, remainder: &Remainder) -> Result<bool, ToolError> {
+        let Remainder { batch, receipt, has_payload, has_failed, is_cut_short, is_whole } =
+            remainder;
+        let stays = if self.arn.is_fifo() { *is_cut_short } else { *is_whole || !has_failed };
+        if stays {
+            return Ok(false);
+        }
+        let queue = SqsDestination::of(&self.client, self.arn.clone());
+        for document in queue.documents(batch, receipt.as_ref().map(ReceiptId::as_str)) {
+            let document = document?;
+            if document.payload_omitted && *has_payload {
+                return Ok(false);
+            }
+            self.sent.insert(Sha256::digest(&document.json).into());
+        }
+        retry(|| put_batch(&queue, batch, receipt.as_ref())).await.map(|()| true)
+    }
+
+    async fn delete(&mut self, id: &str) -> Result<(), ToolError> {
+        let request = self.client.delete_message().queue_url(&self.url);
+        let deleted = request.receipt_handle(&self.message(id)?.receipt).send().await;
+        deleted.map_err(|error| ToolError::of_call("sqs:DeleteMessage", &self.arn, &error))?;
+        self.in_flight.remove(id);
+        Ok(())
+    }
+
+    async fn close(&mut self) -> Result<(), ToolError> {
+        let messages: Vec<_> = self.in_flight.values().collect();
+        let still_hidden = |error: ToolError| {
+            error.and(format!("messages stay hidden for up to {} minutes", HIDDEN_FOR / 60))
+        };
+        for some in messages.chunks(PER_CALL.into()) {
+            // It fails for those that are visible already.
+            self.hide(some, 0).await.map_err(still_hidden)?;
+        }
+        Ok(())
+    }
+}

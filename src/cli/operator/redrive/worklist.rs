@@ -1,0 +1,73 @@
+//! The stored batches that a redrive has found and selected.
+
+use std::collections::BTreeSet;
+
+use tokio_util::sync::CancellationToken;
+
+use super::document::{FailureDocument, StoredBatch};
+use crate::cli::operator::{Exit, ToolError};
+
+/// Which of a stream's stored batches to redrive.
+#[derive(Debug, Default)]
+pub(crate) struct Selection {
+    /// Only those of these shards, if any are named.
+    pub(crate) shards: Vec<String>,
+    /// The ids to leave out. Each is removed when it is found.
+    pub(crate) skip: BTreeSet<String>,
+    /// Whether to include the messages of Lambda's event source mapping.
+    pub(crate) includes_mapping: bool,
+}
+
+/// The batches that a redrive is to handle, as far as they were found.
+#[derive(Debug, Default)]
+pub(crate) struct Worklist {
+    pub(super) stream_arn: String,
+    pub(super) namespace: Option<String>,
+    pub(super) selection: Selection,
+    pub(crate) batches: BTreeSet<StoredBatch>,
+    /// How many messages or objects were found that are left alone, apart from those of the mapping.
+    pub(crate) left: usize,
+    /// How many messages of the mapping were found for this stream, and are left alone.
+    pub(crate) left_of_mapping: usize,
+    /// Ends the redrive between two calls.
+    pub(crate) stop: CancellationToken,
+}
+
+impl Worklist {
+    /// Whether a message or an object is to be skipped. Asked once for each, before it is read.
+    pub(super) fn skips(&mut self, id: &str) -> bool {
+        let skips = self.selection.skip.remove(id);
+        self.left += usize::from(skips);
+        skips
+    }
+
+    /// Adds a message or an object if it is selected, and returns whether it is.
+    pub(super) fn offer(&mut self, id: &str, body: &[u8]) -> bool {
+        let Selection { shards, includes_mapping, .. } = &self.selection;
+        let ours = FailureDocument::parse(body)
+            .filter(|found| found.is_of(&self.stream_arn, self.namespace.as_deref()));
+        let wanted = ours
+            .map(|document| document.summary(id))
+            .filter(|batch| shards.is_empty() || shards.contains(&batch.shard));
+        match wanted {
+            Some(batch) if *includes_mapping || !batch.is_of_mapping => {
+                return self.batches.insert(batch);
+            }
+            Some(_) => self.left_of_mapping += 1,
+            None => self.left += 1,
+        }
+        false
+    }
+
+    pub(super) fn check_interrupt(&self) -> Result<(), ToolError> {
+        if self.stop.is_cancelled() { Err(interrupted()) } else { Ok(()) }
+    }
+
+    pub(super) fn has(&self, shard: &str) -> bool {
+        self.batches.iter().any(|batch| batch.shard == shard)
+    }
+}
+
+pub(super) fn interrupted() -> ToolError {
+    ToolError::new(Exit::Failed, "interrupted: the batches that were not handled are kept")
+}

@@ -1,0 +1,207 @@
+//! The plan of a reset: which rows get which position, so that no other shard's reading changes (§reset-is-exact).
+
+use std::collections::BTreeSet;
+
+use super::edits::Place;
+use super::moves::Move;
+use super::seek::user_count;
+use super::survey::Survey;
+use super::{Exit, Operator, ToolError};
+use crate::lineage::Rows;
+use crate::record::SequenceNumber;
+use crate::record::position::Position;
+use crate::source::timing::CLOCK_RESOLUTION;
+use crate::time::Timestamp;
+
+/// Where the operator wants reading to begin.
+#[derive(Clone, Debug)]
+pub(crate) enum ResetTo {
+    Position(Position),
+    At(SequenceNumber),
+    After(SequenceNumber),
+    /// At this user record of an aggregate, counted from 0.
+    AtUser(SequenceNumber, u64),
+    AfterUser(SequenceNumber, u64),
+}
+
+impl Survey {
+    /// A time after every record that had arrived when the stream was described. Kinesis reports whole seconds.
+    pub(super) fn latest(&self) -> Timestamp {
+        self.stream_time() + CLOCK_RESOLUTION
+    }
+
+    /// Whether a shard starts at its own position, and not at one that it inherits from its parents.
+    pub(super) fn has_own_position(&self, shard: &str) -> bool {
+        self.row(shard).is_some_and(|row| row.checkpoint.is_some() || row.start_at.is_some())
+    }
+
+    /// Fails if the listing lacks a shard that must still exist, which a move of all shards would miss.
+    pub(super) fn require_complete_listing(&self) -> Result<(), ToolError> {
+        let is_left_out = |id: &&String| !self.shards.contains_key(*id) && self.is_in_stream(id);
+        let Some(shard) = self.rows.keys().find(is_left_out) else { return Ok(()) };
+        let text = format!(
+            "the listing of stream {} leaves out {shard}, which cannot be past retention yet: try again, or \
+             name the shards with --shard",
+            self.key
+        );
+        Err(ToolError::new(Exit::Failed, text))
+    }
+
+    /// The time that a position stands for, if reading can begin there.
+    pub(super) fn time_of(&self, position: Position) -> Result<Timestamp, ToolError> {
+        let (key, latest, horizon) = (&self.key, self.latest(), self.horizon());
+        let wrong = match position {
+            Position::AtTimestamp(time) if time > latest => {
+                format!(
+                    "{time} is ahead of the clock of stream {key} ({latest}): give an earlier time, or latest"
+                )
+            }
+            Position::AtTimestamp(time) if time < horizon => {
+                format!(
+                    "stream {key} reaches back to {horizon}, not to {time}: give a later time, or trim_horizon"
+                )
+            }
+            _ => return Ok(position.time().unwrap_or(latest)),
+        };
+        Err(ToolError::new(Exit::Usage, wrong))
+    }
+}
+
+impl Operator {
+    /// Plans a reset of these shards; of all, if none is named.
+    pub(crate) async fn plan_reset(
+        &self,
+        survey: &Survey,
+        shards: &[String],
+        to: &ResetTo,
+    ) -> Result<Vec<Move>, ToolError> {
+        shards.iter().try_for_each(|shard| survey.shard(shard).map(drop))?;
+        let (sequence, user, is_after) = match to {
+            ResetTo::Position(position) => return to_position(survey, shards, *position),
+            ResetTo::At(sequence) => (sequence, None, false),
+            ResetTo::After(sequence) => (sequence, None, true),
+            ResetTo::AtUser(sequence, user) => (sequence, Some(*user), false),
+            ResetTo::AfterUser(sequence, user) => (sequence, Some(*user), true),
+        };
+        let [shard] = shards else {
+            let text = "a sequence number belongs to one shard: give --shard exactly once";
+            return Err(ToolError::new(Exit::Usage, text));
+        };
+        let record = self.record(shard, sequence).await?;
+        let users = user_count(&record).unwrap_or(1);
+        let done = match user {
+            Some(user) if user >= users => {
+                let text = format!(
+                    "record {sequence} of {shard} has no user record {user}: it has {users}, numbered from 0"
+                );
+                return Err(ToolError::new(Exit::NotFound, text));
+            }
+            Some(user) => user + u64::from(is_after),
+            None if is_after => u64::MAX,
+            None => 0,
+        };
+        let mut planned = self.move_into((survey, shard), &record, done).await?;
+        if user.is_none() && is_after && users > 1 {
+            planned = planned.note(format!(
+                "that record is an aggregate of {users} user records: --after SEQUENCE.N continues after its \
+                 user record N, counted from 0"
+            ));
+        }
+        with_ancestors(survey, vec![planned])
+    }
+}
+
+fn to_position(
+    survey: &Survey,
+    shards: &[String],
+    position: Position,
+) -> Result<Vec<Move>, ToolError> {
+    let place = Place::From(survey.time_of(position)?);
+    if shards.is_empty() {
+        survey.require_complete_listing()?;
+        return Ok(survey.shards.keys().map(|id| Move::new(survey, id, place.clone())).collect());
+    }
+    let shards: BTreeSet<_> = shards.iter().collect();
+    restrict(survey, shards.into_iter().map(|id| Move::new(survey, id, place.clone())).collect())
+}
+
+/// Completes the moves of some shards so that they affect no other shard, or refuses them.
+pub(super) fn restrict(survey: &Survey, moves: Vec<Move>) -> Result<Vec<Move>, ToolError> {
+    refuse_inheritance(survey, &moves)?;
+    refuse_left_out_generation(survey, &shards_of(&moves))?;
+    with_ancestors(survey, moves)
+}
+
+fn shards_of(moves: &[Move]) -> BTreeSet<&str> {
+    moves.iter().map(|planned| planned.shard.as_str()).collect()
+}
+
+/// A child without a position would inherit the time, and skip its own records up to it (§children-inherit).
+fn refuse_inheritance(survey: &Survey, moves: &[Move]) -> Result<(), ToolError> {
+    let shards = shards_of(moves);
+    // The horizon includes all records of the children.
+    let by_time =
+        moves.iter().filter(|it| matches!(it.to, Place::From(_)) && it.to != Place::HORIZON);
+    let mut children = by_time.flat_map(|planned| survey.children(&planned.shard));
+    let Some(child) = children.find(|id| !shards.contains(id) && !survey.has_own_position(id))
+    else {
+        return Ok(());
+    };
+    let text = format!(
+        "{child} of stream {} has no position of its own, and would start at that time as its parent does: \
+         name it with --shard too (--rewind-only keeps its unhandled records)",
+        survey.key
+    );
+    Err(ToolError::new(Exit::Refused, text))
+}
+
+/// A shard waits only for its parents. If they stay finished, it would be replayed at the same time as its grandparent.
+fn refuse_left_out_generation(survey: &Survey, shards: &BTreeSet<&str>) -> Result<(), ToolError> {
+    let ancestors = survey.ancestors(shards.iter().copied());
+    let mut children = shards.iter().flat_map(|shard| survey.children(shard));
+    let is_between =
+        |id: &&str| ancestors.contains(id) && !shards.contains(id) && survey.is_finished(id);
+    let Some(between) = children.find(is_between) else { return Ok(()) };
+    let text = format!(
+        "{between} of stream {} is finished and lies between the named shards, which could be replayed out of \
+         order: name it with --shard too",
+        survey.key
+    );
+    Err(ToolError::new(Exit::Refused, text))
+}
+
+/// Adds a row for each finished ancestor without one. Such an ancestor counts as finished only while a descendant
+/// has a checkpoint (§parents-first), and a reset could remove or create that checkpoint.
+fn with_ancestors(survey: &Survey, named: Vec<Move>) -> Result<Vec<Move>, ToolError> {
+    let (mut moves, shards) = (Vec::new(), shards_of(&named));
+    let checkpointed = named.iter().filter(|planned| !matches!(planned.to, Place::From(_)));
+    let above_checkpoints = survey.ancestors(checkpointed.map(|planned| planned.shard.as_str()));
+    // The time of an earlier reset was not inherited, and must not be passed on to a sibling.
+    let rows = shards.iter().filter_map(|shard| survey.row(shard));
+    let since = rows.filter(|row| row.start_at.is_none()).filter_map(|row| row.since).min();
+    let ancestors = survey.ancestors(shards.iter().copied());
+    for ancestor in ancestors.difference(&shards).filter(|id| !survey.rows.contains_key(**id)) {
+        if survey.is_finished(ancestor) {
+            let end = Move::new(survey, ancestor, Place::End { since });
+            moves.push(end.note("an ancestor that counts as finished, and stays so"));
+        } else if above_checkpoints.contains(ancestor) {
+            let text = format!(
+                "the ancestor {ancestor} in stream {} was never read, and a checkpoint below it would make it \
+                 count as finished: let a run read it first",
+                survey.key
+            );
+            return Err(ToolError::new(Exit::Refused, text));
+        }
+    }
+    for planned in &named {
+        let (shard, planned) = (&planned.shard, planned.clone());
+        let delays_children =
+            survey.is_finished(shard) && survey.children(shard).any(|id| !shards.contains(id));
+        moves.push(if delays_children {
+            planned.note("its children wait for it, and are not replayed")
+        } else {
+            planned
+        });
+    }
+    Ok(moves)
+}

@@ -1,0 +1,137 @@
+//! The skipped records that a reset reports, positions inside aggregates, and saved positions.
+
+use super::*;
+use crate::Aggregate;
+use crate::cli::operator::effect::MoveEffect::{self, Keeps, Replays, Skips};
+use crate::cli::operator::files::NewFile;
+use crate::cli::operator::moves::Move;
+use crate::cli::operator::snapshot::PositionSnapshot;
+
+fn at(time: Timestamp) -> ResetTo {
+    ResetTo::Position(Position::AtTimestamp(time))
+}
+
+fn skips(records: usize) -> MoveEffect {
+    Skips { records, is_exact: true }
+}
+
+impl Site {
+    async fn assessed(&self, shards: &[String], to: &ResetTo) -> Vec<(Move, MoveEffect)> {
+        let survey = self.survey().await;
+        let moves = self.operator.plan_reset(&survey, shards, to).await.unwrap();
+        self.operator.assess(&survey, moves).await
+    }
+
+    async fn effects(&self, shards: &[String], to: ResetTo) -> Vec<MoveEffect> {
+        self.assessed(shards, &to).await.into_iter().map(|(_, effect)| effect).collect()
+    }
+
+    /// Resets all shards with `--rewind-only`, and returns those that stay.
+    async fn rewind(&self, to: ResetTo) -> Vec<String> {
+        let survey = self.survey().await;
+        let (planned, unmoved) = survey.rewind_only(self.assessed(&[], &to).await).unwrap();
+        let moves: Vec<_> = planned.into_iter().map(|(planned, _)| planned).collect();
+        self.operator.apply(&survey, &moves).await.unwrap();
+        unmoved
+    }
+}
+
+#[seeded::test]
+async fn rewind_only_keeps_a_lagging_shard_in_place() {
+    let site = Site::new(3);
+    let first = site.put(1, "x");
+    site.put(1, &"y".repeat(20));
+    site.put(2, "q");
+    sleep(secs(30)).await;
+    let time = site.clock.wall();
+    site.put(0, "a");
+    site.put(1, "z");
+    site.run(Position::TrimHorizon).await;
+    site.reset(&[1], ResetTo::After(first)).await.unwrap();
+
+    assert_eq!(site.effects(&[], at(time)).await, [Replays, skips(20), Keeps]);
+    assert_eq!(site.effects(&[], LATEST).await, [Keeps, skips(21), Keeps]);
+    assert_eq!(site.effects(&[], HORIZON).await, [Replays, Replays, Replays]);
+    assert_eq!(site.rewind(at(time)).await, [id(1)]);
+    assert_eq!(sorted(site.run(Position::Latest).await), format!("a{}z", "y".repeat(20)));
+}
+
+#[seeded::test]
+async fn a_long_backlog_is_counted_only_in_part() {
+    let site = Site::new(1);
+    site.put(0, &"a".repeat(10_500));
+    assert_eq!(site.effects(&[], LATEST).await, [Skips { records: 10_000, is_exact: false }]);
+}
+
+#[seeded::test]
+async fn with_rewind_only_an_unread_child_does_not_inherit_the_time() {
+    let site = Site::new(1);
+    site.put(0, "a");
+    site.stream.split(&id(0));
+    site.run(Position::TrimHorizon).await;
+    site.table.delete(&site.key(1));
+    site.put(1, "b");
+    sleep(secs(30)).await;
+    assert!(site.rewind(at(site.clock.wall() - secs(10))).await.is_empty());
+    assert_eq!(site.run(Position::Latest).await, "b");
+}
+
+#[seeded::test]
+async fn reset_counts_user_records_and_can_stop_inside_an_aggregate() {
+    let site = Site::new(1);
+    let (a, shard) = (site.put(0, "a"), [id(0)]);
+    let aggregate = Aggregate::default().user("k", "b").user("k", "c").user("k", "d").seal();
+    let sequence = site.stream.put(&id(0), "k", aggregate).unwrap();
+    site.put(0, "e");
+    for (to, effect, expected) in [
+        (ResetTo::After(sequence.clone()), skips(3), "e"),
+        (ResetTo::AfterUser(sequence.clone(), 0), skips(1), "cde"),
+        (ResetTo::AfterUser(sequence.clone(), 2), skips(3), "e"),
+        (ResetTo::AtUser(sequence.clone(), 0), Keeps, "bcde"),
+        (ResetTo::AtUser(sequence.clone(), 2), skips(2), "de"),
+    ] {
+        site.reset(&[0], ResetTo::After(a.clone())).await.unwrap();
+        assert_eq!(site.effects(&shard, to.clone()).await, [effect], "{to:?}");
+        site.reset(&[0], to.clone()).await.unwrap();
+        assert_eq!(site.run(Position::Latest).await, expected, "{to:?}");
+    }
+    let whole = site.assessed(&shard, &ResetTo::After(sequence.clone())).await;
+    assert!(whole[0].0.notes[0].contains("aggregate of 3 user records"));
+    assert_fails(site.reset(&[0], ResetTo::AfterUser(sequence, 3)).await, Exit::NotFound, "has 3");
+}
+
+#[seeded::test]
+async fn saved_positions_undo_a_reset_even_after_a_split() {
+    let site = Site::new(2);
+    site.put(1, "i");
+    for _ in 0..4 {
+        site.run(Position::TrimHorizon).await;
+        sleep(DAY / 2).await;
+    }
+    site.put(0, "a");
+    let aggregate = Aggregate::default().user("k", "b").user("k", "c").seal();
+    let sequence = site.stream.put(&id(0), "k", aggregate).unwrap();
+    site.reset(&[0], ResetTo::AfterUser(sequence, 0)).await.unwrap();
+    site.put(1, "d");
+
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("positions.json");
+    let mut file = NewFile::create(&path).unwrap();
+    let snapshot = PositionSnapshot::of(&site.survey().await).unwrap();
+    file.write_line(&serde_json::to_string(&snapshot).unwrap()).unwrap();
+    file.finish().unwrap();
+    assert_fails(NewFile::create(&path).map(drop), Exit::Usage, "already exists");
+
+    site.stream.split(&id(0));
+    site.put(2, "e");
+    site.reset(&[], LATEST).await.unwrap();
+    assert_eq!(site.run(Position::Latest).await, "");
+    let (snapshot, survey) = (PositionSnapshot::load(&path).unwrap(), site.survey().await);
+    site.operator.apply(&survey, &snapshot.moves(&survey).unwrap()).await.unwrap();
+    assert_eq!(sorted(site.run(Position::Latest).await), "cde");
+
+    let other = Operator { namespace: Some("other".into()), ..site.operator };
+    assert_fails(snapshot.moves(&other.survey().await.unwrap()), Exit::Refused, "--namespace");
+    std::fs::write(&path, "").unwrap();
+    assert_fails(PositionSnapshot::load(&path), Exit::Usage, "positions.json");
+}

@@ -1,0 +1,111 @@
+//! The reads behind `inspect`, `skip`, `reset` and `redrive`.
+
+use super::*;
+use crate::cli::operator::effect::MoveEffect;
+use crate::record::Record;
+use crate::source::SourceErrorKind;
+use crate::source::testing::TestSource;
+
+fn operator(source: &TestSource) -> Operator {
+    let store = Arc::new(MemoryLeaseStore::with_clock(source.clock.clone()));
+    let kinesis = Arc::new(source.clone());
+    Operator {
+        store,
+        kinesis,
+        stream: TestSource::name(),
+        namespace: None,
+        is_transactional: false,
+    }
+}
+
+fn letters(records: &[Record]) -> String {
+    records.iter().map(|record| char::from(record.data[0])).collect()
+}
+
+async fn between(operator: &Operator, first: u64, last: u64) -> Result<String, ToolError> {
+    Ok(letters(&operator.records_between(&id(0), &first.into(), &last.into()).await?))
+}
+
+/// §distrust-one-reply
+#[seeded::test]
+async fn empty_pages_hide_no_record_from_any_command() {
+    let sources = [
+        (TestSource::kinesis(), 1, Some(0)),
+        (TestSource::kinesis(), 1, None),
+        (TestSource::lagless(), 60, None),
+    ];
+    for (source, pages, lag) in sources {
+        source.start_with_empty_pages(pages, lag);
+        source.put("abc");
+        sleep(secs(10)).await;
+        let (operator, shard) = (operator(&source), id(0));
+        let survey = operator.survey().await.unwrap();
+
+        let mut backlog = Vec::new();
+        let keep = |record| {
+            backlog.push(record);
+            true
+        };
+        operator.visit_backlog(&survey, &shard, keep).await.unwrap();
+        assert_eq!(letters(&backlog), "abc", "inspect and skip, lag {lag:?}");
+
+        let moves = operator.plan_reset(&survey, &[id(0)], &LATEST).await.unwrap();
+        let effect = operator.assess(&survey, moves).await.remove(0).1;
+        assert!(matches!(effect, MoveEffect::Skips { records: 3, .. }), "{effect:?}");
+        let before = operator.move_into((&survey, &shard), &backlog[2], 0).await.unwrap();
+        assert_eq!(before.to, edits::Place::After(2.into(), backlog[1].arrived_at));
+
+        assert_eq!(operator.record(&shard, &2.into()).await.unwrap(), backlog[1]);
+        assert_eq!(between(&operator, 1, 3).await.unwrap(), "abc", "redrive, lag {lag:?}");
+    }
+}
+
+#[seeded::test]
+async fn a_range_includes_both_ends_over_any_number_of_pages() {
+    let source = TestSource::kinesis();
+    source.put(&"abcdefghij".repeat(30));
+    let operator = operator(&source);
+    assert_eq!(between(&operator, 2, 4).await.unwrap(), "bcd");
+    assert_eq!(between(&operator, 10, 10).await.unwrap(), "j");
+    assert_eq!(between(&operator, 11, 300).await.unwrap(), "abcdefghij".repeat(29));
+    assert_fails(between(&operator, 299, 301).await, Exit::NotFound, "299 to 301");
+    assert_fails(between(&operator, 4, 2).await, Exit::NotFound, "4 to 2");
+}
+
+#[seeded::test]
+async fn a_range_that_has_partly_expired_is_an_error() {
+    for is_rejected in [false, true] {
+        let source = TestSource::kinesis();
+        source.stream.retain(DAY, is_rejected);
+        source.put("ab");
+        sleep(DAY + secs(1)).await;
+        source.put("cd");
+        let operator = operator(&source);
+        assert_fails(between(&operator, 2, 4).await, Exit::NotFound, "past its retention");
+        assert_eq!(between(&operator, 3, 4).await.unwrap(), "cd");
+    }
+}
+
+#[seeded::test]
+async fn records_that_expire_between_two_pages_of_a_range_are_noticed() {
+    let source = TestSource::kinesis();
+    source.stream.retain(DAY, false);
+    source.put(&"a".repeat(150));
+    sleep(DAY - Duration::from_millis(100)).await;
+    source.put("b");
+    assert_fails(between(&operator(&source), 1, 151).await, Exit::NotFound, "past its retention");
+}
+
+#[seeded::test]
+async fn a_read_outlasts_a_short_outage_and_fails_on_a_long_one() {
+    let source = TestSource::kinesis();
+    source.put("ab");
+    let operator = operator(&source);
+    source.fail(Some(SourceErrorKind::Unavailable));
+    assert_fails(between(&operator, 1, 2).await, Exit::Failed, "injected");
+    let recovery = async {
+        sleep(secs(5)).await;
+        source.fail(None);
+    };
+    assert_eq!(tokio::join!(between(&operator, 1, 2), recovery).0.unwrap(), "ab");
+}

@@ -1,0 +1,318 @@
+//! Redrives of files. Queues and buckets are tested in `tests/process/tool`.
+
+use std::path::Path;
+
+use aws_config::SdkConfig;
+
+use super::*;
+use crate::cli::operator::redrive::{
+    BatchOutcome, Handling, HandlingSettings, KeepGoing, KeptBecause, RedriveSource, Selection,
+    StoreAccess, documents,
+};
+use crate::handler::AnyHandler;
+use crate::handler::reply::ReplyReader;
+use crate::record::Record;
+use crate::{Aggregate, Handled, HandlerError};
+
+/// The settings of a redrive without options.
+pub(super) fn settings(handler: impl Handler) -> HandlingSettings {
+    let (output, deaggregates, transactions, unconfirmed, keep_going) = Default::default();
+    let handler = AnyHandler::new(handler);
+    HandlingSettings {
+        handler,
+        output,
+        batch_size: 100,
+        deaggregates,
+        transactions,
+        unconfirmed,
+        keep_going,
+    }
+}
+
+/// The numbers of delivered, repeated and kept records.
+pub(super) fn totals(outcomes: &[BatchOutcome]) -> [usize; 3] {
+    let sum = |of: fn(&BatchOutcome) -> usize| outcomes.iter().map(of).sum();
+    [sum(|it| it.delivered), sum(|it| it.repeated), sum(BatchOutcome::kept_records)]
+}
+
+fn keeping_going(handler: impl Handler, holds_keys: bool) -> HandlingSettings {
+    HandlingSettings {
+        keep_going: Some(KeepGoing { most_failures: 5, holds_keys }),
+        ..settings(handler)
+    }
+}
+
+/// A handler that fails on batches with an upper-case payload, and the payloads of the batches that it has accepted.
+fn rejecting_capitals() -> (impl Handler, Arc<Mutex<String>>) {
+    let accepted = Arc::new(Mutex::new(String::new()));
+    let noted = accepted.clone();
+    let handler = move |batch: Batch| {
+        let letters: String = batch.iter().map(|record| char::from(record.data[0])).collect();
+        let is_bad = letters.chars().any(char::is_uppercase);
+        noted.lock().unwrap().extend((!is_bad).then_some(letters));
+        std::future::ready(if is_bad { Err(HandlerError::new("a capital")) } else { Ok(()) })
+    };
+    (handler, accepted)
+}
+
+impl Site {
+    /// A file with one document for each text. Each letter is a record, and in lower case its key.
+    async fn letters(&self, texts: &[&str]) -> tempfile::NamedTempFile {
+        let (arn, mut sequences) = (self.survey().await.description.arn, 1..);
+        let mut record = |letter: char| Record {
+            sequence: sequences.next().unwrap().into(),
+            partition_key: Some(letter.to_ascii_lowercase().to_string()),
+            data: letter.to_string().into(),
+            sub_sequence: None,
+            arrived_at: None,
+        };
+        let lines = texts.iter().map(|text| {
+            let batch =
+                self.operator.failed_batch(&arn, &id(0), text.chars().map(&mut record).collect());
+            documents(&batch, None).next().unwrap().unwrap()
+        });
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, Vec::from_iter(lines).join("\n")).unwrap();
+        file
+    }
+
+    /// Redrives a file, and saves the records that fail to `kept`.
+    pub(super) async fn outcomes(
+        &self,
+        path: &Path,
+        settings: HandlingSettings,
+        kept: Option<&Path>,
+    ) -> Result<Vec<BatchOutcome>, ToolError> {
+        self.selected(path, Selection::default(), settings, kept).await
+    }
+
+    async fn selected(
+        &self,
+        path: &Path,
+        selection: Selection,
+        settings: HandlingSettings,
+        kept: Option<&Path>,
+    ) -> Result<Vec<BatchOutcome>, ToolError> {
+        let (aws, from) = (&SdkConfig::builder().build(), &RedriveSource::File(path.into()));
+        let access = StoreAccess { aws, from, bucket_owner: None, kept: kept.map(Into::into) };
+        let mut redrive = self.operator.redrive(&self.survey().await, access, selection)?;
+        redrive.collect().await?;
+        let (mut handling, mut outcomes, mut error) = (Handling::new(settings), Vec::new(), None);
+        while error.is_none()
+            && let Some(outcome) = redrive.step(&mut handling).await?
+        {
+            error = outcome.error.clone();
+            outcomes.push(outcome);
+        }
+        redrive.close().await?;
+        error.map_or(Ok(outcomes), Err)
+    }
+
+    /// A failure document with these sequence numbers and payloads.
+    async fn document(&self, records: &[(u64, &'static str)]) -> String {
+        let record = |&(sequence, data): &(u64, &'static str)| Record {
+            sequence: sequence.into(),
+            sub_sequence: None,
+            partition_key: None,
+            data: data.into(),
+            arrived_at: None,
+        };
+        let (arn, records) = (self.survey().await.description.arn, records.iter().map(record));
+        let batch = self.operator.failed_batch(&arn, &id(0), records.collect());
+        documents(&batch, None).next().unwrap().unwrap()
+    }
+
+    /// The letters of each call that a redrive of the file makes.
+    pub(super) async fn redrive(&self, path: &Path, size: usize) -> Result<Vec<String>, ToolError> {
+        let calls = Arc::new(Mutex::new(Vec::new()));
+        let seen = calls.clone();
+        let handler = AnyHandler::new(move |batch: Batch| {
+            let letters = batch.iter().map(|record| char::from(record.data[0]));
+            seen.lock().unwrap().push(letters.collect::<String>());
+            std::future::ready(())
+        });
+        self.redrive_to(&handler, path, size).await?;
+        Ok(calls.lock().unwrap().clone())
+    }
+
+    async fn redrive_to(
+        &self,
+        handler: &AnyHandler,
+        path: &Path,
+        size: usize,
+    ) -> Result<(), ToolError> {
+        let settings = HandlingSettings { batch_size: size, ..settings(handler.clone()) };
+        self.outcomes(path, settings, None).await.map(drop)
+    }
+}
+
+#[seeded::test]
+async fn a_stored_batch_is_split_to_the_batch_size_in_any_encoding() {
+    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    let text = format!("\u{feff}{}\r\n\r\n", site.document(&[(1, "a"), (2, "b"), (3, "c")]).await);
+    std::fs::write(&file, &text).unwrap();
+    assert_eq!(site.redrive(file.path(), 1).await.unwrap(), ["a", "b", "c"]);
+    let utf16: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(&file, utf16).unwrap();
+    assert_eq!(site.redrive(file.path(), 2).await.unwrap(), ["ab", "c"]);
+}
+
+#[seeded::test]
+async fn a_repeated_sequence_number_is_dropped_only_with_equal_contents() {
+    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    let one = site.document(&[(1, "a"), (2, "b")]).await;
+    let other = site.document(&[(1, "a"), (2, "x")]).await;
+    std::fs::write(&file, format!("{one}\n{other}")).unwrap();
+    assert_eq!(site.redrive(file.path(), 100).await.unwrap(), ["ab", "x"]);
+}
+
+#[seeded::test]
+async fn a_file_that_is_empty_foreign_malformed_or_too_large_is_named() {
+    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    let document = site.document(&[(1, "a")]).await;
+    for (text, exit, part) in [
+        (String::new(), Exit::NotFound, "has no batch"),
+        (document.replace("orders", "clicks"), Exit::NotFound, "(1 others)"),
+        (format!("{document}\n{}", &document[..50]), Exit::Usage, "line 2 of"),
+        ("x".repeat(17 << 20), Exit::Usage, "larger than 16 MiB"),
+    ] {
+        std::fs::write(&file, text).unwrap();
+        let result = site.redrive(file.path(), 100).await;
+        assert_fails(result.clone(), exit, part);
+        assert_fails(result, exit, file.path().to_str().unwrap());
+    }
+}
+
+#[seeded::test]
+async fn a_batch_is_kept_if_its_writes_cannot_be_committed() {
+    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, site.document(&[(1, "a")]).await).unwrap();
+    let replying = |reply: &'static str| {
+        AnyHandler::new(move |batch: Batch| {
+            std::future::ready(ReplyReader::default().handled("pay", &batch, reply.as_bytes()))
+        })
+    };
+    for reply in [r#"{"TransactItems":[{"Put":{}}]}"#, r#"{"TransactItems":[{}],"mean":NaN}"#] {
+        let result = site.redrive_to(&replying(reply), file.path(), 100).await;
+        assert_fails(result.clone(), Exit::Failed, "LEASEHOLD_TRANSACTION_TABLES");
+        assert_fails(result, Exit::Failed, "were kept");
+    }
+    site.redrive_to(&replying(r#"{"note":"TransactItems"}"#), file.path(), 100).await.unwrap();
+}
+
+/// §redrive-in-order
+#[seeded::test]
+async fn a_redrive_stops_at_a_failure_and_names_the_way_past_it() {
+    let (site, (handler, accepted)) = (Site::new(1), rejecting_capitals());
+    let file = site.letters(&["ab", "cDe", "f"]).await;
+    assert_fails(
+        site.outcomes(file.path(), settings(handler), None).await,
+        Exit::Failed,
+        "--keep-going",
+    );
+    assert_eq!(*accepted.lock().unwrap(), "ab");
+}
+
+#[seeded::test]
+async fn keep_going_saves_only_the_failing_records() {
+    let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
+    let (file, kept) = (site.letters(&["abCdecF", "G", "h"]).await, directory.path().join("kept"));
+    let (handler, accepted) = rejecting_capitals();
+    let outcomes =
+        site.outcomes(file.path(), keeping_going(handler, false), Some(&kept)).await.unwrap();
+    assert_eq!(
+        (totals(&outcomes), accepted.lock().unwrap().clone()),
+        ([6, 0, 3], "abdech".to_owned())
+    );
+    assert_eq!(site.redrive(&kept, 100).await.unwrap(), ["CF", "G"]);
+}
+
+/// §parked-keys
+#[seeded::test]
+async fn keep_going_holds_back_later_records_of_a_parked_key() {
+    let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
+    let (file, kept) = (site.letters(&["aBabc", "bc"]).await, directory.path().join("kept"));
+    let (handler, accepted) = rejecting_capitals();
+    let outcomes =
+        site.outcomes(file.path(), keeping_going(handler, true), Some(&kept)).await.unwrap();
+    assert_eq!(*accepted.lock().unwrap(), "aacc");
+    assert_eq!(outcomes[1].kept[0].because, KeptBecause::HeldBack);
+    assert_eq!(site.redrive(&kept, 100).await.unwrap(), ["Bb", "b"]);
+}
+
+#[seeded::test]
+async fn keep_going_ends_early_if_nothing_succeeds_and_loses_nothing() {
+    let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
+    let (file, kept) = (site.letters(&["aBCDEFgh", "ij"]).await, directory.path().join("kept"));
+    let result =
+        site.outcomes(file.path(), keeping_going(rejecting_capitals().0, false), Some(&kept)).await;
+    assert_fails(result, Exit::Failed, "5 records in a row");
+    assert_eq!(site.redrive(&kept, 100).await.unwrap(), ["BCDEFgh", "ij"]);
+}
+
+#[seeded::test]
+async fn an_unavailable_handler_ends_the_redrive_soon_and_blames_no_record() {
+    let (site, began) = (Site::new(1), tokio::time::Instant::now());
+    let handler = |_: Batch| async { Err::<(), _>(HandlerError::unavailable("no such function")) };
+    let result = site
+        .outcomes(site.letters(&["ab"]).await.path(), keeping_going(handler, false), None)
+        .await;
+    assert_fails(result, Exit::Failed, "nothing is handled: no such function");
+    assert!(began.elapsed() <= secs(5));
+}
+
+#[seeded::test]
+async fn a_reported_failure_in_an_unpacked_aggregate_keeps_only_that_user_record() {
+    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    let aggregate =
+        "abCd".chars().fold(Aggregate::default(), |all, it| all.user("key", it.to_string()));
+    let record = Record { data: aggregate.seal(), ..crate::handler::testing::plain(1) };
+    let batch =
+        site.operator.failed_batch(&site.survey().await.description.arn, &id(0), vec![record]);
+    std::fs::write(&file, documents(&batch, None).next().unwrap().unwrap()).unwrap();
+    let handler = |batch: Batch| {
+        let failed = batch.iter().filter(|it| it.data[0] == b'C').map(|it| it.sequence.clone());
+        std::future::ready(Handled::Failed(failed.collect()))
+    };
+    let unpacking = HandlingSettings { deaggregates: true, ..keeping_going(handler, false) };
+    let outcomes = site.outcomes(file.path(), unpacking, None).await.unwrap();
+    assert_eq!(
+        (totals(&outcomes), outcomes[0].kept[0].records[0].sub_sequence),
+        ([3, 0, 1], Some(2))
+    );
+}
+
+#[seeded::test]
+async fn a_message_of_the_mapping_is_redriven_on_request_while_its_records_are_retained() {
+    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    site.put(0, "abcde");
+    let message = serde_json::json!({
+        "requestContext": { "requestId": "1", "condition": "RetryAttemptsExhausted" },
+        "timestamp": "2023-11-14T22:13:20.400Z",
+        "KinesisBatchInfo": {
+            "shardId": id(0), "startSequenceNumber": "2", "endSequenceNumber": "4", "batchSize": 3,
+            "streamArn": site.survey().await.description.arn,
+        },
+    });
+    std::fs::write(&file, message.to_string()).unwrap();
+    assert_eq!(site.redrive(file.path(), 100).await.unwrap(), [""; 0]);
+    let redrive = |settings| {
+        site.selected(
+            file.path(),
+            Selection { includes_mapping: true, ..Selection::default() },
+            settings,
+            None,
+        )
+    };
+    let (handler, accepted) = rejecting_capitals();
+    redrive(settings(handler)).await.unwrap();
+    assert_eq!(*accepted.lock().unwrap(), "bcd");
+
+    site.stream.retain(DAY, true);
+    sleep(2 * DAY).await;
+    assert_fails(redrive(settings(rejecting_capitals().0)).await, Exit::NotFound, "were kept");
+    assert_eq!(
+        totals(&redrive(keeping_going(rejecting_capitals().0, false)).await.unwrap()),
+        [0, 0, 3]
+    );
+}
