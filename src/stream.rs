@@ -9,7 +9,6 @@ pub use crate::source::DynamoStreamsSource;
 pub use crate::source::KinesisSource;
 #[cfg(any(test, feature = "test-util"))]
 pub use crate::source::MemoryStream;
-pub(crate) use crate::source::{Consumer, Onward, PageSettings, Retrieved, StreamFacts, is_name};
 pub use crate::source::{
     InvalidStreamName, KinesisApi, Page, Shard, Source, SourceError, SourceErrorKind, Start,
     StreamDescription, StreamName,

@@ -21,7 +21,7 @@ use crate::environment::credentials::with_credentials;
 use crate::environment::stream_role::aws_for_streams;
 use crate::handler::FunctionName;
 use crate::lease::DynamoLeaseStore;
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::subscription::transactions::TransactionSettings;
 
 /// The SDK's retries of the calls that only the tool makes.

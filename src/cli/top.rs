@@ -12,7 +12,7 @@ use super::streams::StreamsArguments;
 use super::tail::TailArguments;
 use super::timeline::{TimelineArguments, usage};
 use crate::cli::operator::ToolError;
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::time::{Clock, InvalidTime, SystemClock, Timestamp, parse_relative};
 
 const EXIT_CODES: &str =

@@ -32,7 +32,7 @@ use crate::destination::OnFailure;
 use crate::filter::Filter;
 use crate::record::position::{OnGap, Position};
 use crate::report::metrics::Monitoring;
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::subscription::run::{IDLE_EXIT, MARGIN, MAX_RUNS, MAX_SHARDS, RELAY, Run};
 use crate::subscription::{
     BATCH_SIZE, BATCHING_WINDOW, MAXIMUM_RECORD_AGE, MAXIMUM_RETRY_ATTEMPTS,

@@ -3,7 +3,7 @@
 use crate::filter::Filter;
 use crate::record::position::{OnGap, Position};
 use crate::report::metrics::Monitoring;
-use crate::stream::{StreamName, is_name};
+use crate::source::{StreamName, is_name};
 use crate::subscription::READ_SHARE;
 use crate::time::{InvalidTime, Timestamp};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::lease::OwnerId;
 use crate::record::Record;
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::time::Timestamp;
 
 /// Why a batch was given up: `requestContext.condition` in the failure document.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{FailedBatch, GivenUp};
 use crate::record::{Record, SequenceNumber};
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::time::Timestamp;
 
 pub(super) const SHARD: &str = "shardId-000000000001";

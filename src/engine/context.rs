@@ -18,7 +18,7 @@ use crate::handler::ErasedHandler;
 use crate::lease::load::OwnerLoad;
 use crate::lease::{LeaseKey, LeaseStore, OwnerId};
 use crate::report::counters::Counters;
-use crate::stream::{Source, StreamName};
+use crate::source::{Source, StreamName};
 use crate::subscription::ReadSettings;
 use crate::subscription::run::{Ends, Run};
 use crate::time::{SharedClock, Timestamp};

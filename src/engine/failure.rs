@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::context::RunSettings;
 use super::timing::{LASTING_CONTENTION, LASTING_FAILURE, LOG_INTERVAL};
 use crate::report::problem::{Cause, Problem};
-use crate::stream::SourceErrorKind;
+use crate::source::SourceErrorKind;
 
 /// The operations whose failures can fail a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,7 +176,7 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
-    use crate::stream::SourceError;
+    use crate::source::SourceError;
     use crate::subscription::run::Run;
 
     const SECOND: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::gap::Horizon;
 use super::timing::{GAP_CHECK, LONGEST_RUN};
 use crate::lease::{LeaseStore, Retention, StreamRow};
-use crate::stream::{StreamDescription, StreamFacts, StreamName};
+use crate::source::{StreamDescription, StreamFacts, StreamName};
 use crate::time::Timestamp;
 use crate::util::sync::lock;
 

@@ -6,10 +6,13 @@ use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-use crate::lease::{Annotation, Attributes, Change, Condition, LeaseKey, LeaseStore};
-use crate::lease::{MemoryLeaseStore, StoreError, Update};
-use crate::stream::{KinesisApi, MemoryStream, Page, Shard, SourceError, Start};
-use crate::stream::{StreamDescription, StreamName};
+use crate::lease::{
+    Annotation, Attributes, Change, Condition, LeaseKey, LeaseStore, MemoryLeaseStore, StoreError,
+    Update,
+};
+use crate::source::{
+    KinesisApi, MemoryStream, Page, Shard, SourceError, Start, StreamDescription, StreamName,
+};
 use crate::time::Timestamp;
 
 type Hook<In, Out> = Arc<dyn Fn(In) -> BoxFuture<'static, Out> + Send + Sync>;

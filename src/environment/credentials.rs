@@ -7,15 +7,13 @@ use std::time::Duration;
 
 use aws_config::default_provider::credentials::DefaultCredentialsChain;
 use aws_config::environment::EnvironmentVariableCredentialsProvider;
-use aws_config::imds;
 use aws_config::profile::ProfileFileCredentialsProvider;
 use aws_config::provider_config::ProviderConfig;
-use aws_config::{BehaviorVersion, SdkConfig};
+use aws_config::{BehaviorVersion, SdkConfig, imds};
 use aws_credential_types::Credentials;
 use aws_credential_types::provider::error::CredentialsError;
-use aws_credential_types::provider::future;
 use aws_credential_types::provider::{
-    ProvideCredentials, Result as Provided, SharedCredentialsProvider,
+    ProvideCredentials, Result as Provided, SharedCredentialsProvider, future,
 };
 use aws_sdk_kinesis::config::SharedHttpClient;
 use aws_smithy_types::DateTime;

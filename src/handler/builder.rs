@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Batch, BatchContext, BatchParts};
 use crate::record::{Record, SequenceNumber};
-use crate::stream::StreamName;
+use crate::source::StreamName;
 
 /// Builds a [`Batch`] for testing a handler: see [`Batch::of`].
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use super::{Batch, BatchBuilder};
 use crate::record::{Record, SequenceNumber};
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::time::Timestamp;
 
 pub(crate) const SHARD: &str = "shardId-000000000000";

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::subscription::run::Run;
 use crate::time::Timestamp;
 use crate::util::json;

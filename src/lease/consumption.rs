@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use super::attribute::Attribute;
 use super::value::{Stored, map, member};
-use super::{Attributes, Change, Condition, Edit, LeaseKey, LeaseStore};
-use super::{StoreError, Update, Value, rows};
+use super::{
+    Attributes, Change, Condition, Edit, LeaseKey, LeaseStore, StoreError, Update, Value, rows,
+};
 
 const CONSUMPTION: Attribute<Consumption> = Attribute::named("consumption");
 

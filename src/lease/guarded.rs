@@ -6,9 +6,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-use super::{Attributes, Change, Condition, LeaseKey, LeaseStore, StoreError, StoreErrorKind};
-use super::{Transacted, Transaction, Update};
-use crate::stream::StreamName;
+use super::{
+    Attributes, Change, Condition, LeaseKey, LeaseStore, StoreError, StoreErrorKind, Transacted,
+    Transaction, Update,
+};
+use crate::source::StreamName;
 use crate::time::Timestamp;
 use crate::util::panics::{Panicked, catch_panic, catch_panic_sync};
 use crate::util::sync::lock;

@@ -10,8 +10,10 @@ use std::sync::Arc;
 
 use super::attribute::{Attribute, Positioned, RowPosition};
 use super::value::{Stored, map, member};
-use super::{Change, Checkpoint, Condition, Edit, LeaseKey, LeaseStore};
-use super::{StoreError, StoreErrorKind, Value, rows};
+use super::{
+    Change, Checkpoint, Condition, Edit, LeaseKey, LeaseStore, StoreError, StoreErrorKind, Value,
+    rows,
+};
 use crate::time::Timestamp;
 use crate::util::random;
 

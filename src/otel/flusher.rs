@@ -3,9 +3,8 @@
 //! With a silent collector that call takes 5 s for spans, and as long as the export for metrics. tokio's blocking pool
 //! does not fit: each abandoned flush would hold another thread, and a runtime waits for them when it shuts down.
 
-use std::io;
 use std::sync::mpsc::{Sender, channel};
-use std::thread;
+use std::{io, thread};
 
 use tokio::sync::oneshot;
 

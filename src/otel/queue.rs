@@ -3,7 +3,8 @@
 //! The SDK's batch processor drops spans without exposing a count. So [`BoundedQueue`] enforces the same limit in
 //! front of it, and the SDK's own queue never overflows.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

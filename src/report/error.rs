@@ -3,7 +3,7 @@
 use crate::destination::DestinationError;
 use crate::report::problem::{Failure, describe};
 use crate::report::summary::Summary;
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::util::limit::ConfigError;
 use crate::util::truncate::{ONE_ERROR, cut};
 

@@ -12,7 +12,7 @@ use tracing::{Span, error_span};
 
 use crate::handler::Batch;
 use crate::report::summary::Outcome;
-use crate::stream::StreamName;
+use crate::source::StreamName;
 
 /// The spans' target in log filters. They have the level ERROR, because lines of every level need them.
 pub(crate) const TARGET: &str = "leasehold::span";

@@ -7,8 +7,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::StreamName;
-use super::{KinesisApi, Page, Shard, SourceError, SourceErrorKind, Start, StreamDescription};
+use super::{
+    KinesisApi, Page, Shard, SourceError, SourceErrorKind, Start, StreamDescription, StreamName,
+};
 use crate::record::{HashRange, Record, SequenceNumber};
 use crate::time::{SharedClock, Timestamp};
 use crate::util::sync::lock;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::destination::Destination;
 use crate::filter::Filter;
 use crate::record::position::{BoundedRead, OnGap, Position};
-use crate::stream::{InvalidStreamName, PageSettings, StreamName, is_name};
+use crate::source::{InvalidStreamName, PageSettings, StreamName, is_name};
 use crate::time::Timestamp;
 use crate::util::limit::{Limit, Wrong};
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::lease::OwnerId;
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::util::limit::{Limit, Wrong};
 
 /// How long before its deadline a run stops reading, unless it is set or the run is short.
@@ -296,11 +296,14 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::broker::Broker;
+    use crate::destination::Discard;
+    use crate::handler::Batch;
     use crate::lease::MemoryLeaseStore;
-    use crate::stream::MemoryStream;
-    use crate::subscription::{BATCHING_WINDOW, MAXIMUM_RECORD_AGE, POLL};
+    use crate::record::position::Position;
+    use crate::source::MemoryStream;
+    use crate::subscription::{BATCHING_WINDOW, MAXIMUM_RECORD_AGE, POLL, Subscription};
     use crate::time::{TestClock, Timestamp};
-    use crate::{Batch, Broker, Discard, Position, Subscription};
 
     fn steps(total: Duration, margin: Duration) -> [u128; 3] {
         let now = Instant::now();

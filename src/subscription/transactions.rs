@@ -3,7 +3,7 @@
 use super::{PARALLELIZATION_FACTOR, ReadSettings, Subscription};
 use crate::handler::{ErasedHandler, HandlerError, Writes};
 use crate::lease::{LeaseStore, MOST_ACTIONS};
-use crate::stream::is_name;
+use crate::source::is_name;
 use crate::util::limit::Wrong;
 
 /// The setting's name, without the prefix.

@@ -14,9 +14,14 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use crate::stream::MemoryStream;
+    use crate::broker::Broker;
+    use crate::handler::Batch;
+    use crate::lease::MemoryLeaseStore;
+    use crate::record::position::Position;
+    use crate::source::MemoryStream;
+    use crate::subscription::Subscription;
+    use crate::subscription::run::Run;
     use crate::time::{TestClock, Timestamp};
-    use crate::{Batch, Broker, MemoryLeaseStore, Position, Run, Subscription};
 
     thread_local! {
         pub(crate) static VISITS: Cell<usize> = const { Cell::new(0) };

@@ -5,7 +5,7 @@
 use crate::broker::Broker;
 use crate::lease::{LeaseStore, Row};
 use crate::report::metrics::StreamMetrics;
-use crate::stream::Source;
+use crate::source::Source;
 use crate::time::Timestamp;
 
 impl Broker {

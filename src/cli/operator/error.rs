@@ -11,7 +11,7 @@ use aws_smithy_types::error::metadata::ProvideErrorMetadata;
 use crate::aws::{Meaning, SdkFailure, region_of};
 use crate::destination::DestinationError;
 use crate::lease::{StoreError, StoreErrorKind};
-use crate::stream::SourceError;
+use crate::source::SourceError;
 
 /// The exit code of a command that failed: see docs/tool.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

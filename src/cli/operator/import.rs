@@ -16,7 +16,7 @@ use super::{Exit, Operator, SHARDS_AT_ONCE, ToolError, retry};
 use crate::lineage::Rows;
 use crate::record::SequenceNumber;
 use crate::record::position::Position;
-use crate::stream::Shard;
+use crate::source::Shard;
 use crate::time::Timestamp;
 
 /// The KCL's default `failoverTimeMillis`, within which a worker renews each lease about three times, and how often its

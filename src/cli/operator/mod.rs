@@ -53,7 +53,7 @@ use crate::lease::attribute::Positioned;
 use crate::lease::extras::{ExtraChange, row_expiry};
 use crate::lease::tumbling::StoredWindow;
 use crate::lease::{Change, Condition, Edit, LeaseKey, LeaseStore, Row, Update, rows};
-use crate::stream::{KinesisApi, StreamName};
+use crate::source::{KinesisApi, StreamName};
 use crate::util::backoff::Backoff;
 
 /// How often a call is made that is throttled or not answered, and the first and longest wait in between.

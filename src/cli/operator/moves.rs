@@ -12,8 +12,8 @@ use super::survey::Survey;
 use super::{Exit, Operator, SHARDS_AT_ONCE, ToolError};
 use crate::lease::{OwnerId, Partial, Row, Update};
 use crate::lineage::Rows;
+use crate::source::Shard;
 use crate::source::timing::CLOCK_RESOLUTION;
-use crate::stream::Shard;
 
 /// How long a run may take to release a shard that it acquired between the plan and the pause.
 const RELEASED_WITHIN: Duration = Duration::from_secs(60);

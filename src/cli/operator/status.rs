@@ -10,7 +10,7 @@ use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::lease::consumption::Consumption;
 use crate::lineage::Rows;
 use crate::record::SequenceNumber;
-use crate::stream::Shard;
+use crate::source::Shard;
 use crate::time::Timestamp;
 
 /// The state of a shard; what needs attention most comes first.

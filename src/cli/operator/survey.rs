@@ -12,7 +12,7 @@ use crate::lease::extras::{Extras, FullRow};
 use crate::lease::rows::read_full;
 use crate::lease::{LeaseKey, PAUSED, Row, StoreError, StoreErrorKind, StreamRow};
 use crate::lineage::{LEAST_RETENTION, Lineage, Marks, Rows};
-use crate::stream::{Shard, StreamDescription};
+use crate::source::{Shard, StreamDescription};
 use crate::time::Timestamp;
 
 /// How many holders an error names.

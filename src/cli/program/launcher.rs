@@ -16,9 +16,9 @@ use super::environment::Change;
 use super::output::{Forwarder, ProcessOutput};
 use super::process::Process;
 use super::{Printer, ProgramArguments, ProgramSettings, Sink};
-use crate::HandlerError;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::text::warn;
+use crate::handler::HandlerError;
 use crate::util::sync::lock;
 
 pub(super) struct Launcher {

@@ -29,9 +29,8 @@ use self::runtime::RuntimePool;
 use super::top::GlobalArguments;
 use crate::cli::operator::ToolError;
 use crate::esm::base64_len;
-use crate::handler::delivery;
 use crate::handler::reply::ReplyReader;
-use crate::{Batch, Handled, Handler, HandlerError};
+use crate::handler::{Batch, Handled, Handler, HandlerError, delivery};
 
 /// A running program takes up to seven file descriptors, and macOS allows a process 256 by default.
 const DEFAULT_CONCURRENCY: u16 = 16;

@@ -12,8 +12,8 @@ use tokio::time::sleep;
 
 use super::reply::KeptOutput;
 use super::{Printer, Sink};
-use crate::HandlerError;
 use crate::cli::escape::write_text_escaped;
+use crate::handler::HandlerError;
 
 /// The most bytes that are held back in memory. More go to a file without a name, or are printed if they are one line.
 const IN_MEMORY: usize = 1 << 20;

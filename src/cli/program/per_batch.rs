@@ -14,7 +14,7 @@ use super::process::Process;
 use super::reply::{KEPT_MIB, KeptOutput};
 use crate::esm::EventSource;
 use crate::handler::reply::ReplyReader;
-use crate::{Batch, Handled, HandlerError};
+use crate::handler::{Batch, Handled, HandlerError};
 
 /// The exit status with which a program asks for a later retry that is not counted (`EX_TEMPFAIL`).
 const TEMPORARY_FAILURE: i32 = 75;

@@ -9,8 +9,8 @@ use std::sync::{Arc, OnceLock, mpsc};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::HandlerError;
 use crate::cli::operator::{Exit, ToolError};
+use crate::handler::HandlerError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cli) enum Sink {

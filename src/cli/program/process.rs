@@ -11,7 +11,7 @@ use tokio::process::Child;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::launcher::Launcher;
-use crate::HandlerError;
+use crate::handler::HandlerError;
 
 /// How often a busy process is checked for having been stopped.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -2,10 +2,10 @@
 
 use super::failures::FailureTarget;
 use super::settings::{Settings, setting_of};
-use crate::Position;
 use crate::cli::operator::ToolError;
 use crate::cli::text::{confirm, progress, warn};
 use crate::config::Config;
+use crate::record::position::Position;
 
 /// The settings that the first line shows, or that the user may not want shown.
 const NOT_LISTED: [&str; 3] = ["STREAMS", "TABLE", "STREAM_ROLE_EXTERNAL_ID"];

@@ -10,9 +10,8 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::escape::write_json_escaped;
 use crate::cli::program::{Program, Sink};
-use crate::handler::{BatchContext, Writes};
+use crate::handler::{Batch, BatchContext, Handled, Handler, HandlerError, Writes};
 use crate::subscription::transactions::TransactionSettings;
-use crate::{Batch, Handled, Handler, HandlerError};
 
 type WrittenItem = HashMap<String, AttributeValue>;
 

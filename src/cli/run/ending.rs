@@ -4,7 +4,9 @@ use super::failures::FailureTarget;
 use crate::cli::hint::Hint;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::text::{count, progress};
-use crate::{Cause, Error, Reason, Summary};
+use crate::report::error::Error;
+use crate::report::problem::Cause;
+use crate::report::summary::{Reason, Summary};
 
 /// What the runs of one command have done. There are several if the stream was paused.
 #[derive(Default)]

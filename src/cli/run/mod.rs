@@ -22,11 +22,17 @@ use super::program::{Program, ProgramArguments, ProgramSettings};
 use super::session::ToolAccount;
 use super::text::progress;
 use super::top::GlobalArguments;
+use crate::broker::Broker;
 use crate::cli::operator::{Exit, ToolError};
 use crate::config::Config;
+use crate::environment::Environment;
+use crate::lease::MemoryLeaseStore;
+use crate::record::position::Position;
+use crate::report::error::Error;
+use crate::report::summary::Reason;
+use crate::subscription::run::Run;
 use crate::subscription::transactions::TransactionSettings;
 use crate::util::signals::Signals;
-use crate::{Broker, Environment, Error, MemoryLeaseStore, Position, Reason, Run};
 
 /// How long the leases may take to be released after a second signal.
 const RELEASING: Duration = Duration::from_secs(3);

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::RunArguments;
 use super::failures::{FailureTarget, default_path};
-use crate::Position;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::top::GlobalArguments;
 use crate::config::{Config, FunctionConfig};
-use crate::stream::StreamName;
+use crate::record::position::Position;
+use crate::source::StreamName;
 
 const PREFIX: &str = "LEASEHOLD_";
 

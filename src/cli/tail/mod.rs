@@ -27,8 +27,7 @@ use crate::environment;
 use crate::filter::Filter;
 use crate::record::position::Position;
 use crate::source::view::Viewer;
-use crate::source::{SourceProfile, StreamDescription};
-use crate::stream::{KinesisApi, StreamName};
+use crate::source::{KinesisApi, SourceProfile, StreamDescription, StreamName};
 use crate::time::{Clock, SystemClock, Timestamp};
 
 pub(super) async fn run(global: &GlobalArguments, options: TailArguments) -> Result<(), ToolError> {

@@ -18,7 +18,7 @@ use crate::cli::text::{progress, short_shard};
 use crate::esm::Base64;
 use crate::filter::FilterVerdict;
 use crate::record::{Record, SequenceNumber};
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::time::Timestamp;
 
 /// A line of `--json`. The payload is in `text` if it is UTF-8, and otherwise in `data`.

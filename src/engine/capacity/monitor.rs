@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::advice;
-use super::{Capacity, CpuSpan, Quota};
+use super::{Capacity, CpuSpan, Quota, advice};
 
 /// A limit is reported when two periods of this length in a row show it: the start of a run is always busy.
 const PERIOD: Duration = Duration::from_secs(10);

@@ -9,12 +9,16 @@ use futures_util::FutureExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::*;
+use crate::broker::Broker;
 use crate::engine::testing::{SharedStreams, SharedTable};
 use crate::handler::{Batch, Count, Handled, Handler, HandlerError};
-use crate::lease::{LeaseKey, LeaseStore};
-use crate::stream::MemoryStream;
+use crate::lease::{LeaseKey, LeaseStore, MemoryLeaseStore};
+use crate::record::position::Position;
+use crate::report::summary::Summary;
+use crate::source::MemoryStream;
+use crate::subscription::Subscription;
+use crate::subscription::run::Run;
 use crate::time::{TestClock, Timestamp};
-use crate::{Broker, MemoryLeaseStore, Position, Run, Subscription, Summary};
 
 const MILLI: Duration = Duration::from_millis(1);
 

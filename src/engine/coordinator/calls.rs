@@ -10,8 +10,7 @@ use crate::engine::failure::{FailureTracker, Operation};
 use crate::engine::timing::STREAM_CALL_BACKOFF;
 use crate::lease::{LeaseKey, StoreError, StoreErrorKind};
 use crate::report::problem::Problem;
-use crate::source::SourceProfile;
-use crate::stream::{SourceError, SourceErrorKind, StreamName};
+use crate::source::{SourceError, SourceErrorKind, SourceProfile, StreamName};
 use crate::util::backoff::Backoff;
 use crate::util::sync::lock;
 

@@ -15,7 +15,7 @@ use super::table::ShardTable;
 use crate::engine::context::Context;
 use crate::engine::open_stream::OpenStream;
 use crate::report::problem::Problem;
-use crate::stream::Shard;
+use crate::source::Shard;
 
 /// The listings of one session. At most one is in progress.
 pub(super) struct Discovery {

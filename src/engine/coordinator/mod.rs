@@ -57,7 +57,7 @@ use super::timing::{IDLE_CHECK, LONGEST_RUN, ROW_READ_BACKOFF};
 use crate::lease::{OPERATOR_PREFIX, StoreError};
 use crate::report::problem::Problem;
 use crate::report::summary::Reason;
-use crate::stream::StreamFacts;
+use crate::source::StreamFacts;
 use crate::util::panics::catch_panic;
 
 /// Turns a panic in work for the whole stream into an error.

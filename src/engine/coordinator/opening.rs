@@ -14,7 +14,7 @@ use crate::lease::rows::update_stream;
 use crate::lease::{LeaseKey, Retention, StoreError, StreamRow};
 use crate::record::position::{Position, is_ahead};
 use crate::report::problem::{Cause, Problem};
-use crate::stream::{Shard, SourceError, SourceErrorKind, StreamDescription, StreamName};
+use crate::source::{Shard, SourceError, SourceErrorKind, StreamDescription, StreamName};
 use crate::time::Timestamp;
 
 /// Describes the stream and compares it with its row. The first run stores the description before anything is read.

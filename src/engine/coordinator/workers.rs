@@ -26,7 +26,7 @@ use crate::lease::{Acquire, FAILED_AGAIN, StoreErrorKind, Taken};
 use crate::report::problem::{Cause, Problem};
 use crate::report::spans;
 use crate::report::summary::Outcome;
-use crate::stream::{Consumer, StreamFacts};
+use crate::source::{Consumer, StreamFacts};
 use crate::time::{Moment, Timestamp};
 use crate::util::panics::catch_panic;
 

@@ -15,7 +15,7 @@ use crate::lease::{Checkpoint, Retention, StreamRow};
 use crate::record::position::{OnGap, Position};
 use crate::report::problem::{Cause, Problem};
 use crate::source::tracker::gap::Gap;
-use crate::stream::{SourceError, SourceErrorKind};
+use crate::source::{SourceError, SourceErrorKind};
 use crate::time::Timestamp;
 
 fn report(context: &Context, shard: Option<&str>, gap: &dyn Display) {

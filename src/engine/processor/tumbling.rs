@@ -16,7 +16,7 @@ use crate::engine::timing::{HANDLER_BACKOFF, IDLE_WINDOW_CHECK};
 use crate::engine::tumbling::schedule::WindowProgress;
 use crate::handler::{Batch, FailureKind, HandlerError, TumblingWindow};
 use crate::report::problem::{Cause, Problem};
-use crate::stream::StreamFacts;
+use crate::source::StreamFacts;
 use crate::time::Timestamp;
 use crate::util::backoff::Backoff;
 
@@ -203,11 +203,15 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
+    use crate::broker::Broker;
+    use crate::handler::Handled;
     use crate::handler::testing::SHARD;
     use crate::lease::MemoryLeaseStore;
-    use crate::stream::MemoryStream;
+    use crate::record::position::Position;
+    use crate::source::MemoryStream;
+    use crate::subscription::Subscription;
+    use crate::subscription::run::Run;
     use crate::time::{TestClock, Timestamp};
-    use crate::{Broker, Handled, Position, Run, Subscription};
 
     const RUN: Duration = Duration::from_secs(100);
 

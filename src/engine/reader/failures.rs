@@ -8,7 +8,7 @@ use crate::engine::failure::{FailureTracker, Operation};
 use crate::engine::timing::LONGEST_RUN;
 use crate::engine::worker::HeldShard;
 use crate::report::problem::{Cause, Problem, Signature};
-use crate::stream::{Onward, Retrieved, SourceError, SourceErrorKind};
+use crate::source::{Onward, Retrieved, SourceError, SourceErrorKind};
 
 /// The failures of one reader since its last good page.
 pub(super) struct ReadFailures {

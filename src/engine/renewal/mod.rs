@@ -19,8 +19,10 @@ use super::timing::{CLAIM_POLL, FENCE_CHECK, RENEWAL_TICK, WRITE_BACKOFF, WRITE_
 use super::worker::{Control, HeldShard};
 use crate::lease::attribute::RowPosition;
 use crate::lease::extras::{ExtraChange, row_expiry};
-use crate::lease::{CLAIM_DURATION, Checkpoint, Claim, Edit, FENCE_AFTER, Hold, Lease};
-use crate::lease::{OPERATOR_PREFIX, RENEWAL_INTERVAL, Row, Standing, StoreError, StoreErrorKind};
+use crate::lease::{
+    CLAIM_DURATION, Checkpoint, Claim, Edit, FENCE_AFTER, Hold, Lease, OPERATOR_PREFIX,
+    RENEWAL_INTERVAL, Row, Standing, StoreError, StoreErrorKind,
+};
 use crate::report::problem::{Cause, Problem};
 use crate::time::Moment;
 use crate::util::backoff::Backoff;

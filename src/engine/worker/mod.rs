@@ -36,7 +36,7 @@ use crate::lease::{FAILED_AGAIN, ShardFailure, Taken};
 use crate::record::HashRange;
 use crate::report::counters::Counter;
 use crate::report::problem::{Cause, Problem};
-use crate::stream::Consumer;
+use crate::source::Consumer;
 use crate::time::{Moment, Timestamp, at};
 use crate::util::panics::{Panicked, catch_panic};
 use crate::util::sync::lock;

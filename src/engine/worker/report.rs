@@ -8,7 +8,7 @@ use crate::engine::renewal::{Fate, LeaseEnd};
 use crate::lease::Row;
 use crate::report::problem::{Cause, Problem};
 use crate::report::summary::{Origin, Outcome};
-use crate::stream::SourceErrorKind;
+use crate::source::SourceErrorKind;
 use crate::util::panics::Panicked;
 
 /// The error for a shard whose handler cannot be stopped.
@@ -207,7 +207,7 @@ pub(super) fn report(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::SourceError;
+    use crate::source::SourceError;
 
     /// This run is not finished with the shard, and may reacquire it immediately.
     #[test]

@@ -17,7 +17,7 @@ use super::trace::TraceContext;
 use crate::destination::FunctionReply;
 use crate::esm::EventId;
 use crate::record::Record;
-use crate::stream::StreamName;
+use crate::source::StreamName;
 use crate::util::sync::lock;
 
 /// Records of one shard, in order. Cheap to clone; derefs to a slice of [`Record`].

@@ -10,10 +10,16 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::broker::Broker;
 use crate::esm::EventSource;
 use crate::handler::testing::{SHARD, STREAM_ARN, batch, plain};
 use crate::handler::{AnyHandler, each};
-use crate::{Aggregate, Broker, MemoryLeaseStore, Position, Run, StreamName, Subscription};
+use crate::lease::MemoryLeaseStore;
+use crate::record::Aggregate;
+use crate::record::position::Position;
+use crate::source::StreamName;
+use crate::subscription::Subscription;
+use crate::subscription::run::Run;
 
 async fn replying<R>(reply: R) -> Result<Handled, HandlerError>
 where
@@ -95,7 +101,7 @@ async fn the_deadline_is_when_the_call_is_cancelled() {
 async fn aggregates_come_whole_unless_the_subscription_says_otherwise() {
     let clock = crate::time::TestClock::starting_at(Timestamp::from_secs(1_700_000_000));
     let name = StreamName::parse("orders").unwrap();
-    let stream = crate::stream::MemoryStream::new(name.clone(), 1, clock.clone());
+    let stream = crate::source::MemoryStream::new(name.clone(), 1, clock.clone());
     stream.put(SHARD, "a", Aggregate::default().user("a", "1").user("b", "2").seal()).unwrap();
     let unset = Subscription::new(name).start_at(Position::TrimHorizon);
     for (subscription, records) in [(unset.clone(), 1), (unset.deaggregate(true), 2)] {

@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
-use super::BadLine;
-use super::{Bench, CaseResult, at, kept, lost, owner, same, unanswered};
-use crate::lease::LeaseStore;
+use super::{BadLine, Bench, CaseResult, at, kept, lost, owner, same, unanswered};
 use crate::lease::{
-    Attempts, Change, Checkpoint, Condition, Edit, FENCE_AFTER, LEASE_DURATION, Lease,
+    Attempts, Change, Checkpoint, Condition, Edit, FAILED_AGAIN, FENCE_AFTER, LEASE_DURATION,
+    Lease, LeaseStore, Progress, Row, ShardFailure, Standing, StoreErrorKind, Update,
 };
-use crate::lease::{FAILED_AGAIN, Progress, Row, ShardFailure, Standing};
-use crate::lease::{StoreErrorKind, Update};
 use crate::time::Timestamp;
 
 super::rules![

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use crate::lease::Update;
 use crate::lease::{
-    Attributes, Change, Condition, LeaseKey, LeaseStore, StoreError, StoreErrorKind,
+    Attributes, Change, Condition, LeaseKey, LeaseStore, StoreError, StoreErrorKind, Update,
 };
 use crate::time::Timestamp;
 

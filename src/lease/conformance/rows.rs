@@ -5,11 +5,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::{Bench, Broken, CaseResult, at, owner, same};
-use crate::lease::{Attempts, Attributes, Behind, IssuedIterator, Partial, Resume, ShardFailure};
 use crate::lease::{
-    Change, Checkpoint, Claim, Condition, Edit, LeaseKey, OwnerId, ReleasePlan, Row,
+    Attempts, Attributes, Behind, Change, Checkpoint, Claim, Condition, Edit, IssuedIterator,
+    LeaseKey, OwnerId, Partial, ReleasePlan, Resume, Row, ShardFailure, Standing, StreamRow,
+    Update, tumbling,
 };
-use crate::lease::{Standing, StreamRow, Update, tumbling};
 use crate::time::Timestamp;
 
 super::rules![

@@ -5,8 +5,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::{Bench, Broken, CaseResult, at, held, kept, owner, same, taken};
-use crate::lease::{Acquire, Change, Checkpoint, Claim, Condition, Edit, LEASE_DURATION};
-use crate::lease::{OwnerId, ReleasePlan, Row, Standing, Update};
+use crate::lease::{
+    Acquire, Change, Checkpoint, Claim, Condition, Edit, LEASE_DURATION, OwnerId, ReleasePlan, Row,
+    Standing, Update,
+};
 
 super::rules![
     a_row_that_is_not_there_can_be_taken,

@@ -31,8 +31,10 @@ use self::codec::{DynamoItem, KEY};
 use self::expression::Expression;
 use self::fault::TableCall;
 use self::offset::ServerOffset;
-use super::{Attributes, Change, Condition, LeaseKey, LeaseStore, Row, StoreError, Update};
-use super::{Transacted, Transaction};
+use super::{
+    Attributes, Change, Condition, LeaseKey, LeaseStore, Row, StoreError, Transacted, Transaction,
+    Update,
+};
 use crate::aws::{DateSeen, DateWatch, Keys, SdkFailure, no_retries, region_text, timeouts};
 use crate::time::{Moment, SharedClock, SystemClock, Timestamp};
 use crate::util::sync::lock;

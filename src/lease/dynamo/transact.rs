@@ -11,8 +11,10 @@ use super::expression::Expression;
 use super::fault::TableCall;
 use super::{DynamoLeaseStore, SIGNING_A_WRITE};
 use crate::aws::{Meaning, SdkFailure};
-use crate::lease::{Annotation, LeaseKey, Transacted, Transaction, Writes};
-use crate::lease::{CancelReason, Cancellation, StoreError, StoreErrorKind};
+use crate::lease::{
+    Annotation, CancelReason, Cancellation, LeaseKey, StoreError, StoreErrorKind, Transacted,
+    Transaction, Writes,
+};
 
 /// Parts of the messages, in lower case, with which DynamoDB rejects writes that a smaller batch may avoid.
 const TOO_LARGE: [&str; 4] = [REPEATED_ITEM, "4 mb", "4mb", "item size"];

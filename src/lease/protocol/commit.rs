@@ -11,9 +11,9 @@
 
 use super::{Fingerprint, Lease, newly_parked, owner_write};
 use crate::lease::{
-    CancelReason, Cancellation, Checkpoint, LeaseStore, ReceiptWrite, Row, Standing,
+    CancelReason, Cancellation, Checkpoint, LeaseStore, ReceiptWrite, Row, Standing, StoreError,
+    StoreErrorKind, Transacted, Transaction, Writes,
 };
-use crate::lease::{StoreError, StoreErrorKind, Transacted, Transaction, Writes};
 use crate::record::{Record, SequenceNumber};
 
 /// One transaction for a batch. Pass it to [`commit`] until that reports it as committed or cancelled.

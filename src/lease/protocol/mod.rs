@@ -22,9 +22,8 @@ use super::extras::{ExtraChange, Extras, FullRow};
 use super::row::can_take;
 use super::{
     Behind, Change, Checkpoint, Claim, Condition, Edit, FENCE_AFTER, LEASE_DURATION, LeaseKey,
+    LeaseStore, OwnerId, ReleasePlan, Row, Standing, StoreError, StoreErrorKind, Update, rows,
 };
-use super::{LeaseStore, OwnerId, rows};
-use super::{ReleasePlan, Row, Standing, StoreError, StoreErrorKind, Update};
 use crate::time::Timestamp;
 
 /// The most write attempts in one call. A write is repeated when an earlier attempt of the same

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use crate::lease::{Annotation, CancelReason, Transacted, Transaction, Update};
 use crate::lease::{
-    Attributes, Change, Condition, LeaseKey, LeaseStore, StoreError, StoreErrorKind,
+    Annotation, Attributes, CancelReason, Change, Condition, LeaseKey, LeaseStore, StoreError,
+    StoreErrorKind, Transacted, Transaction, Update,
 };
 use crate::report::counters::Counters;
 use crate::time::Timestamp;

@@ -63,7 +63,7 @@ mod tests {
     use crate::aws::{CallErrorKey, Meaning, SdkFailure};
     use crate::handler::HandlerError;
     use crate::handler::testing::plain;
-    use crate::stream::{SourceError, SourceErrorKind};
+    use crate::source::{SourceError, SourceErrorKind};
 
     fn source(message: impl Into<String>) -> Problem {
         SourceError::new(SourceErrorKind::Shard, message).into()

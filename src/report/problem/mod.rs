@@ -16,7 +16,7 @@ use crate::destination::DestinationError;
 use crate::handler::HandlerError;
 use crate::lease::StoreError;
 use crate::record::Record;
-use crate::stream::SourceError;
+use crate::source::SourceError;
 use crate::util::panics::Panicked;
 use crate::util::truncate::{ONE_ERROR, cut};
 

@@ -16,13 +16,12 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use aws_sdk_kinesis::Client;
 use aws_sdk_kinesis::config::{Builder, Config, Region, StalledStreamProtectionConfig};
 use aws_sdk_kinesis::operation::get_records::GetRecordsOutput;
 use aws_sdk_kinesis::operation::get_shard_iterator::builders::GetShardIteratorFluentBuilder;
 use aws_sdk_kinesis::operation::list_shards::ListShardsOutput;
-use aws_sdk_kinesis::types;
 use aws_sdk_kinesis::types::ShardIteratorType;
+use aws_sdk_kinesis::{Client, types};
 use aws_smithy_types::DateTime;
 use tokio::time::sleep;
 

@@ -11,10 +11,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::source::PageSettings;
-use crate::source::SourceProfile;
 use crate::source::profile::TipEvidence;
 use crate::source::tracker::tip::Tip;
+use crate::source::{PageSettings, SourceProfile};
 use crate::time::SCHEDULED;
 use crate::util::sync::lock;
 use crate::util::ticks::Ticks;

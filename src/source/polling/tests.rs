@@ -6,9 +6,8 @@ use std::pin::pin;
 use tokio::time::sleep;
 
 use super::*;
-use crate::source::StreamFacts;
 use crate::source::bound::tests::within;
-use crate::source::{MemoryStream, PageSettings, Source, Start};
+use crate::source::{MemoryStream, PageSettings, Source, Start, StreamFacts};
 use crate::time::{Clock, TestClock, Timestamp};
 
 /// The facts of a stream with this clock.

@@ -6,9 +6,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::TestSource;
-use crate::lease::{Guarded, LeaseKey, LeaseStore};
+use crate::broker::Broker;
+use crate::handler::Batch;
+use crate::lease::{Guarded, LeaseKey, LeaseStore, MemoryLeaseStore};
+use crate::record::position::Position;
+use crate::subscription::Subscription;
+use crate::subscription::run::Run;
 use crate::util::sync::lock;
-use crate::{Batch, Broker, MemoryLeaseStore, Position, Run, Subscription};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -12,7 +12,7 @@ use crate::aws::{Meaning, SdkFailure, no_retries};
 use crate::handler::testing::{batch, plain};
 use crate::handler::{FailureKind, Handler, LambdaTarget, LambdaTargetOptions};
 use crate::lease::{DynamoLeaseStore, LeaseKey, LeaseStore, StoreErrorKind};
-use crate::stream::{KinesisApi, KinesisSource, SourceErrorKind, StreamName};
+use crate::source::{KinesisApi, KinesisSource, SourceErrorKind, StreamName};
 
 /// Failures after which the request may have run.
 const INTERRUPTIONS: [Action; 7] = [

@@ -7,7 +7,7 @@ use crate::aws::Meaning;
 use crate::cli::operator::{Exit, Operator, ToolError, retry};
 use crate::source::fan_out::api::{Interruption, RegisteredConsumer};
 use crate::source::fan_out::choice::ConsumerChoice;
-use crate::stream::{SourceError, Start};
+use crate::source::{SourceError, Start};
 
 /// A subscription to a real shard would take it from the run that reads it (§check-changes-nothing).
 const NO_SHARD: &str = "shardId-999999999999";

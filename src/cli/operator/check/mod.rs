@@ -18,7 +18,7 @@ use crate::aws::SdkFailure;
 use crate::destination::{DestinationArn, Service, url_of};
 use crate::handler::FunctionName;
 use crate::lease::{Change, Condition, Edit, LeaseKey, Test};
-use crate::stream::Start;
+use crate::source::Start;
 
 /// The shard that is tried where the listing is denied: permissions are checked before it is looked up.
 const FIRST_SHARD: &str = "shardId-000000000000";

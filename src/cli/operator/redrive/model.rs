@@ -24,10 +24,12 @@ use crate::cli::operator::edits::Place;
 use crate::cli::operator::moves::Move;
 use crate::handler::testing::{SHARD, plain};
 use crate::lease::receipt::{Issue, Receipt, ReceiptId};
-use crate::lease::{Annotation, Attributes, Change, Condition, Edit, LeaseKey, LeaseStore, Row};
-use crate::lease::{StoreError, Transacted, Transaction, Update, Writes};
+use crate::lease::{
+    Annotation, Attributes, Change, Condition, Edit, LeaseKey, LeaseStore, Row, StoreError,
+    Transacted, Transaction, Update, Writes,
+};
 use crate::record::Record;
-use crate::stream::MemoryStream;
+use crate::source::MemoryStream;
 use crate::time::{SystemClock, Timestamp};
 
 const RECORDS: usize = 2;

@@ -6,8 +6,9 @@ use aws_sdk_dynamodb::types::{AttributeValue, TransactWriteItem};
 
 use super::*;
 use crate::destination::{Destination, DestinationError, FailedBatch, Fit};
+use crate::handler::Writes;
 use crate::lease::{Annotation, Transacted, Transaction};
-use crate::{Record, Writes};
+use crate::record::Record;
 
 pub(super) const COUNTS: &str = "counts";
 

@@ -1,11 +1,11 @@
 //! The skipped records that a reset reports, positions inside aggregates, and saved positions.
 
 use super::*;
-use crate::Aggregate;
 use crate::cli::operator::effect::MoveEffect::{self, Keeps, Replays, Skips};
 use crate::cli::operator::files::NewFile;
 use crate::cli::operator::moves::Move;
 use crate::cli::operator::snapshot::PositionSnapshot;
+use crate::record::Aggregate;
 
 fn at(time: Timestamp) -> ResetTo {
     ResetTo::Position(Position::AtTimestamp(time))

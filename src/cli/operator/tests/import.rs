@@ -3,9 +3,9 @@
 use aws_sdk_dynamodb::types::AttributeValue::{self, N, S, Ss};
 
 use super::*;
-use crate::Aggregate;
 use crate::cli::operator::import::ImportPlan;
 use crate::cli::operator::table::TableItem;
+use crate::record::Aggregate;
 
 fn lease(key: &str, checkpoint: &str, more: &[(&str, AttributeValue)]) -> TableItem {
     let usual = [

@@ -20,10 +20,15 @@ use tokio::time::sleep;
 
 use super::reset::ResetTo;
 use super::*;
+use crate::broker::Broker;
+use crate::handler::{Batch, Handler};
 use crate::lease::{Attributes, Edit, MemoryLeaseStore, StoreError, StoreErrorKind};
-use crate::stream::MemoryStream;
+use crate::record::SequenceNumber;
+use crate::record::position::Position;
+use crate::source::MemoryStream;
+use crate::subscription::Subscription;
+use crate::subscription::run::Run;
 use crate::time::{Clock, TestClock, Timestamp};
-use crate::{Batch, Broker, Handler, Position, Run, SequenceNumber, Subscription};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const HORIZON: ResetTo = ResetTo::Position(Position::TrimHorizon);

@@ -12,9 +12,10 @@ use crate::cli::operator::redrive::{
 };
 use crate::cli::operator::skip::SkipStore;
 use crate::destination::{AnyDestination, Destination};
+use crate::handler::{HandlerError, Writes};
 use crate::lease::{LEASE_DURATION, Transaction};
+use crate::record::Aggregate;
 use crate::subscription::transactions::TransactionSettings;
-use crate::{Aggregate, HandlerError, Writes};
 
 /// One shard with the payments 0 to `count`.
 fn payments(count: usize) -> (Site, Bank) {

@@ -9,10 +9,9 @@ use crate::cli::operator::redrive::{
     BatchOutcome, Handling, HandlingSettings, KeepGoing, KeptBecause, RedriveSource, Selection,
     StoreAccess, documents,
 };
-use crate::handler::AnyHandler;
 use crate::handler::reply::ReplyReader;
-use crate::record::Record;
-use crate::{Aggregate, Handled, HandlerError};
+use crate::handler::{AnyHandler, Handled, HandlerError};
+use crate::record::{Aggregate, Record};
 
 /// The settings of a redrive without options.
 pub(super) fn settings(handler: impl Handler) -> HandlingSettings {

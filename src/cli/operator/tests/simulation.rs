@@ -14,10 +14,11 @@ use super::*;
 use crate::cli::operator::redrive::{HandlingSettings, KeepGoing};
 use crate::cli::operator::skip::SkipStore;
 use crate::destination::AnyDestination;
+use crate::handler::HandlerError;
 use crate::lease::Checkpoint;
 use crate::lineage::Rows;
+use crate::record::Aggregate;
 use crate::subscription::transactions::TransactionSettings;
-use crate::{Aggregate, HandlerError};
 
 const SHARDS: usize = 2;
 const ACTIONS: usize = 12;

@@ -11,7 +11,8 @@ use crate::destination::{
 use crate::handler::HandlerError;
 use crate::lease::blocked::BlockedBy;
 use crate::lease::{Attempts, Behind, Checkpoint};
-use crate::{Aggregate, Outcome};
+use crate::record::Aggregate;
+use crate::report::summary::Outcome;
 
 impl Site {
     /// The letters that a run handles whose handler fails with `error` on every `x`. It must lose no lease.

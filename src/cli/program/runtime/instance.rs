@@ -12,8 +12,8 @@ use crate::cli::program::output::ProcessOutput;
 use crate::cli::program::process::Process;
 use crate::destination::FunctionReply;
 use crate::handler::delivery::function_error;
+use crate::handler::{Batch, HandlerError};
 use crate::time::{Clock, SystemClock};
-use crate::{Batch, HandlerError};
 
 /// The time that an invocation's context shows if there is no timeout: Lambda's usual maximum.
 const NOMINAL_TIMEOUT: Duration = Duration::from_secs(900);

@@ -12,8 +12,8 @@ use super::launcher::Launcher;
 use crate::cli::operator::{Exit, ToolError};
 use crate::handler::delivery::{self, InvokedFunction};
 use crate::handler::reply::ReplyReader;
+use crate::handler::{Batch, Handled, HandlerError};
 use crate::util::sync::lock;
-use crate::{Batch, Handled, HandlerError};
 
 /// The idle processes. A busy one belongs to its call, so it is killed if that call is dropped.
 #[derive(Default)]

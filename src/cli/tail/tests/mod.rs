@@ -14,7 +14,7 @@ use super::*;
 use crate::cli::payload::fixtures::{gzip, zlib};
 use crate::cli::top::{Arguments, Command};
 use crate::record::Aggregate;
-use crate::stream::MemoryStream;
+use crate::source::MemoryStream;
 use crate::time::TestClock;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,19 +2,24 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+use crate::broker::Broker;
 use crate::engine::capacity::Capacity;
 use crate::engine::testing::{SharedStreams, SharedTable};
-use crate::lease::{LeaseKey, LeaseStore};
-use crate::stream::{MemoryStream, Page, SourceError, SourceErrorKind};
+use crate::handler::{Batch, HandlerError};
+use crate::lease::{LeaseKey, LeaseStore, MemoryLeaseStore};
+use crate::record::position::Position;
+use crate::source::{MemoryStream, Page, SourceError, SourceErrorKind};
+use crate::subscription::Subscription;
+use crate::subscription::run::Run;
 use crate::time::{TestClock, Timestamp};
-use crate::{Batch, Broker, HandlerError, MemoryLeaseStore, Position, Run, Subscription};
 
 const SHARDS: usize = 12;
 const TICK: u64 = 60;

@@ -9,16 +9,23 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use crate::broker::Broker;
 use crate::engine::testing::{SharedStreams, SharedTable};
+use crate::handler::{Batch, HandlerError};
 use crate::lease::deployment::DeploymentId;
 use crate::lease::extras::ExtraChange;
 use crate::lease::load::OwnerLoad;
-use crate::lease::{Behind, Change, Condition, Edit, FAILED_AGAIN, LeaseKey, LeaseStore};
-use crate::lease::{OwnerId, ShardFailure, rows};
-use crate::stream::MemoryStream;
+use crate::lease::{
+    Behind, Change, Condition, Edit, FAILED_AGAIN, LeaseKey, LeaseStore, MemoryLeaseStore, OwnerId,
+    ShardFailure, rows,
+};
+use crate::record::position::Position;
+use crate::report::error::Error;
+use crate::report::summary::{Reason, Summary};
+use crate::source::MemoryStream;
+use crate::subscription::Subscription;
+use crate::subscription::run::Run;
 use crate::time::{Clock, TestClock, Timestamp};
-use crate::{Batch, Broker, Error, HandlerError, MemoryLeaseStore, Position, Reason, Run};
-use crate::{Subscription, Summary};
 
 const SHARDS: usize = 4;
 const OLD: DeploymentId = DeploymentId { function: 1, digest: 1 };

@@ -15,10 +15,9 @@ use super::succession::without_superseded_failure;
 use crate::engine::context::Context;
 use crate::engine::timing::LEAST_RETENTION;
 use crate::lease::{OwnerId, Row, StoreError};
-use crate::lineage::Inherited;
-use crate::lineage::{Doubt, Lineage, Marks, Rows};
+use crate::lineage::{Doubt, Inherited, Lineage, Marks, Rows};
 use crate::record::position::{BoundedRead, is_ahead};
-use crate::stream::Shard;
+use crate::source::Shard;
 use crate::time::Timestamp;
 use crate::util::visits::visit;
 

@@ -9,9 +9,8 @@ pub(crate) use crate::lineage::Inherited;
 use crate::record::SequenceNumber;
 use crate::record::position::{BoundedRead, Position, is_ahead};
 use crate::report::summary::Origin;
-use crate::source::SourceProfile;
 use crate::source::tracker::tip::after_silence;
-use crate::stream::Start;
+use crate::source::{SourceProfile, Start};
 use crate::time::Timestamp;
 
 /// The inputs to a shard's start position that do not come from its row.
