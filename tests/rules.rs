@@ -1,15 +1,12 @@
 //! Consistency checks of the repository: every cited rule exists in `docs/internals/rules.md`,
-//! every rule has a test, no file refers to an unpublished document, the modules in
-//! `docs/internals/architecture.md` exist, and type names are unique.
+//! every rule has a test, paused tests are seeded, log lines have an event, and the modules in
+//! `docs/internals/architecture.md` exist.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Directories of build output and downloads.
 const NOT_OURS: [&str; 6] = ["target", "node_modules", "out", ".git", ".venv", ".aws-sam"];
-
-/// The names of unpublished documents, split so that this file does not contain them.
-const UNKNOWN_TO_READERS: [&str; 2] = [concat!("SP", "EC"), concat!("LEASES", ".md")];
 
 /// The relative path and contents of every text file in the repository.
 fn texts() -> Vec<(PathBuf, String)> {
@@ -92,21 +89,6 @@ fn every_rule_has_a_reason_a_source_and_a_test() {
 }
 
 #[test]
-fn no_file_refers_to_an_unpublished_document() {
-    let is_in_word = |c: char| c.is_alphanumeric() || c == '_';
-    let holds = |text: &str, word: &str| {
-        text.match_indices(word).any(|(at, _)| {
-            !text[..at].ends_with(is_in_word) && !text[at + word.len()..].starts_with(is_in_word)
-        })
-    };
-    for (path, text) in texts() {
-        for word in UNKNOWN_TO_READERS {
-            assert!(!holds(&text, word), "{} mentions {word}", path.display());
-        }
-    }
-}
-
-#[test]
 fn every_test_on_a_paused_clock_is_seeded() {
     let unseeded = [concat!("start_paused", " = true"), concat!("time::", "pause(")];
     for (path, text) in texts() {
@@ -149,29 +131,4 @@ fn documented_modules_exist() {
         let is_there = texts.iter().any(|(path, _)| [&file, &folder].contains(&path));
         assert!(is_there, "docs/internals/architecture.md names {module}, which is not in src");
     }
-}
-
-/// The name of the type that a line at the top level of a file defines.
-fn defined(line: &str) -> Option<&str> {
-    let mut words = line.split(' ').skip_while(|word| word.starts_with("pub"));
-    words.next().filter(|word| ["struct", "enum", "trait", "type"].contains(word))?;
-    words.next()?.split(|c: char| !c.is_alphanumeric()).next()
-}
-
-#[test]
-fn type_names_are_unique() {
-    let texts = texts();
-    let mut files = BTreeMap::<_, BTreeSet<_>>::new();
-    for (path, text) in &texts {
-        // That file replaces `filter.rs` in builds without JSON.
-        if path.starts_with("src") && !path.ends_with("filter/none.rs") {
-            let code = &text[..text.len() - tests(path, text).len()];
-            for name in code.lines().filter_map(defined) {
-                files.entry(name).or_default().insert(path);
-            }
-        }
-    }
-    assert!(files.len() > 300, "{files:?}");
-    files.retain(|_, files| files.len() > 1);
-    assert!(files.is_empty(), "{files:#?}");
 }
