@@ -199,7 +199,8 @@ const SECRETS: [&str; 3] = ["x-amz-security-token", "secretaccesskey", "sessiont
 pub(crate) fn without_tokens(text: &str) -> String {
     let is_token_char = |c: char| c.is_ascii_alphanumeric() || "+/=%-_.~".contains(c);
     let lowercase = text.to_ascii_lowercase();
-    let (mut kept, mut from) = (String::with_capacity(text.len()), 0);
+    let mut kept = String::with_capacity(text.len());
+    let mut from = 0;
     let next = |from: usize| {
         let end = |name: &&str| Some(from + lowercase[from..].find(*name)? + name.len());
         SECRETS.iter().filter_map(end).min()

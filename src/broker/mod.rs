@@ -221,9 +221,11 @@ impl Broker {
     pub async fn run(&self, run: Run) -> Result<Summary, Error> {
         self.check(&run)?;
         let began = (Instant::now(), self.moment());
-        let (ends, mut cpu) = (run.ends(), self.capacity.measure_cpu());
+        let ends = run.ends();
+        let mut cpu = self.capacity.measure_cpu();
         let owner = run.owner.clone().unwrap_or_else(|| OwnerId::unique(&run.name));
-        let (phases, over) = (Phases::default(), CancellationToken::new());
+        let phases = Phases::default();
+        let over = CancellationToken::new();
         let contexts = self.contexts(&run, &ends, &owner, &phases)?;
         let streams: Vec<_> =
             contexts.iter().map(|context| context.stream.name().to_owned()).collect();
@@ -233,7 +235,8 @@ impl Broker {
             Meter::new(context.stream.name(), namespace, context.counters.clone())
                 .with_cpu(cpu.clone())
         });
-        let (meters, span) = (meters.collect::<Vec<_>>(), spans::run(&run.name, None));
+        let meters = meters.collect::<Vec<_>>();
+        let span = spans::run(&run.name, None);
         let handlers = handlers::runtime(self.handlers.as_ref());
         let observers = Observers::begin(&self.observers, &meters, &over, &handlers, &span);
 

@@ -50,7 +50,8 @@ impl Observer {
             };
             let read = if is_over { Meter::last_report } else { Meter::report };
             for metrics in meters.iter_mut().map(read) {
-                let (report, span) = (self.report.clone(), Span::current());
+                let report = self.report.clone();
+                let span = Span::current();
                 let report =
                     move || span.in_scope(|| catch_panic_sync(OBSERVER, || report(metrics)));
                 let observed = match self.is_ours {
@@ -134,7 +135,8 @@ mod tests {
             count.fetch_add(1, Ordering::SeqCst);
         };
         let observers = [Observer::new(blocks, false), Observer::new(counts, true)];
-        let (meter, over) = (Meter::new("orders", None, Arc::default()), CancellationToken::new());
+        let meter = Meter::new("orders", None, Arc::default());
+        let over = CancellationToken::new();
         let observers =
             Observers::begin(&observers, &[meter], &over, threads.handle(), &Span::none());
         over.cancel();

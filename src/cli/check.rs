@@ -15,7 +15,8 @@ use crate::source::DynamoStreamsSource;
 pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<(), ToolError> {
     let CheckArguments { on_failure: destination, bucket_owner, json, .. } = arguments;
     let has_windows = session.has_windows();
-    let (mut probes, mut sentences) = (Vec::new(), Vec::new());
+    let mut probes = Vec::new();
+    let mut sentences = Vec::new();
     for operator in &session.operators {
         if operator.stream.table().is_some() {
             let source = DynamoStreamsSource::new(&session.aws_for_streams);
@@ -107,7 +108,8 @@ fn timeout_warning(setting: Option<Duration>, actual: Duration) -> Option<String
 
 fn json_line(probe: &Probe) -> serde_json::Value {
     let [result, action, resource, detail] = row(probe);
-    let (result, detail) = (result.to_lowercase(), Some(detail).filter(|text| !text.is_empty()));
+    let result = result.to_lowercase();
+    let detail = Some(detail).filter(|text| !text.is_empty());
     serde_json::json!({ "result": result, "action": action, "resource": resource, "detail": detail })
 }
 

@@ -82,7 +82,9 @@ impl Decompressor {
 
     fn decompress(&mut self, data: &[u8]) -> Result<Option<(Compression, Vec<u8>)>, String> {
         let Some(compression) = Compression::detect(data) else { return Ok(None) };
-        let (mut input, mut plain, limit) = (data, Vec::new(), self.remaining);
+        let mut input = data;
+        let mut plain = Vec::new();
+        let limit = self.remaining;
         let decoder: Box<dyn Read> = match compression {
             Compression::Gzip => Box::new(MultiGzDecoder::new(&mut input)),
             Compression::Zlib => Box::new(ZlibDecoder::new(&mut input)),

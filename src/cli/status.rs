@@ -138,7 +138,8 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
     let mut lines = Vec::from_iter(warning.map(|it| style(printable(&it)).yellow().bold()));
     let mut blocked = stream.shards.iter().filter_map(|it| Some((&it.shard, it.blocked.as_ref()?)));
     if let Some((shard, first)) = blocked.next() {
-        let (shards, shard) = (count(1 + blocked.count(), "shard"), short_shard(shard));
+        let shards = count(1 + blocked.count(), "shard");
+        let shard = short_shard(shard);
         let advice = format!("{shards} BLOCKED: see {}", hint("inspect").word(&shard));
         lines.push(style(printable(&advice)).red().bold());
         // A narrow screen cuts the NOTE column off.
@@ -295,7 +296,8 @@ mod tests {
     fn a_blocked_shard_shows_its_cause_and_a_throttled_one_blames_no_record() {
         let now = Timestamp::from_secs(200);
         let cells = |cause| {
-            let (since, error) = (Timestamp::from_secs(75), "bad\x1b".to_owned());
+            let since = Timestamp::from_secs(75);
+            let error = "bad\x1b".to_owned();
             let blocked = Some(BlockedStatus {
                 since,
                 cause,
@@ -320,7 +322,8 @@ mod tests {
     }
 
     fn orders(shards: Vec<ShardStatus>) -> StreamStatus {
-        let (stream, at) = ("orders".to_owned(), Timestamp::from_secs(86_400));
+        let stream = "orders".to_owned();
+        let at = Timestamp::from_secs(86_400);
         StreamStatus {
             stream,
             namespace: None,
@@ -335,7 +338,8 @@ mod tests {
 
     #[test]
     fn handler_error_is_visible_on_a_narrow_screen() {
-        let (first, last) = ("4".repeat(56), "5".repeat(56));
+        let first = "4".repeat(56);
+        let last = "5".repeat(56);
         let blocked = BlockedStatus {
             since: Timestamp::from_secs(75),
             cause: BlockedBy::Records,

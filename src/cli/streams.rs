@@ -97,7 +97,9 @@ async fn describe_all(
     names: Vec<StreamName>,
 ) -> Result<Vec<ListedStream>, ToolError> {
     let display = ProgressDisplay::start("Describing the streams");
-    let (mut streams, mut pace, mut denial) = (Vec::new(), interval(PACE), None);
+    let mut streams = Vec::new();
+    let mut pace = interval(PACE);
+    let mut denial = None;
     for (done, name) in names.iter().enumerate() {
         display.set(format!("{done} of {} streams", names.len()));
         pace.tick().await;

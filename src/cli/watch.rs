@@ -60,7 +60,8 @@ async fn show(
     mut surveys: Vec<Survey>,
     (redraws, reads_keys): (bool, bool),
 ) -> Result<(), ToolError> {
-    let (terminal, mut listed) = (Term::stdout(), Instant::now());
+    let terminal = Term::stdout();
+    let mut listed = Instant::now();
     let mut failure: Option<ToolError> = None;
     loop {
         let streams = session.operators.iter().zip(&surveys);
@@ -122,7 +123,8 @@ fn redraw(
     failure: Option<ToolError>,
 ) -> Result<(), ToolError> {
     let (rows, columns) = terminal.size();
-    let (rows, columns) = (usize::from(rows).saturating_sub(1), usize::from(columns));
+    let rows = usize::from(rows).saturating_sub(1);
+    let columns = usize::from(columns);
     let stale = failure
         .map(|error| style(printable(&format!("NOT CURRENT: {error}"))).red().bold().to_string());
     let mut lines: Vec<_> = stale.into_iter().collect();

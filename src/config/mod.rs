@@ -201,7 +201,8 @@ impl Config {
     /// Reads the settings common to all programs; `None` if a required one is missing or invalid.
     #[allow(deprecated, reason = "it fills in the deprecated fields")]
     fn read(vars: &mut EnvReader) -> Option<Self> {
-        let (streams, table) = (vars.required("STREAMS", streams), vars.optional("TABLE", table));
+        let streams = vars.required("STREAMS", streams);
+        let table = vars.optional("TABLE", table);
         let (read, on_failure) =
             (read_settings(vars), vars.optional("ON_FAILURE", on_failure::read));
         let run = run_settings(vars);
@@ -304,7 +305,8 @@ pub(crate) fn monitoring_from_env() -> Monitoring {
 fn read_settings(vars: &mut EnvReader) -> ReadSettings {
     let mut read = ReadSettings::default();
     let failure = &mut read.failure;
-    let (tries, ages) = (&MAXIMUM_RETRY_ATTEMPTS, &MAXIMUM_RECORD_AGE);
+    let tries = &MAXIMUM_RETRY_ATTEMPTS;
+    let ages = &MAXIMUM_RECORD_AGE;
     vars.read_into(&mut failure.retries, tries.name, |text| {
         tries.unless_minus_one(text, |text| tries.number(text))
     });
@@ -318,7 +320,8 @@ fn read_settings(vars: &mut EnvReader) -> ReadSettings {
     vars.read_into(&mut read.until, "UNTIL", |text| point_in_time(text).map(Some));
     vars.read_into(&mut read.on_gap, "ON_GAP", on_gap);
     vars.read_into(&mut read.batch_size, BATCH_SIZE.name, |text| BATCH_SIZE.number(text));
-    let (window, factor) = (&BATCHING_WINDOW, &PARALLELIZATION_FACTOR);
+    let window = &BATCHING_WINDOW;
+    let factor = &PARALLELIZATION_FACTOR;
     vars.read_into(&mut read.batching_window, window.name, |text| window.time(text));
     vars.read_into(&mut read.lanes, factor.name, |text| factor.number(text));
     vars.read_into(&mut read.filter, "FILTER", |text| filter(text).map(Arc::new).map(Some));

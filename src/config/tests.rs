@@ -135,7 +135,8 @@ fn a_read_may_end_at_a_time() {
     assert_eq!(read_as(&[("ON_GAP", "continue")]).on_gap, OnGap::Continue);
     refused("UNTIL", &["latest", "0"], "give a time (RFC 3339");
     let noon = "2026-01-31T12:00:00Z";
-    let (before, after) = ("2026-01-31T11:59:59.999Z", "2026-01-31T12:00:00.001Z");
+    let before = "2026-01-31T11:59:59.999Z";
+    let after = "2026-01-31T12:00:00.001Z";
     assert!(read_as(&[("START_AT", noon), ("UNTIL", after)]).until.is_some());
     for until in [before, noon] {
         let message = problem(&[("START_AT", noon), ("UNTIL", until)]);

@@ -57,7 +57,8 @@ pub(super) fn streams(text: &str) -> Result<Vec<StreamName>, String> {
 
 fn same(one: &StreamName, other: &StreamName) -> String {
     let text = |stream: &StreamName| stream.arn().unwrap_or(stream.name()).to_owned();
-    let (one, other) = (text(one), text(other));
+    let one = text(one);
+    let other = text(other);
     if one == other {
         format!("{one} is listed twice: give each stream once")
     } else {

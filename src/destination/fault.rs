@@ -62,7 +62,8 @@ impl DestinationCall<'_> {
     }
 
     fn text(&self, failure: &SdkFailure) -> String {
-        let (action, noun) = (self.action(), self.noun());
+        let action = self.action();
+        let noun = self.noun();
         let region = region_text(self.region);
         match failure.meaning {
             Meaning::Throttled => format!("{self} was throttled: {failure}"),

@@ -81,7 +81,8 @@ mod tests {
         let other = FailedBatch { namespace: Some("replay".into()), ..batch.clone() };
         assert_ne!(name_of(&other), name_of(&batch));
         let of_an_aggregate = |number| Record { sub_sequence: Some(number), ..record(1, "a") };
-        let (one, two) = ([of_an_aggregate(0)], [of_an_aggregate(1)]);
+        let one = [of_an_aggregate(0)];
+        let two = [of_an_aggregate(1)];
         assert_ne!(name(&batch, &one), name(&batch, &two));
     }
 

@@ -108,7 +108,8 @@ impl S3Destination {
     ) -> Result<(), DestinationError> {
         let before = document.records.start;
         let records = batch.records.get(document.records).unwrap_or_default();
-        let (key, json) = (key(batch, records), Bytes::from(document.json));
+        let key = key(batch, records);
+        let json = Bytes::from(document.json);
         let send = || {
             let call = self.client.put_object().bucket(self.bucket.name()).key(&key);
             let call = call.set_expected_bucket_owner(self.owner.clone());

@@ -167,10 +167,8 @@ mod tests {
         };
         let batch = failed((1..10).map(|n| record(n, vec![7; 60_000])).collect::<Vec<_>>());
         for taken in 0..3 {
-            let (rule, ok) = (
-                mock!(Client::publish).sequence(),
-                "<PublishResponse><PublishResult><MessageId>1</MessageId></PublishResult></PublishResponse>",
-            );
+            let rule = mock!(Client::publish).sequence();
+            let ok = "<PublishResponse><PublishResult><MessageId>1</MessageId></PublishResult></PublishResponse>";
             let rule = (0..taken).fold(rule, |rule, _| rule.http_response(reply(200, ok)));
             let rule = rule.http_response(reply(500, "")).build();
             let destination = SnsDestination::new(&client(&rule), TOPIC).unwrap();

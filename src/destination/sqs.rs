@@ -229,7 +229,8 @@ mod tests {
         };
         let batch = failed((1..10).map(|n| record(n, vec![7; 60_000])).collect::<Vec<_>>());
         for taken in 0..3 {
-            let (rule, ok) = (mock!(Client::send_message).sequence(), r#"{"MessageId":"1"}"#);
+            let rule = mock!(Client::send_message).sequence();
+            let ok = r#"{"MessageId":"1"}"#;
             let rule = (0..taken).fold(rule, |rule, _| rule.http_response(reply(200, ok)));
             let rule = rule.http_response(reply(500, "")).build();
             let destination = SqsDestination::new(&client(&rule), QUEUE).unwrap();

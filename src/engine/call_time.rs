@@ -66,7 +66,9 @@ impl CallTime {
 
     /// When a batch must stop waiting for more records, so that its call still fits.
     pub(crate) fn flush_at(&self) -> Option<Instant> {
-        let (total, stop_at, ends) = (self.run.total?, self.run.stop_at?, self.run.ends?);
+        let total = self.run.total?;
+        let stop_at = self.run.stop_at?;
+        let ends = self.run.ends?;
         // The run may hold many more leases by then, and so cancel its calls as early as it can.
         let latest = ends.cancel_for(Duration::MAX).checked_sub(self.allowance()?);
         let early = latest.and_then(|at| at.min(stop_at).checked_sub(BATCH_LINGER.min(total / 10)));
@@ -95,7 +97,8 @@ mod tests {
 
     #[seeded::test]
     async fn a_batch_is_flushed_early_enough_for_a_call() {
-        let (secs, millis) = (Duration::from_secs, Duration::from_millis);
+        let secs = Duration::from_secs;
+        let millis = Duration::from_millis;
         for (time, call, expected) in [
             (secs(75), Some(secs(30)), millis(40_750)),
             (secs(75), None, millis(33_250)),
@@ -112,7 +115,8 @@ mod tests {
     #[seeded::test]
     async fn the_time_of_a_call_is_learnt_from_the_longest_recent_one() {
         let secs = Duration::from_secs;
-        let (mut time, now) = (call_time(secs(100), None), Instant::now());
+        let mut time = call_time(secs(100), None);
+        let now = Instant::now();
         assert!(time.may_fit(Some(secs(1))), "nothing is known");
         for (call, flush_at) in [(secs(5), 85_750), (secs(20), 55_750), (secs(5), 60_750)] {
             time.record(call);

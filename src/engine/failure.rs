@@ -166,7 +166,8 @@ impl FailureTracker {
 
     /// Like [`Self::lasting`], with a message that says for how long.
     pub(crate) fn run_error(&self, operation: Operation, run: &RunSettings) -> Option<Problem> {
-        let (problem, secs) = (self.lasting(operation, run)?, self.age().as_secs());
+        let problem = self.lasting(operation, run)?;
+        let secs = self.age().as_secs();
         Some(problem.with_text(format!("failing for the last {secs} s of the run: {problem}")))
     }
 }
@@ -193,7 +194,8 @@ mod tests {
 
     #[seeded::test]
     async fn a_streak_lasts_from_its_first_failure_and_excludes_pauses() {
-        let (mut tracker, run) = (FailureTracker::default(), run_of(900));
+        let mut tracker = FailureTracker::default();
+        let run = run_of(900);
         for text in ["first", "second"] {
             tracker.record(Problem::new(Cause::NoMemory, text));
             advance(2 * SECOND).await;
@@ -239,7 +241,8 @@ mod tests {
 
     #[seeded::test]
     async fn a_batch_or_a_row_must_fail_twice() {
-        let (mut tracker, run) = (FailureTracker::default(), run_of(900));
+        let mut tracker = FailureTracker::default();
+        let run = run_of(900);
         tracker.record(source(SourceErrorKind::Unavailable));
         advance(60 * SECOND).await;
         let operations = [Operation::Batch, Operation::RowRead, Operation::Read];
@@ -254,7 +257,8 @@ mod tests {
             (Operation::Read, 4, 10),
             (Operation::Read, 900, 450),
         ] {
-            let (run, limit) = (run_of(run_secs), SECOND * limit);
+            let run = run_of(run_secs);
+            let limit = SECOND * limit;
             let overdue = [limit - MILLI, limit].map(|waited| operation.is_overdue(waited, &run));
             assert_eq!(overdue, [false, true], "{operation:?}, {limit:?}");
         }

@@ -116,7 +116,8 @@ pub(super) struct CallTurn(Arc<Target>);
 impl CallTurn {
     /// Ends a throttled call. Returns whether other calls explain that, in which case they are now the limit.
     pub(super) fn throttled(self) -> bool {
-        let (mut state, now) = (lock(&self.0.0), Instant::now());
+        let mut state = lock(&self.0.0);
+        let now = Instant::now();
         let others = state.running - 1;
         if others > 0 {
             let calls = state.limit.map_or(others, |limit| limit.calls.min(others));
@@ -133,7 +134,8 @@ impl CallTurn {
             && state.queue.front().is_some_and(|first| !first.was_throttled)
             && limit.changed.elapsed() >= LIMIT_RAISE
         {
-            (limit.calls, limit.changed) = (limit.calls + limit.calls.div_ceil(4), Instant::now());
+            limit.calls = limit.calls + limit.calls.div_ceil(4);
+            limit.changed = Instant::now();
         }
     }
 }

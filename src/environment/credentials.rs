@@ -67,7 +67,8 @@ pub(crate) async fn with_credentials(
     profile: Option<String>,
 ) -> Result<SdkConfig, Error> {
     aws.region().ok_or_else(no_region)?;
-    let (config, name) = (aws.clone(), profile.clone());
+    let config = aws.clone();
+    let name = profile.clone();
     let provider = Provider::new(Arc::new(SystemClock), move || {
         Box::pin(build_chain(config.clone(), http.clone(), name.clone()))
     });
@@ -210,7 +211,8 @@ impl Provider {
         clock: SharedClock,
         make: impl Fn() -> BoxFuture<'static, SharedCredentialsProvider> + Send + Sync + 'static,
     ) -> Self {
-        let (completed_loads, state) = (AtomicU64::default(), Mutex::default());
+        let completed_loads = AtomicU64::default();
+        let state = Mutex::default();
         let shared =
             Arc::new(ProviderCache { clock, make: Arc::new(make), completed_loads, state });
         Self { runtime: Handle::current(), shared }
@@ -331,7 +333,8 @@ mod tests {
 
     fn fixture(takes: Duration, lifetime: Option<Duration>) -> Fixture {
         let clock = TestClock::starting_at(NOW);
-        let (requests, chains) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let requests = Arc::new(AtomicUsize::new(0));
+        let chains = Arc::new(AtomicUsize::new(0));
         let slow = SlowProvider {
             takes,
             end: lifetime.map(|time| NOW + time),

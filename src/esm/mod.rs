@@ -48,7 +48,8 @@ mod tests {
         let source = EventSource::new(SHARD, STREAM_ARN, "");
         for (data, key) in [(0, None), (100, Some("a key")), (100_000, Some("another"))] {
             let mut record = plain(1_000);
-            (record.data, record.partition_key) = (vec![0; data].into(), key.map(str::to_owned));
+            record.data = vec![0; data].into();
+            record.partition_key = key.map(str::to_owned);
             let written = serde_json::to_vec(&source.entry(&record)).unwrap().len();
             let estimate = size_of(&record);
             assert!((written..written + 100).contains(&estimate), "{written} {estimate}");

@@ -24,8 +24,9 @@ impl EntryWriter {
         region: &str,
         stream_arn: &str,
     ) -> Result<Self, serde_json::Error> {
-        let (identity, region, stream) =
-            (to_string(identity_arn)?, to_string(region)?, to_string(stream_arn)?);
+        let identity = to_string(identity_arn)?;
+        let region = to_string(region)?;
+        let stream = to_string(stream_arn)?;
         let mut open_id = to_string(shard)?;
         open_id.pop();
         Ok(Self {
@@ -95,7 +96,9 @@ mod tests {
             (0..rng.usize(..9)).map(|_| rng.choice(characters).unwrap()).collect()
         };
         for _ in 0..500 {
-            let (shard, stream, identity) = (text(&mut rng), text(&mut rng), text(&mut rng));
+            let shard = text(&mut rng);
+            let stream = text(&mut rng);
+            let identity = text(&mut rng);
             let record = Record {
                 sequence: rng.u64(..).into(),
                 sub_sequence: rng.bool().then(|| rng.u64(..) >> rng.u32(..64)),
@@ -103,7 +106,8 @@ mod tests {
                 data: (0..rng.usize(..200)).map(|_| rng.u8(..)).collect(),
                 arrived_at: rng.bool().then(|| Timestamp::from_millis(rng.i64(0..1 << 42))),
             };
-            let (source, mut written) = (EventSource::new(&shard, &stream, &identity), Vec::new());
+            let source = EventSource::new(&shard, &stream, &identity);
+            let mut written = Vec::new();
             source.writer().unwrap().write(&mut written, &record).unwrap();
             assert_eq!(
                 String::from_utf8(written).unwrap(),

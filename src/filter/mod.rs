@@ -158,7 +158,8 @@ impl Filter {
     }
 
     fn compile(patterns: Vec<Node>, is_for_changes: bool) -> Self {
-        let (alternatives, payloads) = (Vec::new(), Matcher::new());
+        let alternatives = Vec::new();
+        let payloads = Matcher::new();
         let mut filter = Self { alternatives, payloads, patterns: Vec::new(), is_for_changes };
         for pattern in &patterns {
             if is_for_changes {

@@ -15,7 +15,8 @@ pub(super) struct Wildcard {
 impl Wildcard {
     /// Parses a wildcard. The error says what is allowed.
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
-        let (mut first, mut rest) = (String::new(), Vec::<String>::new());
+        let mut first = String::new();
+        let mut rest = Vec::<String>::new();
         let mut chars = text.chars();
         while let Some(next) = chars.next() {
             let literal = match next {

@@ -64,7 +64,8 @@ impl Batch {
 impl BatchBuilder {
     /// Sets the stream and its ARN.
     pub fn stream(mut self, stream: StreamName, arn: &str) -> Self {
-        (self.0.stream, self.0.stream_arn) = (stream, arn.into());
+        self.0.stream = stream;
+        self.0.stream_arn = arn.into();
         self
     }
 

@@ -32,7 +32,8 @@ impl TraceContext {
     pub(crate) fn xray_header(&self) -> Option<String> {
         let Self { trace_id, span_id, is_sampled, propagators } = *self;
         propagators.xray.then(|| {
-            let (id, sampled) = (format!("{trace_id:032x}"), u8::from(is_sampled));
+            let id = format!("{trace_id:032x}");
+            let sampled = u8::from(is_sampled);
             format!("Root=1-{}-{};Parent={span_id:016x};Sampled={sampled}", &id[..8], &id[8..])
         })
     }

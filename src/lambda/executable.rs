@@ -52,7 +52,9 @@ fn number(bytes: &[u8], offset: usize, size: usize) -> Option<usize> {
 fn build_id(head: &[u8]) -> Option<&[u8]> {
     head.strip_prefix(MAGIC)?;
     // `e_phoff`, `e_phentsize` and `e_phnum`.
-    let (table, size, count) = (number(head, 32, 8)?, number(head, 54, 2)?, number(head, 56, 2)?);
+    let table = number(head, 32, 8)?;
+    let size = number(head, 54, 2)?;
+    let count = number(head, 56, 2)?;
     let headers = head.get(table..)?.chunks_exact(size.max(1)).take(count);
     headers.filter(|header| number(header, 0, 4) == Some(PT_NOTE)).find_map(|header| {
         // `p_offset` and `p_filesz`.
@@ -63,7 +65,8 @@ fn build_id(head: &[u8]) -> Option<&[u8]> {
 /// A note is the sizes of its name and its content, its type, and then those two, each padded to four bytes.
 fn id_among(mut notes: &[u8]) -> Option<&[u8]> {
     loop {
-        let (name_size, size) = (number(notes, 0, 4)?, number(notes, 4, 4)?);
+        let name_size = number(notes, 0, 4)?;
+        let size = number(notes, 4, 4)?;
         let (name, rest) = notes.get(12..)?.split_at_checked(name_size.next_multiple_of(4))?;
         if name == b"GNU\0" && number(notes, 8, 4)? == NT_GNU_BUILD_ID && size > 0 {
             return rest.get(..size);
@@ -80,8 +83,12 @@ mod tests {
     fn executable(types: &[u32], id: &[u8; 8]) -> Vec<u8> {
         let mut file = vec![0; 120];
         file[..6].copy_from_slice(MAGIC);
-        (file[32], file[54], file[56]) = (64, 56, 1);
-        (file[64], file[72], file[96]) = (4, 120, 24 * types.len() as u8);
+        file[32] = 64;
+        file[54] = 56;
+        file[56] = 1;
+        file[64] = 4;
+        file[72] = 120;
+        file[96] = 24 * types.len() as u8;
         for kind in types {
             file.extend([4, 8, *kind].into_iter().flat_map(u32::to_le_bytes));
             file.extend(b"GNU\0".iter().chain(id));

@@ -132,7 +132,8 @@ mod tests {
 
     #[seeded::test]
     async fn a_hanging_build_times_out_before_lambda_does() {
-        let (init, began) = (init(|_| pending()), Instant::now());
+        let init = init(|_| pending());
+        let began = Instant::now();
         init.begin().await;
         assert!(began.elapsed() < Duration::from_secs(10), "Lambda ends it after that");
         for time in [3, 60, 900].map(Duration::from_secs) {

@@ -128,10 +128,13 @@ async fn invocations(
         }
     }
     let stuck = Arc::new(AtomicBool::new(false));
-    let (must_exit, replied) = (stuck.clone(), shutdown.clone());
+    let must_exit = stuck.clone();
+    let replied = shutdown.clone();
     // The event stays raw, because the runtime rejects some valid JSON when it parses into a `Value`.
     let service = service_fn(move |event: LambdaEvent<Box<RawValue>>| {
-        let (function, stuck, shutdown) = (function.clone(), stuck.clone(), shutdown.clone());
+        let function = function.clone();
+        let stuck = stuck.clone();
+        let shutdown = shutdown.clone();
         shutdown.invocation_started();
         let span = spans::run(&event.context.request_id, None);
         let deadline = plausible_deadline(&event.context);
@@ -258,7 +261,8 @@ impl Function {
             stuck.store(true, Ordering::Release);
             return Err(self.broker.timed_out());
         };
-        let (broker, time_left) = (broker?, time_left());
+        let broker = broker?;
+        let time_left = time_left();
         if time_left.is_fallback && !self.warned_of_deadline.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 event = "deadline_implausible", %deadline, budget_ms = config.run_time.as_millis() as u64,

@@ -180,7 +180,8 @@ mod tests {
         named.invocation.clone_from(&hostile);
         named.owner.clone_from(&hostile);
         for shard in &mut named.shards {
-            (shard.stream, shard.shard) = (hostile.clone(), hostile.clone());
+            shard.stream = hostile.clone();
+            shard.shard = hostile.clone();
             shard.checkpoint = Some(hostile.clone());
         }
         for (summary, failures) in

@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn a_flush_leaves_time_for_the_reply() {
-        let (now, millis) = (Instant::now(), Duration::from_millis);
+        let now = Instant::now();
+        let millis = Duration::from_millis;
         for (left, timeout) in [(5_000, 250), (300, 150), (100, 0), (0, 0)] {
             assert_eq!(flush_timeout(Some(now + millis(left)), now), millis(timeout), "{left}");
         }

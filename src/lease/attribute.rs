@@ -89,7 +89,8 @@ impl<T: Stored> Stored for Positioned<T> {
 
     fn load(value: &Value) -> Option<Self> {
         let Value::Map(members) = value else { return None };
-        let (checkpoint, done) = (member(members, "checkpoint")?, member(members, "done")?);
+        let checkpoint = member(members, "checkpoint")?;
+        let done = member(members, "done")?;
         Some(Self { position: RowPosition { checkpoint, done }, value: T::load(value)? })
     }
 }

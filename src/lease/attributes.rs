@@ -411,7 +411,8 @@ mod tests {
     #[test]
     fn write_preserves_other_attributes() {
         let mut found = row(&[("theirs", Value::text("x")), (COUNTER, n(7)), ("since", n(1))]);
-        let (counter, since) = (Edit::Set(8), Edit::Remove);
+        let counter = Edit::Set(8);
+        let since = Edit::Remove;
         Change { counter, since, ..Change::default() }.apply(&mut found);
         assert_eq!(found, row(&[("theirs", Value::text("x")), (COUNTER, n(8))]));
     }

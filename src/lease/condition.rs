@@ -139,7 +139,8 @@ mod tests {
     /// §taken-when-free
     #[test]
     fn planner_and_store_agree_on_free_rows() {
-        let (me, other) = (OwnerId::from("me"), OwnerId::from("other"));
+        let me = OwnerId::from("me");
+        let other = OwnerId::from("other");
         let now = Timestamp::from_secs(100);
         let times = [None, Some(99), Some(100), Some(101)];
         for owner in [None, Some(&me), Some(&other)] {
@@ -157,7 +158,8 @@ mod tests {
     /// A claim that expires implausibly far ahead comes from a skewed clock.
     #[test]
     fn planner_and_store_agree_on_live_claims() {
-        let (me, now) = (OwnerId::from("me"), Timestamp::from_secs(100));
+        let me = OwnerId::from("me");
+        let now = Timestamp::from_secs(100);
         for until in [99, 100, 101, 120, 121, 1_000] {
             let claim = Claim { by: "other".into(), until: Timestamp::from_secs(until) };
             let row = Row { owner: Some(me.clone()), claim: Some(claim), ..Row::default() };

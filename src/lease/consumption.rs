@@ -53,7 +53,8 @@ impl Consumption {
         key: &LeaseKey,
         seen: &Attributes,
     ) -> Result<(), StoreError> {
-        let (edits, change) = ([CONSUMPTION.edit(&Edit::Set(self.clone()))], Change::default());
+        let edits = [CONSUMPTION.edit(&Edit::Set(self.clone()))];
+        let change = Change::default();
         let mut found = CONSUMPTION.read(seen);
         for _ in 0..WRITES {
             let Some(stored) = found.ok().filter(|stored| self.replaces(stored.as_ref())) else {
@@ -110,7 +111,8 @@ mod tests {
     /// §row-shows-consumption
     #[tokio::test]
     async fn a_local_entry_never_replaces_a_deployed_one_even_from_a_stale_read() {
-        let (store, key) = (MemoryLeaseStore::new(), LeaseKey::stream(None, "orders"));
+        let store = MemoryLeaseStore::new();
+        let key = LeaseKey::stream(None, "orders");
         let local = Consumption { is_local: true, ..Consumption::default() };
         let unpacking = Consumption { deaggregates: true, ..local.clone() };
         let transaction_tables = ["balances".to_owned()].into();
@@ -131,7 +133,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_malformed_entry_is_unknown_and_is_left_alone() {
-        let (store, key) = (MemoryLeaseStore::new(), LeaseKey::stream(None, "orders"));
+        let store = MemoryLeaseStore::new();
+        let key = LeaseKey::stream(None, "orders");
         let malformed = [("consumption", Edit::Set(Value::text("somehow")))];
         rows::update(&store, &key, &Condition::Always, &Change::default(), &malformed)
             .await

@@ -25,7 +25,8 @@ pub(crate) struct DeploymentId {
 impl DeploymentId {
     /// A unique owner id for the run `name` of this deployment. `recovers`: whether it is a recovery run.
     pub(crate) fn owner(self, name: &str, started: Timestamp, recovers: bool) -> OwnerId {
-        let (Self { function, digest }, started) = (self, started.as_millis().max(0));
+        let Self { function, digest } = self;
+        let started = started.as_millis().max(0);
         let (random, ..) = random::uuid().as_fields();
         let kind = if recovers { RECOVERY } else { TICK };
         format!("{name}/{kind}-{function:08x}-{digest:08x}-{started:x}-{random:08x}")
@@ -78,11 +79,14 @@ mod tests {
     /// §new-deployment-takes-over
     #[test]
     fn only_a_later_tick_of_another_deployment_of_the_same_function_supersedes() {
-        let (old, new) = (run(1, 1, 10, false), run(1, 2, 11, false));
+        let old = run(1, 1, 10, false);
+        let new = run(1, 2, 11, false);
         assert!(new.supersedes(&old) && new.supersedes(&run(1, 1, 10, true)));
         assert!(!old.supersedes(&new));
-        let (unchanged, other_function) = (run(1, 1, 11, false), run(2, 2, 11, false));
-        let (simultaneous, recovery) = (run(1, 2, 10, false), run(1, 2, 11, true));
+        let unchanged = run(1, 1, 11, false);
+        let other_function = run(2, 2, 11, false);
+        let simultaneous = run(1, 2, 10, false);
+        let recovery = run(1, 2, 11, true);
         for other in [unchanged, other_function, simultaneous, recovery] {
             assert!(!other.supersedes(&old) && !old.supersedes(&other), "{other}");
         }

@@ -104,7 +104,8 @@ mod tests {
 
     /// A row at the checkpoint 7, with so many user records of the next aggregate done.
     fn row(done: u64) -> Row {
-        let (checkpoint, value) = ("7".parse().ok(), Partial { sequence: 8.into(), done });
+        let checkpoint = "7".parse().ok();
+        let value = Partial { sequence: 8.into(), done };
         let partial = Some(Behind { checkpoint: checkpoint.clone(), value });
         Row { checkpoint, partial, ..Row::default() }
     }
@@ -118,14 +119,16 @@ mod tests {
     /// §bound-to-the-checkpoint, §readable-by-others
     #[test]
     fn extras_read_as_written_and_only_at_their_position() {
-        let (cause, error) = (BlockedBy::Records, "bad".to_owned());
+        let cause = BlockedBy::Records;
+        let error = "bad".to_owned();
         let blocked =
             Blocked { since: NOW, cause, error, first: 8.into(), last: 9.into(), records: 3 };
         let load = OwnerLoad { owner: "a".into(), cpu_percent: 93, needed_percent: Some(250) };
         let states =
             [StoredState::Inline("{}".into()), StoredState::Rows(StateRows::new("1", NOW))];
         for open in states.map(|state| Some((NOW, state))).into_iter().chain([None]) {
-            let (window, at) = (StoredWindow { start: NOW, open }, RowPosition::of(&row(2)));
+            let window = StoredWindow { start: NOW, open };
+            let at = RowPosition::of(&row(2));
             let change = ExtraChange {
                 blocked: at.bind(Some(blocked.clone())),
                 load: Edit::Set(load.clone()),
@@ -134,7 +137,8 @@ mod tests {
             };
             let attributes = written(&row(2), &change);
             assert_eq!(Row::read(&attributes), Ok((row(2), None)));
-            let (blocked, load) = (Some(blocked.clone()), Some(load.clone()));
+            let blocked = Some(blocked.clone());
+            let load = Some(load.clone());
             let current = Extras { blocked, load, window: RowWindow::Current(window.clone()) };
             assert_eq!(Extras::read(&attributes, &row(2)), current);
             let moved = Extras { blocked: None, window: RowWindow::Void(window), ..current };
@@ -156,7 +160,8 @@ mod tests {
 
     #[test]
     fn a_malformed_window_is_not_taken_for_an_absent_one() {
-        let (start, state) = (("start", Some(NOW.store())), ("state", Some(Value::text("{}"))));
+        let start = ("start", Some(NOW.store()));
+        let state = ("state", Some(Value::text("{}")));
         let end = ("end", Some(NOW.store()));
         let id = ("id", Some(Value::text("1-a")));
         for value in [

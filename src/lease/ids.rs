@@ -151,7 +151,8 @@ mod tests {
     /// §owner-per-run
     #[test]
     fn owner_ids_are_unique_and_keep_their_prefix() {
-        let (one, other) = (OwnerId::unique("request-1"), OwnerId::unique("request-1"));
+        let one = OwnerId::unique("request-1");
+        let other = OwnerId::unique("request-1");
         assert_ne!(one, other);
         assert!(one.as_str().starts_with("request-1/"));
     }

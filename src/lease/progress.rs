@@ -132,9 +132,10 @@ impl CheckpointBound for Resume {
             (None, None) => None,
             _ => return None,
         };
-        let (empty_at, told_at) = (member(members, "empty_at")?, member(members, "told_at")?);
-        let (read_from, read_until) =
-            (member(members, "read_from")?, member(members, "read_until")?);
+        let empty_at = member(members, "empty_at")?;
+        let told_at = member(members, "told_at")?;
+        let read_from = member(members, "read_from")?;
+        let read_until = member(members, "read_until")?;
         let waits_since = member(members, "waits_since")?;
         let goes_on = member::<u64>(members, "goes_on")?.is_some();
         Some(Self { iterator, empty_at, told_at, read_until, read_from, goes_on, waits_since })
@@ -191,7 +192,8 @@ impl CheckpointBound for Attempts {
     }
 
     fn of(members: &Attributes) -> Option<Self> {
-        let (tries, size) = (member(members, "tries")??, member(members, "size")?);
+        let tries = member(members, "tries")??;
+        let size = member(members, "size")?;
         let unended = member(members, "unended")?.unwrap_or_default();
         Some(Self { tries, unended, size, left_at: member(members, "left_at")? })
     }

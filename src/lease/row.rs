@@ -191,7 +191,8 @@ mod tests {
 
     #[test]
     fn a_row_with_an_owner_and_no_expiry_is_never_free() {
-        let (me, other) = (OwnerId::from("me"), OwnerId::from("other"));
+        let me = OwnerId::from("me");
+        let other = OwnerId::from("other");
         let now = Timestamp::from_secs(100);
         let mut row = Row { owner: Some(other), ..Row::default() };
         assert!(!can_take(Some(&row), &me, now));

@@ -106,7 +106,8 @@ impl Stored for StoredWindow {
             (None, None) => None,
             (Some(state), None) => Some(StoredState::Inline(state.into())),
             (None, Some(id)) => {
-                let (parts, bytes) = (member(members, "parts")??, member(members, "bytes")??);
+                let parts = member(members, "parts")??;
+                let bytes = member(members, "bytes")??;
                 Some(StoredState::Rows(StateRows { id, parts, bytes }))
             }
             (Some(_), Some(_)) => return None,

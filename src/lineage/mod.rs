@@ -166,7 +166,8 @@ impl Lineage {
         let parents = newer.shards.values().flat_map(Shard::parents);
         newer.forgotten = parents.filter(|id| !newer.is_known(id)).map(Arc::from).collect();
         newer.absent.extend(newer.forgotten.iter().map(|id| (id.clone(), absence_of(id))));
-        let (shards, absent) = (&newer.shards, &newer.absent);
+        let shards = &newer.shards;
+        let absent = &newer.absent;
         newer.bypassed.retain(|id| shards.contains_key(id) || absent.contains_key(id));
         newer
     }

@@ -11,7 +11,8 @@ impl Rows for Table {
 
 fn shard(id: &str, parents: &[&str]) -> Shard {
     let mut parents = parents.iter().map(|parent| (*parent).to_owned());
-    let (parent, adjacent_parent) = (parents.next(), parents.next());
+    let parent = parents.next();
+    let adjacent_parent = parents.next();
     Shard { id: id.to_owned(), parent, adjacent_parent, closed: true, ..Shard::default() }
 }
 
@@ -58,7 +59,8 @@ fn may_begin<R: Rows>(lineage: &Lineage, rows: &R) -> String {
 /// §gap-is-counted: what closes is listed for as long as its records are kept.
 #[test]
 fn a_shard_is_young_while_a_parent_is_still_there() {
-    let (lineage, rows) = (diamond(), Table::new());
+    let lineage = diamond();
+    let rows = Table::new();
     assert!(!lineage.is_young("a", &rows) && lineage.is_young("b", &rows));
     let orphan = lineage_of(vec![shard("b", &["a"])]);
     assert!(!orphan.is_young("b", &rows), "its parent has left the stream");
@@ -83,7 +85,8 @@ fn children_wait_for_their_parents_and_merges_for_both() {
 fn a_parent_past_retention_does_not_block() {
     let seconds = Duration::from_secs;
     let only = || vec![shard("d", &["b", "c"])];
-    let (now, mut rows) = (Instant::now(), Table::new());
+    let now = Instant::now();
+    let mut rows = Table::new();
     let lineage = listed_at(Lineage::default(), now, only(), &rows);
     assert_eq!(may_begin(&lineage, &rows), "");
     let lineage = listed_at(lineage, now + seconds(5), only(), &rows);
@@ -226,7 +229,8 @@ fn a_shard_that_listings_lack_holds_its_children_up_until_they_have_lacked_it_fo
 
 #[test]
 fn a_listing_that_waits_for_its_answer_confirms_nothing_meanwhile() {
-    let (start, rows) = (Instant::now(), Table::new());
+    let start = Instant::now();
+    let rows = Table::new();
     let second = |secs| start + Duration::from_secs(secs);
     // The first was throttled for 9 s, and answered by what there was then.
     let lineage = Lineage::default().renewed(listing("bcd"), (start, second(9)), &rows);
@@ -314,7 +318,8 @@ fn a_shard_that_was_listed_as_open_is_not_gone_before_the_retention_has_passed()
         shards.iter_mut().for_each(|shard| shard.closed = false);
         shards
     };
-    let (start, rows) = (Instant::now(), Table::new());
+    let start = Instant::now();
+    let rows = Table::new();
     let mut lineage = listed_at(Lineage::default(), start, open(listing("a")), &rows);
     for secs in [1, 10, 24 * 3_600] {
         let at = start + Duration::from_secs(secs);
@@ -426,7 +431,8 @@ fn incremental_marks_equal_recomputed_marks() {
             let parents: Vec<_> = (0..rng.usize(..3).min(n)).map(|_| IDS[rng.usize(..n)]).collect();
             shards.push(shard(id, &parents));
         }
-        let (start, mut rows) = (Instant::now(), Table::new());
+        let start = Instant::now();
+        let mut rows = Table::new();
         let mut lineage = listed_at(Lineage::default(), start, shards.clone(), &rows);
         shards.retain(|_| rng.u32(..4) > 0);
         for secs in [1, rng.u64(1..9)] {
@@ -437,7 +443,8 @@ fn incremental_marks_equal_recomputed_marks() {
         let mut marks = Marks::new(&lineage, &rows, until);
         for step in 0..40 {
             let mut changed: BTreeSet<Arc<str>> = BTreeSet::new();
-            let (mut stays, mut unknown) = ("", "");
+            let mut stays = "";
+            let mut unknown = "";
             for _ in 0..rng.usize(1..4) {
                 let id = IDS[rng.usize(..IDS.len())];
                 changed.insert(id.into());

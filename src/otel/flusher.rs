@@ -54,7 +54,8 @@ mod tests {
 
     #[tokio::test]
     async fn requests_during_a_blocked_flush_share_the_next_one() {
-        let ((started, starts), (unblock, blocked)) = (channel(), channel());
+        let (started, starts) = channel();
+        let (unblock, blocked) = channel();
         let flusher = Flusher::start(move || {
             started.send(()).unwrap();
             blocked.recv_timeout(PATIENCE).unwrap()

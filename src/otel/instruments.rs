@@ -63,11 +63,13 @@ impl Instruments {
 
     /// Queues the zeros of a stream's counters, and returns whether the stream is new.
     pub(super) fn add_stream(&self, stream: &str, namespace: Option<&str>) -> bool {
-        let (stream, namespace) = (stream.to_owned(), namespace.map(str::to_owned));
+        let stream = stream.to_owned();
+        let namespace = namespace.map(str::to_owned);
         let mut queue = lock(&self.queue);
         let is_new = queue.known.insert((stream.clone(), namespace.clone()));
         if is_new {
-            let (failed_runs, successful_runs) = (Some(0), Some(0));
+            let failed_runs = Some(0);
+            let successful_runs = Some(0);
             let zeros = StreamMetrics::default();
             queue.zeros.push(StreamMetrics {
                 stream,
@@ -117,7 +119,8 @@ impl Instruments {
     }
 
     fn create(&self, metric: Metric) -> OtelInstrument {
-        let (name, unit) = (exported_name(metric.name), exported_unit(metric.unit));
+        let name = exported_name(metric.name);
+        let unit = exported_unit(metric.unit);
         if !metric.is_gauge {
             return OtelInstrument::Counter(self.meter.u64_counter(name).with_unit(unit).build());
         }

@@ -60,7 +60,8 @@ impl Pipelines {
         if settings.traces.is_none() && settings.metrics.is_none() {
             return Ok(Self::default());
         }
-        let (runtime, resource) = (transport::start_runtime()?, resource(settings));
+        let runtime = transport::start_runtime()?;
+        let resource = resource(settings);
         let traces = |target| TracePipeline::start(settings, target, &runtime, &resource);
         let metrics = |target| MetricPipeline::start(settings, target, &runtime, &resource);
         Ok(Self {

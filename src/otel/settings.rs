@@ -54,8 +54,10 @@ impl OtelSettings {
         {
             return Ok(Self::default());
         }
-        let (traces, metrics) = (variables.target("TRACES"), variables.target("METRICS"));
-        let (mut queued_spans, mut interval_ms) = (None, None);
+        let traces = variables.target("TRACES");
+        let metrics = variables.target("METRICS");
+        let mut queued_spans = None;
+        let mut interval_ms = None;
         if traces.is_some() {
             variables.check_sampler();
             variables.number("OTEL_BSP_SCHEDULE_DELAY", DAY_MS);

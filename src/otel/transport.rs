@@ -58,13 +58,15 @@ pub(super) struct OtlpTransport {
 
 impl OtlpTransport {
     pub(super) fn new(runtime: Handle, target: &OtlpTarget) -> Self {
-        let (client, url) = (PlainClient::new(Arc::new(SystemClock)), target.url.clone());
+        let client = PlainClient::new(Arc::new(SystemClock));
+        let url = target.url.clone();
         Self { client, url, runtime, timeout: target.timeout, warned_at: Arc::default() }
     }
 
     /// Keeps a connection ready for the next export, until the handle is dropped.
     pub(super) fn stay_connected(&self) -> AbortOnDropHandle<()> {
-        let (client, url) = (self.client.clone(), self.url.clone());
+        let client = self.client.clone();
+        let url = self.url.clone();
         AbortOnDropHandle::new(self.runtime.spawn(async move {
             loop {
                 // If the failure lasts, the next export logs it.
@@ -97,7 +99,9 @@ impl OtlpTransport {
 #[async_trait]
 impl HttpClient for OtlpTransport {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let (url, client, limit) = (request.uri().clone(), self.client.clone(), self.timeout);
+        let url = request.uri().clone();
+        let client = self.client.clone();
+        let limit = self.timeout;
         let sending = async move {
             let result = timeout(limit, send(client, request)).await;
             result.unwrap_or_else(|_| {
@@ -123,7 +127,8 @@ async fn send(
     request.headers_mut().insert(CONTENT_LENGTH, length.into());
     let request = HttpRequest::try_from(request.map(SdkBody::from))?;
     let (head, body) = client.call(request).await?.try_into_http1x()?.into_parts();
-    let (mut body, mut bytes) = (pin!(body), Vec::new());
+    let mut body = pin!(body);
+    let mut bytes = Vec::new();
     while bytes.len() < MAX_RESPONSE
         && let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await
     {

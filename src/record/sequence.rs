@@ -89,7 +89,8 @@ impl From<u64> for SequenceNumber {
 
 impl Ord for SequenceNumber {
     fn cmp(&self, other: &Self) -> Ordering {
-        let (ours, theirs) = (self.as_str(), other.as_str());
+        let ours = self.as_str();
+        let theirs = other.as_str();
         ours.len().cmp(&theirs.len()).then_with(|| ours.cmp(theirs))
     }
 }
@@ -155,7 +156,8 @@ mod tests {
     #[test]
     fn numbers_of_every_length_keep_their_digits_and_order() {
         for length in 1..MOST_DIGITS {
-            let (nines, next) = ("9".repeat(length), format!("1{}", "0".repeat(length)));
+            let nines = "9".repeat(length);
+            let next = format!("1{}", "0".repeat(length));
             assert_eq!(sequence(&nines).as_str(), nines);
             assert!(sequence(&nines) < sequence(&next));
             assert_eq!(sequence(&next).preceding(), Some(sequence(&nines)));

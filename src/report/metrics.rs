@@ -144,7 +144,8 @@ counted!(stream_metrics {
 impl StreamMetrics {
     /// Marks this as a run's last report.
     pub(crate) fn ended(self, has_failed: bool) -> Self {
-        let (failed_runs, successful_runs) = (Some(has_failed.into()), Some((!has_failed).into()));
+        let failed_runs = Some(has_failed.into());
+        let successful_runs = Some((!has_failed).into());
         Self { failed_runs, successful_runs, ..self }
     }
 }
@@ -189,7 +190,8 @@ pub(crate) struct Meter {
 
 impl Meter {
     pub(crate) fn new(stream: &str, namespace: Option<&str>, counters: Arc<Counters>) -> Self {
-        let (stream, namespace) = (stream.to_owned(), namespace.map(str::to_owned));
+        let stream = stream.to_owned();
+        let namespace = namespace.map(str::to_owned);
         let reported = StreamMetrics { stream, namespace, ..Default::default() };
         Self { counters, reported, is_first: true, cpu: None }
     }
@@ -308,7 +310,8 @@ mod tests {
         let parse = |monitoring: Monitoring| -> serde_json::Map<_, _> {
             serde_json::from_str(&monitoring.line(&metrics, Timestamp::from_secs(1))).unwrap()
         };
-        let (mut full, mut lean) = (parse(Monitoring::Full), parse(Monitoring::Lean));
+        let mut full = parse(Monitoring::Full);
+        let mut lean = parse(Monitoring::Lean);
         assert!(full.remove("_aws").is_some());
         assert_eq!(lean.remove("Timestamp"), Some(json!(1_000)));
         assert_eq!(lean, full);

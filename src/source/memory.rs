@@ -126,7 +126,8 @@ impl MemoryStream {
         let now = self.clock.wall();
         let mut state = self.state();
         state.gone = state.horizon(now);
-        (state.retention, state.refuses_trimmed) = (Some(retention), refuses);
+        state.retention = Some(retention);
+        state.refuses_trimmed = refuses;
     }
 
     /// Limits the span of arrival times that one page scans, so that a quiet period yields empty pages that are behind
@@ -214,7 +215,8 @@ struct Iterator<'a> {
 impl<'a> Iterator<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.split('/');
-        let (shard, index) = (parts.next()?, parts.next()?.parse().ok()?);
+        let shard = parts.next()?;
+        let index = parts.next()?.parse().ok()?;
         let mut time = || Some(Timestamp::from_millis(parts.next()?.parse().ok()?));
         Some(Self { shard, index, at: time()?, through: time()? })
     }
@@ -287,7 +289,8 @@ impl KinesisApi for MemoryStream {
             return invalid(SourceErrorKind::InvalidPosition, text);
         }
         let horizon = state.horizon(now).max(state.created_at);
-        let (index, through) = (index.max(trimmed), through.max(horizon));
+        let index = index.max(trimmed);
+        let through = through.max(horizon);
         Ok(Iterator { shard, index, at: now, through }.text())
     }
 

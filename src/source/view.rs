@@ -59,7 +59,8 @@ impl Patience {
     where
         F: Future<Output = Result<T, SourceError>>,
     {
-        let (mut outage, mut backoff) = (Outage::default(), Backoff::between(READ_BACKOFF));
+        let mut outage = Outage::default();
+        let mut backoff = Backoff::between(READ_BACKOFF);
         loop {
             match call().await {
                 Ok(value) => return Ok(value),
@@ -211,7 +212,8 @@ impl ShardView<'_> {
     }
 
     fn malformed(&self, what: &str) -> SourceError {
-        let (shard, stream) = (&self.shard, &self.viewer.stream);
+        let shard = &self.shard;
+        let stream = &self.viewer.stream;
         let text =
             format!("reading shard {shard} of stream {stream} gave a malformed reply: {what}");
         SourceError::new(SourceErrorKind::Unavailable, text)

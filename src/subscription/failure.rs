@@ -184,12 +184,14 @@ mod tests {
     #[test]
     fn bisecting_uses_no_attempts_until_one_record_is_left() {
         let policy = policy(0, true);
-        let (mut len, mut attempts) = (100, NONE);
+        let mut len = 100;
+        let mut attempts = NONE;
         while len > 1 {
             let (counted, next) = policy.failed(FailureKind::Failed, attempts, len);
             assert_eq!(next, Remedy::Again(len.div_ceil(2)));
             assert_eq!((counted.tries, counted.size), (0, Some(len.div_ceil(2) as u32)));
-            (attempts, len) = (counted, len.div_ceil(2));
+            attempts = counted;
+            len = len.div_ceil(2);
         }
         let (_, next) = policy.failed(FailureKind::Failed, attempts, 1);
         assert_eq!(next, Remedy::GiveUp(GivenUp::RetryAttemptsExhausted));
@@ -199,7 +201,8 @@ mod tests {
     #[test]
     fn one_crash_never_gives_up_records() {
         for (retries, ends) in [(0, 2), (1, 2), (2, 3)] {
-            let (policy, mut attempts) = (policy(retries, false), NONE);
+            let policy = policy(retries, false);
+            let mut attempts = NONE;
             for n in 1..=ends {
                 assert!(!policy.used_up(attempts), "{retries} retries, {attempts:?}");
                 attempts = policy.started(attempts, 10);
@@ -242,11 +245,13 @@ mod tests {
     fn oversized_batch_is_halved_even_without_bisecting() {
         for bisect in [true, false] {
             let policy = policy(0, bisect);
-            let (mut len, mut attempts) = (10, NONE);
+            let mut len = 10;
+            let mut attempts = NONE;
             while len > 1 {
                 let (next, again) = policy.failed(FailureKind::TooMany, attempts, len);
                 assert_eq!((next.tries, again), (0, Remedy::Again(len.div_ceil(2))));
-                (attempts, len) = (next, len.div_ceil(2));
+                attempts = next;
+                len = len.div_ceil(2);
             }
             let (_, next) = policy.failed(FailureKind::TooMany, attempts, 1);
             assert_eq!(next, Remedy::GiveUp(GivenUp::RecordTooLarge));

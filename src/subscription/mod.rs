@@ -125,7 +125,8 @@ impl ReadSettings {
         let FailurePolicy { retries, age, parks, .. } = self.failure;
         let namespace = self.namespace.as_deref().and_then(|text| namespace(text).err());
         let has_share = (0.01..=1.0).contains(&self.pages.share);
-        let (tries, ages) = (&MAXIMUM_RETRY_ATTEMPTS, &MAXIMUM_RECORD_AGE);
+        let tries = &MAXIMUM_RETRY_ATTEMPTS;
+        let ages = &MAXIMUM_RECORD_AGE;
         let homeless = |limit: &Limit| {
             (!has_destination).then(|| wrong(limit.name, limit.builder, NEEDS_DESTINATION))
         };

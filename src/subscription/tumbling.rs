@@ -56,7 +56,8 @@ fn wrong(setting: &Limit, allowed: &str) -> Wrong {
 
 /// The invalid settings and combinations.
 pub(super) fn check(read: &ReadSettings) -> Vec<Wrong> {
-    let (length, is_on) = (read.tumbling.length, read.tumbling.is_on());
+    let length = read.tumbling.length;
+    let is_on = read.tumbling.is_on();
     let all = [
         TUMBLING_WINDOW.check_time(length),
         (length.subsec_nanos() > 0).then(|| wrong(&TUMBLING_WINDOW, WHOLE_SECONDS)),

@@ -33,7 +33,8 @@ pub(crate) async fn with_reminders<T>(
     waits: impl Iterator<Item = Duration>,
     remind: impl Fn(Duration),
 ) -> T {
-    let (mut work, began) = (pin!(work), Instant::now());
+    let mut work = pin!(work);
+    let began = Instant::now();
     for wait in waits {
         if let Ok(output) = timeout(wait, &mut work).await {
             return output;
@@ -111,8 +112,11 @@ impl fmt::Display for Timestamp {
             return write!(f, "{} ms after 1970", self.0);
         }
         let of_day = self.0.rem_euclid(DAY_MS);
-        let (second, millis) = (of_day / 1000, of_day % 1000);
-        let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+        let second = of_day / 1000;
+        let millis = of_day % 1000;
+        let hour = second / 3600;
+        let minute = second / 60 % 60;
+        let second = second % 60;
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
         if millis > 0 {
             f.write_str(format!(".{millis:03}").trim_end_matches('0'))?;
@@ -129,7 +133,8 @@ const DAY_MS: i64 = 24 * 3600 * 1000;
 /// ("chrono-Compatible Low-Level Date Algorithms", Howard Hinnant).
 fn date(days: i64) -> (i64, i64, i64) {
     let since_march_0 = days + 719_468;
-    let (era, day) = (since_march_0.div_euclid(146_097), since_march_0.rem_euclid(146_097));
+    let era = since_march_0.div_euclid(146_097);
+    let day = since_march_0.rem_euclid(146_097);
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day + 2) / 153;

@@ -35,7 +35,9 @@ mod tests {
 
     #[seeded::test]
     async fn a_timer_that_fires_late_keeps_its_interval() {
-        let (ticks, origin, ms) = (Ticks::from_now(), Instant::now(), Duration::from_millis);
+        let ticks = Ticks::from_now();
+        let origin = Instant::now();
+        let ms = Duration::from_millis;
         assert_eq!(ticks.before(origin + ms(3_999), ms(1_000)), origin + ms(3_000));
         assert_eq!(ticks.nearest(origin + ms(1_499), ms(1_000)), origin + ms(1_000));
         assert_eq!(ticks.nearest(origin + ms(1_500), ms(1_000)), origin + ms(2_000));

@@ -124,7 +124,8 @@ impl Dialer {
         origin: &Uri,
         tls: Option<Arc<ClientConfig>>,
     ) -> Result<(Box<dyn Transport>, RequestTarget), BoxError> {
-        let (tcp, origin) = (self.tcp.clone(), origin.clone());
+        let tcp = self.tcp.clone();
+        let origin = origin.clone();
         let transport: Box<dyn Transport> = match (self.proxies.intercept(&origin), tls) {
             (None, None) => Box::new(tcp.oneshot(origin).await?),
             (None, Some(tls)) => Box::new(

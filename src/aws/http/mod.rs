@@ -179,7 +179,8 @@ async fn send(
     connect_timeout: Duration,
 ) -> Result<Response<SdkBody>, ConnectorError> {
     let extensions = std::mem::take(request.extensions_mut());
-    let (mut priority, mut resends) = (Priority::New, 0);
+    let mut priority = Priority::New;
+    let mut resends = 0;
     loop {
         let mut slot = host.acquire(connect_timeout, priority).await?;
         let (error, copy) = match attempt(&mut slot, request).await {
@@ -204,7 +205,8 @@ async fn send(
         resends += u32::from(!is_free);
         let Some(copy) = copy.filter(|_| resends <= MAX_RESENDS) else { return Err(error.into()) };
         tracing::debug!(host = host.name(), ?error, "resending an unprocessed request");
-        (request, priority) = (copy, Priority::Resend);
+        request = copy;
+        priority = Priority::Resend;
     }
 }
 
@@ -235,7 +237,8 @@ fn try_clone(request: &Request<SdkBody>) -> Option<Request<SdkBody>> {
 /// Lets the SDK retire the connection after a transient server error, as it does with its own client.
 fn expose_connection(extensions: &Extensions, slot: &Slot) {
     let Some(capture) = extensions.get::<CaptureSmithyConnection>() else { return };
-    let (connection, is_proxied) = (slot.connection(), slot.is_proxied());
+    let connection = slot.connection();
+    let is_proxied = slot.is_proxied();
     capture.set_connection_retriever(move || {
         let connection = connection.clone();
         let metadata = ConnectionMetadata::builder().proxied(is_proxied);

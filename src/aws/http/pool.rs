@@ -172,7 +172,8 @@ impl HostPool {
     }
 
     fn connected(self: &Arc<Self>, id: u64, sender: Sender, stream_limit: usize) {
-        let (now, stream_limit) = (self.now(), self.traffic.stream_limit(stream_limit));
+        let now = self.now();
+        let stream_limit = self.traffic.stream_limit(stream_limit);
         let mut state = lock(&self.state);
         state.remove(id);
         state.stream_limit = Some(stream_limit);
@@ -195,7 +196,8 @@ impl HostPool {
         state.remove(id);
         let waiters = std::mem::take(&mut state.waiters).into_iter();
         for (place, waiter) in waiters.filter(|waiter| !waiter.reply.is_closed()).enumerate() {
-            let (waited, took) = (waiter.since.until(&now), began.until(&now));
+            let waited = waiter.since.until(&now);
+            let took = began.until(&now);
             if fails_waiter(place == 0, waited, took, waiter.connect_timeout) {
                 let _ = waiter.reply.send(Err(error.clone()));
             } else {
@@ -381,7 +383,8 @@ impl Slot {
         let now = self.host.now();
         self.usage = SlotUsage::Waiting(now);
         if let Some(connection) = lock(&self.host.state).connection(self.id) {
-            (connection.has_answered, connection.answered_at) = (true, now);
+            connection.has_answered = true;
+            connection.answered_at = now;
         }
     }
 

@@ -152,7 +152,8 @@ fn loads(provider: &Provider) -> usize {
 
 #[seeded::test]
 async fn rejected_credentials_are_reloaded_once() {
-    let (provider, service) = (Provider::default(), Service::new(Rejects::KeysBut("key-2")));
+    let provider = Provider::default();
+    let service = Service::new(Rejects::KeysBut("key-2"));
     let fixture = Fixture::new(&provider, &service);
     fixture.call().await.unwrap();
     assert_eq!((loads(&provider), service.called()), (2, 2));
@@ -164,7 +165,8 @@ async fn rejected_credentials_are_reloaded_once() {
 
 #[seeded::test]
 async fn concurrent_rejections_share_one_reload() {
-    let (provider, service) = (Provider::default(), Service::new(Rejects::KeysBut("key-2")));
+    let provider = Provider::default();
+    let service = Service::new(Rejects::KeysBut("key-2"));
     let fixture = Fixture::new(&provider, &service);
     let all = join_all((0..100).map(|_| fixture.call())).await;
     assert!(all.iter().all(Result::is_ok), "{all:?}");
@@ -198,7 +200,8 @@ async fn rejections_are_retried_for_two_seconds() {
     let began = Instant::now();
     let failure = fixture.call().await.unwrap_err();
     assert_eq!(failure.code.as_deref(), Some("InvalidClientTokenId"));
-    let (took, called) = (began.elapsed(), service.called());
+    let took = began.elapsed();
+    let called = service.called();
     assert!((Duration::from_millis(1_500)..=RETRY_TIME).contains(&took), "{took:?}");
     assert!((5..=15).contains(&called), "{called}");
 }
@@ -207,7 +210,8 @@ async fn rejections_are_retried_for_two_seconds() {
 async fn other_errors_are_not_retried() {
     for code in ["AccessDeniedException", "ThrottlingException", "InternalFailure", "NewException"]
     {
-        let (provider, service) = (Provider::default(), Service::new(Rejects::All(code)));
+        let provider = Provider::default();
+        let service = Service::new(Rejects::All(code));
         let failure = Fixture::new(&provider, &service).call().await.unwrap_err();
         assert_eq!(failure.code.as_deref(), Some(code));
         assert_eq!((service.called(), loads(&provider)), (1, 1), "{code}");

@@ -25,7 +25,8 @@ pub(in crate::cli) async fn inspect(
     arguments: InspectArguments,
 ) -> Result<(), ToolError> {
     let InspectArguments { shard, records, json } = arguments;
-    let (operator, shard) = (session.operator()?, shard.id());
+    let operator = session.operator()?;
+    let shard = shard.id();
     let survey = operator.survey().await?;
     let blockage = survey.blockage(&shard)?;
     let heading = match (&blockage, records) {
@@ -38,7 +39,8 @@ pub(in crate::cli) async fn inspect(
         heading.iter().try_for_each(say)?;
     }
     let entry = session.consumption(operator).await?;
-    let (of, deaggregate) = ((&survey, shard.as_str()), session.deaggregates(entry.as_ref()));
+    let of = (&survey, shard.as_str());
+    let deaggregate = session.deaggregates(entry.as_ref());
     let read = async {
         match (records, &blockage) {
             (None, Some(blockage)) => {
@@ -87,7 +89,8 @@ pub(in crate::cli) async fn skip(
         let text = "--output needs a file: standard output may lose the only copy of the records";
         return Err(ToolError::new(Exit::Usage, text));
     }
-    let (operator, shard) = (session.operator()?, shard.id());
+    let operator = session.operator()?;
+    let shard = shard.id();
     let survey = operator.survey().await?;
     let Some(blockage) = survey.blockage(&shard)? else {
         let text =
@@ -139,7 +142,8 @@ fn skip_store(
     bucket_owner: Option<String>,
 ) -> Result<(SkipStore, String), ToolError> {
     let operator = session.operator()?;
-    let (stream, now) = (operator.stream.name(), operator.store.now().as_millis());
+    let stream = operator.stream.name();
+    let now = operator.store.now().as_millis();
     let default = || PathBuf::from(format!("skipped-{stream}-{}-{now}.jsonl", short_shard(shard)));
     Ok(match (&session.destination, output) {
         (Some(arn), None) => {

@@ -30,7 +30,8 @@ fn note_if_unread(operator: &Operator, survey: &Survey) -> Result<(), ToolError>
 }
 
 fn unread(operator: &Operator) -> String {
-    let (key, table) = (operator.stream_key(), operator.store.name());
+    let key = operator.stream_key();
+    let table = operator.store.name();
     format!(
         "no run has read {key} with {table} yet; if one should have, check --table and --namespace"
     )
@@ -67,7 +68,8 @@ pub(super) async fn release(
     arguments: ReleaseArguments,
 ) -> Result<(), ToolError> {
     let ReleaseArguments { shard, force, grace } = arguments;
-    let (operator, shard) = (session.operator()?, shard.id());
+    let operator = session.operator()?;
+    let shard = shard.id();
     let force = force.then(|| grace.or(session.target_timeout).unwrap_or_default());
     let Some(seized) = operator.seize(&survey(operator).await?, &shard, force).await? else {
         report(format!("{shard} has no owner; nothing was changed."));
@@ -104,7 +106,8 @@ pub(super) async fn parked(session: &Session, release: Option<String>) -> Result
 }
 
 pub(super) async fn clean(session: &Session, apply: bool) -> Result<(), ToolError> {
-    let (operator, table) = (session.operator()?, session.table(&session.lease_table));
+    let operator = session.operator()?;
+    let table = session.table(&session.lease_table);
     let survey = survey(operator).await?;
     let keys = with_progress("Scanning the lease table", table.lease_keys()).await?;
     let leftovers = with_progress("Listing the shards again", operator.plan_clean(&survey, &keys));

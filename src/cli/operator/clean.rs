@@ -62,7 +62,8 @@ impl Operator {
         &self,
         keys: &[String],
     ) -> Result<Vec<LeaseKey>, ToolError> {
-        let (prefix, now) = (self.shard_key(""), self.store.now());
+        let prefix = self.shard_key("");
+        let now = self.store.now();
         let mut by_shard: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
         for name in keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str())) {
             let parsed = StateRows::parse_name(name);

@@ -95,7 +95,8 @@ pub(super) fn pass(
 ) -> Change {
     let Some((sequence, arrived_at)) = checkpoint else {
         let partial = partial.map(|value| Behind { checkpoint: row.checkpoint.clone(), value });
-        let (attempts, failure) = (Edit::Remove, Edit::Remove);
+        let attempts = Edit::Remove;
+        let failure = Edit::Remove;
         return Change { partial: exactly(partial), attempts, failure, ..free(row) };
     };
     let moved = reposition(row, &Place::After(sequence, arrived_at), partial, BTreeSet::new());

@@ -99,7 +99,8 @@ impl Survey {
         &self,
         planned: AssessedMoves,
     ) -> Result<(AssessedMoves, Vec<String>), ToolError> {
-        let (mut moves, mut unmoved) = (AssessedMoves::new(), Vec::new());
+        let mut moves = AssessedMoves::new();
+        let mut unmoved = Vec::new();
         for (planned, effect) in planned {
             let shard = planned.shard.clone();
             match effect {
@@ -151,7 +152,8 @@ impl Operator {
     }
 
     async fn count_skipped(&self, survey: &Survey, planned: &Move) -> Result<usize, ToolError> {
-        let (partial, mut skipped) = (survey.partial(&planned.shard), 0);
+        let partial = survey.partial(&planned.shard);
+        let mut skipped = 0;
         let count = |record| {
             let mut users = user_records(record, partial.as_ref());
             let passes_all = users.all(|user| {

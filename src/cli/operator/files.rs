@@ -124,7 +124,8 @@ mod tests {
     #[test]
     fn unfinished_file_has_no_name() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, entries) = (directory.path().join("new"), || directory.path().read_dir());
+        let path = directory.path().join("new");
+        let entries = || directory.path().read_dir();
         let mut file = NewFile::create(&path).unwrap();
         file.write_line(&"x".repeat(100_000)).unwrap();
         assert_eq!(entries().unwrap().count(), 0);

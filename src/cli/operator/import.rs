@@ -41,8 +41,8 @@ impl ImportPlan {
     /// The warning for shards that would start at the present time.
     pub(crate) fn latest_warning(&self, survey: &Survey) -> Option<String> {
         let latest = Place::From(survey.latest());
-        let (at_latest, all) =
-            (self.moves.iter().filter(|planned| planned.to == latest).count(), self.moves.len());
+        let at_latest = self.moves.iter().filter(|planned| planned.to == latest).count();
+        let all = self.moves.len();
         (at_latest > 0).then(|| {
             format!(
                 "{at_latest} of {all} shards have no checkpoint and start at LATEST, which SKIPS all their records \

@@ -102,7 +102,8 @@ impl Operator {
         change: &Change,
         window: Edit<Positioned<StoredWindow>>,
     ) -> Result<Update<Row>, ToolError> {
-        let (key, condition) = (self.shard_key(shard), Condition::unchanged(seen));
+        let key = self.shard_key(shard);
+        let condition = Condition::unchanged(seen);
         // An edit that ends the attempts sets a position. That also ends a block, and replaces the window.
         let extras = match change.attempts {
             Edit::Remove => {

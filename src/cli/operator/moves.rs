@@ -57,7 +57,8 @@ impl Survey {
 
     /// The parked keys that a shard has yet to inherit from its ancestors (§parked-keys).
     fn keys_to_inherit(&self, shard: &str) -> BTreeSet<String> {
-        let (mut from, mut next) = (BTreeSet::new(), vec![shard]);
+        let mut from = BTreeSet::new();
+        let mut next = vec![shard];
         while let Some(id) = next.pop() {
             let child =
                 self.shards.get(id).filter(|_| self.row(id).is_none_or(Row::inherits_parked));

@@ -38,7 +38,8 @@ impl Operator {
         mut visit: impl FnMut(Record) -> ControlFlow<()>,
     ) -> Result<Visited, ToolError> {
         use SourceErrorKind::{InvalidPosition, Trimmed};
-        let (api, now) = (self.kinesis.clone(), self.store.now());
+        let api = self.kinesis.clone();
+        let now = self.store.now();
         let viewer = Viewer::new(api, &self.stream, READ_SHARE, now, PATIENCE);
         let mut view = viewer.open(shard, start).expecting(expected);
         for pages in 1..=MOST_PAGES {

@@ -84,7 +84,8 @@ impl Producer {
         stop: &CancellationToken,
     ) -> Result<(), ToolError> {
         let mut pending = batch.records;
-        let (mut backoff, mut progressed) = (Backoff::between(RETRY), Instant::now());
+        let mut backoff = Backoff::between(RETRY);
+        let mut progressed = Instant::now();
         loop {
             let before = self.written;
             let error = match self.attempt(&mut pending).await {
@@ -105,7 +106,8 @@ impl Producer {
     /// Makes one request, and removes the accepted records from `pending`.
     async fn attempt(&mut self, pending: &mut Vec<NewRecord>) -> Result<(), ToolError> {
         let results = self.request(pending).await?;
-        let (mut rejected_keys, mut reason) = (HashSet::new(), None);
+        let mut rejected_keys = HashSet::new();
+        let mut reason = None;
         let mut results = results.into_iter();
         pending.retain(|record| match results.next() {
             Some(PutRecordsResultEntry {
@@ -115,7 +117,8 @@ impl Producer {
                 ..
             }) => {
                 self.has_reordered |= rejected_keys.contains(&record.key);
-                (self.written, self.last) = (self.written + 1, Some((shard, sequence)));
+                self.written = self.written + 1;
+                self.last = Some((shard, sequence));
                 false
             }
             rejection => {

@@ -73,8 +73,9 @@ impl Operator {
         let new = old.with(seen.counter, rewind);
         let (is_unchanged, edit) = old.replacement(new.clone());
         let key = Rewinds::key(&self.stream_key(), &planned.shard);
-        let (condition, change, edits) =
-            (Condition::All(vec![is_unchanged]), Change::default(), [edit]);
+        let condition = Condition::All(vec![is_unchanged]);
+        let change = Change::default();
+        let edits = [edit];
         match retry(|| rows::update(&*self.store, &key, &condition, &change, &edits)).await? {
             Update::Applied(_) => Ok(()),
             // The reply to an earlier attempt was lost.
@@ -92,7 +93,8 @@ impl Operator {
     /// The receipts, among these keys of the table, whose records were all applied long ago. Without its receipt, a
     /// document is kept and not applied again.
     pub(crate) async fn spent_receipts(&self, keys: &[String]) -> Result<Vec<LeaseKey>, ToolError> {
-        let (prefix, now) = (self.shard_key(""), self.store.now());
+        let prefix = self.shard_key("");
+        let now = self.store.now();
         let names = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str()));
         let names: BTreeSet<_> = names.filter(|name| name.starts_with(RECEIPT_PREFIX)).collect();
         let keys: Vec<_> = names.into_iter().map(|name| self.shard_key(name)).collect();

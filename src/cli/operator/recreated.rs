@@ -40,7 +40,8 @@ impl Operator {
     /// The same, unless it has been read to its end.
     pub(crate) async fn undrained_predecessor(&self) -> Result<Option<StreamName>, ToolError> {
         let Some(stream) = self.predecessor().await? else { return Ok(None) };
-        let (store, kinesis) = (self.store.clone(), self.kinesis.clone());
+        let store = self.store.clone();
+        let kinesis = self.kinesis.clone();
         let previous = Self { store, kinesis, stream, namespace: self.namespace.clone(), ..*self };
         let survey = previous.survey().await?;
         Ok(survey.shards.keys().any(|shard| !survey.is_finished(shard)).then_some(previous.stream))

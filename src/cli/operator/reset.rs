@@ -49,7 +49,9 @@ impl Survey {
 
     /// The time that a position stands for, if reading can begin there.
     pub(super) fn time_of(&self, position: Position) -> Result<Timestamp, ToolError> {
-        let (key, latest, horizon) = (&self.key, self.latest(), self.horizon());
+        let key = &self.key;
+        let latest = self.latest();
+        let horizon = self.horizon();
         let wrong = match position {
             Position::AtTimestamp(time) if time > latest => {
                 format!(
@@ -173,7 +175,8 @@ fn refuse_left_out_generation(survey: &Survey, shards: &BTreeSet<&str>) -> Resul
 /// Adds a row for each finished ancestor without one. Such an ancestor counts as finished only while a descendant
 /// has a checkpoint (§parents-first), and a reset could remove or create that checkpoint.
 fn with_ancestors(survey: &Survey, named: Vec<Move>) -> Result<Vec<Move>, ToolError> {
-    let (mut moves, shards) = (Vec::new(), shards_of(&named));
+    let mut moves = Vec::new();
+    let shards = shards_of(&named);
     let checkpointed = named.iter().filter(|planned| !matches!(planned.to, Place::From(_)));
     let above_checkpoints = survey.ancestors(checkpointed.map(|planned| planned.shard.as_str()));
     // The time of an earlier reset was not inherited, and must not be passed on to a sibling.
@@ -194,7 +197,8 @@ fn with_ancestors(survey: &Survey, named: Vec<Move>) -> Result<Vec<Move>, ToolEr
         }
     }
     for planned in &named {
-        let (shard, planned) = (&planned.shard, planned.clone());
+        let shard = &planned.shard;
+        let planned = planned.clone();
         let delays_children =
             survey.is_finished(shard) && survey.children(shard).any(|id| !shards.contains(id));
         moves.push(if delays_children {

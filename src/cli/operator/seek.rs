@@ -64,7 +64,8 @@ impl Operator {
         last: &SequenceNumber,
     ) -> Result<Vec<Record>, ToolError> {
         let range = format!("the records {first} to {last} of {shard} of stream {}", self.stream);
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         let take = |record: Record| {
             if record.sequence < *first {
                 return Continue(());
@@ -146,7 +147,8 @@ impl Operator {
         let arrived_at = record.arrived_at.ok_or_else(not_found)?;
         for back in [CLOCK_RESOLUTION, ARRIVAL_SKEW] {
             let start = Start::AtTimestamp(arrived_at - back);
-            let (mut before, mut is_found) = (None, false);
+            let mut before = None;
+            let mut is_found = false;
             let search = |other: Record| {
                 if other.sequence >= record.sequence {
                     is_found = other.sequence == record.sequence;

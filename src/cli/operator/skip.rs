@@ -184,8 +184,10 @@ impl OperatorClaim<'_> {
     ) -> Result<FullRow, ToolError> {
         let position = |row: &Row| (row.checkpoint.clone(), row.progress().partial, row.start_at);
         let refused = |text: String| Err(ToolError::new(Exit::Refused, text));
-        let (shard, deadline) = (self.shard, Instant::now() + timeout);
-        let (mut was_placed, mut denials) = (false, 0);
+        let shard = self.shard;
+        let deadline = Instant::now() + timeout;
+        let mut was_placed = false;
+        let mut denials = 0;
         loop {
             let now = self.operator.store.now();
             let FullRow { row, extras } = self.read().await?;
@@ -244,8 +246,8 @@ impl OperatorClaim<'_> {
             Change { claim: Edit::Set(Claim { by: self.id.clone(), until }), ..Change::default() };
         let previous = Claim::is_unchanged(row.claim.as_ref());
         let tests = Condition::unchanged(row).tests().into_iter().flatten().chain([previous]);
-        let (key, condition) =
-            (self.operator.shard_key(self.shard), Condition::All(tests.collect()));
+        let key = self.operator.shard_key(self.shard);
+        let condition = Condition::All(tests.collect());
         Ok(match retry(|| self.operator.store.write(&key, &condition, &change)).await? {
             Update::Applied(row) | Update::Refused(Some(row)) => self.is_in(&row),
             Update::Refused(None) => false,

@@ -81,7 +81,8 @@ impl PositionSnapshot {
             let text = format!("{path:?} is not a file from `leasehold positions`: {why}");
             ToolError::new(Exit::Usage, text)
         };
-        let (mut json, limit) = (Vec::new(), LARGEST_MIB << 20);
+        let mut json = Vec::new();
+        let limit = LARGEST_MIB << 20;
         let read = open_text(path)?.take(limit + 1).read_to_end(&mut json);
         if read.map_err(|error| unreadable(path, &error))? as u64 > limit {
             return Err(invalid(format!("it is larger than {LARGEST_MIB} MiB")));
@@ -115,7 +116,8 @@ impl PositionSnapshot {
 
     /// A move for every listed shard. One that was created after the snapshot starts at its oldest record.
     pub(crate) fn moves(&self, survey: &Survey) -> Result<Vec<Move>, ToolError> {
-        let (key, now) = (&survey.key, &survey.description);
+        let key = &survey.key;
+        let now = &survey.description;
         let is_same = (self.stream.as_str(), &self.stream_arn, self.stream_created_at)
             == (key.as_str(), &now.arn, now.created_at);
         if !is_same {

@@ -134,7 +134,8 @@ impl Operator {
 }
 
 fn of_shard(survey: &Survey, shard: &Shard) -> ShardStatus {
-    let (now, empty) = (survey.now, Row::default());
+    let now = survey.now;
+    let empty = Row::default();
     let row = survey.row(&shard.id).unwrap_or(&empty);
     let invalid = survey.editable(&shard.id).err().map(|error| error.message);
     let is_finished = survey.is_finished(&shard.id);

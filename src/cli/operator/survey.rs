@@ -147,7 +147,8 @@ impl Operator {
     ) -> Result<(RowsByShard, BTreeMap<String, Extras>), ToolError> {
         let keys: Vec<_> = shards.iter().map(|shard| self.shard_key(shard)).collect();
         retry(|| async {
-            let (mut rows, mut extras) = (RowsByShard::new(), BTreeMap::new());
+            let mut rows = RowsByShard::new();
+            let mut extras = BTreeMap::new();
             for (&shard, found) in shards.iter().zip(read_full(&*self.store, &keys).await?) {
                 match found {
                     Ok(None) => {}
@@ -209,7 +210,8 @@ impl Survey {
 
     /// The listed shards that these descend from.
     pub(super) fn ancestors<'a>(&'a self, of: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
-        let (mut found, mut next) = (BTreeSet::new(), of.collect::<Vec<_>>());
+        let mut found = BTreeSet::new();
+        let mut next = of.collect::<Vec<_>>();
         while let Some(id) = next.pop() {
             let parents = self.shards.get(id).into_iter().flat_map(Shard::parents);
             next.extend(parents.filter(|id| self.shards.contains_key(*id) && found.insert(*id)));

@@ -99,7 +99,8 @@ impl Operator {
     /// Removes a shard's window if it is void. Returns `false` if the row changed during every attempt. The counter
     /// is not raised, so the shard's owner keeps its lease.
     pub(crate) async fn remove_void_window(&self, shard: &str) -> Result<bool, ToolError> {
-        let (key, change) = (self.shard_key(shard), Change::default());
+        let key = self.shard_key(shard);
+        let change = Change::default();
         let removal = ExtraChange { window: Edit::Remove, ..ExtraChange::default() };
         for _ in 0..TRIES {
             let is_void = |full: &FullRow| matches!(full.extras.window, RowWindow::Void(_));

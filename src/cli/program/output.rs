@@ -62,7 +62,8 @@ pub(super) struct Forwarder<R> {
 impl<R: AsyncRead + AsFd + Unpin> Forwarder<R> {
     /// Prints whole lines as they arrive.
     pub(super) fn by_line(pipe: Option<R>, printer: &Printer, sink: Sink) -> Self {
-        let (printer, is_terminal) = (printer.clone(), sink.is_terminal());
+        let printer = printer.clone();
+        let is_terminal = sink.is_terminal();
         let (spool, unprinted, ends_line, kept) = Default::default();
         Self { pipe, printer, sink, is_terminal, spool, unprinted, ends_line, kept }
     }

@@ -92,7 +92,8 @@ struct ProgramInput {
 impl ProgramInput {
     fn open() -> io::Result<(Self, Stdio)> {
         let (reader, writer) = io::pipe()?;
-        let (stdin, writer) = (reader.try_clone()?.into(), Sender::from_owned_fd(writer.into())?);
+        let stdin = reader.try_clone()?.into();
+        let writer = Sender::from_owned_fd(writer.into())?;
         Ok((Self { writer: Some(writer), reader, written: 0 }, stdin))
     }
 

@@ -78,7 +78,8 @@ impl Process {
         limit: Option<Duration>,
         task: &'a str,
     ) -> impl Future<Output = ()> + use<'a> {
-        let (pid, limit) = (pid_of(&self.child), limit.unwrap_or(Duration::MAX));
+        let pid = pid_of(&self.child);
+        let limit = limit.unwrap_or(Duration::MAX);
         async move {
             let mut running = Duration::ZERO;
             while running < limit {

@@ -34,7 +34,8 @@ impl Feed {
     pub(super) fn start(reader: RecordReader, inputs: Vec<Input>, ordered: bool) -> Self {
         let is_interactive = inputs.contains(&Input::File("-".into())) && stdin().is_terminal();
         let (sender, queue) = mpsc::channel(QUEUED_RECORDS);
-        let (room, runtime) = (Arc::new(Semaphore::new(QUEUED_BYTES as usize)), Handle::current());
+        let room = Arc::new(Semaphore::new(QUEUED_BYTES as usize));
+        let runtime = Handle::current();
         std::thread::spawn(move || {
             let closed = || ToolError::new(Exit::Failed, "");
             let mut enqueue = |record: NewRecord| {
@@ -58,7 +59,8 @@ impl Feed {
             None => self.queue.recv().await,
         };
         let Some((first, _)) = first.transpose()? else { return Ok(None) };
-        let (mut batch, deadline) = (PutBatch::default(), Instant::now() + LINGER);
+        let mut batch = PutBatch::default();
+        let deadline = Instant::now() + LINGER;
         batch.push(first);
         while let Ok(Some(next)) = timeout_at(deadline, self.queue.recv()).await {
             match next {

@@ -93,7 +93,8 @@ impl RecordReader {
     }
 
     fn lines(&self, input: impl Read, name: &str, sink: RecordSink<'_>) -> Result<(), ToolError> {
-        let (mut input, mut is_first) = (BufReader::new(input), true);
+        let mut input = BufReader::new(input);
+        let mut is_first = true;
         // A longer line is refused as too large, without reading the rest of it.
         let limit = (self.largest + BYTE_ORDER_MARK.len() + "\r\n".len()) as u64;
         for number in 1_u64.. {
@@ -186,7 +187,8 @@ fn doubt(line: &[u8], is_first: bool) -> Option<&'static str> {
 
 /// Removes the white space between tokens. Parsing would reorder members and round numbers.
 fn compact(json: &RawValue) -> Vec<u8> {
-    let (mut in_string, mut is_escaped) = (false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
     let keeps = |byte: &u8| {
         in_string ^= *byte == b'"' && !is_escaped;
         is_escaped = *byte == b'\\' && !is_escaped;

@@ -93,8 +93,8 @@ pub(super) async fn handle(
     report: &mut Report,
 ) -> Result<(), ToolError> {
     target.start().await?;
-    let (mut handling, display) =
-        (Handling::new(settings), ProgressDisplay::start("Handling the first batch"));
+    let mut handling = Handling::new(settings);
+    let display = ProgressDisplay::start("Handling the first batch");
     let mut batches = 0;
     while let Some(outcome) = redrive.step(&mut handling).await? {
         report.handled(&outcome);

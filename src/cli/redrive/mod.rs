@@ -47,10 +47,12 @@ pub(super) async fn run(
     if arguments.json {
         reserve_stdout();
     }
-    let (kept, survey) = (kept_file(operator, &arguments, &from)?, operator.survey().await?);
+    let kept = kept_file(operator, &arguments, &from)?;
+    let survey = operator.survey().await?;
     let bucket_owner = session.bucket_owner(arguments.bucket_owner.clone());
     let access = StoreAccess { aws: &session.aws, from: &from, bucket_owner, kept: kept.clone() };
-    let (shards, skip) = (arguments.shard.clone(), arguments.skip.iter().cloned().collect());
+    let shards = arguments.shard.clone();
+    let skip = arguments.skip.iter().cloned().collect();
     let selection = Selection { shards, skip, includes_mapping: arguments.include_mapping };
     let mut redrive = operator.redrive(&survey, access, selection)?;
     redrive.list.stop = target.stop();
@@ -185,8 +187,8 @@ impl Export {
         from: &RedriveSource,
         result: &mut Report,
     ) -> Result<(), ToolError> {
-        let (batches, display) =
-            (redrive.list.batches.clone(), ProgressDisplay::start("Exporting"));
+        let batches = redrive.list.batches.clone();
+        let display = ProgressDisplay::start("Exporting");
         let Self(mut file) = self;
         for (done, batch) in batches.iter().enumerate() {
             display.set(format!("{done} of {} batches", batches.len()));

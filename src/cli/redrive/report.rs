@@ -155,13 +155,14 @@ impl Report {
         self.kept += outcome.kept_records();
         self.listed(batch, None);
         if let Some(last) = self.batches.last_mut().filter(|_| self.has_details) {
-            (last.delivered, last.kept) =
-                (*delivered, outcome.kept.iter().map(KeptReport::of).collect());
+            last.delivered = *delivered;
+            last.kept = outcome.kept.iter().map(KeptReport::of).collect();
         }
     }
 
     pub(super) fn note_left(&mut self, list: &Worklist) {
-        (self.left_alone, self.left_of_mapping) = (list.left, list.left_of_mapping);
+        self.left_alone = list.left;
+        self.left_of_mapping = list.left_of_mapping;
         self.not_reached = if self.applied { list.batches.len() } else { 0 };
     }
 

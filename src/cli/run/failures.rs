@@ -75,7 +75,8 @@ struct TrialFailures(PathBuf);
 
 impl Destination for TrialFailures {
     async fn put(&self, batch: &FailedBatch) -> Result<(), DestinationError> {
-        let (path, lines) = (self.0.clone(), lines(batch)?);
+        let path = self.0.clone();
+        let lines = lines(batch)?;
         let appended = tokio::task::spawn_blocking(move || append(&path, &lines)).await;
         appended.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
             unwritten(format!(

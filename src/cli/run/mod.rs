@@ -97,7 +97,8 @@ async fn run_with(
 ) -> Result<(), ToolError> {
     let settings =
         Settings::new(global.function.is_some(), options, overrides, &account.variables)?;
-    let (config, failures) = (&settings.function.config, settings.failures.as_ref());
+    let config = &settings.function.config;
+    let failures = settings.failures.as_ref();
     let program_settings = ProgramSettings {
         timeout: settings.function.target_timeout,
         reports_failures: config.reports_batch_item_failures,
@@ -117,7 +118,8 @@ async fn run_with(
     let signals = Signals::listen_with_hangup().map_err(|error| {
         ToolError::new(Exit::Failed, format!("cannot listen for signals: {error}"))
     })?;
-    let (mut tally, signal) = (Tally::default(), Cell::new(None));
+    let mut tally = Tally::default();
+    let signal = Cell::new(None);
     let work = async {
         let consumed = consume(&broker, run, &program, &mut tally).await;
         program.finish().await.and(consumed)

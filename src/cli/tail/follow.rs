@@ -35,15 +35,18 @@ pub(super) async fn follow(
     source: ShardSource<'_>,
     printer: Printer<'_, impl Write>,
 ) -> Result<(), ToolError> {
-    let (source, printer) = (&source, &RefCell::new(printer));
+    let source = &source;
+    let printer = &RefCell::new(printer);
     let mut order = ReadingOrder::new(source.kinesis.profile(source.stream), &source.options.shard);
     order.add(list(source, waiting::AT_START).await?);
     if let Some(missing) = source.options.shard.iter().find(|id| !order.lineage.is_listed(id)) {
-        let (stream, missing) = (source.stream, short_shard(missing));
+        let stream = source.stream;
+        let missing = short_shard(missing);
         let text = format!("the stream {stream} has no shard {missing}: check --shard");
         return Err(ToolError::new(Exit::NotFound, text));
     }
-    let (mut tasks, mut is_listing) = (FuturesUnordered::new(), false);
+    let mut tasks = FuturesUnordered::new();
+    let mut is_listing = false;
     loop {
         for shard in order.start_ready() {
             let read = async move {
@@ -123,7 +126,8 @@ impl ReadingOrder {
 
     fn add(&mut self, listing: Vec<Shard>) {
         self.listed.extend(listing.into_iter().map(|shard| (shard.id.clone(), shard)));
-        let (listing, now) = (self.listed.values().cloned().collect(), Instant::now());
+        let listing = self.listed.values().cloned().collect();
+        let now = Instant::now();
         self.lineage = std::mem::take(&mut self.lineage).renewed(listing, (now, now), &self.rows);
         if let Some(selected) = &mut self.rows.selected {
             let mut next: Vec<_> = selected.iter().cloned().collect();

@@ -62,7 +62,8 @@ async fn tail(
     let now = description.server_time.unwrap_or_else(|| clock.wall());
     options.start_note().iter().for_each(|note| progress(format!("note: {note}")));
 
-    let (reader, mut options) = (StreamReader { kinesis, stream, now }, options.clone());
+    let reader = StreamReader { kinesis, stream, now };
+    let mut options = options.clone();
     if let Some(wanted) = options.last {
         let message = format!("Looking for the last {}", count(wanted, "record"));
         let search = reader.find_last(wanted, &options, &description);
@@ -106,7 +107,8 @@ impl StreamReader<'_> {
         let range = shard::ArrivalRange::new(options, *now).ok_or_else(|| {
             ToolError::new(Exit::Usage, "--until must be later than --since, which defaults to now")
         })?;
-        let (patience, waits) = (waiting::while_reading(options), Default::default());
+        let patience = waiting::while_reading(options);
+        let waits = Default::default();
         let viewer = Viewer::new(kinesis.clone(), stream, options.read_share, *now, patience);
         let source =
             shard::ShardSource { kinesis: &**kinesis, viewer, stream, options, range, waits };

@@ -163,7 +163,8 @@ fn logged_summary(entry: &Value) -> Option<Vec<LogEvent>> {
 }
 
 fn summary(entry: &Value, logged_at: Option<i64>) -> Option<Vec<LogEvent>> {
-    let (run, duration) = (text(&entry["invocation"])?, millis(&entry["duration_ms"])?);
+    let run = text(&entry["invocation"])?;
+    let duration = millis(&entry["duration_ms"])?;
     let at = time(&entry["started_at"]).map(|at| at + duration).or(logged_at)?;
     let read = entry["shards"].as_array()?.iter().filter(|shard| !shard["from"].is_null());
     let shards = read.filter_map(|shard| result(shard, "behind_ms")).collect();
@@ -172,7 +173,8 @@ fn summary(entry: &Value, logged_at: Option<i64>) -> Option<Vec<LogEvent>> {
 }
 
 fn metric(entry: &Value) -> Option<LogEvent> {
-    let (stream, lag_ms) = (text(&entry["Stream"])?, millis(&entry["LagMilliseconds"])?);
+    let stream = text(&entry["Stream"])?;
+    let lag_ms = millis(&entry["LagMilliseconds"])?;
     // With `LEASEHOLD_MONITORING=lean` the line has no `_aws`.
     let at = time(&entry["_aws"]["Timestamp"]).or_else(|| time(&entry["Timestamp"]))?;
     Some(LogEvent { at, kind: EventKind::Lag { stream, lag_ms }, run: String::new() })
@@ -181,7 +183,8 @@ fn metric(entry: &Value) -> Option<LogEvent> {
 /// Lambda's own records in the JSON log format.
 fn platform(entry: &Value) -> Option<Vec<LogEvent>> {
     let record = &entry["record"];
-    let (at, run) = (time(&entry["time"])?, text(&record["requestId"])?);
+    let at = time(&entry["time"])?;
+    let run = text(&record["requestId"])?;
     match entry["type"].as_str()? {
         "platform.start" => Some(vec![LogEvent { at, kind: EventKind::Began, run }]),
         "platform.report" | "platform.runtimeDone" if record["status"] != "success" => {

@@ -49,7 +49,8 @@ impl<'a> LogReader<'a> {
         let (scanner, unused, directories) = Default::default();
         let mut reader = Self { scanner, output, unused, directories, display };
         logs.iter().try_for_each(|path| reader.read(path))?;
-        let (events, mut unused) = (reader.scanner.finish(), reader.unused);
+        let events = reader.scanner.finish();
+        let mut unused = reader.unused;
         if unused.len() > MOST_NAMED {
             let others = unused.split_off(MOST_NAMED).len();
             unused.push(format!("{others} more files were not used in full"));

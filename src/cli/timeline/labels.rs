@@ -33,7 +33,8 @@ fn date_and_time(at: i64) -> (String, String) {
 }
 
 pub(super) fn period(period: Period) -> String {
-    let ((date, from), (last_date, to)) = (date_and_time(period.from), date_and_time(period.to));
+    let (date, from) = date_and_time(period.from);
+    let (last_date, to) = date_and_time(period.to);
     let to = if date == last_date { to } else { format!("{last_date} {to}") };
     format!("{date} {from} to {to} UTC ({})", duration(period.millis()))
 }
@@ -121,7 +122,8 @@ pub(super) fn headline(Timeline { period, runs, lanes, .. }: &Timeline) -> Strin
     let runs = runs.iter().filter(|run| run.period.meets(*period));
     let has_died =
         |run: &&LoggedRun| matches!(run.end, RunEnd::Died(_)) && period.contains(run.period.to);
-    let (all, died) = (runs.clone().count(), runs.filter(has_died).count());
+    let all = runs.clone().count();
+    let died = runs.filter(has_died).count();
     let mut text = format!("{} on {}.", count(all, "run"), count(lanes.len(), "shard"));
     let gaps = lanes.values().flat_map(|lane| hand_overs(lane));
     let mut gaps: Vec<_> = gaps.filter(|gap| period.contains(gap.to)).map(Period::millis).collect();

@@ -114,7 +114,9 @@ pub(super) fn hand_overs(lane: &[Holding]) -> impl Iterator<Item = Period> {
 /// The periods without a reader, from the shard's first holding until it is finished, or `until`. No gap is reported
 /// next to a holding known only from a summary: summaries may omit shards, and a crashed run writes none.
 pub(super) fn unread(lane: &[Holding], until: i64) -> Vec<Period> {
-    let (mut gaps, mut read_to, mut is_known) = (Vec::new(), i64::MIN, false);
+    let mut gaps = Vec::new();
+    let mut read_to = i64::MIN;
+    let mut is_known = false;
     for Holding { period, is_approximate, end, .. } in lane {
         if is_known && !is_approximate {
             gaps.push(Period { from: read_to, to: period.from });

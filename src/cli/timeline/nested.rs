@@ -14,7 +14,8 @@ const LOOK_LEVELS: usize = 4096;
 /// than `longest`.
 pub(super) fn unparsable(text: &[u8], longest: usize) -> Vec<usize> {
     let mut reader = JsonReader::new(text);
-    let (mut open, mut found) = (Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut found = Vec::new();
     loop {
         match reader.next() {
             Ok(Some(Token::ObjectStart | Token::ArrayStart)) => {

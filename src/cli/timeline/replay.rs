@@ -163,7 +163,8 @@ impl LogReplay<'_> {
         let mut known: HashSet<_> =
             self.timeline.lanes.values().flatten().map(|held| held.run).collect();
         for (run, shards) in std::mem::take(&mut self.summaries) {
-            let (period, is_new) = (self.timeline.runs[run].period, known.insert(run));
+            let period = self.timeline.runs[run].period;
+            let is_new = known.insert(run);
             for result in shards.into_iter().filter(|_| is_new) {
                 self.lag(&result.lane, period.to, result.lag_ms);
                 let lane = self.timeline.lanes.entry(result.lane.clone()).or_default();
@@ -195,7 +196,9 @@ fn open(run: usize, period: Period) -> Holding {
 }
 
 fn conclude(held: &mut Holding, result: ShardResult) {
-    (held.end, held.records, held.error) = (result.end, Some(result.records), result.error);
+    held.end = result.end;
+    held.records = Some(result.records);
+    held.error = result.error;
 }
 
 /// A run has died if a lease of it expired and it logged nothing afterwards. It lived until its last renewal.

@@ -35,8 +35,12 @@ pub(super) struct Scanner {
 impl Scanner {
     /// Reads one file, reporting the bytes read so far to `progress`. Returns the number of its events.
     pub(super) fn read(&mut self, mut input: impl Read, progress: impl Fn(u64)) -> io::Result<u64> {
-        (self.wrapped_at, self.damaged_lines, self.has_binary) = (None, 0, false);
-        let (mut window, mut bytes, before) = (Vec::new(), 0, self.events.added);
+        self.wrapped_at = None;
+        self.damaged_lines = 0;
+        self.has_binary = false;
+        let mut window = Vec::new();
+        let mut bytes = 0;
+        let before = self.events.added;
         loop {
             let is_last = input.by_ref().take(8 * ENTRY as u64).read_to_end(&mut window)? == 0;
             // An entry that starts in the last part may not be complete yet.
@@ -58,7 +62,8 @@ impl Scanner {
 
     /// Scans `text` until at most `keep` bytes are left. Returns how many are done.
     fn scan(&mut self, text: &[u8], keep: usize, depth: u8) -> usize {
-        let (mut done, mut skipped) = (0, BTreeSet::new());
+        let mut done = 0;
+        let mut skipped = BTreeSet::new();
         while done + keep < text.len() && depth <= DEEPEST {
             let next = |most: usize| &text[done..text.len().min(done + most)];
             done += if text[done] != b'{' {
@@ -147,7 +152,8 @@ fn json_string(text: &[u8]) -> (String, usize) {
 
 /// The rest of a quoted CSV cell with its doubled quotes undone, and its length in `text`.
 fn csv_cell(text: &[u8]) -> (Vec<u8>, usize) {
-    let (mut cell, mut rest) = (Vec::new(), text);
+    let mut cell = Vec::new();
+    let mut rest = text;
     loop {
         match rest {
             [b'"', b'"', ..] => rest = &rest[1..],

@@ -36,7 +36,8 @@ impl EventStore {
                     self.bytes += 2 * bytes;
                     [event.at; 2]
                 });
-            (*first, *last) = (event.at.min(*first), event.at.max(*last));
+            *first = event.at.min(*first);
+            *last = event.at.max(*last);
         }
     }
 

@@ -64,7 +64,8 @@ impl Canvas {
 
     /// A line of text whose middle is at the height `y`.
     pub(super) fn text(&mut self, class: &str, x: f64, y: f64, text: &str) {
-        let (y, text) = (y + 4.0, escaped(text));
+        let y = y + 4.0;
+        let text = escaped(text);
         self.top += &format!("<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{text}</text>\n");
     }
 
@@ -72,7 +73,8 @@ impl Canvas {
     pub(super) fn label(&mut self, class: &str, rect: Rect, texts: &[String]) {
         let fits = |text: &&String| text_width(text) + 12.0 <= rect.width && rect.height >= 12.0;
         if let Some(text) = texts.iter().find(fits) {
-            let (x, y) = (rect.x + rect.width / 2.0, rect.y + rect.height / 2.0);
+            let x = rect.x + rect.width / 2.0;
+            let y = rect.y + rect.height / 2.0;
             self.text(&format!("middle {class}"), x, y, text);
         }
     }

@@ -106,7 +106,9 @@ impl Documents<'_> {
     /// so that memory is allocated once.
     fn fill(&mut self, rest: &[Record]) -> serde_json::Result<Document> {
         let place = EventSource::new(&self.batch.shard, &self.batch.stream_arn, "");
-        let (mut fitting, mut size, mut entries) = (0, 0, 0);
+        let mut fitting = 0;
+        let mut size = 0;
+        let mut entries = 0;
         for (index, record) in rest.iter().enumerate() {
             entries += match is_table_stream(&self.batch.stream_arn) {
                 true => escaped_size(&place.entry(record))?,
@@ -118,7 +120,8 @@ impl Documents<'_> {
             if total > limit {
                 break;
             }
-            (fitting, size) = (index + 1, total);
+            fitting = index + 1;
+            size = total;
         }
         let payload_omitted = fitting == 0;
         let records = &rest[..fitting.max(1)];
@@ -137,7 +140,8 @@ impl Documents<'_> {
         let batch = self.batch;
         let function = batch.function.as_deref();
         let is_table = is_table_stream(&batch.stream_arn);
-        let (first, last) = (records.first(), records.last());
+        let first = records.first();
+        let last = records.last();
         let sub_sequence = |record: Option<&Record>| record.and_then(|record| record.sub_sequence);
         let width = last.filter(|_| is_table).map_or(0, padded_width);
         let sequence =

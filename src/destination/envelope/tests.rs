@@ -33,7 +33,8 @@ fn the_document_is_that_of_the_event_source_mapping() {
     let mut batch = failed([record(98, "Hello, this is a test."), record(99, "")]);
     let function = "arn:aws:lambda:us-east-2:123456789012:function:orders:live";
     batch.function = Some(function.into());
-    let (version, error) = (Some("7".into()), Some("Unhandled".into()));
+    let version = Some("7".into());
+    let error = Some("Unhandled".into());
     batch.reply = Some(FunctionReply { executed_version: version, function_error: error });
     let mut document = document(&batch);
     let payload = payload(&document);
@@ -89,7 +90,9 @@ fn the_document_is_that_of_the_event_source_mapping() {
 fn unknown_values_are_null_or_absent() {
     let nameless = Record { partition_key: None, arrived_at: None, ..record(1, "a") };
     let mut batch = failed([nameless]);
-    (batch.attempts, batch.error, batch.reason) = (0, None, GivenUp::RecordAgeExceeded);
+    batch.attempts = 0;
+    batch.error = None;
+    batch.reason = GivenUp::RecordAgeExceeded;
     let document = document(&batch);
     assert_eq!(document["requestContext"]["functionArn"], Value::Null);
     assert_eq!(document["requestContext"]["condition"], "RecordAgeExceeded");
@@ -281,7 +284,8 @@ proptest! {
 fn a_document_for_expired_records_has_no_response_and_at_least_one_invocation() {
     for (attempts, count) in [(0, 1), (3, 3)] {
         let mut batch = failed([record(1, "a")]);
-        (batch.attempts, batch.reason) = (attempts, GivenUp::RecordAgeExceeded);
+        batch.attempts = attempts;
+        batch.reason = GivenUp::RecordAgeExceeded;
         let document = document(&batch);
         assert_eq!(document["requestContext"]["approximateInvokeCount"], count);
         assert_eq!(document.get("responseContext"), None);

@@ -33,7 +33,8 @@ impl BufferMemory for BufferReservation {
         if bytes == self.bytes {
             return true;
         }
-        let (total, mut state) = (self.budget.total, self.budget.state());
+        let total = self.budget.total;
+        let mut state = self.budget.state();
         let buffers = state.buffers - self.bytes + bytes;
         let for_pages = total.saturating_sub(buffers);
         let eighths = if self.bytes == 0 { ADMITTED_EIGHTHS } else { GROWN_EIGHTHS };
@@ -41,7 +42,8 @@ impl BufferMemory for BufferReservation {
         if bytes > self.bytes && !fits {
             return false;
         }
-        (state.buffers, self.bytes) = (buffers, bytes);
+        state.buffers = buffers;
+        self.bytes = bytes;
         self.budget.serve(state);
         true
     }
@@ -62,7 +64,9 @@ mod tests {
     fn buffers_and_pages_share_one_bound() {
         let budget = Budget::new(16_000);
         let share = budget.share("orders", None, false);
-        let (mut one, mut other, mut page) = (budget.buffer(), budget.buffer(), share.nothing());
+        let mut one = budget.buffer();
+        let mut other = budget.buffer();
+        let mut page = share.nothing();
         assert!(one.try_resize(6_000) && !other.try_resize(1), "three eighths are admitted");
         assert!(one.try_resize(8_000) && !one.try_resize(8_001), "and may grow to half");
         assert_eq!(page.room(false), 7_000 / 8, "pages share the other half");

@@ -138,7 +138,8 @@ impl Expected {
         let bytes = |records: usize| records.saturating_mul(self.record()).min(LARGEST_PAGE);
         let full = (even_share.clamp(SMALL_PAGE, LARGE_PAGE) / self.record()).max(cost.batch_size);
         // The largest number that fits, by bisection: a handler's memory need not grow in proportion.
-        let (mut limit, mut too_many) = (1, full.min(MOST_RECORDS as usize) + 1);
+        let mut limit = 1;
+        let mut too_many = full.min(MOST_RECORDS as usize) + 1;
         while too_many - limit > 1 {
             let middle = usize::midpoint(limit, too_many);
             match self.reservation(bytes(middle), cost) <= room {

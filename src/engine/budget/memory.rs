@@ -65,6 +65,7 @@ impl BatchMemory {
     /// The batch is done with.
     pub(crate) fn give_back(&mut self) {
         self.parts.clear();
-        (self.in_use, self.chosen) = (0, None);
+        self.in_use = 0;
+        self.chosen = None;
     }
 }

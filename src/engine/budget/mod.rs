@@ -166,10 +166,12 @@ impl Budget {
 
     fn room_without_waiters(&self, state: &BudgetState, page: RoomRequest) -> usize {
         visit();
-        let (others, free) = (state.used - page.reserved, self.free(state, page));
+        let others = state.used - page.reserved;
+        let free = self.free(state, page);
         match page {
             RoomRequest { held: 1.., .. } => {
-                let (part, surplus) = (free / PART, free.saturating_sub(self.pool(state) / 2));
+                let part = free / PART;
+                let surplus = free.saturating_sub(self.pool(state) / 2);
                 let for_lanes = if page.has_lanes { surplus.min(part) } else { 0 };
                 part.saturating_sub(page.held).max(for_lanes)
             }

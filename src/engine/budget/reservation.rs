@@ -73,7 +73,8 @@ impl Reservation {
     /// Returns the bytes that are reserved within the shard's part, or `None` if the record does not fit.
     pub(super) fn try_add(&mut self, before: Option<usize>, after: usize) -> Option<usize> {
         let holder = self.holder.clone();
-        let (budget, mut state) = (&holder.budget, holder.budget.state());
+        let budget = &holder.budget;
+        let mut state = holder.budget.state();
         let request = holder.request(self.bytes, false);
         let part = budget.room(&state, request);
         if before >= Some(part) {
@@ -103,7 +104,8 @@ impl Reservation {
 
     /// Sets the size to what the records take. Returns how many more bytes the shard may hold.
     pub(crate) fn settle(&mut self, bytes: usize) -> usize {
-        let (holder, before) = (self.holder.clone(), self.bytes);
+        let holder = self.holder.clone();
+        let before = self.bytes;
         let mut state = holder.budget.state();
         self.resize(&mut state, bytes);
         let left = holder.budget.room_without_waiters(&state, holder.request(0, false));

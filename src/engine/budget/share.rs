@@ -51,7 +51,8 @@ impl Share {
         let mut reservation = self.nothing();
         loop {
             let released = self.holder.released.notified();
-            let (need, held) = (self.expected.need(cost), self.holder.held());
+            let need = self.expected.need(cost);
+            let held = self.holder.held();
             // Reading ahead in ever smaller pages would waste calls.
             if reservation.try_grow(need.max(held.min(SMALL_PAGE) / 2), need, true) {
                 return reservation;
@@ -70,7 +71,8 @@ impl Share {
         let (grant, mut granted) = oneshot::channel();
         let waiter = Waiter { need, has_priority: true, reservation: self.nothing(), grant };
         let ticket = Ticket { budget, number: budget.state().enqueue(waiter) };
-        let (mut turn, mut has_priority) = (TURNS.0, true);
+        let mut turn = TURNS.0;
+        let mut has_priority = true;
         loop {
             ticket.set_priority(has_priority);
             if let Ok(granted) = timeout(turn, &mut granted).await {

@@ -46,7 +46,9 @@ fn limit(share: &Share) -> u32 {
 /// Fetches as many of the `backlog`'s records as a reply has and as fit.
 fn fetch(share: &Share, room: Reservation, backlog: &[usize]) -> (PageSize, Reservation) {
     let (limit, allowance) = share.page(room, &cost());
-    let (mut size, mut records, mut overflow) = (PageBytes::default(), 0, None);
+    let mut size = PageBytes::default();
+    let mut records = 0;
+    let mut overflow = None;
     for record in backlog.iter().take(limit as usize) {
         if records > 0 && size.total + record > 10 * MIB {
             break;
@@ -55,7 +57,8 @@ fn fetch(share: &Share, room: Reservation, backlog: &[usize]) -> (PageSize, Rese
             overflow = Some(*record);
             break;
         }
-        (size, records) = (size.with(*record), records + 1);
+        size = size.with(*record);
+        records = records + 1;
     }
     let mut reservation = allowance.take().unwrap();
     reservation.settle(size.total);
@@ -153,7 +156,8 @@ async fn sixteen_stuck_shards_leave_room_for_one_more() {
 #[seeded::test]
 async fn a_record_that_is_larger_than_the_budget_gets_its_turn_alone() {
     let budget = Budget::new(MIB);
-    let (one, other) = (share(&budget, 10 * MIB), share(&budget, 10 * MIB));
+    let one = share(&budget, 10 * MIB);
+    let other = share(&budget, 10 * MIB);
     let (records, held) = page(&one, 10 * MIB).unwrap();
     assert_eq!((records, budget.used()), (1, 10 * MIB));
     let mut waiting = Box::pin(room(&other));
@@ -167,7 +171,8 @@ async fn a_record_that_is_larger_than_the_budget_gets_its_turn_alone() {
 #[seeded::test]
 async fn a_shard_that_holds_nothing_goes_before_one_that_reads_ahead() {
     let budget = Budget::new(64 * MIB);
-    let (large, small) = (share(&budget, 10 * MIB), share(&budget, KIB));
+    let large = share(&budget, 10 * MIB);
+    let small = share(&budget, KIB);
     let mut filled: Vec<_> =
         (0..5).map(|_| page(&share(&budget, 10 * MIB), 10 * MIB).unwrap()).collect();
     let (_, mine) = fetch(&small, room(&small).await, &[KIB]);
@@ -184,10 +189,12 @@ async fn a_shard_that_holds_nothing_goes_before_one_that_reads_ahead() {
 #[seeded::test]
 async fn a_waiter_that_leaves_holds_up_nobody() {
     let budget = Budget::new(MIB);
-    let (one, other, small) =
-        (share(&budget, 10 * MIB), share(&budget, 10 * MIB), share(&budget, 100 * KIB));
+    let one = share(&budget, 10 * MIB);
+    let other = share(&budget, 10 * MIB);
+    let small = share(&budget, 100 * KIB);
     let (_, held) = page(&one, 10 * MIB).unwrap();
-    let (mut leaving, mut staying) = (Box::pin(room(&other)), Box::pin(room(&small)));
+    let mut leaving = Box::pin(room(&other));
+    let mut staying = Box::pin(room(&small));
     assert!((&mut leaving).now_or_never().is_none() && (&mut staying).now_or_never().is_none());
     drop(leaving);
     drop(held);
@@ -198,7 +205,8 @@ async fn a_waiter_that_leaves_holds_up_nobody() {
 #[seeded::test]
 async fn room_that_was_granted_to_a_waiter_that_left_is_released() {
     let budget = Budget::new(MIB);
-    let (one, other) = (share(&budget, 10 * MIB), share(&budget, 10 * MIB));
+    let one = share(&budget, 10 * MIB);
+    let other = share(&budget, 10 * MIB);
     let (_, held) = page(&one, 10 * MIB).unwrap();
     let mut waiting = Box::pin(room(&other));
     assert!((&mut waiting).now_or_never().is_none());
@@ -211,8 +219,8 @@ async fn room_that_was_granted_to_a_waiter_that_left_is_released() {
 #[seeded::test]
 async fn shards_without_records_use_the_estimate_of_their_stream() {
     let budget = Budget::new(64 * MIB);
-    let (mut one, mut quiet) =
-        (budget.share("orders", Some(MIB), false), budget.share("orders", Some(MIB), false));
+    let mut one = budget.share("orders", Some(MIB), false);
+    let mut quiet = budget.share("orders", Some(MIB), false);
     quiet.saw(EMPTY);
     assert_eq!(limit(&quiet), 1_000);
     one.saw(full(MIB));
@@ -225,7 +233,8 @@ async fn shards_without_records_use_the_estimate_of_their_stream() {
 #[seeded::test]
 async fn a_waiter_goes_on_when_others_have_ended_and_its_part_of_the_reserve_is_larger() {
     let budget = Budget::new(8 * MIB);
-    let (stuck, waits) = (share(&budget, KIB), share(&budget, 20 * KIB));
+    let stuck = share(&budget, KIB);
+    let waits = share(&budget, 20 * KIB);
     let others: Vec<_> = (0..98).map(|_| budget.share("orders", Some(MIB), false)).collect();
     let mut held = stuck.nothing();
     held.settle(7 * MIB);
@@ -257,7 +266,8 @@ async fn a_large_record_is_not_passed_for_ever() {
         let pages = Arc::new(AtomicUsize::new(0));
         let mut others = JoinSet::new();
         for number in 0..20 {
-            let (share, pages) = (share(&budget, MIB), pages.clone());
+            let share = share(&budget, MIB);
+            let pages = pages.clone();
             others.spawn(async move {
                 sleep(Duration::from_millis(50 * number)).await;
                 loop {
@@ -288,15 +298,16 @@ async fn any_mix_of_sizes_on_any_shards_is_read_within_the_budget() {
         let budget = Budget::new(57 * MIB);
         let mut shards = JoinSet::new();
         for _ in 0..rng.usize(1..=64) {
-            let (budget, mut rng) = (budget.clone(), rng.fork());
+            let budget = budget.clone();
+            let mut rng = rng.fork();
             shards.spawn(async move {
                 let mut backlog = Vec::new();
                 for _ in 0..rng.usize(1..6) {
                     let most = rng.choice([200, 5 * KIB, 500 * KIB, 10 * MIB]).unwrap();
                     backlog.extend((0..rng.usize(1..20)).map(|_| rng.usize(most / 2..=most)));
                 }
-                let (mut share, mut handling) =
-                    (budget.share("orders", Some(MIB), false), JoinSet::new());
+                let mut share = budget.share("orders", Some(MIB), false);
+                let mut handling = JoinSet::new();
                 while !backlog.is_empty() {
                     let room = room(&share).await;
                     sleep(Duration::from_millis(rng.u64(..30))).await;

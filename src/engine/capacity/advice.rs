@@ -73,7 +73,8 @@ pub(super) struct Demand {
 
 impl Demand {
     pub(super) fn add(&mut self, page: PageLoad, shards: usize) {
-        let (bytes, interval) = (page.bytes as f64, page.interval.as_secs_f64());
+        let bytes = page.bytes as f64;
+        let interval = page.interval.as_secs_f64();
         // Records that were put in one moment do not show a rate.
         let written_in = page.written_in.max(page.poll).as_secs_f64();
         let poll = page.poll.as_secs_f64();
@@ -177,7 +178,8 @@ mod tests {
         // Pages of 1,000 records of 1 KB, which were written in `written_ms` and are read every `interval_ms`.
         let is_advised = |invocations, written_ms, interval_ms: u64| {
             let [written_in, interval] = [written_ms, interval_ms].map(Duration::from_millis);
-            let (bytes, records) = (1_200_000, 1_000);
+            let bytes = 1_200_000;
+            let records = 1_000;
             let page = PageLoad { bytes, records, invocations, written_in, interval, ..QUIET };
             demand(60_000 / interval_ms as usize, page, 6).is_met_by_large_batch(10 * SECOND, 100)
         };

@@ -56,7 +56,9 @@ impl LeaseCount {
             return;
         }
         self.has_warned = true;
-        let (memory_mb, held, left) = (quota.memory_mb, self.count, wanted - self.count);
+        let memory_mb = quota.memory_mb;
+        let held = self.count;
+        let left = wanted - self.count;
         let needed_mb = advice::memory_for_shards(self.of_others() + wanted);
         tracing::warn!(
             event = "shard_limit",

@@ -149,7 +149,8 @@ impl Capacity {
 
     /// A sentence for the error of a lost lease, if the CPU quota was used up at the time.
     pub(crate) fn overload_hint(&self) -> Option<String> {
-        let (memory_mb, percent) = (self.0.as_ref()?.memory_mb, self.cpu_percent()?);
+        let memory_mb = self.0.as_ref()?.memory_mb;
+        let percent = self.cpu_percent()?;
         advice::is_cpu_limited(percent).then(|| {
             format!(
                 "the function was using {percent} % of the CPU that {memory_mb} MB give it: raise its \

@@ -30,7 +30,8 @@ impl Capacity {
 
 impl Quota {
     async fn lasting_bottleneck(&self, shortfall: impl Fn() -> Option<f64>) -> Bottleneck {
-        let (mut cpu, mut was_limited) = (CpuSpan::start(&self.cpu), false);
+        let mut cpu = CpuSpan::start(&self.cpu);
+        let mut was_limited = false;
         loop {
             sleep(PERIOD).await;
             match self.bottleneck(cpu.lap().unwrap_or(0), shortfall()) {

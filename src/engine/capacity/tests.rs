@@ -132,7 +132,8 @@ async fn every_lease_is_released_although_all_calls_are_cancelled_at_the_deadlin
 
 #[seeded::test]
 async fn the_last_call_keeps_its_time_when_the_other_leases_are_released() {
-    let (deployment, ends_at) = (Deployment::new(256), Instant::now() + 118_400 * MILLI);
+    let deployment = Deployment::new(256);
+    let ends_at = Instant::now() + 118_400 * MILLI;
     let slow = deployment.stream.shards().remove(0);
     let handler = move |batch: Batch| {
         sleep_until(if batch.shard() == slow { ends_at } else { Instant::now() })
@@ -159,7 +160,8 @@ async fn batching_windows_end_in_time_although_many_leases_shorten_the_run() {
 #[seeded::test]
 async fn streams_share_the_limit_on_leases() {
     let capacity = Arc::<SlowCpu>::default().capacity();
-    let (mut one, other) = (LeaseCount::new(&capacity), LeaseCount::new(&capacity));
+    let mut one = LeaseCount::new(&capacity);
+    let other = LeaseCount::new(&capacity);
     one.set(200);
     assert_eq!((one.limit(), other.limit()), (Some(256), Some(56)));
     one.set(256);
@@ -172,7 +174,8 @@ async fn streams_share_the_limit_on_leases() {
 #[seeded::test]
 async fn work_that_only_waits_keeps_nothing_out() {
     let capacity = Arc::<SlowCpu>::default().capacity();
-    let (began, mut waiting) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut waiting = Vec::new();
     for _ in 0..256 {
         waiting.push(capacity.admit_lease_write().await);
     }

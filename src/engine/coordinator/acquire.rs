@@ -27,11 +27,13 @@ pub(super) async fn acquire(
     shard: &str,
     seen: Option<Row>,
 ) -> Result<Acquisition, Problem> {
-    let (key, mut backoff) = (context.shard_key(shard), Backoff::between(WRITE_BACKOFF));
+    let key = context.shard_key(shard);
+    let mut backoff = Backoff::between(WRITE_BACKOFF);
     let _permit = context.capacity.admit_lease_write().await;
     let attempt = || {
         catch_store_panic(async {
-            let (sent, at) = (Moment::now(&*context.clock), context.store.now());
+            let sent = Moment::now(&*context.clock);
+            let at = context.store.now();
             let result =
                 context.store.acquire(&key, &context.owner, seen.as_ref(), context.releases_at());
             Ok(Acquisition { sent, at, result: result.await? })

@@ -101,7 +101,8 @@ impl Claims {
         let context = context.clone();
         let writing = async move {
             let _permit = context.capacity.admit_lease_write().await;
-            let (at, key) = (context.store.now(), context.shard_key(&shard));
+            let at = context.store.now();
+            let key = context.shard_key(&shard);
             let ours = Claim { by: context.owner.clone(), until: at + CLAIM_DURATION };
             let result = catch_store_panic(claim(&*context.store, &key, &holder, &ours)).await;
             ClaimEvent::Written { shard, holder, at, result: Box::new(result) }

@@ -48,7 +48,8 @@ impl Discovery {
         if !self.task.is_empty() {
             return None;
         }
-        let (now, questions) = (Instant::now(), shards.in_question());
+        let now = Instant::now();
+        let questions = shards.in_question();
         let due = self.schedule.due(&questions);
         let due =
             stream.listing_deadline().map_or(due, |wait| due.min(self.schedule.sent() + wait));
@@ -56,7 +57,9 @@ impl Discovery {
             return Some(due);
         }
         self.schedule.send(now, questions, rng.f64());
-        let (context, calls, stream) = (context.clone(), calls.clone(), stream.clone());
+        let context = context.clone();
+        let calls = calls.clone();
+        let stream = stream.clone();
         let finished = shards.finished_if_none_is_readable();
         let listing =
             async move { guarded(&context, list(&context, &stream, &calls, finished)).await };

@@ -61,7 +61,8 @@ impl Listing {
             self.attempts = 0;
         }
         self.attempts += 1;
-        (self.sent, self.asked) = (now, questions);
+        self.sent = now;
+        self.asked = questions;
         self.regular = now + LISTING_INTERVAL.mul_f64(0.9 + 0.1 * chance);
     }
 }

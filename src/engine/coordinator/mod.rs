@@ -88,7 +88,8 @@ struct Coordinator<'a> {
 impl Coordinator<'_> {
     /// Opens the stream, lists its shards and reads their rows. Returns `None` if the stream is paused.
     async fn open(&mut self) -> Result<Option<Arc<OpenStream>>, Problem> {
-        let (context, calls) = (self.context.clone(), self.calls.clone());
+        let context = self.context.clone();
+        let calls = self.calls.clone();
         let stream = Arc::new(self.beside(opening::open(&context, &calls)).await?);
         self.workers.attach(stream.clone(), self.claims.sender());
         while !self.discovery.has_listed() {
@@ -112,7 +113,8 @@ impl Coordinator<'_> {
     async fn coordinate(&mut self, stream: &Arc<OpenStream>) -> Result<Reason, Problem> {
         loop {
             self.check()?;
-            let (sibling_news, now) = (self.membership.news(), self.context.store.now());
+            let sibling_news = self.membership.news();
+            let now = self.context.store.now();
             self.shards.settle(now);
             let parents = self.shards.parents_to_read(now);
             if !parents.is_empty() {
@@ -162,9 +164,10 @@ impl Coordinator<'_> {
         wake_at: Option<Instant>,
         sibling_news: impl Future<Output = ()>,
     ) -> Option<ScanScope> {
-        let (relays, waits_for_parent) =
-            (self.context.run.relay.is_some(), self.shards.waits_for_a_parent());
-        let (plan_at, review_at) = (self.planner.earliest_plan, self.planner.review_at());
+        let relays = self.context.run.relay.is_some();
+        let waits_for_parent = self.shards.waits_for_a_parent();
+        let plan_at = self.planner.earliest_plan;
+        let review_at = self.planner.review_at();
         let events = async {
             self.event().await;
             while timeout_at(plan_at, self.event()).await.is_ok() {}
@@ -205,7 +208,8 @@ impl Coordinator<'_> {
 
     /// Applies to be the permanent standby, or stays it until the run has work. Returns whether to plan again.
     async fn update_standby(&mut self, has_nothing_to_do: bool) -> bool {
-        let (context, before) = (self.context.clone(), self.planner.standby);
+        let context = self.context.clone();
+        let before = self.planner.standby;
         let works = self.workers.is_working() || self.membership.elsewhere().works;
         let is_due = match before {
             Standby::Unasked => has_nothing_to_do && !works,
@@ -288,14 +292,16 @@ impl Coordinator<'_> {
     }
 
     async fn scan(&mut self, stream: &OpenStream, scope: ScanScope) -> Result<(), Problem> {
-        let (context, is_full_scan) = (self.context.clone(), scope == ScanScope::All);
+        let context = self.context.clone();
+        let is_full_scan = scope == ScanScope::All;
         let ids = match scope {
             ScanScope::All => self.shards.unfinished_of_others(),
             ScanScope::Rows(ids) => ids,
         };
         self.calls.begin(Call::READ_ROWS);
         let scan = self.beside(scan::read(&context, ids)).await?;
-        let (rows, is_complete) = (scan.rows.len(), scan.failure.is_none());
+        let rows = scan.rows.len();
+        let is_complete = scan.failure.is_none();
         self.planner.note_scan(is_full_scan, scan.failure.clone());
         self.shards.apply(&context, scan);
         // Now, because the other owners may have released their shards by the end of this run.
@@ -363,7 +369,8 @@ impl Coordinator<'_> {
 
     /// Logs the size of all collections, for tests that a service's memory is bounded.
     fn log_size(&self) {
-        let (shards, owners) = (self.shards.listed(), self.claims.len() + self.planner.len());
+        let shards = self.shards.listed();
+        let owners = self.claims.len() + self.planner.len();
         let entries = self.workers.len() + self.shards.len();
         tracing::trace!(target: "leasehold::size", stream = %self.context.stream, shards, entries, owners, "state size");
     }

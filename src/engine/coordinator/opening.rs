@@ -19,12 +19,13 @@ use crate::time::Timestamp;
 
 /// Describes the stream and compares it with its row. The first run stores the description before anything is read.
 pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenStream, Problem> {
-    let (stream, key) = (&context.stream, context.stream_key());
+    let stream = &context.stream;
+    let key = context.stream_key();
     let describe = || context.source.catalog.describe(stream);
     let mut description =
         calls.retry(Call::DESCRIBE, describe, |error| note_error(context, error)).await?;
-    let (mut now, mut described) =
-        (description.server_time.unwrap_or_else(|| context.store.now()), Instant::now());
+    let mut now = description.server_time.unwrap_or_else(|| context.store.now());
+    let mut described = Instant::now();
     let read = || context.store.read_stream(&key);
     let stored = calls.retry(Call::READ_STREAM_ROW, read, StoreError::is_transient).await?;
     // A stream that was replaced is read to its end first.
@@ -68,7 +69,8 @@ fn why_window_is_empty(
     now: Timestamp,
     is_server_time: bool,
 ) -> Option<String> {
-    let (stream, key) = (&context.stream, context.stream_key());
+    let stream = &context.stream;
+    let key = context.stream_key();
     match (context.read.start_at, context.read.until) {
         (Position::AtTimestamp(start), _) if is_ahead(start, now) => Some(format!(
             "the stream {stream} is to be read from {start} on (LEASEHOLD_START_AT, or \
@@ -114,7 +116,8 @@ pub(super) async fn list(
 
 /// The failure of a stream that is disabled and read to its end. Runs that succeeded would hide the missing records.
 async fn why_ended(context: &Context, stream: &OpenStream) -> Problem {
-    let (name, row) = (&context.stream, stream.row());
+    let name = &context.stream;
+    let row = stream.row();
     let latest = context.source.catalog.describe(name).await.ok();
     let found = StreamRow { arn: latest.map(|latest| latest.arn), ..StreamRow::default() };
     same_stream(name, &context.stream_key(), &row, &found).err().unwrap_or_else(|| {
@@ -129,13 +132,14 @@ async fn why_ended(context: &Context, stream: &OpenStream) -> Problem {
 
 /// Describes the stream again, and stores a changed retention. A failed call is repeated with the next listing.
 async fn refresh(context: &Context, stream: &OpenStream) -> Result<(), Problem> {
-    let (key, mut row) = (context.stream_key(), stream.row());
+    let key = context.stream_key();
+    let mut row = stream.row();
     let described = context.source.catalog.describe(&stream.name).await;
     let Ok(description) = described.inspect_err(|error| _ = note_error(context, error)) else {
         return Ok(());
     };
-    let (now, described) =
-        (description.server_time.unwrap_or_else(|| context.store.now()), Instant::now());
+    let now = description.server_time.unwrap_or_else(|| context.store.now());
+    let described = Instant::now();
     let found = row_of(&context.stream, &description, &row, now);
     same_stream(&context.stream, &key, &row, &found)?;
     let corrected = |retention: Retention| Retention {

@@ -28,7 +28,8 @@ pub(crate) struct StreamReport {
 impl StreamReport {
     /// The report after a panic of the coordinator. Its workers may still be running.
     pub(crate) fn broken(panicked: Panicked) -> Self {
-        let (reason, error) = (Reason::Failed, Some(panicked.into()));
+        let reason = Reason::Failed;
+        let error = Some(panicked.into());
         Self { reason, shards: Vec::new(), gone: 0, error, stuck: true }
     }
 
@@ -92,7 +93,8 @@ impl Outcomes {
         for (shard, entry) in self.shards.iter_mut().filter(|(_, entry)| entry.has_failed()) {
             if (entry.is_handed_over || entry.is_old()) && is_others(shard) {
                 let outcome = if entry.is_handed_over { Outcome::Released } else { Outcome::Lost };
-                (entry.summary.outcome, entry.summary.error) = (outcome, None);
+                entry.summary.outcome = outcome;
+                entry.summary.error = None;
             }
         }
     }
@@ -118,7 +120,8 @@ impl Outcomes {
         summary.from = summary.from.or(from);
         summary.records += records;
         summary.checkpoint = checkpoint.or(summary.checkpoint.take());
-        (summary.behind_ms, summary.error) = (behind_ms, error);
+        summary.behind_ms = behind_ms;
+        summary.error = error;
     }
 
     pub(super) fn fail(&mut self, shard: &Arc<str>, problem: Problem) {
@@ -175,7 +178,8 @@ impl Outcomes {
         };
         let new = || ShardOutcome { summary: summary(), since: now, is_handed_over: false };
         let entry = self.shards.entry(shard.clone()).or_insert_with(new);
-        (entry.summary.outcome, entry.since) = (outcome, now);
+        entry.summary.outcome = outcome;
+        entry.since = now;
         entry
     }
 }

@@ -25,7 +25,8 @@ pub(super) async fn wait_until(
     context: &Context,
     calls: &StreamCalls,
 ) -> Result<(), Problem> {
-    let (mut next, mut backoff) = (Instant::now() + PAUSE_POLL, Backoff::between(PAUSE_BACKOFF));
+    let mut next = Instant::now() + PAUSE_POLL;
+    let mut backoff = Backoff::between(PAUSE_BACKOFF);
     loop {
         sleep_until(next).await;
         next = Instant::now() + PAUSE_POLL;

@@ -63,7 +63,8 @@ impl Planner {
 
     pub(super) fn note_scan(&mut self, is_full_scan: bool, failure: Option<StoreError>) {
         if is_full_scan {
-            (self.scanned_at, self.is_fresh) = (Instant::now(), failure.is_none());
+            self.scanned_at = Instant::now();
+            self.is_fresh = failure.is_none();
         }
         match failure {
             None => self.scan_failures = FailureTracker::default(),
@@ -129,7 +130,8 @@ impl Planner {
         claims: &'a Claims,
         candidates: &'a [Candidate<'a>],
     ) -> Situation<'a> {
-        let (run, now) = (&context.run, context.store.now());
+        let run = &context.run;
+        let now = context.store.now();
         Situation {
             now,
             me: &context.owner,

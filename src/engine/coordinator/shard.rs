@@ -122,11 +122,13 @@ impl ShardState {
                 |plan: &ReleasePlan| plan.at.is_none_or(|release| at < release + RELEASE_OVERDUE);
             let is_foreign = !row.announcement().is_some_and(is_current);
             self.foreign_expiry = self.foreign_expiry.or(row.expiry).filter(|_| is_foreign);
-            (self.free_since, self.held_at) = (None, Some(at));
+            self.free_since = None;
+            self.held_at = Some(at);
             self.first_expiry = self.first_expiry.or(row.expiry);
             self.acquire_failure.clear();
         } else {
-            (self.free_since, self.foreign_expiry) = (self.free_since.or(Some(at)), None);
+            self.free_since = self.free_since.or(Some(at));
+            self.foreign_expiry = None;
         }
         self.seen = Some((at, row));
         self.read_failure.clear();
@@ -141,7 +143,8 @@ impl ShardState {
 
     /// Discards the row, which is outdated.
     pub(super) fn forget_row(&mut self) {
-        (self.seen, self.free_since) = (None, None);
+        self.seen = None;
+        self.free_since = None;
         self.read_failure.clear();
     }
 

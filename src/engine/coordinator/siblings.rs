@@ -131,7 +131,8 @@ impl Membership {
 
     /// Waits until the summary of the other streams changes.
     pub(crate) fn news(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (index, now) = (self.index, self.elsewhere());
+        let index = self.index;
+        let now = self.elsewhere();
         let mut slots = self.siblings.slots.subscribe();
         // The channel stays open, because the membership holds the sender.
         async move { drop(slots.wait_for(|slots| Elsewhere::excluding(index, slots) != now).await) }

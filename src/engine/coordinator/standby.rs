@@ -41,7 +41,8 @@ impl Standby {
 
     /// Applies for the place, or renews it, and returns the new state.
     pub(super) async fn claim(self, context: &Context) -> Self {
-        let (run, now) = (&context.run, Instant::now());
+        let run = &context.run;
+        let now = Instant::now();
         // A tick comes within the relay's time.
         let overlap = run.scaled(run.relay.unwrap_or(Duration::ZERO) + CLAIM_DURATION, 2);
         if run.stop_at.is_some_and(|stop_at| stop_at <= now + overlap) {

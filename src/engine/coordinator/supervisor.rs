@@ -33,7 +33,8 @@ pub(crate) async fn supervise(run: Arc<Context>, membership: Membership) -> Stre
     for warning in run.read.filter.iter().flat_map(|filter| filter.warnings()) {
         tracing::warn!(event = "filter_cannot_match", "{warning}");
     }
-    let (mut session, mut previous) = (new_session(&run, &membership), None);
+    let mut session = new_session(&run, &membership);
+    let mut previous = None;
     loop {
         let end = read(&mut session, previous).await;
         let was_full = session.workers.is_full();
@@ -48,7 +49,8 @@ pub(crate) async fn supervise(run: Arc<Context>, membership: Membership) -> Stre
         next.shards.inherit(session.shards);
         next.workers.inherit(session.workers);
         membership.works(next.workers.is_working());
-        (session, previous) = (next, Some(end));
+        session = next;
+        previous = Some(end);
     }
 }
 
@@ -69,8 +71,9 @@ fn new_session<'a>(run: &Context, membership: &'a Membership) -> Coordinator<'a>
 
 /// Runs a session. The `previous` one's end stands until the stream is open again.
 async fn read(session: &mut Coordinator<'_>, mut previous: Option<SessionEnd>) -> SessionEnd {
-    let (context, calls, activity) =
-        (session.context.clone(), session.calls.clone(), session.membership.work());
+    let context = session.context.clone();
+    let calls = session.calls.clone();
+    let activity = session.membership.work();
     let stop = &context.phases.stop;
     let stopped = async {
         tokio::select! {
@@ -155,7 +158,8 @@ async fn wait_for_restart(session: &mut Coordinator<'_>, run: &Context, end: &Se
 /// A run that `was_full` had stopped scanning, so the shards that it could not acquire or read are left to others.
 fn report(session: Coordinator<'_>, end: SessionEnd, was_full: bool) -> StreamReport {
     let Coordinator { context, mut shards, workers, .. } = session;
-    let (mut outcomes, now) = (workers.outcomes, context.store.now());
+    let mut outcomes = workers.outcomes;
+    let now = context.store.now();
     shards.settle(now);
     outcomes.pass_on(|shard| shards.is_others(shard, now, &context.owner));
     for (shard, problem) in shards.failed_elsewhere(now) {

@@ -86,7 +86,8 @@ impl Workers {
 
     /// Takes over the outcomes of the previous session, and its workers that are still ending.
     pub(super) fn inherit(&mut self, previous: Self) {
-        (self.running, self.outcomes) = (previous.running, previous.outcomes);
+        self.running = previous.running;
+        self.outcomes = previous.outcomes;
     }
 
     /// The most shards to hold: as configured, and no more than the CPU quota can renew.
@@ -160,8 +161,8 @@ impl Workers {
             if shards.may_have_reopened_parent(&shard) {
                 continue;
             }
-            let (seen, context) =
-                (shards.begin_acquisition(&shard, &self.context), self.context.clone());
+            let seen = shards.begin_acquisition(&shard, &self.context);
+            let context = self.context.clone();
             let acquiring = async move {
                 let result = acquire(&context, &shard, seen).await;
                 WorkerEvent::Acquired(shard, result)
@@ -236,7 +237,8 @@ impl Workers {
             // No shard can be acquired.
             self.stream_failure.get_or_insert_with(|| problem.clone());
         }
-        let (state, now) = (shards.state(shard), Instant::now());
+        let state = shards.state(shard);
+        let now = Instant::now();
         let delay = if is_transient { ACQUIRE_RETRY } else { FAILED_AGAIN };
         state.ownership = Ownership::None;
         state.forget_row();
@@ -297,7 +299,8 @@ impl Workers {
     }
 
     fn spawn(&mut self, worker: Worker) {
-        let (id, shard) = (worker.id.clone(), Arc::new(worker.held_shard()));
+        let id = worker.id.clone();
+        let shard = Arc::new(worker.held_shard());
         self.controls.insert(id.clone(), (worker.control.clone(), shard.clone()));
         let span = spans::shard(&id);
         self.running.spawn(async move {
@@ -311,7 +314,8 @@ impl Workers {
 
     /// Returns whether the shard went to a claimant.
     fn note_end(&mut self, report: ShardReport, shards: &mut ShardTable) -> bool {
-        let (context, shard) = (&self.context, &report.shard);
+        let context = &self.context;
+        let shard = &report.shard;
         context.counters.ended.add(1);
         context.counters.lost.add((report.outcome == Outcome::Lost || report.row_deleted).into());
         log::ended(context, &report);

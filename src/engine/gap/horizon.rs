@@ -23,7 +23,8 @@ pub(crate) struct Horizon {
 impl Horizon {
     /// The horizon of a stream that has just been described, at `now` by its clock.
     pub(crate) fn new(retention: Retention, now: Timestamp) -> Self {
-        let (period, reach) = (retention.lasts, now.since(retention.gone));
+        let period = retention.lasts;
+        let reach = now.since(retention.gone);
         Self { period, reach, described: Instant::now(), survivor: None }
     }
 

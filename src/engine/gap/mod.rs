@@ -70,10 +70,12 @@ pub(super) fn check_start(
     found: &StreamRow,
     now: Timestamp,
 ) -> Result<(), Problem> {
-    let (stream, read) = (&context.stream, &context.read);
+    let stream = &context.stream;
+    let read = &context.read;
     let Position::AtTimestamp(start) = read.start_at else { return Ok(()) };
     let Some(Retention { lasts, .. }) = found.retention else { return Ok(()) };
-    let (since, horizon) = (start.max(found.created_at.unwrap_or(start)), now - lasts);
+    let since = start.max(found.created_at.unwrap_or(start));
+    let horizon = now - lasts;
     if since >= horizon {
         return Ok(());
     }

@@ -144,7 +144,8 @@ impl AttemptLog {
         lane: &HeldLane,
         is_alone: bool,
     ) -> Result<CallSlot, ProcessEnd> {
-        let (asked, context) = (Instant::now(), lane.shard.context.clone());
+        let asked = Instant::now();
+        let context = lane.shard.context.clone();
         let remind = |_| {
             tracing::warn!(
                 event = "waiting_for_isolation",
@@ -180,7 +181,8 @@ impl AttemptLog {
     ) -> impl Future<Output = ()> + use<> {
         let undo = call.undo.filter(|_| call.slot.as_ref().is_some_and(CallSlot::is_alone));
         let before = undo.map(|(before, _)| self.storable(lane, before, work.is_apart));
-        let (shard, recorded) = (lane.shard.clone(), work.index().zip(before));
+        let shard = lane.shard.clone();
+        let recorded = work.index().zip(before);
         async move {
             let Some((index, before)) = recorded else { return };
             sleep(ISOLATION_TIMEOUT).await;

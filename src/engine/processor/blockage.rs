@@ -75,7 +75,8 @@ impl LaneFailures {
         (cause, problem): (BlockedBy, &Problem),
         (first, last, records): (&SequenceNumber, &SequenceNumber, u32),
     ) {
-        let (context, lease) = (&lane.shard.context, &lane.shard.lease);
+        let context = &lane.shard.context;
+        let lease = &lane.shard.lease;
         let earlier = lease.blocked(index);
         let is_inherited = earlier.is_some() || (index == 0 && lane.shard.has_failed_before);
         if !is_inherited && !self.is_lasting(lane) {

@@ -182,7 +182,8 @@ pub(crate) async fn warn_while_pending<T>(
     work: impl Future<Output = T>,
 ) -> T {
     let remind = |lasted: Duration| {
-        let (which, for_secs) = (place(records), lasted.as_secs());
+        let which = place(records);
+        let for_secs = lasted.as_secs();
         tracing::warn!(
             event = "call_pending",
             which,
@@ -275,8 +276,9 @@ mod tests {
 
     #[tokio::test]
     async fn what_was_done_stays_done_where_records_share_a_sequence_number() {
-        let (tried, untried, split) =
-            (FailureKind::Failed, FailureKind::Partly, FailureKind::TooMany);
+        let tried = FailureKind::Failed;
+        let untried = FailureKind::Partly;
+        let split = FailureKind::TooMany;
         for (done, failed, first, kind, records) in [
             (0, &[10][..], 0, split, 5),
             (3, &[10], 3, split, 2),

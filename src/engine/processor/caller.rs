@@ -79,8 +79,8 @@ impl Caller {
         if !context.read.batching_window.is_zero() && !self.time.may_fit(batch.time_left()) {
             return (Called::NotStarted, 0);
         }
-        let (began, long) =
-            (Instant::now(), LONGEST_RUN.max(context.declared_call_time.unwrap_or_default()));
+        let began = Instant::now();
+        let long = LONGEST_RUN.max(context.declared_call_time.unwrap_or_default());
         let calling = call(&*context.handler, batch, lease.token());
         let mut calling = pin!(warn_while_pending("the handler", batch, long, calling));
         let called = tokio::select! {
@@ -135,7 +135,8 @@ impl Caller {
         done: usize,
         before: Attempts,
     ) -> (ProcessEnd, Attempts) {
-        let (context, end) = (&lane.shard.context, lane.cancelled());
+        let context = &lane.shard.context;
+        let end = lane.cancelled();
         let begun = begun(&*context.handler, batch, done);
         if end != ProcessEnd::Stopped || begun == 0 {
             return (end, before);
@@ -164,7 +165,8 @@ impl Caller {
 
     /// Notes in the row that the next records lacked time. Returns when an earlier run noted the same, if one did.
     fn note_no_time(lane: &HeldLane) -> Option<Timestamp> {
-        let (now, began) = (lane.shard.context.store.now(), lane.shard.context.run.began);
+        let now = lane.shard.context.store.now();
+        let began = lane.shard.context.run.began;
         let first = lane.shard.lease.watermark().note_no_time(now);
         (first <= now - began.elapsed()).then_some(first)
     }
@@ -180,7 +182,8 @@ impl Caller {
             let text = "the handler returned Handled::NotStarted, although the run has no deadline";
             return ProcessEnd::Failed(Problem::new(Cause::Handler(HandlerError::new(text)), text));
         };
-        let (left_ms, total_ms) = (left.as_millis(), usual.as_millis());
+        let left_ms = left.as_millis();
+        let total_ms = usual.as_millis();
         if left > usual * 3 / 4 {
             return ProcessEnd::Failed(no_time(format!(
                 "the handler did not start, although {left_ms} of the run's {total_ms} ms were left: it needs \

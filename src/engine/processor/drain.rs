@@ -112,7 +112,8 @@ mod tests {
     /// §in-order: another lane may advance at the same moment.
     #[tokio::test]
     async fn a_lane_that_left_items_stops_even_if_others_advance() {
-        let (mut drain, front) = (Drain::now(), Front::default());
+        let mut drain = Drain::now();
+        let front = Front::default();
         front.begun(8);
         let goal = drain.goal(&front).unwrap();
         assert_eq!(drain.take_before(items(0..5), goal).unwrap().len(), 5);

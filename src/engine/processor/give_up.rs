@@ -58,7 +58,8 @@ impl GiveUp<'_> {
             return Ok(false);
         };
         let next = work.marks().last().map(|last| last.index + 1);
-        let (count, failed) = (work.records().len(), work.last_call.take());
+        let count = work.records().len();
+        let failed = work.last_call.take();
         self.part(work, reason, before, failed).await?;
         // The attempts may cover more records than this part, or this batch.
         let rest = without_first(before, count);
@@ -138,7 +139,8 @@ impl GiveUp<'_> {
         (destination, mut failed): (&dyn ErasedDestination, FailedBatch),
         keys: BTreeSet<String>,
     ) -> Result<(), ProcessEnd> {
-        let (id, batch) = (ReceiptId::unique(), self.lane.batch_of(failed.records.to_vec()));
+        let id = ReceiptId::unique();
+        let batch = self.lane.batch_of(failed.records.to_vec());
         let mut backoff = Backoff::between(REJECTION_BACKOFF);
         while let Err(error) = self.put(destination, &failed, Some(&id)).await?
             && error.done() < failed.records.len()
@@ -149,7 +151,8 @@ impl GiveUp<'_> {
         let HeldShard { context, id: shard, fencing_token, .. } = &*self.lane.shard;
         let receipt = Issue::new(failed.at, *fencing_token, &batch)
             .write(id.key(&context.stream_key(), shard));
-        let (lane, mut backoff) = (self.lane, Backoff::between(COMMIT_BACKOFF));
+        let lane = self.lane;
+        let mut backoff = Backoff::between(COMMIT_BACKOFF);
         while let Err(cancellation) =
             lane.commit(work, &batch, Committed::Receipt(receipt.clone(), keys.clone())).await?
         {
@@ -220,7 +223,8 @@ impl GiveUp<'_> {
     /// Parks the keys of the first records of `work` and marks them as done, in one step. Another lane may have taken
     /// the last places since they were checked.
     fn pass(&self, work: &Work, records: &[Record], keys: BTreeSet<String>) -> Result<(), Problem> {
-        let (mut watermark, count) = (self.lane.shard.lease.watermark(), keys.len());
+        let mut watermark = self.lane.shard.lease.watermark();
+        let count = keys.len();
         if count > 0 && !watermark.park(keys, MOST_PARKED) {
             return Err(self.too_many_keys(records, count, watermark.parked().len()));
         }

@@ -80,7 +80,8 @@ impl HeldLane {
             // A child, so that a handler that cancels it stops nothing else.
             cancelled: lease.token().child_token(),
         });
-        let (fencing_token, is_transactional) = (self.shard.fencing_token, self.is_transactional());
+        let fencing_token = self.shard.fencing_token;
+        let is_transactional = self.is_transactional();
         let batch =
             batch.with_context(BatchContext { fencing_token, is_transactional, is_redrive: false });
         batch
@@ -107,7 +108,8 @@ impl HeldLane {
     ) -> Result<Result<(), Cancellation>, ProcessEnd> {
         self.check_lease()?;
         let (reply, outcome) = oneshot::channel();
-        let (marks, batch) = (work.marks().to_vec(), batch.clone());
+        let marks = work.marks().to_vec();
+        let batch = batch.clone();
         self.shard.lease.commits.submit(CommitRequest { marks, batch, what, reply });
         tokio::select! {
             biased;

@@ -106,7 +106,8 @@ impl Processor {
         front: Arc<Front>,
     ) -> Self {
         let context = &shard.context;
-        let (batcher, caller) = (Batcher::new(lane, context), Caller::new(&shard));
+        let batcher = Batcher::new(lane, context);
+        let caller = Caller::new(&shard);
         let delivery = Delivery::new(Rules {
             shard: shard.id.clone(),
             handler: context.handler.clone(),
@@ -117,7 +118,8 @@ impl Processor {
             counters: context.counters.clone(),
         });
         let lane = HeldLane { shard, stop, lanes: batcher.lanes(), behind_ms: None };
-        let (attempts, blockage) = (AttemptLog { recovery }, LaneFailures::default());
+        let attempts = AttemptLog { recovery };
+        let blockage = LaneFailures::default();
         let host = LaneHost { lane, attempts, blockage, caller };
         Self { batcher, delivery, host, front, single_lane, read_to }
     }
@@ -150,7 +152,8 @@ impl Processor {
                     continue;
                 }
             };
-            (lane.lanes, lane.behind_ms) = (self.batcher.lanes(), self.batcher.behind_ms());
+            lane.lanes = self.batcher.lanes();
+            lane.behind_ms = self.batcher.behind_ms();
             let Some(ready) = ready else {
                 let closed = self.host.final_calls().close_last(self.read_to).await;
                 return closed.err().unwrap_or(ProcessEnd::Drained);

@@ -30,7 +30,8 @@ pub(super) fn next_window(
     work: &mut Work,
 ) -> Option<TumblingWindow> {
     let progress = shard.window.as_ref()?.progress();
-    let (length, now) = (shard.context.read.tumbling.length, shard.stream.now(None));
+    let length = shard.context.read.tumbling.length;
+    let now = shard.stream.now(None);
     let (window, count) = progress.next_call(length, work.records(), now);
     work.cut(u32::try_from(count).ok().filter(|count| *count > 0));
     Some(window)
@@ -103,7 +104,8 @@ impl FinalCalls<'_> {
 
     /// Repeats a window's final call until it succeeds. It is never given up, because no destination takes a state.
     pub(super) async fn close(&mut self, window: TumblingWindow) -> Result<(), ProcessEnd> {
-        let (shard, mut backoff) = (self.lane.shard.clone(), Backoff::between(HANDLER_BACKOFF));
+        let shard = self.lane.shard.clone();
+        let mut backoff = Backoff::between(HANDLER_BACKOFF);
         let Some(keeper) = &shard.window else { return Ok(()) };
         let batch = self.lane.batch_of(Vec::new()).with_window(window.clone());
         while let Some(error) = self

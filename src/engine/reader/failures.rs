@@ -108,7 +108,8 @@ impl ReadFailures {
             return self.tracker.run_error(operation, run);
         }
         let (call, since) = unanswered?;
-        let (shard, waited) = (&self.shard, since.elapsed());
+        let shard = &self.shard;
+        let waited = since.elapsed();
         let text = format!(
             "{call} on {shard} had no answer for {} ms when the run ended",
             waited.as_millis()

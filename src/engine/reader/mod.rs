@@ -92,7 +92,8 @@ impl Reader {
         lanes: Lanes,
         stop: CancellationToken,
     ) -> Read {
-        let (context, stream) = (&shard.context, &shard.stream);
+        let context = &shard.context;
+        let stream = &shard.stream;
         let from = Opening {
             bookmark: start.iterator,
             start: start.start,
@@ -112,7 +113,8 @@ impl Reader {
             hash_range: shard.hash_range,
             next: 0,
         };
-        let (largest, has_lanes) = (stream.largest_record(), context.read.lanes.get() > 1);
+        let largest = stream.largest_record();
+        let has_lanes = context.read.lanes.get() > 1;
         let mut reader = Self {
             shard: shard.clone(),
             lanes,
@@ -185,14 +187,16 @@ impl Reader {
     ) -> Result<(Retrieved, Reservation), SourceError> {
         self.failures.start_call();
         // The end of a shard may be reported without a page, and so without room.
-        let (mut allowance, mut permit) = (None, None);
+        let mut allowance = None;
+        let mut permit = None;
         let room = async {
             let (reservation, admitted) = self.wait_for_room().await;
             let cost = self.page_cost();
             let (limit, page) = self.share.page(reservation, &cost);
             self.lanes.coming(self.has_more);
             self.failures.start_call();
-            (self.limit, permit) = (limit.min(self.lanes.most()), admitted);
+            self.limit = limit.min(self.lanes.most());
+            permit = admitted;
             PageBound { limit: self.limit, memory: allowance.insert(Arc::new(page)).clone() }
         };
         let page = pages.next(pin!(room)).await?;
@@ -206,7 +210,8 @@ impl Reader {
     /// Waits until a lane needs a page, for memory for it, and for this shard's turn at the CPU.
     async fn wait_for_room(&mut self) -> (Reservation, Option<Permit>) {
         // An earlier failure is not retried meanwhile, so this time does not count towards its duration.
-        let (streak, began) = (self.failures.tracker.clear(), Instant::now());
+        let streak = self.failures.tracker.clear();
+        let began = Instant::now();
         self.lanes.wanted().await;
         let mut reservation = self.wait_for_memory().await;
         let expected = (self.failures.has_read && !self.has_more).then_some(self.last_page.1);
@@ -245,7 +250,8 @@ impl Reader {
 
     fn page_cost(&self) -> PageCost {
         let context = &self.shard.context;
-        let (handler, batch_size) = (context.handler.clone(), context.read.batch_size);
+        let handler = context.handler.clone();
+        let batch_size = context.read.batch_size;
         PageCost { handler, lanes: self.lanes.used(), batch_size }
     }
 
@@ -256,8 +262,10 @@ impl Reader {
         let ends = arrival(page.records.first()).zip(arrival(page.records.last()));
         // A page that reaches the tip has all that was written since the previous one.
         let span = ends.filter(|_| page.more.is_some()).map(|(first, last)| last.since(first));
-        let (bytes, poll) = (page.size.total, self.shard.context.read.pages.poll);
-        let (records, invocations) = (page.records.len(), self.invocations);
+        let bytes = page.size.total;
+        let poll = self.shard.context.read.pages.poll;
+        let records = page.records.len();
+        let invocations = self.invocations;
         PageLoad {
             bytes,
             records,
@@ -312,7 +320,8 @@ impl Reader {
         }
         // A later run can use the bookmark only if all earlier records were passed on.
         if !has_excluded {
-            let (index, bookmark) = (self.sieve.next, pages.bookmark());
+            let index = self.sieve.next;
+            let bookmark = pages.bookmark();
             let read_to = read_to.map(|read_to| read_to.time);
             self.shard.lease.watermark().note_position(Reached {
                 index,
@@ -344,12 +353,15 @@ impl Reader {
 
     /// Updates the size estimate and the failure tracker from a page.
     fn observe(&mut self, page: &Retrieved) {
-        let (records, behind_ms) = (page.records.len(), page.behind_ms);
-        let (bytes, overflow) = (page.size.total, page.overflow.map(|rest| rest.first_record));
+        let records = page.records.len();
+        let behind_ms = page.behind_ms;
+        let bytes = page.size.total;
+        let overflow = page.overflow.map(|rest| rest.first_record);
         tracing::debug!(records, bytes, overflow, behind_ms, "read a page");
         // An empty malformed reply says nothing about the next page's size.
         if records > 0 || page.onward != Onward::Unclear {
-            (self.failures.has_read, self.behind_ms) = (true, behind_ms);
+            self.failures.has_read = true;
+            self.behind_ms = behind_ms;
             self.share.saw(PageSize { records, bytes, overflow, limit: self.limit, behind_ms });
         }
         self.failures.observe(page);

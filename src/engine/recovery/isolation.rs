@@ -170,8 +170,8 @@ mod tests {
     #[seeded::test]
     async fn an_exclusive_call_has_no_other_beside_it() {
         let isolation = Isolation::default();
-        let (one, other) =
-            (isolation.shared(ISOLATION_TIMEOUT).await, isolation.shared(ISOLATION_TIMEOUT).await);
+        let one = isolation.shared(ISOLATION_TIMEOUT).await;
+        let other = isolation.shared(ISOLATION_TIMEOUT).await;
         assert!(isolation.exclusive().now_or_never().is_none());
         drop((one, other));
         let last = isolation.exclusive().await.unwrap();

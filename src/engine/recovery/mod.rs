@@ -80,7 +80,8 @@ impl CrashTracker {
     }
 
     fn new(lanes: usize, single_lane: DropGuard, priority: Option<IsolationTicket>) -> Self {
-        let (lanes, acquired) = (u32::try_from(lanes).unwrap_or(u32::MAX), Instant::now());
+        let lanes = u32::try_from(lanes).unwrap_or(u32::MAX);
+        let acquired = Instant::now();
         Self {
             calls: 0,
             next_recorded: 0,

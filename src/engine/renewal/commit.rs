@@ -88,7 +88,8 @@ impl Renewer {
         let Some(mut pending) = self.pending.take().or_else(|| self.begin_commit()) else {
             return AfterCommit::Wait;
         };
-        let (store, held) = (&*self.shard.context.store, &self.shard.lease);
+        let store = &*self.shard.context.store;
+        let held = &self.shard.lease;
         // Leaves the next renewal time to hang twice before the fence.
         let limit = (RENEWAL_INTERVAL + WRITE_TIMEOUT).saturating_sub(held.renewed_at().elapsed());
         let limit = limit.min(held.until_fence());

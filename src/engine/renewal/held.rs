@@ -135,7 +135,8 @@ impl HeldLease {
 
     /// The values for the next write, what blocks the shard there, and the number of flushes that it covers.
     pub(crate) fn snapshot(&self) -> (Standing, Option<Blocked>, u64) {
-        let (mut state, watermark) = (lock(&self.state), self.watermark());
+        let mut state = lock(&self.state);
+        let watermark = self.watermark();
         state.blocked = state.blocked.split_off(&watermark.next_index());
         let blocked = state.blocked.get(&watermark.next_index()).cloned();
         (
@@ -148,7 +149,8 @@ impl HeldLease {
     /// Records an applied renewal that was `sent` at that moment and covers so many flushes.
     pub(super) fn confirm(&self, sent: Moment, flushed: u64) {
         let mut state = lock(&self.state);
-        (state.renewed, state.flushed) = (sent, flushed);
+        state.renewed = sent;
+        state.flushed = flushed;
         self.written.notify_waiters();
     }
 

@@ -204,8 +204,10 @@ impl Renewer {
         kind: WriteKind,
         interrupt: impl Future<Output = T>,
     ) -> WriteResult<T> {
-        let (shard, mut interrupt) = (self.shard.clone(), pin!(interrupt));
-        let (context, held) = (&shard.context, &shard.lease);
+        let shard = self.shard.clone();
+        let mut interrupt = pin!(interrupt);
+        let context = &shard.context;
+        let held = &shard.lease;
         let _permit = tokio::select! {
             biased;
             permit = context.capacity.admit_lease_write() => permit,
@@ -215,7 +217,8 @@ impl Renewer {
         // An attempt whose reply is lost may have been applied, so the lease counts from the first.
         let sent = Moment::now(&*context.clock);
         let (standing, flushes) = self.prepare(kind);
-        let (mut backoff, mut last_error) = (Backoff::between(WRITE_BACKOFF), None);
+        let mut backoff = Backoff::between(WRITE_BACKOFF);
+        let mut last_error = None;
         let mut was_unanswered = false;
         while !held.until_fence().is_zero() && (kind == WriteKind::Vacate || !held.is_lost()) {
             let write = match kind {
@@ -340,7 +343,8 @@ impl Renewer {
             "the row was edited manually while this run held it; discarding this run's progress, and \
              continuing from the row's checkpoint"
         );
-        let (key, checkpoint) = (self.lease.key(), Some(found.to_owned()));
+        let key = self.lease.key();
+        let checkpoint = Some(found.to_owned());
         let text = format!(
             "the row {key} was edited manually while this run held it: its checkpoint is {found} now, \
              and reading continues from there"

@@ -124,7 +124,8 @@ impl WindowKeeper {
     ) {
         let mut kept = lock(&self.kept);
         let [old, new] = [&kept.progress, &progress].map(|it| it.open.as_ref().map(|it| &it.state));
-        let (has_changed, is_closed) = (old != new, new.is_none());
+        let has_changed = old != new;
+        let is_closed = new.is_none();
         kept.version += u64::from(has_changed);
         kept.progress = progress;
         mark_done();
@@ -199,7 +200,8 @@ impl WindowKeeper {
         }
         kept.garbage.retain(|other| *other != rows);
         kept.live.push((snapshot.number, rows.clone()));
-        (kept.saved, kept.is_save_due) = (Some((version, rows)), false);
+        kept.saved = Some((version, rows));
+        kept.is_save_due = false;
         kept.storable = Some((snapshot, Instant::now()));
     }
 
@@ -228,8 +230,8 @@ mod tests {
 
     impl KeptShard {
         fn new() -> Self {
-            let (clock, run) =
-                (TestClock::starting_at(Timestamp::default()), CancellationToken::new());
+            let clock = TestClock::starting_at(Timestamp::default());
+            let run = CancellationToken::new();
             let lease =
                 HeldLease::new(clock.clone(), Moment::now(&*clock), &run, Watermark::default());
             let keeper = WindowKeeper::default();
@@ -240,7 +242,8 @@ mod tests {
         /// Handles record `number`, counted from 1, and returns a state of this size.
         fn handle(&self, number: u64, size: usize) {
             let window = TumblingWindow::new(Timestamp::default(), Timestamp::from_secs(60), "{}");
-            let (record, mark) = (plain(number), Mark { index: number - 1, last: true });
+            let record = plain(number);
+            let mark = Mark { index: number - 1, last: true };
             let state = number.to_string().repeat(size).into();
             let progress = WindowProgress::after_call(&window, state, &record);
             self.0.advance(&self.1, progress, || {

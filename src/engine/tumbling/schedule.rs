@@ -119,7 +119,8 @@ mod tests {
     /// Handles records in batches of `size`. Returns the start, end and arrival times of each window.
     fn windows(arrivals: &[i64], size: usize) -> Vec<(i64, i64, Vec<i64>)> {
         let records: Vec<_> = arrivals.iter().copied().map(arrived).collect();
-        let (mut progress, mut done) = (WindowProgress::default(), 0);
+        let mut progress = WindowProgress::default();
+        let mut done = 0;
         let mut windows = Vec::new();
         while done < records.len() {
             let batch = &records[done..records.len().min(done + size)];

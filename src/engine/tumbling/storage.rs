@@ -98,7 +98,8 @@ impl<'a> WindowStorage<'a> {
     }
 
     async fn read_state(self, rows: &StateRows) -> Result<Arc<str>, StoreError> {
-        let (store, mut state) = (&*self.shard.context.store, String::new());
+        let store = &*self.shard.context.store;
+        let mut state = String::new();
         let stream = self.shard.context.stream_key();
         for key in rows.keys(&stream, &self.shard.id) {
             state += &self.retry(|| tumbling::read_part(store, &key)).await?;
@@ -189,7 +190,8 @@ impl<'a> WindowStorage<'a> {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        let (context, mut backoff) = (&self.shard.context, Backoff::between(ROW_READ_BACKOFF));
+        let context = &self.shard.context;
+        let mut backoff = Backoff::between(ROW_READ_BACKOFF);
         let unanswered = |_| {
             let text = format!("{} did not answer in time", context.store.name());
             StoreError::new(StoreErrorKind::Unavailable, text)

@@ -256,11 +256,12 @@ impl Worker {
         let a_batch = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
         let has_failed = attempts.size.is_some() && recovery.is_none();
         let single_lane = has_failed.then(|| lanes.one_by_one(a_batch));
-        let (gate, front) = (Arc::new(Gate::default()), Arc::new(Front::default()));
+        let gate = Arc::new(Gate::default());
+        let front = Arc::new(Front::default());
         let (report_read_to, read_to) = oneshot::channel();
         let read_to = shard.window.as_ref().map(|_| read_to);
-        let (mut processors, mut first) =
-            (JoinSet::new(), FirstLane { recovery, single_lane, read_to });
+        let mut processors = JoinSet::new();
+        let mut first = FirstLane { recovery, single_lane, read_to };
         for lane in lane_ends {
             let lane = (lane, std::mem::take(&mut first));
             let processor = Processor::new(shard.clone(), lane, stop.clone(), front.clone());
@@ -321,8 +322,11 @@ async fn join(
     stop: CancellationToken,
 ) -> WorkEnd {
     let no_thread = || ProcessEnd::Failed(Problem::new(Cause::StuckThread, NO_THREAD));
-    let (mut reading, mut read, mut processed) = (pin!(reading), None, Some(ProcessEnd::Drained));
-    let (mut has_shut, mut join_by) = (false, None);
+    let mut reading = pin!(reading);
+    let mut read = None;
+    let mut processed = Some(ProcessEnd::Drained);
+    let mut has_shut = false;
+    let mut join_by = None;
     while read.is_none() || !processors.is_empty() {
         tokio::select! {
             biased;

@@ -63,7 +63,8 @@ impl Matcher {
 impl Verdicts<'_> {
     /// Adds values at or below `place` to its verdicts.
     fn visit(&mut self, place: usize, values: &[PlacedValue<'_>]) -> Result<(), NotJson> {
-        let (mut members, mut arrays) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut arrays = Vec::new();
         for value in values {
             if value.place != place {
                 members.push(*value);

@@ -151,7 +151,8 @@ proptest! {
     fn streaming_matcher_agrees_with_the_reference(
         one in fields(), other in fields(), payload in payload(),
     ) {
-        let (one, other) = (on_data(&one), on_data(&other));
+let one = on_data(&one);
+let other = on_data(&other);
         let expected = [&one, &other].map(|text| reference::keeps(text, &payload));
         let kept = [&one, &other].map(|text| filter(text).keeps(&record(payload.as_str())));
         prop_assert_eq!(kept, expected, "{}", payload);

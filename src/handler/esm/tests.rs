@@ -91,7 +91,8 @@ async fn a_large_batch_takes_several_calls_of_which_the_first_stay_done() {
 
 #[seeded::test]
 async fn the_deadline_is_when_the_call_is_cancelled() {
-    let (now, batch) = (Timestamp::from_secs(1_000), Batch::of(["one"]));
+    let now = Timestamp::from_secs(1_000);
+    let batch = Batch::of(["one"]);
     assert_eq!(context(&batch.clone().build(), now).deadline, 1_900_000);
     assert_eq!(context(&batch.time_left(Duration::from_secs(7)).build(), now).deadline, 1_007_000);
 }

@@ -39,7 +39,8 @@ pub(crate) async fn deliver(
     replies: &ReplyReader,
     batch: &Batch,
 ) -> Result<Handled, HandlerError> {
-    let (name, source) = (function.name(), EventSource::of(batch, function.identity_arn()));
+    let name = function.name();
+    let source = EventSource::of(batch, function.identity_arn());
     let mut done = 0;
     // A window's final call has no records.
     while done < batch.len() || batch.window().is_some() {

@@ -156,7 +156,8 @@ impl LambdaTarget {
     ) -> Result<Vec<u8>, HandlerError> {
         // Forget the reply to this batch's previous request.
         batch.replied(None);
-        let (mut event, trace) = (Some(event), batch.trace());
+        let mut event = Some(event);
+        let trace = batch.trace();
         let mut sent = SendWatch::default();
         let send = || {
             sent = SendWatch::default();
@@ -218,7 +219,8 @@ impl LambdaTarget {
         was_sent: bool,
     ) -> HandlerError {
         let arn = self.function_arn(batch.stream_arn());
-        let (name, arn) = (self.function.as_str(), arn.as_deref());
+        let name = self.function.as_str();
+        let arn = arn.as_deref();
         let function = FunctionLabel { name, arn, region: self.region() };
         let failure = SdkFailure::of(error);
         match error {

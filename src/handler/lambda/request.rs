@@ -53,7 +53,8 @@ pub(super) fn next_request(
     debug_assert_eq!(end, EMPTY_END, "an event ends with its records");
     let mut body = Vec::with_capacity(estimated_size(source, records, limit)?);
     body.append(&mut frame);
-    let (writer, mut fitting) = (source.writer()?, 0);
+    let writer = source.writer()?;
+    let mut fitting = 0;
     for record in records {
         let before = body.len();
         let comma = usize::from(fitting > 0);
@@ -71,7 +72,8 @@ pub(super) fn next_request(
     }
     if let (0, Some(record)) = (fitting, records.first()) {
         let request = body.len() + entry_size(source, record)? + end.len();
-        let (sequence, data) = (record.sequence.clone(), record.data.len());
+        let sequence = record.sequence.clone();
+        let data = record.data.len();
         return Err(Unfit::TooLarge { sequence, data, request, limit });
     }
     body.extend_from_slice(&end);
@@ -195,7 +197,8 @@ mod tests {
     #[test]
     fn missing_fields_are_null() {
         let mut record = plain(1);
-        (record.partition_key, record.arrived_at) = (None, None);
+        record.partition_key = None;
+        record.arrived_at = None;
         record.data = bytes::Bytes::new();
         let event = event(vec![record, plain(2)]);
         let kinesis = &event["Records"][0]["kinesis"];

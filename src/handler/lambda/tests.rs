@@ -281,7 +281,8 @@ async fn the_batch_records_the_replys_version_and_error() {
     let error_header = ("x-amz-function-error", "Handled");
     let failures = r#"{"batchItemFailures":[{"itemIdentifier":"1"}]}"#;
     let reply = |error: Option<&str>| {
-        let (executed_version, function_error) = (Some("7".into()), error.map(Into::into));
+        let executed_version = Some("7".into());
+        let function_error = error.map(Into::into);
         Some(FunctionReply { executed_version, function_error })
     };
     for (answer, expected) in [

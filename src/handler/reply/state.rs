@@ -56,7 +56,8 @@ mod tests {
 
     /// The result of a call with two records, and the state that it sets.
     fn read(reply: &[u8]) -> Result<(Handled, String), HandlerError> {
-        let (window, replies) = (window(), ReplyReader::default());
+        let window = window();
+        let replies = ReplyReader::default();
         let batch = batch([plain(1), plain(2)]).with_window(window.clone());
         let handled = replies.handled("totals", &batch, reply)?;
         Ok((handled, window.new_state_json().unwrap().to_string()))

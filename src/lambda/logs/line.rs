@@ -42,7 +42,8 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let (mut timestamp, mut event_fields) = (String::new(), String::new());
+        let mut timestamp = String::new();
+        let mut event_fields = String::new();
         SystemTime.format_time(&mut Writer::new(&mut timestamp))?;
         context.format_fields(Writer::new(&mut event_fields), event)?;
         let mut fields = Map::new();
@@ -56,7 +57,8 @@ where
                 add(&mut fields, span_fields);
             }
         }
-        let (level, target) = (event.metadata().level().as_str(), event.metadata().target());
+        let level = event.metadata().level().as_str();
+        let target = event.metadata().target();
         // A field of `tracing` cannot hold an object, and no query reads JSON inside a string.
         if target == outcome::TARGET
             && let Some(summary) = fields.get_mut("summary")

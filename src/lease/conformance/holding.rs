@@ -293,7 +293,8 @@ async fn a_hand_is_told_from_a_lost_reply_of_ones_own(bench: &Bench) -> CaseResu
 /// more.
 async fn a_hand_that_raises_the_counter_alone_moves_no_position(bench: &Bench) -> CaseResult {
     let taken = bench.take(&owner("me")).await?;
-    let (mut lease, mut counter) = (taken.lease, taken.row.counter.unwrap_or(0));
+    let mut lease = taken.lease;
+    let mut counter = taken.row.counter.unwrap_or(0);
     for (checkpoint, by) in [("5", 1), ("6", 7), ("7", 1)] {
         bench.clock.advance(Duration::from_secs(3));
         let before = bench.row().await?.checkpoint;
@@ -332,7 +333,8 @@ async fn a_key_that_a_hand_has_released_is_not_parked_again_beside_another(
     let row = kept(bench.store.renew(&mut lease, &parking(&["a", "b"])).await?)?;
     same("the parked keys", row.parked.clone(), parking(&["a", "b"]).parked)?;
     // A manual edit that does not change the counter.
-    let (me, counter) = (owner("me"), row.counter);
+    let me = owner("me");
+    let counter = row.counter;
     let condition = Condition::Held { owner: me, counter, checkpoint: row.checkpoint };
     let parked = Edit::Set(["b".to_owned()].into());
     let change = Change { parked, ..Change::default() };
@@ -359,7 +361,8 @@ async fn a_write_with_an_old_counter_cannot_land(bench: &Bench) -> CaseResult {
 
 async fn a_write_whose_reply_was_lost_is_known_by_its_row(bench: &Bench) -> CaseResult {
     let taken = bench.take(&owner("me")).await?;
-    let (me, counter) = (owner("me"), taken.row.counter);
+    let me = owner("me");
+    let counter = taken.row.counter;
     let condition = Condition::Held { owner: me, counter, checkpoint: None };
     let change = Change {
         expiry: Edit::Set(bench.store.now() + LEASE_DURATION),

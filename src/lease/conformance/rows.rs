@@ -170,7 +170,8 @@ async fn hundreds_of_rows_can_be_read_at_once(bench: &Bench) -> CaseResult {
 }
 
 async fn rows_of_other_shards_streams_and_namespaces_are_others(bench: &Bench) -> CaseResult {
-    let (shard, stream) = ("shardId-000000000000", bench.stream.as_str());
+    let shard = "shardId-000000000000";
+    let stream = bench.stream.as_str();
     let keys = [
         bench.key(),
         bench.shard("shardId-000000000001"),
@@ -217,7 +218,8 @@ async fn of_many_that_open_a_stream_at_once_one_decides(bench: &Bench) -> CaseRe
     let key = LeaseKey::stream(None, &bench.stream);
     let mut runs = JoinSet::new();
     for n in 1..=16 {
-        let (store, key) = (bench.store.clone(), key.clone());
+        let store = bench.store.clone();
+        let key = key.clone();
         runs.spawn(async move { store.open_stream(&key, &offer(n)).await });
     }
     let decided = bench.store.open_stream(&key, &offer(17)).await?;
@@ -237,7 +239,8 @@ async fn a_streams_row_is_no_shards_row(bench: &Bench) -> CaseResult {
 }
 
 async fn a_store_that_supports_windows_keeps_and_removes_their_state(bench: &Bench) -> CaseResult {
-    let (store, key) = (&*bench.store, bench.shard("window/shardId-000000000000/1-a/0"));
+    let store = &*bench.store;
+    let key = bench.shard("window/shardId-000000000000/1-a/0");
     if !store.supports_windows() {
         return Ok(());
     }

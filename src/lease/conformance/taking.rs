@@ -155,7 +155,9 @@ async fn of_many_that_take_a_row_at_once_one_has_it(bench: &Bench) -> CaseResult
         let seen = bench.row_at(&bench.key()).await?;
         let mut runs = JoinSet::new();
         for _ in 0..RUNS {
-            let (store, key, seen) = (bench.store.clone(), bench.key(), seen.clone());
+            let store = bench.store.clone();
+            let key = bench.key();
+            let seen = seen.clone();
             runs.spawn(async move {
                 let me = OwnerId::unique("run");
                 store.acquire(&key, &me, seen.as_ref(), None).await

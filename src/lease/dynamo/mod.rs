@@ -207,7 +207,8 @@ impl DynamoLeaseStore {
     }
 
     fn update_item(&self, key: &LeaseKey, expression: Expression) -> UpdateItemFluentBuilder {
-        let (condition, update) = (expression.condition(), expression.update());
+        let condition = expression.condition();
+        let update = expression.update();
         let (names, values) = expression.into_placeholders();
         self.client()
             .update_item()
@@ -347,7 +348,8 @@ impl LeaseStore for DynamoLeaseStore {
             let request = self.client().delete_item().table_name(&self.table);
             request.key(KEY, codec::string(key.as_str())).send()
         };
-        let (sent, call) = (self.keys.signed(send).await, self.call("DeleteItem", Some(key)));
+        let sent = self.keys.signed(send).await;
+        let call = self.call("DeleteItem", Some(key));
         sent.map(drop).map_err(|error| call.failed(&SdkFailure::of(&error)))
     }
 

@@ -160,7 +160,8 @@ mod tests {
     #[test]
     fn skew_of_a_minute_is_corrected_to_a_second() {
         for offset_ms in [60_000, -60_000] {
-            let (mut host, mut offset) = (Host::new(), ServerOffset::default());
+            let mut host = Host::new();
+            let mut offset = ServerOffset::default();
             offset.learn(host.asks(5, 10, offset_ms, 0));
             let correction = offset.correction_ms(&host.now());
             assert!((correction - offset_ms).abs() <= 1_010, "{correction} for {offset_ms}");
@@ -169,7 +170,8 @@ mod tests {
 
     #[test]
     fn further_replies_narrow_the_bounds() {
-        let (mut host, mut offset) = (Host::new(), ServerOffset::default());
+        let mut host = Host::new();
+        let mut offset = ServerOffset::default();
         for _ in 0..10 {
             offset.learn(host.asks(5, 10, 60_000, 0));
             host.goes_on(1_090);
@@ -182,7 +184,8 @@ mod tests {
     #[test]
     fn backward_step_is_corrected_immediately() {
         for offset_ms in [0, 60_000, -60_000] {
-            let (mut host, mut offset) = (Host::new(), ServerOffset::default());
+            let mut host = Host::new();
+            let mut offset = ServerOffset::default();
             offset.learn(host.asks(5, 10, offset_ms, 0));
             host.goes_on(2_000);
             let before = offset.correction_ms(&host.now());
@@ -196,7 +199,8 @@ mod tests {
 
     #[test]
     fn forward_step_requires_asking_the_service() {
-        let (mut host, mut offset) = (Host::new(), ServerOffset::default());
+        let mut host = Host::new();
+        let mut offset = ServerOffset::default();
         offset.learn(host.asks(5, 10, 0, 0));
         host.goes_on(2_000);
         let mut set_ahead = Host { wall_ms: host.wall_ms + 30_000, ..host };
@@ -219,7 +223,8 @@ mod tests {
     #[test]
     fn clock_step_discards_earlier_bounds() {
         for by_ms in [-900, 900, -60_000, 60_000] {
-            let (mut host, mut offset) = (Host::new(), ServerOffset::default());
+            let mut host = Host::new();
+            let mut offset = ServerOffset::default();
             for _ in 0..10 {
                 offset.learn(host.asks(5, 10, 60_000, 0));
                 host.goes_on(1_090);
@@ -233,7 +238,8 @@ mod tests {
 
     #[test]
     fn backward_step_during_a_call_uses_the_new_clock() {
-        let (mut host, mut offset) = (Host::new(), ServerOffset::default());
+        let mut host = Host::new();
+        let mut offset = ServerOffset::default();
         offset.learn(host.asks(5, 10, 0, -30_000));
         let correction = offset.correction_ms(&host.now());
         assert!((29_000..=30_010).contains(&correction), "{correction}");
@@ -242,7 +248,8 @@ mod tests {
     /// A pause between reading the two clocks looks like drift.
     #[test]
     fn scheduling_delay_is_not_a_clock_step() {
-        let (mut host, mut offset) = (Host::new(), ServerOffset::default());
+        let mut host = Host::new();
+        let mut offset = ServerOffset::default();
         offset.learn(host.asks(5, 10, 0, 0));
         let late = Host { wall_ms: host.wall_ms - 400, ..host };
         assert_eq!(offset.correction_ms(&late.now()), 0);
@@ -259,39 +266,42 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn bounds_always_contain_the_true_offset(calls in calls(), offset in -100_000..100_000_i64) {
-            let (mut host, mut known) = (Host::new(), ServerOffset::default());
-            for (pause, after, took) in calls {
-                host.goes_on(pause);
-                known.learn(host.asks(after, took, offset, 0));
-                let bounds = known.0.unwrap().bounds;
-                prop_assert!(bounds.low <= offset && offset <= bounds.high);
-                prop_assert!(known.correction_ms(&host.now()).abs() <= offset.abs());
+            #[test]
+            fn bounds_always_contain_the_true_offset(calls in calls(), offset in -100_000..100_000_i64) {
+    let mut host = Host::new();
+    let mut known = ServerOffset::default();
+                for (pause, after, took) in calls {
+                    host.goes_on(pause);
+                    known.learn(host.asks(after, took, offset, 0));
+                    let bounds = known.0.unwrap().bounds;
+                    prop_assert!(bounds.low <= offset && offset <= bounds.high);
+                    prop_assert!(known.correction_ms(&host.now()).abs() <= offset.abs());
+                }
             }
-        }
 
-        /// The host's clock is stepped at arbitrary times, including during calls.
-        #[test]
-        fn error_stays_within_the_newest_replys_bounds(
-            calls in prop::collection::vec(
-                (0..10_000_i64, 0..2_000_i64, 0..2_000_i64, -20_000..20_000_i64, -20_000..20_000_i64),
-                1..20,
-            ),
-            first in -5_000..5_000_i64,
-        ) {
-            let (mut host, mut known, mut offset) = (Host::new(), ServerOffset::default(), first);
-            for (pause, a, b, before, during) in calls {
-                host.goes_on(pause);
-                host.wall_ms += before;
-                offset -= before;
-                let took = a.max(b);
-                known.learn(host.asks(a.min(b), took, offset, during));
-                offset -= during;
-                let width = took + during.max(0) + DATE_RESOLUTION_MS;
-                let error = (known.correction_ms(&host.now()) - offset).abs();
-                prop_assert!(error <= width, "{error} > {width}");
+            /// The host's clock is stepped at arbitrary times, including during calls.
+            #[test]
+            fn error_stays_within_the_newest_replys_bounds(
+                calls in prop::collection::vec(
+                    (0..10_000_i64, 0..2_000_i64, 0..2_000_i64, -20_000..20_000_i64, -20_000..20_000_i64),
+                    1..20,
+                ),
+                first in -5_000..5_000_i64,
+            ) {
+    let mut host = Host::new();
+    let mut known = ServerOffset::default();
+    let mut offset = first;
+                for (pause, a, b, before, during) in calls {
+                    host.goes_on(pause);
+                    host.wall_ms += before;
+                    offset -= before;
+                    let took = a.max(b);
+                    known.learn(host.asks(a.min(b), took, offset, during));
+                    offset -= during;
+                    let width = took + during.max(0) + DATE_RESOLUTION_MS;
+                    let error = (known.correction_ms(&host.now()) - offset).abs();
+                    prop_assert!(error <= width, "{error} > {width}");
+                }
             }
         }
-    }
 }

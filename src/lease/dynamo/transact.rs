@@ -66,7 +66,8 @@ impl DynamoLeaseStore {
         annotations: &[Annotation],
     ) -> Result<TransactWriteItem, BuildError> {
         annotations.iter().for_each(|(name, edit)| expression.edit(name, edit));
-        let (condition, update) = (expression.condition(), expression.update());
+        let condition = expression.condition();
+        let update = expression.update();
         let (names, values) = expression.into_placeholders();
         let update = Update::builder()
             .table_name(&self.table)
@@ -165,7 +166,8 @@ fn by_reasons(call: &TableCall<'_>, writes: &Writes, reasons: &[CancellationReas
         return Transacted::Refused;
     }
     let cancellations = reasons.iter().enumerate().filter_map(|(index, found)| {
-        let (code, message) = (found.code()?, found.message().unwrap_or_default());
+let code = found.code()?;
+let message = found.message().unwrap_or_default();
         let reason = match code {
             "None" => return None,
             "TransactionConflict" => CancelReason::Conflict,

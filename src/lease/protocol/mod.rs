@@ -96,7 +96,8 @@ impl Lease {
     /// keys. The expiry then identifies the write, unless writes with different checkpoints share
     /// it.
     fn explains(&self, row: &Row) -> bool {
-        let (found, seen) = (Fingerprint::of(row), Fingerprint::of(&self.row));
+        let found = Fingerprint::of(row);
+        let seen = Fingerprint::of(&self.row);
         let of_one_expiry = |mark: &&Fingerprint| mark.expiry == found.expiry;
         let marks = || std::iter::once(&seen).chain(&self.sent).filter(of_one_expiry);
         let same_checkpoint = marks().all(|mark| mark.checkpoint == found.checkpoint);
@@ -358,7 +359,8 @@ async fn write<S: LeaseStore + ?Sized>(
     standing: &Standing,
     complete: impl Fn(&Lease, Change) -> Change + Send,
 ) -> Result<Hold, StoreError> {
-    let (parks, no_progress) = (newly_parked(lease, standing), Standing::default());
+    let parks = newly_parked(lease, standing);
+    let no_progress = Standing::default();
     for _ in 0..REWRITES {
         // The row may hold the position of a transaction that the caller does not yet know is
         // committed.

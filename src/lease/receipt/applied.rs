@@ -153,7 +153,8 @@ mod tests {
     }
 
     fn issued(records: &[Record]) -> Attributes {
-        let (mut row, key) = (Attributes::new(), LeaseKey::stream(None, "any"));
+        let mut row = Attributes::new();
+        let key = LeaseKey::stream(None, "any");
         let write = Issue::new(Timestamp::from_secs(1), Some(3), records).write(key);
         write.annotations.into_iter().for_each(|(name, edit)| edit.apply(name, &mut row));
         row
@@ -161,7 +162,8 @@ mod tests {
 
     /// Applies these records, with record 2 as an aggregate of three that was stored whole.
     fn apply(row: &mut Attributes, records: &[Record]) -> Receipt {
-        let (key, unpacked) = (LeaseKey::stream(None, "any"), [(2.into(), 3)].into());
+        let key = LeaseKey::stream(None, "any");
+        let unpacked = [(2.into(), 3)].into();
         let transaction =
             Receipt::read(row).unwrap().apply(key, (records, &unpacked), Writes::new());
         assert!(transaction.condition.holds(Some(row)));

@@ -94,7 +94,8 @@ impl Rewinds {
     /// The log with a rewind of a row that has this `counter`. An entry with the same counter is replaced, because its
     /// position was never written.
     pub(crate) fn with(&self, counter: Option<u64>, rewind: Rewind) -> Self {
-        let (mut all, counter) = (self.0.clone(), counter.unwrap_or_default());
+        let mut all = self.0.clone();
+        let counter = counter.unwrap_or_default();
         all.retain(|earlier, other| *earlier > counter || !rewind.includes(other));
         all.insert(counter, rewind);
         Self(all)

@@ -74,7 +74,8 @@ fn read_all(mut users: Users, data: &Bytes) -> Vec<Record> {
     assert_eq!(records.len() as u64, total);
     assert_eq!(users.count() as u64, total - total / 2);
     for Record { data: part, .. } in &records {
-        let (part, whole) = (part.as_ptr_range(), data.as_ptr_range());
+        let part = part.as_ptr_range();
+        let whole = data.as_ptr_range();
         assert!(
             part.is_empty() || whole.start <= part.start && part.end <= whole.end,
             "the data was copied"

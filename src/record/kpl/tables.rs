@@ -103,7 +103,9 @@ impl KeyTable {
 impl Tables {
     /// Validates and indexes the tables. Also returns the number of user records.
     pub(super) fn read(message: &[u8]) -> Result<(Self, usize), Malformed> {
-        let (mut all_partition_keys, mut all_hash_keys, mut records) = (0, 0, 0);
+        let mut all_partition_keys = 0;
+        let mut all_hash_keys = 0;
+        let mut records = 0;
         for field in Fields::of(message) {
             match field?.0 {
                 WireField::PartitionKey => all_partition_keys += 1,
@@ -120,7 +122,8 @@ impl Tables {
                 WireField::HashKey => (HASH_KEY, &mut hash_keys, all_hash_keys),
                 WireField::Record => continue,
             };
-            let (index, length) = (keys.len(), range.len());
+            let index = keys.len();
+            let length = range.len();
             if length > LONGEST_KEY {
                 return Err(Malformed::TooLong { table, index, length });
             }

@@ -300,7 +300,8 @@ proptest! {
             };
         }
         let users = users(&aggregate.seal());
-        let (start, end) = (range.0.min(range.1), range.0.max(range.1));
+let start = range.0.min(range.1);
+let end = range.0.max(range.1);
         let range = HashRange::parse(&start.to_string(), &end.to_string()).unwrap();
         let outside = packed.iter().filter(|(key, hash_key, _)| {
             let hash_key = match hash_key {

@@ -81,7 +81,8 @@ impl<'a> Fields<'a> {
     fn step(&mut self) -> Result<Option<(WireField, Range<usize>)>, Malformed> {
         while !self.rest.is_empty() {
             let key = self.varint()?;
-            let (number, kind) = (key >> 3, key & 7);
+            let number = key >> 3;
+            let kind = key & 7;
             let field = match number {
                 1 if self.groups == 0 => Some(WireField::PartitionKey),
                 2 if self.groups == 0 => Some(WireField::HashKey),

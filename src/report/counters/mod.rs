@@ -152,7 +152,9 @@ mod tests {
             checkpoint_at: Some(time(at)),
             ..Row::default()
         };
-        let (lags, mine, others) = (Lags::default(), Arc::from("mine"), Arc::from("others"));
+        let lags = Lags::default();
+        let mine = Arc::from("mine");
+        let others = Arc::from("others");
         lags.saw(&others, Some(&row(0)), time(3_600));
         for minute in 0..10 {
             lags.saw(&mine, Some(&row(3_600 + 60 * minute)), time(3_601 + 60 * minute));
@@ -186,7 +188,8 @@ mod tests {
     /// For example, if its first batch keeps failing.
     #[test]
     fn without_a_checkpoint_the_lag_is_the_first_records_age() {
-        let (lags, shard) = (Lags::default(), Arc::from("a"));
+        let lags = Lags::default();
+        let shard = Arc::from("a");
         let value = Resume { waits_since: Some(Timestamp::from_secs(40)), ..Resume::default() };
         let row = Row { resume: Some(Behind { checkpoint: None, value }), ..Row::default() };
         lags.saw(&shard, Some(&row), Timestamp::from_secs(100));

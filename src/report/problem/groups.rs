@@ -35,7 +35,8 @@ pub(crate) fn describe(failures: &[Failure]) -> Vec<String> {
 /// `group` is not empty.
 fn describe_group(group: &[&Failure]) -> String {
     let names: Vec<_> = group.iter().take(MAX_NAMED).map(|failure| name(failure)).collect();
-    let (more, names) = (group.len() - names.len(), names.join(", "));
+    let more = group.len() - names.len();
+    let names = names.join(", ");
     let Failure { shard, problem, .. } = group[0];
     match (shard, more) {
         // The problem's message names the stream.
@@ -140,7 +141,8 @@ mod tests {
     #[test]
     fn aws_errors_are_grouped_by_action_and_code() {
         let failed = |(action, code, message): (&'static str, &str, &str)| {
-            let (code, message) = (Some(code.to_owned()), message.to_owned());
+            let code = Some(code.to_owned());
+            let message = message.to_owned();
             let failure = SdkFailure { meaning: Meaning::Denied, code, message };
             let mut error = SourceError::new(SourceErrorKind::Stream, failure.to_string());
             error.call = CallErrorKey::of(action, &failure);

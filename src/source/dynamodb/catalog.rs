@@ -79,7 +79,9 @@ impl StreamCatalog {
     /// Lists all shards. Only a page without `LastEvaluatedShardId` is the last, however short it is.
     pub(super) async fn list(&self, stream: &StreamName) -> Result<Vec<Shard>, SourceError> {
         let call = self.client.call("DescribeStream", stream, None);
-        let (mut listing, mut after, mut seen) = (TableListing::begin(), None, BTreeSet::new());
+        let mut listing = TableListing::begin();
+        let mut after = None;
+        let mut seen = BTreeSet::new();
         loop {
             let page = self.page(stream, after.take()).await?;
             listing.is_disabled = is_disabled(&page);
@@ -105,7 +107,8 @@ impl StreamCatalog {
         stream: &StreamName,
         after: Option<String>,
     ) -> Result<types::StreamDescription, SourceError> {
-        let (mut backoff, mut attempts) = (Backoff::between(PAGE_BACKOFF), 1);
+        let mut backoff = Backoff::between(PAGE_BACKOFF);
+        let mut attempts = 1;
         loop {
             let page = self
                 .client

@@ -171,7 +171,8 @@ impl StreamsClient {
         let limit = bound.limit.clamp(1, SourceProfile::DYNAMODB.quota.page_records).cast_signed();
         let send = || {
             let request = client.get_records().shard_iterator(iterator).limit(limit);
-            let ((date, watch), first) = (date(), FirstRecords::<ChangeDecoder>::new(bound));
+            let (date, watch) = date();
+            let first = FirstRecords::<ChangeDecoder>::new(bound);
             let sent = request.customize().interceptor(watch).interceptor(first.clone()).send();
             async move { sent.await.map(|reply| (first.take(), reply, date.get().copied())) }
         };

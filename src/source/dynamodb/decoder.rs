@@ -227,7 +227,8 @@ mod tests {
             let mut rng = fastrand::Rng::with_seed(seed);
             let mut size = || rng.usize(..1 << [8, 12, 17][seed as usize % 3]);
             let changes: Vec<_> = (0..6).map(|n| change(n, "x".repeat(size()))).collect();
-            let (room, chunk) = (size() * 3, size() + 100);
+            let room = size() * 3;
+            let chunk = size() + 100;
             let read =
                 |changes, room| decode(&json!({ "Records": changes }).to_string(), chunk, room).0;
             let BoundedPage { page, overflow, .. } = read(&changes[..], room);

@@ -70,9 +70,12 @@ impl LiveSubscription {
         bound: &PageBound,
         buffer: &mut dyn BufferMemory,
     ) -> Result<EventPage, Interruption> {
-        let (mut records, mut size) = (Vec::new(), PageBytes::default());
+        let mut records = Vec::new();
+        let mut size = PageBytes::default();
         // The sequel and the lag of the last complete event, and the records up to its end.
-        let (mut latest, mut complete, mut complete_size) = (None, 0, size);
+        let mut latest = None;
+        let mut complete = 0;
+        let mut complete_size = size;
         let (sequel, behind_ms) = loop {
             let received = match latest.clone().filter(|_| records.len() == complete) {
                 None => self.receive_within(RECORD_TIMEOUT, buffer).await,
@@ -97,7 +100,9 @@ impl LiveSubscription {
                     if !matches!(end.0, Sequel::Continues(_)) {
                         break end;
                     }
-                    (latest, complete, complete_size) = (Some(end), records.len(), size);
+                    latest = Some(end);
+                    complete = records.len();
+                    complete_size = size;
                 }
                 Err(interruption) => {
                     let Some(end) = latest else { return Err(interruption) };

@@ -239,7 +239,8 @@ impl Subscriber {
         let events = api.subscribe_to_shard(name, &consumer, &self.shard, &start).await?;
         let call = format!("SubscribeToShard on shard {} of stream {name}", self.shard);
         self.live = Some(LiveSubscription::new(events, call));
-        (self.due, self.refused_since) = (Instant::now() + EXCLUSIVE, None);
+        self.due = Instant::now() + EXCLUSIVE;
+        self.refused_since = None;
         Ok(())
     }
 
@@ -252,7 +253,8 @@ impl Subscriber {
 
     /// Prepares the next step after an interruption. Returns the error if the reader must see it.
     async fn recover(&mut self, interruption: Interruption) -> Result<(), SourceError> {
-        let (live, now) = (self.live.take(), Instant::now());
+        let live = self.live.take();
+        let now = Instant::now();
         self.unanswered = None;
         let error = match interruption {
             Interruption::Expired => {
@@ -293,7 +295,8 @@ impl Subscriber {
     }
 
     fn poll_during_outage(&mut self, error: &SourceError) {
-        (self.polled_until, self.refused_since) = (Instant::now() + LASTING_OUTAGE, None);
+        self.polled_until = Instant::now() + LASTING_OUTAGE;
+        self.refused_since = None;
         if !self.stream.has_logged_outage.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 event = "subscription_failing", %error,
@@ -351,12 +354,14 @@ impl Subscriber {
     }
 
     fn poll_for_a_while(&mut self) {
-        (self.polled_until, self.refused_since) = (Instant::now() + EXCLUSIVE, None);
+        self.polled_until = Instant::now() + EXCLUSIVE;
+        self.refused_since = None;
     }
 
     /// Ends the subscription, if any, and frees its buffer.
     fn cancel(&mut self) {
-        (self.live, self.unanswered) = (None, None);
+        self.live = None;
+        self.unanswered = None;
         self.buffer.try_resize(0);
     }
 }

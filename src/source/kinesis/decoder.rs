@@ -41,7 +41,8 @@ pub(super) struct PageDecoder {
 
 impl ReplyDecoder for PageDecoder {
     fn new(bound: &PageBound) -> Self {
-        let (page, payload) = (PageBuilder::new(bound), PartialPayload::default());
+        let page = PageBuilder::new(bound);
+        let payload = PartialPayload::default();
         Self { page, rest: Vec::new(), payload, next_at: None, due: 0, oversized: None }
     }
 
@@ -230,7 +231,8 @@ mod tests {
             let mut rng = fastrand::Rng::with_seed(seed);
             let size = |rng: &mut fastrand::Rng| rng.usize(..1 << [8, 12, 18][seed as usize % 3]);
             let sizes: Vec<_> = (0..rng.usize(1..12)).map(|_| size(&mut rng)).collect();
-            let (room, chunk) = (size(&mut rng) * 3, rng.usize(100..100_000));
+            let room = size(&mut rng) * 3;
+            let chunk = rng.usize(100..100_000);
             let decode = |sizes: &[usize], room: usize| {
                 let mut decoder = PageDecoder::new(&within(room));
                 for chunk in reply(sizes).as_bytes().chunks(chunk) {

@@ -232,7 +232,9 @@ mod tests {
     /// Decodes `input` in chunks. Returns the parts, either the fault or whether the input ends between events, and the
     /// peak number of buffered bytes.
     fn decode(input: &[u8], chunk: usize) -> (Vec<EventPart>, Result<bool, EventFault>, usize) {
-        let (mut decoder, mut parts, mut most) = (EventDecoder::default(), Vec::new(), 0);
+        let mut decoder = EventDecoder::default();
+        let mut parts = Vec::new();
+        let mut most = 0;
         for chunk in input.chunks(chunk) {
             decoder.supply(Bytes::copy_from_slice(chunk));
             loop {
@@ -265,7 +267,8 @@ mod tests {
         for seed in 0..60 {
             let mut rng = fastrand::Rng::with_seed(seed);
             let largest = [40, 3_000, 200_000][seed as usize % 3];
-            let (mut input, mut expected) = (frame::event("initial-response", b"{}"), Vec::new());
+            let mut input = frame::event("initial-response", b"{}");
+            let mut expected = Vec::new();
             for _ in 0..3 {
                 let sizes: Vec<_> = (0..rng.usize(..8)).map(|_| rng.usize(..largest)).collect();
                 let records: Vec<_> =

@@ -108,7 +108,8 @@ impl FrameReader {
 
 fn parse_prelude(prelude: &[u8]) -> Result<FrameSection, &'static str> {
     let mut fields = prelude;
-    let (total, headers) = (fields.get_u32() as usize, fields.get_u32() as usize);
+    let total = fields.get_u32() as usize;
+    let headers = fields.get_u32() as usize;
     if fields.get_u32() != crc32fast::hash(&prelude[..PRELUDE - CHECKSUM]) {
         return Err("the response is not an event stream, or a frame's prelude is corrupt");
     }
@@ -122,7 +123,9 @@ fn parse_prelude(prelude: &[u8]) -> Result<FrameSection, &'static str> {
 }
 
 fn kind(mut headers: &[u8]) -> Option<FrameKind> {
-    let (mut is_records, mut code, mut message) = (false, None, None);
+    let mut is_records = false;
+    let mut code = None;
+    let mut message = None;
     while let Some((&length, rest)) = headers.split_first() {
         let (name, rest) = rest.split_at_checked(length.into())?;
         let value;

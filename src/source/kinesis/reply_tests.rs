@@ -112,7 +112,8 @@ async fn a_long_reply_is_cancelled_once_no_more_of_it_is_kept() {
     for (sizes, kept, chunks) in [([30, 900_000, 900_000], 1, 1), ([900_000, 30, 900_000], 0, 13)] {
         let body = format!(r#"{{"Records":[{}]}}"#, sizes.map(record).join(","));
         let reply = Canned { announced: body.len(), body: body.into(), chunk: 100_000 };
-        let (source, began) = (KinesisSource::new(&client(reply)), Instant::now());
+        let source = KinesisSource::new(&client(reply));
+        let began = Instant::now();
         let bound = crate::source::bound::tests::within(200);
         let read = source.records_within(&"orders".parse().unwrap(), "it", &bound).await.unwrap();
         assert_eq!(
@@ -141,8 +142,8 @@ fn any_payload(rng: &mut fastrand::Rng) -> String {
 
 fn any_record(rng: &mut fastrand::Rng) -> String {
     let payload = any_payload(rng);
-    let (nested, longer) =
-        (format!(r#"{{"Data":{payload}}}"#), format!(r#"0,"a\"Data":{payload}"#));
+    let nested = format!(r#"{{"Data":{payload}}}"#);
+    let longer = format!(r#"0,"a\"Data":{payload}"#);
     let number = format!("\"{}\"", rng.u128(..));
     let time = format!("1.7{:011}E9", rng.u64(..100_000_000_000));
     let members: [(&str, &[&str]); 5] = [
@@ -161,7 +162,8 @@ fn any_record(rng: &mut fastrand::Rng) -> String {
 
 fn any_reply(rng: &mut fastrand::Rng) -> Vec<u8> {
     let decoy = format!(r#""Records":[{}]"#, any_record(rng));
-    let (nested, longer) = (format!(r#""Future":{{{decoy}}},"#), format!(r#""a\{decoy},"#));
+    let nested = format!(r#""Future":{{{decoy}}},"#);
+    let longer = format!(r#""a\{decoy},"#);
     let head = usually(rng, &[r#""MillisBehindLatest":5,"#, "", " ", &nested, &longer]);
     let records: Vec<_> = (0..rng.usize(..6)).map(|_| any_record(rng)).collect();
     let records = records.join(usually(rng, &[",", ", ", "", ",,", ",null,"]));

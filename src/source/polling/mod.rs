@@ -165,7 +165,8 @@ impl Poller {
             return Ok(());
         }
         let PolledStream { api, name, .. } = &*self.stream;
-        (self.called, self.in_flight) = (Instant::now(), Some("GetShardIterator"));
+        self.called = Instant::now();
+        self.in_flight = Some("GetShardIterator");
         let iterator = match self.tracker.open_at() {
             OpenAt::Start(start) => api.iterator(name, &self.shard, &start).await,
             OpenAt::Record(first) => api.iterator_at(name, &self.shard, &first).await,
@@ -180,7 +181,8 @@ impl Poller {
         let PolledStream { api, name, profile, pace, .. } = &*self.stream;
         let limit = bound.limit.min(profile.quota.page_records);
         let bound = PageBound { limit, memory: bound.memory.clone() };
-        (self.called, self.in_flight) = (Instant::now(), Some("GetRecords"));
+        self.called = Instant::now();
+        self.in_flight = Some("GetRecords");
         self.next_read = self.called + pace.least_interval();
         let iterator = self.iterator.as_deref().unwrap_or_default();
         let read = api.records_within(name, iterator, &bound).await;
@@ -190,7 +192,8 @@ impl Poller {
         let reply = Reply::new(read, iterator);
         self.is_resumed = false;
         if self.tracker.end_probe(&reply.records, at) {
-            (self.iterator, self.due) = (None, self.called + pace.call_interval());
+            self.iterator = None;
+            self.due = self.called + pace.call_interval();
             return Ok(None);
         }
         Ok(Some(self.accept(reply, limit, at)))
@@ -198,9 +201,11 @@ impl Poller {
 
     /// Advances on a reply, and schedules the next call.
     fn accept(&mut self, reply: Reply, limit: u32, at: Timestamp) -> Retrieved {
-        let (behind_ms, malformed) = (reply.behind_ms(), reply.malformation());
+        let behind_ms = reply.behind_ms();
+        let malformed = reply.malformation();
         let Reply { records, size, payload, onward: next, overflow, .. } = reply;
-        let (lead, is_full) = (next.lead(), records.len() >= limit as usize);
+        let lead = next.lead();
+        let is_full = records.len() >= limit as usize;
         let arrived =
             ArrivedPage { records, size, overflow, is_full, behind_ms, lead, malformed, at };
         let (mut page, movement) = self.tracker.advance(arrived);
@@ -268,7 +273,8 @@ impl Poller {
             // A stored iterator is only an optimisation.
             SourceErrorKind::ExpiredIterator | SourceErrorKind::Shard if self.is_resumed => {
                 tracing::debug!(%error, "discarding the stored iterator");
-                (self.iterator, self.is_resumed) = (None, false);
+                self.iterator = None;
+                self.is_resumed = false;
                 return Ok(());
             }
             // The backoff prevents a storm if the service expires fresh iterators.

@@ -46,7 +46,8 @@ impl Poller {
     pub(in crate::source) fn accept_pushed(&mut self, page: EventPage, at: Timestamp) -> Retrieved {
         let EventPage { mut records, size, sequel, behind_ms } = page;
         let malformed = put_in_order(&mut records).then_some("its records are not in order");
-        (self.iterator, self.is_resumed) = (None, false);
+        self.iterator = None;
+        self.is_resumed = false;
         let is_full = matches!(sequel, Sequel::Cut(_));
         let (lead, overflow, behind_ms) = match sequel {
             Sequel::Continues(_) => (Lead::Continues, None, behind_ms),

@@ -105,7 +105,8 @@ async fn a_truncated_last_page_does_not_end_a_closed_shard() {
     let of = stream(5);
     of.0.split(&of.0.shards()[0]);
     let mut pages = open(&of, None);
-    let (mut read, mut ends) = (Vec::new(), Vec::new());
+    let mut read = Vec::new();
+    let mut ends = Vec::new();
     for room in [0, 400, 0, 400, 400] {
         let page = pages.next(pin!(ready(within(room)))).await.unwrap();
         assert_eq!(page.overflow.is_some(), page.more.is_some());

@@ -87,7 +87,8 @@ impl<D: ReplyDecoder> Intercept for FirstRecords<D> {
     ) -> Result<(), BoxError> {
         let response = context.response_mut();
         if response.status().is_success() {
-            let (chunks, decoder) = (response.take_body(), Some(D::new(&self.bound)));
+            let chunks = response.take_body();
+            let decoder = Some(D::new(&self.bound));
             let length = response.headers().get("content-length");
             let unread = length.and_then(|length| length.parse().ok()).unwrap_or(0);
             let body = DecodingBody { chunks, unread, decoder, records: self.clone() };

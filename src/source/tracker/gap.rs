@@ -97,7 +97,8 @@ impl GapDetector {
         }
         let now = self.stream.now(None);
         if let Some(at) = fetched_to.filter(|at| self.is_expired(*at - CLOCK_RESOLUTION, now)) {
-            (self.suspicion, self.checked_at) = (Suspicion::Old(at), Instant::now());
+            self.suspicion = Suspicion::Old(at);
+            self.checked_at = Instant::now();
         }
         self.is_probing()
     }

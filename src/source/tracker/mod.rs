@@ -210,7 +210,8 @@ impl ShardTracker {
             at,
         };
         let read_to = self.tip.on_reply(seen, Instant::now());
-        let (has_ended, tip) = (lead == Lead::Ended, self.tip.tip(read_to, self.evidence));
+        let has_ended = lead == Lead::Ended;
+        let tip = self.tip.tip(read_to, self.evidence);
         self.confirmation.on_page(last.is_none() && seen.has_iterator, at);
         if last.is_some() {
             self.quiet_at = None;

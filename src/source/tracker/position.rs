@@ -63,13 +63,16 @@ impl ReadPosition {
     /// Opens the shard after the checkpoint next.
     pub(super) fn return_to_checkpoint(&mut self) {
         if let Some(last) = &self.last {
-            (self.start, self.after_silence) = (Start::AfterSequenceNumber(last.clone()), None);
+            self.start = Start::AfterSequenceNumber(last.clone());
+            self.after_silence = None;
         }
     }
 
     /// Opens the shard at its oldest record next.
     pub(super) fn move_to_horizon(&mut self) {
-        (self.start, self.has_fetched, self.after_silence) = (Start::TrimHorizon, false, None);
+        self.start = Start::TrimHorizon;
+        self.has_fetched = false;
+        self.after_silence = None;
     }
 
     pub(super) fn last(&self) -> Option<&SequenceNumber> {
@@ -100,7 +103,9 @@ impl ReadPosition {
                 read_to.map(|to| after_silence(to.time, at)).or(self.after_silence);
             return None;
         };
-        (self.has_fetched, self.last_arrival, self.after_silence) = (true, arrival, None);
+        self.has_fetched = true;
+        self.last_arrival = arrival;
+        self.after_silence = None;
         // A service may return earlier records. The position never moves back.
         if Some(last) > self.last.as_ref() {
             self.last.replace(last.clone())

@@ -85,7 +85,8 @@ impl<'a> JsonReader<'a> {
     /// Skips the next value, and returns its bytes.
     pub(crate) fn skip(&mut self) -> Result<&'a [u8], NotJson> {
         self.past_space();
-        let (start, depth) = (self.at, self.open.depth());
+        let start = self.at;
+        let depth = self.open.depth();
         self.next()?;
         self.leave(depth)?;
         Ok(self.bytes.get(start..self.at).unwrap_or_default())

@@ -103,7 +103,8 @@ async fn an_unreachable_host_fails_all_waiting_calls_within_two_connect_timeouts
 
 #[tokio::test]
 async fn an_untrusted_certificate_is_rejected() {
-    let (scene, stranger) = (Scene::new(HTTP2).await, Server::start(HTTP2).await);
+    let scene = Scene::new(HTTP2).await;
+    let stranger = Server::start(HTTP2).await;
     let error = scene.send_to(&stranger.url(), SdkBody::empty()).await.unwrap_err();
     let text = crate::aws::causes(&error);
     assert!(text.contains("failed to connect") && text.contains("certificate"), "{text}");
@@ -129,7 +130,8 @@ async fn an_idle_connection_is_replaced_even_if_only_the_wall_clock_moved() {
 async fn a_slow_call_discards_only_its_own_connection() {
     let scene = Scene::with_idle_connections(4).await;
     let slow = scene.hold(1).await.remove(0);
-    let (discarded, opened) = (scene.last_connection(), scene.server.seen().connections);
+    let discarded = scene.last_connection();
+    let opened = scene.server.seen().connections;
     scene.call().await.unwrap();
     scene.time_out(slow, 10_000).await;
     scene.server.accept_tls(false);
@@ -144,7 +146,8 @@ async fn a_slow_stream_discards_its_connection_only_if_that_is_silent() {
     let slow = scene.hold(1).await.remove(0);
     scene.call().await.unwrap();
     scene.time_out(slow, 1_000).await;
-    let (bystander, slow) = (scene.hold(1).await, scene.hold(1).await.remove(0));
+    let bystander = scene.hold(1).await;
+    let slow = scene.hold(1).await.remove(0);
     scene.time_out(slow, 2_000).await;
     scene.call().await.unwrap();
     assert_eq!(scene.server.seen().requests, [0, 0, 0, 0, 1]);
@@ -222,7 +225,8 @@ async fn connecting_ahead_replaces_a_connection_that_is_about_to_expire() {
         let Scene { server, clock, .. } = Scene::new(protocol).await;
         let tls = connect::tls_config(server.roots()).unwrap();
         let dialer = Dialer::new(None, Matcher::builder().build(), Some(tls));
-        let (client, url) = (PlainClient(pooled(clock.clone(), dialer)), server.url());
+        let client = PlainClient(pooled(clock.clone(), dialer));
+        let url = server.url();
         for (skew_ms, connections) in [(0, 1), (1_000, 1), (16_000, 2)] {
             clock.skew(skew_ms);
             client.connect(&url.parse().unwrap(), Duration::from_secs(5)).await.unwrap();

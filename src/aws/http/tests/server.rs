@@ -154,7 +154,8 @@ impl Shared {
             let (socket, _) = listener.accept().await.unwrap();
             socket.set_nodelay(true).unwrap();
             self.seen.send_modify(|seen| seen.connections += 1);
-            let (shared, tls) = (self.clone(), tls.clone());
+            let shared = self.clone();
+            let tls = tls.clone();
             tokio::spawn(async move {
                 until_set(&shared.accepts_tls).await;
                 let Ok(socket) = tls.accept(socket).await else { return };
@@ -178,7 +179,8 @@ impl Shared {
     async fn http1(&self, socket: TlsStream<TcpStream>, number: usize) -> Option<()> {
         let mut socket = BufReader::new(socket);
         loop {
-            let (mut line, mut body) = (String::new(), Vec::new());
+            let mut line = String::new();
+            let mut body = Vec::new();
             while line != "\r\n" {
                 line.clear();
                 socket.read_line(&mut line).await.ok().filter(|&read| read > 0)?;
@@ -214,7 +216,8 @@ impl Shared {
         let mut connection = handshake.await.ok()?;
         let last_stream = loop {
             let (request, respond) = connection.accept().await?.ok()?;
-            let (action, stream) = (self.next_action(number), respond.stream_id().as_u32());
+            let action = self.next_action(number);
+            let stream = respond.stream_id().as_u32();
             match action {
                 Action::GoAwayBefore => break stream.saturating_sub(2),
                 Action::GoAwayAfter => break stream,

@@ -116,7 +116,8 @@ pub(in crate::cli) async fn import(
     arguments: ImportArguments,
 ) -> Result<(), ToolError> {
     let ImportArguments { from, start_at, overwrite, apply, yes, .. } = arguments;
-    let (operator, table) = (session.operator()?, session.table(&from));
+    let operator = session.operator()?;
+    let table = session.table(&from);
     let items = table.scan(None).await?;
     let survey = operator.survey().await?;
     let planning = operator.plan_import(&survey, (&from, &items), start_at);
@@ -157,7 +158,8 @@ async fn finish(
     let operator = session.operator()?;
     warnings.iter().for_each(warn);
     survey.allows(moves)?;
-    let (shards, key) = (count(moves.len(), "shard"), operator.stream_key());
+    let shards = count(moves.len(), "shard");
+    let key = operator.stream_key();
     if !apply {
         return dry_run(format!("move {shards} of {key}")).map(|()| None);
     }

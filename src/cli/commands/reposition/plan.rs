@@ -89,14 +89,18 @@ impl RepositionPlan {
 
     /// The total of the records that the moves pass, if there are any.
     fn passed(&self) -> Option<String> {
-        let (mut shards, mut total, mut is_all) = (0, 0, true);
+        let mut shards = 0;
+        let mut total = 0;
+        let mut is_all = true;
         for effect in &self.effects {
             let (records, is_exact) = match *effect {
                 MoveEffect::Skips { records, is_exact } => (records, is_exact),
                 MoveEffect::Unknown(_) => (0, false),
                 MoveEffect::Replays | MoveEffect::Keeps => continue,
             };
-            (shards, total, is_all) = (shards + 1, total + records, is_all && is_exact);
+            shards = shards + 1;
+            total = total + records;
+            is_all = is_all && is_exact;
         }
         let records = self.forward.describe(total, is_all);
         (shards > 0).then(|| format!("{records} in {}", count(shards, "shard")))

@@ -12,7 +12,8 @@ pub(crate) async fn probes(
     source: &DynamoStreamsSource,
     named: &StreamName,
 ) -> (Vec<Probe>, Option<String>) {
-    let (mut probes, mut sentence) = (Vec::new(), None);
+    let mut probes = Vec::new();
+    let mut sentence = None;
     let resource = format!("stream {named}");
     let found = retry(|| source.resolve(named)).await;
     if !named.is_pinned() {

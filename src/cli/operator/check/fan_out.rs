@@ -35,7 +35,8 @@ pub(crate) async fn probes(
 
 impl Operator {
     async fn find_consumer(&self, setting: &str) -> Result<RegisteredConsumer, ToolError> {
-        let (kinesis, stream) = (&self.kinesis, &self.stream);
+        let kinesis = &self.kinesis;
+        let stream = &self.stream;
         // A failure of this call has its own line.
         let stream_arn = retry(|| kinesis.describe(stream)).await.unwrap_or_default().arn;
         let id = ConsumerChoice::select(setting, stream, &stream_arn)

@@ -73,7 +73,8 @@ impl Probe {
 
 impl Operator {
     pub(crate) async fn check_stream(&self) -> Vec<Probe> {
-        let (kinesis, stream) = (&self.kinesis, &self.stream);
+        let kinesis = &self.kinesis;
+        let stream = &self.stream;
         let resource = format!("stream {stream}");
         let described = retry(|| kinesis.describe(stream)).await;
         let listed = retry(|| kinesis.list_shards(stream)).await;
@@ -96,8 +97,10 @@ impl Operator {
 
     /// With the keys that runs use, as a policy may be limited to them.
     pub(crate) async fn check_table(&self) -> Vec<Probe> {
-        let (store, resource) = (&self.store, self.store.name());
-        let (own, shard) = ([self.stream_key()], [self.shard_key(FIRST_SHARD)]);
+        let store = &self.store;
+        let resource = self.store.name();
+        let own = [self.stream_key()];
+        let shard = [self.shard_key(FIRST_SHARD)];
         let never =
             Condition::All(vec![Test::Absent("lease_counter"), Test::Above("lease_counter", 0)]);
         let change = Change { claim: Edit::Remove, ..Change::default() };

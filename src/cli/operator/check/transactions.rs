@@ -48,7 +48,8 @@ pub(crate) async fn probes(
 
 /// One action of each kind, with its name in an IAM policy.
 fn actions(table: &str) -> Result<[(&'static str, TransactWriteItem); 4], BuildError> {
-    let (name, action) = ("leasehold_check", TransactWriteItem::builder);
+    let name = "leasehold_check";
+    let action = TransactWriteItem::builder;
     let value = || AttributeValue::S("check".to_owned());
     let put = Put::builder().table_name(table).item(name, value());
     let update = Update::builder().table_name(table).key(name, value());

@@ -200,7 +200,8 @@ impl Handling {
         let entries = host.entries;
         let has_delivered = entries.iter().any(|entry| entry.fate == RecordFate::Delivered);
         settings.output.as_deref().filter(|_| has_delivered).map_or(Ok(()), sync)?;
-        let (all, mut outcome) = (entries.len(), BatchOutcome::of(stored));
+        let all = entries.len();
+        let mut outcome = BatchOutcome::of(stored);
         for StoredRecord { item, fate } in entries {
             if drops_copies
                 && !matches!(fate, RecordFate::Open | RecordFate::Kept(KeptBecause::Unconfirmed(_)))
@@ -262,7 +263,8 @@ fn choose(
             entries.push(entry);
             continue;
         }
-        let (sequence, items) = (record.sequence.clone(), unpack(entry.item.record, true));
+        let sequence = record.sequence.clone();
+        let items = unpack(entry.item.record, true);
         if let Some(ledger) = &mut host.ledger {
             ledger.unpacked.insert(sequence, items.len() as u64);
         }
@@ -299,7 +301,8 @@ fn choose(
 async fn deliver_open(delivery: &mut Delivery, host: &mut StoredHost<'_>) -> Result<(), Halt> {
     let mut next = 0;
     loop {
-        let (mut items, size) = (Items::default(), delivery.batch_size(host.settings.batch_size));
+        let mut items = Items::default();
+        let size = delivery.batch_size(host.settings.batch_size);
         while let Some(entry) = host.entries.get(next).filter(|_| items.len() < size) {
             if entry.fate == RecordFate::Open && items.push(entry.item.clone()).is_some() {
                 break;

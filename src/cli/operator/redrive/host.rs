@@ -127,7 +127,8 @@ impl Host for StoredHost<'_> {
 
     fn complete(&mut self, work: &mut Work, _: &Batch, done: usize) -> Result<(), BatchFailure> {
         if done > 0 {
-            (self.failures.in_a_row, self.rejected_since) = (0, None);
+            self.failures.in_a_row = 0;
+            self.rejected_since = None;
         }
         self.decide(work, done, &RecordFate::Delivered);
         Ok(())

@@ -56,7 +56,8 @@ impl Operator {
         selection: Selection,
     ) -> Result<Redrive<'_>, ToolError> {
         let store = access.open(self, !selection.skip.is_empty())?;
-        let (stream_arn, namespace) = (survey.description.arn.clone(), self.namespace.clone());
+        let stream_arn = survey.description.arn.clone();
+        let namespace = self.namespace.clone();
         let list = Worklist { stream_arn, namespace, selection, ..Worklist::default() };
         Ok(Redrive { operator: self, store, list, shard: None, overlapped: Vec::new() })
     }
@@ -107,7 +108,8 @@ impl Redrive<'_> {
         self.list.check_interrupt()?;
         let Some(batch) = self.list.batches.pop_first() else { return Ok(None) };
         self.shard = Some(batch.shard.clone());
-        let (id, shard) = (&batch.id, &batch.shard);
+        let id = &batch.id;
+        let shard = &batch.shard;
         let all_kept = format!("batch {id} of {shard} and all after it were kept (see --skip)");
         let (document, records) = match self.load(&batch).await {
             Ok(loaded) => loaded,
@@ -138,7 +140,8 @@ impl Redrive<'_> {
         outcome: &BatchOutcome,
         has_marks: bool,
     ) -> Result<(), ToolError> {
-        let (id, mut handled) = (&outcome.batch.id, std::mem::take(&mut self.overlapped));
+        let id = &outcome.batch.id;
+        let mut handled = std::mem::take(&mut self.overlapped);
         let repeats = |error: ToolError| {
             error.and(format!("batch {id} was handled, and the next redrive may repeat it"))
         };
@@ -182,7 +185,8 @@ impl Redrive<'_> {
     fn copy(&self, document: &FailureDocument, records: Vec<Record>) -> FailedBatch {
         let (invocation, at) = document.given_up();
         let batch = self.operator.failed_batch(&self.list.stream_arn, document.shard(), records);
-        let (reason, error) = (document.reason(), document.error().map(Into::into));
+        let reason = document.reason();
+        let error = document.error().map(Into::into);
         FailedBatch { invocation: invocation.into(), at, reason, error, ..batch }
     }
 
@@ -214,7 +218,8 @@ impl Redrive<'_> {
         self.list.check_interrupt()?;
         let body = self.store.body(&stored.id).await?;
         let document = FailureDocument::parse(&body).ok_or_else(|| damaged(stored))?;
-        let (shard, first) = (&stored.shard, &stored.sequence);
+        let shard = &stored.shard;
+        let first = &stored.sequence;
         let records = if document.has_payload() {
             document.records()
         } else if stored.is_of_mapping {

@@ -162,7 +162,8 @@ struct Repairs {
 
 impl Repairs {
     fn new(without: Option<Without>) -> Self {
-        let (wire, stream) = (Arc::new(Wire::default()), "orders".parse().unwrap());
+        let wire = Arc::new(Wire::default());
+        let stream = "orders".parse().unwrap();
         let kinesis =
             Arc::new(MemoryStream::new("orders".parse().unwrap(), 1, Arc::new(SystemClock)));
         let operator = Operator {
@@ -230,7 +231,8 @@ impl Repairs {
         let applied = match request {
             InFlightWrite::Pass { counter, .. } if counter != state.counter => return,
             InFlightWrite::Pass { counter, records: range, document } => {
-                (state.done, state.counter) = (range.end, counter + 1);
+                state.done = range.end;
+                state.counter = counter + 1;
                 let Some(document) = document else {
                     return state.counts[range].iter_mut().for_each(|count| *count += 1);
                 };
@@ -265,11 +267,14 @@ impl Repairs {
             state.rows = self.wire.rows.lock().unwrap().clone();
         }
         state.counts[done..].fill(0);
-        (state.done, state.counter, state.has_rewound) = (done, state.counter + 1, true);
+        state.done = done;
+        state.counter = state.counter + 1;
+        state.has_rewound = true;
     }
 
     fn step(&mut self, mut state: State, action: Action) -> Step<State> {
-        let (counter, done) = (state.counter, state.done);
+        let counter = state.counter;
+        let done = state.done;
         match action {
             Action::Commit => state.in_flight.push(InFlightWrite::Pass {
                 counter,
@@ -277,7 +282,8 @@ impl Repairs {
                 document: None,
             }),
             Action::GiveUp(count) => {
-                let (records, document) = (done..done + count, Some(state.documents.len()));
+                let records = done..done + count;
+                let document = Some(state.documents.len());
                 state.documents.push(records.clone());
                 state.in_flight.push(InFlightWrite::Pass { counter, records, document });
             }

@@ -199,7 +199,8 @@ impl LeaseStore for Bank {
             }
             Fault::Hang => {}
             Fault::Late(delay) => {
-                let (bank, transaction) = (self.clone(), transaction.clone());
+                let bank = self.clone();
+                let transaction = transaction.clone();
                 tokio::spawn(async move {
                     sleep(delay).await;
                     bank.apply(&transaction).await

@@ -79,7 +79,8 @@ async fn with_rewind_only_an_unread_child_does_not_inherit_the_time() {
 #[seeded::test]
 async fn reset_counts_user_records_and_can_stop_inside_an_aggregate() {
     let site = Site::new(1);
-    let (a, shard) = (site.put(0, "a"), [id(0)]);
+    let a = site.put(0, "a");
+    let shard = [id(0)];
     let aggregate = Aggregate::default().user("k", "b").user("k", "c").user("k", "d").seal();
     let sequence = site.stream.put(&id(0), "k", aggregate).unwrap();
     site.put(0, "e");
@@ -126,7 +127,8 @@ async fn saved_positions_undo_a_reset_even_after_a_split() {
     site.put(2, "e");
     site.reset(&[], LATEST).await.unwrap();
     assert_eq!(site.run(Position::Latest).await, "");
-    let (snapshot, survey) = (PositionSnapshot::load(&path).unwrap(), site.survey().await);
+    let snapshot = PositionSnapshot::load(&path).unwrap();
+    let survey = site.survey().await;
     site.operator.apply(&survey, &snapshot.moves(&survey).unwrap()).await.unwrap();
     assert_eq!(sorted(site.run(Position::Latest).await), "cde");
 

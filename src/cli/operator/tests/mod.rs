@@ -138,7 +138,8 @@ impl Site {
         let table = Arc::new(MemoryLeaseStore::with_clock(clock.clone()));
         let link = TableLink::to(&table);
         link.loses_replies.store(true, Ordering::SeqCst);
-        let (store, kinesis) = (Arc::new(link.clone()), Arc::new(stream.clone()));
+        let store = Arc::new(link.clone());
+        let kinesis = Arc::new(stream.clone());
         Self {
             clock,
             stream,
@@ -191,8 +192,8 @@ impl Site {
     }
 
     async fn reset(&self, shards: &[usize], to: ResetTo) -> Result<(), ToolError> {
-        let (survey, shards) =
-            (self.survey().await, shards.iter().copied().map(id).collect::<Vec<_>>());
+        let survey = self.survey().await;
+        let shards = shards.iter().copied().map(id).collect::<Vec<_>>();
         let moves = self.operator.plan_reset(&survey, &shards, &to).await?;
         self.operator.apply(&survey, &moves).await.map(drop)
     }

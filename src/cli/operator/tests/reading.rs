@@ -38,7 +38,8 @@ async fn empty_pages_hide_no_record_from_any_command() {
         source.start_with_empty_pages(pages, lag);
         source.put("abc");
         sleep(secs(10)).await;
-        let (operator, shard) = (operator(&source), id(0));
+        let operator = operator(&source);
+        let shard = id(0);
         let survey = operator.survey().await.unwrap();
 
         let mut backlog = Vec::new();

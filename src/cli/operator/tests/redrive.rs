@@ -57,7 +57,8 @@ fn rejecting_capitals() -> (impl Handler, Arc<Mutex<String>>) {
 impl Site {
     /// A file with one document for each text. Each letter is a record, and in lower case its key.
     async fn letters(&self, texts: &[&str]) -> tempfile::NamedTempFile {
-        let (arn, mut sequences) = (self.survey().await.description.arn, 1..);
+        let arn = self.survey().await.description.arn;
+        let mut sequences = 1..;
         let mut record = |letter: char| Record {
             sequence: sequences.next().unwrap().into(),
             partition_key: Some(letter.to_ascii_lowercase().to_string()),
@@ -92,11 +93,14 @@ impl Site {
         settings: HandlingSettings,
         kept: Option<&Path>,
     ) -> Result<Vec<BatchOutcome>, ToolError> {
-        let (aws, from) = (&SdkConfig::builder().build(), &RedriveSource::File(path.into()));
+        let aws = &SdkConfig::builder().build();
+        let from = &RedriveSource::File(path.into());
         let access = StoreAccess { aws, from, bucket_owner: None, kept: kept.map(Into::into) };
         let mut redrive = self.operator.redrive(&self.survey().await, access, selection)?;
         redrive.collect().await?;
-        let (mut handling, mut outcomes, mut error) = (Handling::new(settings), Vec::new(), None);
+        let mut handling = Handling::new(settings);
+        let mut outcomes = Vec::new();
+        let mut error = None;
         while error.is_none()
             && let Some(outcome) = redrive.step(&mut handling).await?
         {
@@ -116,7 +120,8 @@ impl Site {
             data: data.into(),
             arrived_at: None,
         };
-        let (arn, records) = (self.survey().await.description.arn, records.iter().map(record));
+        let arn = self.survey().await.description.arn;
+        let records = records.iter().map(record);
         let batch = self.operator.failed_batch(&arn, &id(0), records.collect());
         documents(&batch, None).next().unwrap().unwrap()
     }
@@ -147,7 +152,8 @@ impl Site {
 
 #[seeded::test]
 async fn a_stored_batch_is_split_to_the_batch_size_in_any_encoding() {
-    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    let site = Site::new(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
     let text = format!("\u{feff}{}\r\n\r\n", site.document(&[(1, "a"), (2, "b"), (3, "c")]).await);
     std::fs::write(&file, &text).unwrap();
     assert_eq!(site.redrive(file.path(), 1).await.unwrap(), ["a", "b", "c"]);
@@ -158,7 +164,8 @@ async fn a_stored_batch_is_split_to_the_batch_size_in_any_encoding() {
 
 #[seeded::test]
 async fn a_repeated_sequence_number_is_dropped_only_with_equal_contents() {
-    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    let site = Site::new(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
     let one = site.document(&[(1, "a"), (2, "b")]).await;
     let other = site.document(&[(1, "a"), (2, "x")]).await;
     std::fs::write(&file, format!("{one}\n{other}")).unwrap();
@@ -167,7 +174,8 @@ async fn a_repeated_sequence_number_is_dropped_only_with_equal_contents() {
 
 #[seeded::test]
 async fn a_file_that_is_empty_foreign_malformed_or_too_large_is_named() {
-    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    let site = Site::new(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
     let document = site.document(&[(1, "a")]).await;
     for (text, exit, part) in [
         (String::new(), Exit::NotFound, "has no batch"),
@@ -184,7 +192,8 @@ async fn a_file_that_is_empty_foreign_malformed_or_too_large_is_named() {
 
 #[seeded::test]
 async fn a_batch_is_kept_if_its_writes_cannot_be_committed() {
-    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    let site = Site::new(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, site.document(&[(1, "a")]).await).unwrap();
     let replying = |reply: &'static str| {
         AnyHandler::new(move |batch: Batch| {
@@ -202,7 +211,8 @@ async fn a_batch_is_kept_if_its_writes_cannot_be_committed() {
 /// §redrive-in-order
 #[seeded::test]
 async fn a_redrive_stops_at_a_failure_and_names_the_way_past_it() {
-    let (site, (handler, accepted)) = (Site::new(1), rejecting_capitals());
+    let site = Site::new(1);
+    let (handler, accepted) = rejecting_capitals();
     let file = site.letters(&["ab", "cDe", "f"]).await;
     assert_fails(
         site.outcomes(file.path(), settings(handler), None).await,
@@ -214,8 +224,10 @@ async fn a_redrive_stops_at_a_failure_and_names_the_way_past_it() {
 
 #[seeded::test]
 async fn keep_going_saves_only_the_failing_records() {
-    let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
-    let (file, kept) = (site.letters(&["abCdecF", "G", "h"]).await, directory.path().join("kept"));
+    let site = Site::new(1);
+    let directory = tempfile::tempdir().unwrap();
+    let file = site.letters(&["abCdecF", "G", "h"]).await;
+    let kept = directory.path().join("kept");
     let (handler, accepted) = rejecting_capitals();
     let outcomes =
         site.outcomes(file.path(), keeping_going(handler, false), Some(&kept)).await.unwrap();
@@ -229,8 +241,10 @@ async fn keep_going_saves_only_the_failing_records() {
 /// §parked-keys
 #[seeded::test]
 async fn keep_going_holds_back_later_records_of_a_parked_key() {
-    let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
-    let (file, kept) = (site.letters(&["aBabc", "bc"]).await, directory.path().join("kept"));
+    let site = Site::new(1);
+    let directory = tempfile::tempdir().unwrap();
+    let file = site.letters(&["aBabc", "bc"]).await;
+    let kept = directory.path().join("kept");
     let (handler, accepted) = rejecting_capitals();
     let outcomes =
         site.outcomes(file.path(), keeping_going(handler, true), Some(&kept)).await.unwrap();
@@ -241,8 +255,10 @@ async fn keep_going_holds_back_later_records_of_a_parked_key() {
 
 #[seeded::test]
 async fn keep_going_ends_early_if_nothing_succeeds_and_loses_nothing() {
-    let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
-    let (file, kept) = (site.letters(&["aBCDEFgh", "ij"]).await, directory.path().join("kept"));
+    let site = Site::new(1);
+    let directory = tempfile::tempdir().unwrap();
+    let file = site.letters(&["aBCDEFgh", "ij"]).await;
+    let kept = directory.path().join("kept");
     let result =
         site.outcomes(file.path(), keeping_going(rejecting_capitals().0, false), Some(&kept)).await;
     assert_fails(result, Exit::Failed, "5 records in a row");
@@ -251,7 +267,8 @@ async fn keep_going_ends_early_if_nothing_succeeds_and_loses_nothing() {
 
 #[seeded::test]
 async fn an_unavailable_handler_ends_the_redrive_soon_and_blames_no_record() {
-    let (site, began) = (Site::new(1), tokio::time::Instant::now());
+    let site = Site::new(1);
+    let began = tokio::time::Instant::now();
     let handler = |_: Batch| async { Err::<(), _>(HandlerError::unavailable("no such function")) };
     let result = site
         .outcomes(site.letters(&["ab"]).await.path(), keeping_going(handler, false), None)
@@ -262,7 +279,8 @@ async fn an_unavailable_handler_ends_the_redrive_soon_and_blames_no_record() {
 
 #[seeded::test]
 async fn a_reported_failure_in_an_unpacked_aggregate_keeps_only_that_user_record() {
-    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    let site = Site::new(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
     let aggregate =
         "abCd".chars().fold(Aggregate::default(), |all, it| all.user("key", it.to_string()));
     let record = Record { data: aggregate.seal(), ..crate::handler::testing::plain(1) };
@@ -283,7 +301,8 @@ async fn a_reported_failure_in_an_unpacked_aggregate_keeps_only_that_user_record
 
 #[seeded::test]
 async fn a_message_of_the_mapping_is_redriven_on_request_while_its_records_are_retained() {
-    let (site, file) = (Site::new(1), tempfile::NamedTempFile::new().unwrap());
+    let site = Site::new(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
     site.put(0, "abcde");
     let message = serde_json::json!({
         "requestContext": { "requestId": "1", "condition": "RetryAttemptsExhausted" },

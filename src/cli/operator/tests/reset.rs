@@ -7,9 +7,11 @@ async fn a_run_starts_exactly_at_each_kind_of_position() {
     for start in [Position::Latest, Position::TrimHorizon] {
         let site = Site::new(1);
         site.run(start).await;
-        let (a, b) = (site.put(0, "a"), site.put(0, "b"));
+        let a = site.put(0, "a");
+        let b = site.put(0, "b");
         sleep(secs(30)).await;
-        let (time, c) = (site.clock.wall(), site.put(0, "c"));
+        let time = site.clock.wall();
+        let c = site.put(0, "c");
         sleep(secs(600)).await;
         let d = site.put(0, "d");
         assert_eq!(site.run(start).await, "abcd");

@@ -59,8 +59,10 @@ struct History {
 impl History {
     fn new(seed: u64) -> Self {
         crate::seed_thread(seed);
-        let (mut site, mut random) = (Site::new(SHARDS), Rng::with_seed(seed));
-        let (bank, mut faults) = (Bank::over(&site.table), random.fork());
+        let mut site = Site::new(SHARDS);
+        let mut random = Rng::with_seed(seed);
+        let bank = Bank::over(&site.table);
+        let mut faults = random.fork();
         site.operator.store = Arc::new(bank.clone());
         bank.inject(move |_| match faults.u8(0..40) {
             0..4 => Fault::LostReply,
@@ -92,11 +94,12 @@ impl History {
     }
 
     fn handler(&self) -> impl Handler + use<> {
-        let (is_fixed, random) =
-            (self.is_fixed.clone(), Mutex::new(self.random.lock().unwrap().fork()));
+        let is_fixed = self.is_fixed.clone();
+        let random = Mutex::new(self.random.lock().unwrap().fork());
         move |batch: Batch| {
             let mut random = random.lock().unwrap();
-            let (luck, takes) = (random.u8(0..20), random.u64(0..400));
+            let luck = random.u8(0..20);
+            let takes = random.u64(0..400);
             let is_bad = luck == 0 || batch.iter().any(|record| text(record).starts_with("bad"));
             let fails = is_bad && !is_fixed.load(Ordering::SeqCst);
             async move {
@@ -108,8 +111,8 @@ impl History {
 
     fn produce(&self) {
         for _ in 0..self.below(6) {
-            let (shard, number) =
-                (self.below(SHARDS as u64) as usize, self.puts.lock().unwrap().len());
+            let shard = self.below(SHARDS as u64) as usize;
+            let number = self.puts.lock().unwrap().len();
             let payment = |user| {
                 format!("{}-{number}-{user}", if self.below(10) == 0 { "bad" } else { "good" })
             };
@@ -144,7 +147,8 @@ impl History {
     }
 
     async fn skip(&self, shard: &str) -> Result<(), ToolError> {
-        let (operator, survey) = (&self.site.operator, self.site.survey().await);
+        let operator = &self.site.operator;
+        let survey = self.site.survey().await;
         let Some(blockage) = survey.blockage(shard)? else { return Ok(()) };
         blockage.require_bad_records(shard)?;
         let limit = (self.below(2) == 0).then(|| 1 + self.below(5) as usize);
@@ -188,7 +192,9 @@ impl History {
         let mut later = self.bank.clone();
         later.ahead = 30 * DAY;
         let Operator { kinesis, stream, .. } = &self.site.operator;
-        let (store, kinesis, stream) = (Arc::new(later), kinesis.clone(), stream.clone());
+        let store = Arc::new(later);
+        let kinesis = kinesis.clone();
+        let stream = stream.clone();
         let operator = Operator { store, kinesis, stream, namespace: None, is_transactional: true };
         for key in operator.spent_receipts(&self.site.table.keys()).await? {
             operator.delete_row(&key).await?;

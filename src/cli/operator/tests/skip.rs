@@ -37,7 +37,8 @@ impl Site {
 
     /// Skips what blocks shard 0, and returns the number of records.
     async fn skip(&self, store: SkipStore, limit: Option<usize>) -> Result<usize, ToolError> {
-        let (survey, shard) = (self.survey().await, id(0));
+        let survey = self.survey().await;
+        let shard = id(0);
         let blockage = survey.blockage(&shard)?.expect("the shard is blocked");
         blockage.require_bad_records(&shard)?;
         let next =
@@ -68,7 +69,8 @@ fn file(path: &Path) -> SkipStore {
 
 #[seeded::test]
 async fn a_held_shard_is_unblocked_and_every_record_is_handled_or_saved() {
-    let (site, directory) = (Site::new(2), tempfile::tempdir().unwrap());
+    let site = Site::new(2);
+    let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("skipped");
     site.put(0, "ab");
     let poison = site.put(0, "x");
@@ -94,7 +96,8 @@ async fn a_held_shard_is_unblocked_and_every_record_is_handled_or_saved() {
 
 #[seeded::test]
 async fn a_skip_stays_inside_an_aggregate() {
-    let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
+    let site = Site::new(1);
+    let directory = tempfile::tempdir().unwrap();
     let users =
         ["a", "x", "b", "x"].into_iter().fold(Aggregate::default(), |all, it| all.user("k", it));
     site.stream.put(&id(0), "k", users.seal()).unwrap();
@@ -112,7 +115,8 @@ async fn a_skip_stays_inside_an_aggregate() {
 #[seeded::test]
 async fn without_bisection_the_whole_batch_is_saved_unless_a_limit_is_given() {
     for (limit, saved, rest) in [(None, "axb", ""), (Some(2), "ax", "b")] {
-        let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
+        let site = Site::new(1);
+        let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("skipped");
         site.put(0, "axb");
         assert_eq!(site.run_failing(HandlerError::new("bad"), false).await, "");
@@ -124,7 +128,8 @@ async fn without_bisection_the_whole_batch_is_saved_unless_a_limit_is_given() {
 
 #[seeded::test]
 async fn records_are_not_skipped_for_a_throttled_target() {
-    let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
+    let site = Site::new(1);
+    let directory = tempfile::tempdir().unwrap();
     site.put(0, "x");
     site.run_failing(HandlerError::throttled("slow down"), true).await;
     let result = site.skip(file(&directory.path().join("skipped")), None).await;
@@ -134,7 +139,8 @@ async fn records_are_not_skipped_for_a_throttled_target() {
 
 #[seeded::test]
 async fn an_owner_that_denies_the_claim_keeps_its_shard_until_a_pause() {
-    let (site, directory) = (Site::new(1), tempfile::tempdir().unwrap());
+    let site = Site::new(1);
+    let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("skipped");
     site.put(0, "xa");
     site.take(0, "old").await;

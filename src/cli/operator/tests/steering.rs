@@ -9,7 +9,8 @@ async fn released_shard_stays_unavailable_while_its_handler_runs() {
     for (is_cut_off, is_killed) in [(false, false), (true, false), (true, true)] {
         let site = Site::new(1);
         site.put(0, "a");
-        let (link, work) = (TableLink::to(&site.table), Arc::new(tokio::sync::Mutex::new(())));
+        let link = TableLink::to(&site.table);
+        let work = Arc::new(tokio::sync::Mutex::new(()));
         let at_work = work.clone();
         let stuck = move |_: Batch| {
             let work = work.clone();
@@ -21,7 +22,8 @@ async fn released_shard_stays_unavailable_while_its_handler_runs() {
         let broker = site.broker(link.clone(), Position::TrimHorizon, stuck);
         let release = async {
             sleep(secs(4)).await;
-            let (survey, shard) = (site.survey().await, id(0));
+            let survey = site.survey().await;
+            let shard = id(0);
             assert_fails(
                 site.operator.seize(&survey, &shard, None).await,
                 Exit::Refused,

@@ -38,7 +38,8 @@ impl Site {
     }
 
     async fn skip_first_shard(&self) {
-        let (survey, shard) = (self.survey().await, id(0));
+        let survey = self.survey().await;
+        let shard = id(0);
         let blockage = survey.blockage(&shard).unwrap().unwrap();
         let next =
             self.operator.blocking_records((&survey, &shard), &blockage, None, true).await.unwrap();
@@ -55,7 +56,8 @@ impl Site {
 
     async fn state_keys(&self) -> Vec<String> {
         let window = self.survey().await.window(&id(0)).unwrap().clone();
-        let (stream, shard) = (self.operator.stream_key(), id(0));
+        let stream = self.operator.stream_key();
+        let shard = id(0);
         window.rows().unwrap().keys(&stream, &shard).map(|key| key.to_string()).collect()
     }
 }
@@ -144,7 +146,8 @@ async fn a_skip_does_not_reopen_a_finished_window() {
 
 #[seeded::test]
 async fn a_reset_into_a_finished_window_warns_and_names_its_start() {
-    let (site, length) = (Site::new(1), secs(900));
+    let site = Site::new(1);
+    let length = secs(900);
     let at = |time| ResetTo::Position(Position::AtTimestamp(time));
     sleep(secs(130)).await;
     let first = site.put(0, "a");

@@ -135,7 +135,8 @@ async fn keys_and_filters_apply_inside_aggregates_and_gzip() {
 
 #[seeded::test]
 async fn zlib_is_decompressed_and_json_keeps_the_stored_bytes() {
-    let (scene, stored) = (TailScene::new(1), zlib(b"plain"));
+    let scene = TailScene::new(1);
+    let stored = zlib(b"plain");
     scene.put(&scene.shards[0], stored.clone());
     assert_eq!(scene.payloads(ALL).await, ["plain"]);
     let line: Value = serde_json::from_str(&scene.output(&format!("{ALL} --json")).await).unwrap();
@@ -157,7 +158,8 @@ async fn gzip_that_is_too_large_or_corrupt_is_shown_as_stored() {
 
 #[seeded::test]
 async fn keys_and_payloads_cannot_control_a_terminal() {
-    let (scene, text) = (TailScene::new(1), "é\u{1b}[2J\n\t\u{9b}\u{202e}");
+    let scene = TailScene::new(1);
+    let text = "é\u{1b}[2J\n\t\u{9b}\u{202e}";
     scene.stream.put(&scene.shards[0], text, [text.as_bytes(), b"\xff"].concat()).unwrap();
     let escaped = r"é\u{1b}[2J\n\t\u{9b}\u{202e}";
     assert!(scene.output(ALL).await.ends_with(&format!("\t{escaped}\t{escaped}\\xff\n")));

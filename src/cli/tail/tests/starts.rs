@@ -77,8 +77,10 @@ async fn payload_is_exact_except_on_a_terminal() {
     let line = format!("{ALL} --payload");
     assert_eq!(scene.output(&line).await, "a\tb\x1b\n");
 
-    let (options, mut output) = (TailArguments { is_terminal: true, ..options(&line) }, Vec::new());
-    let (stream, name) = (Arc::new(scene.stream.clone()), "orders".parse().unwrap());
+    let options = TailArguments { is_terminal: true, ..options(&line) };
+    let mut output = Vec::new();
+    let stream = Arc::new(scene.stream.clone());
+    let name = "orders".parse().unwrap();
     tail(stream, &name, &options, &*scene.clock, &mut output).await.unwrap();
     assert_eq!(output, b"a\\tb\\u{1b}\n");
 }

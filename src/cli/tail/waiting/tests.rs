@@ -24,7 +24,8 @@ const ALL: &str = "--since trim_horizon --no-follow";
 async fn letters(source: &TestSource, line: &str) -> Result<String, ToolError> {
     let words = ["leasehold", "tail"].into_iter().chain(line.split_whitespace());
     let Command::Tail(options) = Arguments::parse_from(words).command else { panic!() };
-    let (name, mut output) = (TestSource::name(), Vec::new());
+    let name = TestSource::name();
+    let mut output = Vec::new();
     let tailing = tail(Arc::new(source.clone()), &name, &options, &*source.clock, &mut output);
     timeout(3_600 * SECOND, tailing).await.expect("tail ends")?;
     Ok(String::from_utf8(output).unwrap().lines().filter_map(|line| line.chars().last()).collect())
@@ -86,7 +87,8 @@ async fn a_follower_says_what_it_waits_for_and_outlasts_it() {
 #[seeded::test]
 async fn a_read_with_an_end_gives_up_on_an_unreachable_service() {
     for (fails_after, ends_within) in [(0, 20..25), (2, 120..130)] {
-        let (source, began) = (TestSource::kinesis(), Instant::now());
+        let source = TestSource::kinesis();
+        let began = Instant::now();
         source.start_with_empty_pages(40, Some(60_000));
         let outage = async {
             if fails_after > 0 {
@@ -122,7 +124,8 @@ async fn a_source_without_a_lag_is_read_through_roll_overs_and_sixty_empty_pages
 
 #[seeded::test]
 async fn a_shard_whose_parent_has_expired_is_read_at_once() {
-    let (source, began) = (TestSource::kinesis(), Instant::now());
+    let source = TestSource::kinesis();
+    let began = Instant::now();
     let parent = source.open_shard();
     source.roll_over();
     source.stream.forget(&parent);

@@ -54,7 +54,8 @@ impl Drawing<'_> {
 
     /// The part of a holding's bar that is left for the run's name.
     pub(super) fn unblocked_part(&self, held: &Holding, bar: Rect) -> Rect {
-        let (mut widest, mut x) = (Rect { width: 0.0, ..bar }, bar.x);
+        let mut widest = Rect { width: 0.0, ..bar };
+        let mut x = bar.x;
         let blocked =
             held.blocked_periods().map(|(period, _)| (self.x(period.from), self.x(period.to)));
         for (from, to) in blocked.chain([(bar.x + bar.width, 0.0)]) {

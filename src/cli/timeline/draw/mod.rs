@@ -47,7 +47,8 @@ struct Drawing<'a> {
 pub(super) fn draw(timeline: &Timeline) -> String {
     let places = places(timeline);
     let rows = places.values().map(|(row, _)| row + 1).max().unwrap_or(1);
-    let (mut canvas, headline) = (Canvas::default(), labels::headline(timeline));
+    let mut canvas = Canvas::default();
+    let headline = labels::headline(timeline);
     canvas.text("title", MARGIN, 28.0, "Which run read which shard");
     canvas.text("note right", RIGHT, 28.0, &labels::period(timeline.period));
     canvas.text("", MARGIN, 50.0, &headline);
@@ -63,7 +64,8 @@ pub(super) fn draw(timeline: &Timeline) -> String {
 
 /// Puts each run into the first row that is free, and gives it the colour that has been unused for longest.
 fn places(timeline: &Timeline) -> BTreeMap<usize, (usize, usize)> {
-    let (mut rows, mut colours) = (Vec::new(), [i64::MIN; COLOURS]);
+    let mut rows = Vec::new();
+    let mut colours = [i64::MIN; COLOURS];
     let shown =
         timeline.runs.iter().enumerate().filter(|(_, run)| run.period.meets(timeline.period));
     let mut places = BTreeMap::new();
@@ -140,9 +142,11 @@ impl Drawing<'_> {
         let (pitch, height) = heights(self.rows, 240.0, 20.0);
         self.panel("Runs", "Each bar is one invocation of the function.", pitch * self.rows as f64);
         for (index, (row, _)) in self.places.clone() {
-            let (run, y) = (&self.timeline.runs[index], self.y + pitch * row as f64);
+            let run = &self.timeline.runs[index];
+            let y = self.y + pitch * row as f64;
             let Some(whole) = self.bar(run.period, y, height) else { continue };
-            let (class, tooltip) = (self.colour(index, true), labels::run(index, run));
+            let class = self.colour(index, true);
+            let tooltip = labels::run(index, run);
             self.canvas.rect(&class, whole, &tooltip);
             let busy: Vec<_> =
                 run.busy.iter().filter_map(|busy| self.bar(*busy, y, height)).collect();
@@ -210,7 +214,8 @@ impl Drawing<'_> {
         let mut drawn_to = LEFT;
         for held in lane {
             let Some(bar) = self.bar(held.period, self.y, height) else { continue };
-            let (x, right) = (bar.x.floor().max(drawn_to), (bar.x + bar.width).round());
+            let x = bar.x.floor().max(drawn_to);
+            let right = (bar.x + bar.width).round();
             if x < right {
                 let class = self.colour(held.run, held.records == Some(0));
                 self.canvas.fill(&class, Rect { x, width: right - x, ..bar });
@@ -311,7 +316,8 @@ impl Drawing<'_> {
     }
 
     fn legend(&mut self) {
-        let (mut x, mut y) = (LEFT, self.y + 32.0);
+        let mut x = LEFT;
+        let mut y = self.y + 32.0;
         for entry in &self.legend {
             let text = match entry {
                 LegendEntry::Reading => "reading",
@@ -330,7 +336,8 @@ impl Drawing<'_> {
             };
             let width = 26.0 + text_width(text);
             if x + width > WIDTH {
-                (x, y) = (LEFT, y + 22.0);
+                x = LEFT;
+                y = y + 22.0;
             }
             let swatch = Rect { x, y: y - 6.0, width: 20.0, height: 12.0 };
             match entry {

@@ -112,18 +112,23 @@ impl<'a> PlanTally<'a> {
     }
 
     fn count(&mut self, situation: &Situation<'a>, candidate: Candidate<'a>) {
-        let (state, now, me) = (candidate.state, situation.now, situation.me);
+        let state = candidate.state;
+        let now = situation.now;
+        let me = situation.me;
         match &state.ownership {
             Ownership::None => {}
             Ownership::Acquiring | Ownership::Claiming | Ownership::Held => {
-                (self.n, self.mine) = (self.n + 1, self.mine + 1);
+                self.n = self.n + 1;
+                self.mine = self.mine + 1;
                 self.held += usize::from(state.is_held());
                 return;
             }
             Ownership::HandingOver(claimant) => {
-                (self.n, self.given) = (self.n + 1, self.given + 1);
+                self.n = self.n + 1;
+                self.given = self.given + 1;
                 let claimant = self.owners.entry(claimant).or_default();
-                (claimant.has, claimant.works) = (claimant.has + 1, true);
+                claimant.has = claimant.has + 1;
+                claimant.works = true;
                 return;
             }
         }
@@ -150,7 +155,8 @@ impl<'a> PlanTally<'a> {
         claim: Option<&'a Claim>,
         situation: &Situation<'_>,
     ) {
-        let (now, me) = (situation.now, situation.me);
+        let now = situation.now;
+        let me = situation.me;
         let eligibility = candidate.state.eligibility(now);
         if !eligibility.is_excluded() {
             self.live.push((candidate.state, row));
@@ -158,7 +164,8 @@ impl<'a> PlanTally<'a> {
         let Some(plan) = row.announcement() else { return };
         self.n += 1;
         let owner = self.owners.entry(&plan.owner).or_default();
-        (owner.ends, owner.works) = (Some(plan.at), true);
+        owner.ends = Some(plan.at);
+        owner.works = true;
         match &candidate.state.load {
             Some(load) if load.owner == plan.owner => owner.own_loads.push(load),
             Some(load) => drop(owner.inherited.insert(&load.owner, load.cpu_percent)),
@@ -166,7 +173,8 @@ impl<'a> PlanTally<'a> {
         }
         match claim {
             None => {
-                (owner.has, owner.holds) = (owner.has + 1, owner.holds + 1);
+                owner.has = owner.has + 1;
+                owner.holds = owner.holds + 1;
                 if eligibility == Eligibility::Ready {
                     owner.claimable.push(candidate.shard);
                 }
@@ -188,7 +196,8 @@ impl<'a> PlanTally<'a> {
         match claim {
             Some(claim) if claim.by != *situation.me => {
                 self.owners.entry(&claim.by).or_default().has += 1;
-                (self.reserved, self.unsettled) = (self.reserved + 1, true);
+                self.reserved = self.reserved + 1;
+                self.unsettled = true;
             }
             _ if eligibility.is_excluded() => {}
             _ => {
@@ -277,7 +286,8 @@ impl<'a> PlanTally<'a> {
             return scale.map(|scale| scale.claims(self, situation)).unwrap_or_default();
         }
         let k = self.k(now);
-        let (least, most) = (self.n / k, self.n.div_ceil(k));
+        let least = self.n / k;
+        let most = self.n.div_ceil(k);
         // Exceed the minimum share only once the owners are stable, because one more owner could make that too many.
         let is_settled = situation.same_since + OWNERS_SETTLED <= now;
         let mut has = self.mine + self.claimed + taking;
@@ -305,7 +315,8 @@ impl<'a> PlanTally<'a> {
             if let Some(shard) = shards.next() {
                 claims.push(((*shard).clone(), (*owner).clone()));
             }
-            (*theirs, has) = (*theirs - 1, has + 1);
+            *theirs = *theirs - 1;
+            has = has + 1;
         }
         claims
     }

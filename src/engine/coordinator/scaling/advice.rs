@@ -36,7 +36,8 @@ impl ScaleAdvice {
         is_first: bool,
     ) -> Option<ScaledOut> {
         let needed = |load: &&OwnerLoad| load.needed_percent.unwrap_or(load.cpu_percent);
-        let (runs, percent) = (loads.len(), loads.iter().map(needed).sum());
+        let runs = loads.len();
+        let percent = loads.iter().map(needed).sum();
         if runs < 2 || percent <= ROOM_PERCENT {
             self.scaled_since = None;
             return None;
@@ -101,7 +102,8 @@ mod tests {
 
     /// The warnings of ten minutes, and the minute of each.
     async fn warnings(loads: &[&OwnerLoad], is_first: bool) -> Vec<(u64, ScaledOut)> {
-        let (mut advice, mut warnings) = (ScaleAdvice::default(), Vec::new());
+        let mut advice = ScaleAdvice::default();
+        let mut warnings = Vec::new();
         for minute in 0..10 {
             warnings.extend(Some(minute).zip(advice.judge(
                 loads,
@@ -115,7 +117,9 @@ mod tests {
 
     #[seeded::test]
     async fn one_run_warns_once_of_a_lasting_scale_out_and_at_once_at_the_limit() {
-        let (busy, strained, idle) = (load(70, None), load(100, Some(250)), load(20, None));
+        let busy = load(70, None);
+        let strained = load(100, Some(250));
+        let idle = load(20, None);
         let lasting = ScaledOut { runs: 2, percent: 140, is_capped: false };
         assert_eq!(warnings(&[&busy, &busy], true).await, [(5, lasting)]);
         let capped = ScaledOut { runs: 3, percent: 390, is_capped: true };

@@ -52,7 +52,8 @@ impl Scaling {
 
     /// Judges whether the run is strained, if that is due or its shards have changed. Renewals publish the result.
     pub(super) fn check(&mut self, workers: &Workers) {
-        let (context, at) = (&self.context, Instant::now());
+        let context = &self.context;
+        let at = Instant::now();
         let shards = || workers.held().map(|shard| &shard.id);
         if at < self.check_at && self.meter.is_about(shards()) {
             return;
@@ -80,7 +81,8 @@ impl Scaling {
 
     /// The input to a plan over these candidates.
     pub(super) fn scale(&self, candidates: &[Candidate<'_>]) -> Scale {
-        let (context, now) = (&self.context, self.context.store.now());
+        let context = &self.context;
+        let now = self.context.store.now();
         let mut peers = lock(&self.peers);
         for Candidate { state, .. } in candidates.iter().filter(|shard| shard.state.is_held()) {
             if let Some((load, since)) = state.load.as_ref().zip(state.free_since)

@@ -111,7 +111,8 @@ mod tests {
 
     /// The verdicts at 0, 5, 10 … seconds, for the shards' lags in seconds at that time.
     fn verdicts(cpu_percent: u64, lags: impl Fn(f64) -> Vec<f64>) -> Vec<Option<u64>> {
-        let (mut meter, mut needed) = (StrainMeter::new(Duration::from_secs(900)), None);
+        let mut meter = StrainMeter::new(Duration::from_secs(900));
+        let mut needed = None;
         let began = Instant::now();
         let verdict = |secs: u64| {
             let lags = lags(secs as f64).into_iter().enumerate();

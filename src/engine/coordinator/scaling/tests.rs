@@ -90,11 +90,16 @@ impl Schedule {
 
     /// Starts a run in a process of its own, after a delay.
     fn start(&mut self, delay: Duration, recovers: bool) {
-        let (core, busy_ms) = (Arc::new(tokio::sync::Mutex::new(())), Arc::new(AtomicU64::new(0)));
-        let (used, handled, trouble) = (busy_ms.clone(), self.handled.clone(), self.trouble);
+        let core = Arc::new(tokio::sync::Mutex::new(()));
+        let busy_ms = Arc::new(AtomicU64::new(0));
+        let used = busy_ms.clone();
+        let handled = self.handled.clone();
+        let trouble = self.trouble;
         let cpu = move || Duration::from_millis(used.load(SeqCst)) * 128 / 1_769;
         let handler = move |batch: Batch| {
-            let (core, busy_ms, handled) = (core.clone(), busy_ms.clone(), handled.clone());
+            let core = core.clone();
+            let busy_ms = busy_ms.clone();
+            let handled = handled.clone();
             async move {
                 let number = |data| std::str::from_utf8(data).unwrap().parse::<u64>().unwrap();
                 let numbers: Vec<_> = batch.iter().map(|record| number(&record.data)).collect();
@@ -120,8 +125,9 @@ impl Schedule {
         });
         let broker = Broker::new(source, self.table.clone());
         let broker = broker.clock(self.clock.clone()).subscribe(subscription, handler);
-        let (name, settings, seed) =
-            (format!("run-{}", self.runs.len()), self.settings, self.rng.u64(..));
+        let name = format!("run-{}", self.runs.len());
+        let settings = self.settings;
+        let seed = self.rng.u64(..);
         let owner = name.as_str().into();
         let run = tokio::spawn(async move {
             sleep(delay).await;
@@ -143,7 +149,8 @@ impl Schedule {
 
     /// Puts records for so many seconds, at a load in percent of one run's capacity.
     async fn produce(&mut self, seconds: u64, percent: u64) {
-        let (shards, records) = (self.stream.shards(), seconds * CAPACITY * percent / 100);
+        let shards = self.stream.shards();
+        let records = seconds * CAPACITY * percent / 100;
         for _ in 0..records {
             self.stream.put(&shards[self.put as usize % SHARDS], "key", self.put.to_string());
             self.put += 1;
@@ -248,7 +255,8 @@ async fn a_relay_works_off_the_backlog_of_an_hour_and_returns_to_one_run() {
         let alone = samples.iter().rposition(|sample| sample.working > 1).unwrap() + 1;
         assert!(alone <= 60, "{seed}: {samples:?}");
         assert!(schedule.finish().await, "{seed}: each record once");
-        let (caught_up, most) = (caught_up.unwrap() + 1, most_working(&samples));
+        let caught_up = caught_up.unwrap() + 1;
+        let most = most_working(&samples);
         println!(
             "{seed}: {most} runs catch up by tick {caught_up}, one run from tick {}",
             alone + 1

@@ -96,9 +96,11 @@ impl Site {
     }
 
     fn start(&self, run: Run) -> Started {
-        let (target, name) = (self.target.clone(), run.name.clone());
+        let target = self.target.clone();
+        let name = run.name.clone();
         let handler = move |batch: Batch| {
-            let (target, name) = (target.clone(), name.clone());
+            let target = target.clone();
+            let name = name.clone();
             async move {
                 if target.lock().unwrap().denies == Some(&name) {
                     return Err(HandlerError::unavailable("403"));
@@ -326,7 +328,8 @@ async fn other_runs_cause_no_contest_and_no_write() {
 #[seeded::test]
 async fn alternating_versions_cost_one_hand_over_per_tick() {
     for settings in [shipped, balanced] {
-        let (mut site, mut runs) = (Site::new(&["orders"]), Vec::new());
+        let mut site = Site::new(&["orders"]);
+        let mut runs = Vec::new();
         for (tick, deployment) in [OLD, NEW].into_iter().cycle().take(8).enumerate() {
             let name = format!("tick-{tick}");
             runs.push(site.tick(&name, deployment, settings));

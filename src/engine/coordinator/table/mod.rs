@@ -109,11 +109,13 @@ impl ShardTable {
 
     /// Applies a listing that was `sent` at that instant, and has just returned.
     pub(super) fn update_listing(&mut self, context: &Context, shards: Vec<Shard>, sent: Instant) {
-        let (before, now) = (self.lineage.forgotten_parents().clone(), context.store.now());
+        let before = self.lineage.forgotten_parents().clone();
+        let now = context.store.now();
         let lineage = std::mem::take(&mut self.lineage);
         self.lineage =
             lineage.renewed(shards, (sent, Instant::now()), &SeenRows(&self.states, now));
-        let (lineage, parents) = (&self.lineage, self.lineage.forgotten_parents());
+        let lineage = &self.lineage;
+        let parents = self.lineage.forgotten_parents();
         for shard in lineage.listed() {
             let state = self.states.entry(shard.clone()).or_default();
             state.warning.take_if(|warning| *warning == LineageWarning::Unlisted);

@@ -204,7 +204,8 @@ impl Batcher {
             let Some(Records { entries, read_at, behind_ms, memory, alone, .. }) = page else {
                 break;
             };
-            (self.behind_ms, self.lane.alone) = (behind_ms, alone);
+            self.behind_ms = behind_ms;
+            self.lane.alone = alone;
             self.waiting.push_back(Part { read_at, entries: entries.into(), memory });
         }
         let batch = self.go();
@@ -213,7 +214,8 @@ impl Batcher {
 
     /// Takes the current batch, full or not.
     fn go(&mut self) -> Items {
-        (self.since, self.payload) = (None, PayloadSize::default());
+        self.since = None;
+        self.payload = PayloadSize::default();
         std::mem::take(&mut self.batch)
     }
 
@@ -247,7 +249,8 @@ impl Batcher {
 
     /// Moves pending items into the batch until it is complete. Returns the items that skip the handler.
     fn fill(&mut self) -> Vec<Item> {
-        let (mut passed, mut looks) = (Vec::new(), LOOKS);
+        let mut passed = Vec::new();
+        let mut looks = LOOKS;
         while !self.is_complete() && passed.len() < self.size {
             if self.take_plain() {
                 continue;

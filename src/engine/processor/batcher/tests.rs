@@ -140,7 +140,8 @@ fn single(index: u64, key: Option<&str>, what: Disposition) -> Entry {
 /// it is passed.
 async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
     let (sender, Lane { pages, ahead, .. }) = lane();
-    (batcher.lane.pages, batcher.lane.ahead) = (pages, ahead);
+    batcher.lane.pages = pages;
+    batcher.lane.ahead = ahead;
     sender.send(Input::Page(Records::new(entries, Some(0)), false)).unwrap();
     drop(sender);
     let mut all = Vec::new();
@@ -204,7 +205,8 @@ async fn what_cannot_be_handled_takes_nothing_along_that_stands_before_it() {
     for number in 0..2 {
         let (mine, others): (Vec<&str>, Vec<&str>) =
             keys.iter().map(String::as_str).partition(|key| keyed(number).takes(&item(key)));
-        let (mine, other) = (mine[0], others[0]);
+        let mine = mine[0];
+        let other = others[0];
         let entries = vec![
             aggregate(0, &[mine, other, mine, other]),
             aggregate(4, &[other, other]),

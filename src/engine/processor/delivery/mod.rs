@@ -207,7 +207,8 @@ impl Delivery {
             match self.committer.commit(&self.rules, host, work, (&batch, writes)).await? {
                 Ok(()) => (called, done) = (Called::Done, batch.len()),
                 Err(Uncommitted { failure, cancellation: cause }) => {
-                    (called, cancellation) = (Called::Failed(failure), cause);
+                    called = Called::Failed(failure);
+                    cancellation = cause;
                 }
             }
         }
@@ -220,7 +221,8 @@ impl Delivery {
             return Ok(());
         }
         if let Err(failure) = host.complete(work, &batch, done) {
-            (called, done) = (Called::Failed(failure), 0);
+            called = Called::Failed(failure);
+            done = 0;
         }
         if done > 0 {
             self.backoffs.note_progress();

@@ -104,7 +104,8 @@ impl Delivery {
         work.cut(u32::try_from(len).ok());
         self.rules.counters.retries.add(1);
         let wait = (!host.is_queued()).then(|| {
-            let (tries, problem) = (attempts.tries, failed.error.text());
+            let tries = attempts.tries;
+            let problem = failed.error.text();
             tracing::warn!(event = "batch_failed", tries, problem, "a batch failed; retrying");
             least.unwrap_or_else(|| backoff.next())
         });
@@ -125,7 +126,8 @@ impl Delivery {
             _ => {
                 let records = &batch[*done..][..failure.begun];
                 let advice = self.advice(&failure.error, records);
-                let (which, shard) = (place(records), &self.rules.shard);
+                let which = place(records);
+                let shard = &self.rules.shard;
                 format!("the handler failed on {which} of {shard}: {advice}{}", error.text())
             }
         };

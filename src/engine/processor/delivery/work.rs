@@ -45,9 +45,14 @@ impl Work {
             Items::Good { marks, records } => (marks, records, None),
             Items::Broken { mark, record, reason } => (vec![mark], vec![record], Some(reason)),
         };
-        let (ends, whole) = (vec![marks.len()], batch_of(records));
-        let (handed_out, is_apart, has_failed_condition) = (false, false, false);
-        let (from, tried, last_call) = (0, None, None);
+        let ends = vec![marks.len()];
+        let whole = batch_of(records);
+        let handed_out = false;
+        let is_apart = false;
+        let has_failed_condition = false;
+        let from = 0;
+        let tried = None;
+        let last_call = None;
         Self {
             marks,
             whole,

@@ -189,8 +189,10 @@ impl Lanes {
         let (lanes, ends) = (0..of).map(|number| lane(number, of)).unzip();
         let backlog = (0..of).map(|_| AtomicUsize::default()).collect();
         let backlog = Arc::new(Backlog { lanes: backlog, taken: Notify::new() });
-        let (coming, alone) = (AtomicBool::default(), CancellationToken::new());
-        let (used, most) = (of.into(), u32::MAX.into());
+        let coming = AtomicBool::default();
+        let alone = CancellationToken::new();
+        let used = of.into();
+        let most = u32::MAX.into();
         (Self { lanes, backlog, batch_size, coming, used, most, alone }, ends)
     }
 
@@ -273,7 +275,8 @@ impl Lanes {
             1 => vec![(entries, PartMemory::new(memory, None))],
             lanes => divided(entries, lanes, memory),
         };
-        let (read_at, alone) = (Instant::now(), used == 1);
+        let read_at = Instant::now();
+        let alone = used == 1;
         for (number, (lane, (entries, memory))) in self.lanes.iter().zip(parts).enumerate() {
             // A lane that gets nothing from this page does not wait for the next one.
             let ahead = Ahead { coming: more_coming && !entries.is_empty(), room, waits: false };

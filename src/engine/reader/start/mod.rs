@@ -128,7 +128,8 @@ pub(crate) fn begin(row: &Row, inherited: Inherited, terms: &StartTerms) -> Opti
     }
     if let Some(done_at) = past_retention.and(row.passed_at()).filter(|_| begin.after.is_some()) {
         // Probe for a gap: if the checkpointed record is still there, nothing after it was lost.
-        (begin.start, begin.iterator) = (Start::AtTimestamp(done_at - LATE_VISIBILITY), None);
+        begin.start = Start::AtTimestamp(done_at - LATE_VISIBILITY);
+        begin.iterator = None;
     }
     if let Start::AtTimestamp(time) = &mut begin.start {
         // A future start time is read from now on; records that arrive before it are skipped anyway.

@@ -221,8 +221,8 @@ fn a_shard_without_a_checkpoint_was_read_so_far_by_a_read_that_began_as_this_one
     for read in beginnings {
         let mut row = progress(None, None, None);
         if let Some(progress) = &mut row.resume {
-            (progress.value.read_from, progress.value.read_until) =
-                (read.time(), Some(seconds_ago(100)));
+            progress.value.read_from = read.time();
+            progress.value.read_until = Some(seconds_ago(100));
         }
         for start_at in beginnings {
             let terms = StartTerms { until: Some(seconds_ago(100)), ..terms(start_at) };
@@ -300,7 +300,8 @@ fn a_shard_that_is_said_to_be_read_up_to_a_time_to_come_is_read_from_its_checkpo
 /// §gap-is-counted: its first owner was killed at once, say, or all runs were full.
 #[test]
 fn a_shard_that_nobody_has_read_may_have_lost_what_came_since_the_stream_was_opened() {
-    let (latest, horizon) = (terms(Position::Latest), terms(Position::TrimHorizon));
+    let latest = terms(Position::Latest);
+    let horizon = terms(Position::TrimHorizon);
     let past = |row: &Row, inherited, terms: &StartTerms| {
         begin(row, inherited, terms).unwrap().past_retention == Some(OPENED)
     };

@@ -131,7 +131,9 @@ impl Watermark {
     pub(crate) fn skip_gap(&mut self, index: u64) {
         self.attempts.split_off(&index);
         if index <= self.next {
-            (self.partial, self.waits_since, self.left_at) = (None, None, None);
+            self.partial = None;
+            self.waits_since = None;
+            self.left_at = None;
         }
     }
 
@@ -139,11 +141,17 @@ impl Watermark {
     pub(crate) fn done<'a>(&mut self, items: impl Iterator<Item = (Mark, &'a Record)>) {
         let ceiling = self.left_out.unwrap_or(u64::MAX);
         // Items are nearly always consecutive, and then only the newest ones matter.
-        let (mut start, mut end, mut whole, mut part) = (self.next, self.next, None, None);
+        let mut start = self.next;
+        let mut end = self.next;
+        let mut whole = None;
+        let mut part = None;
         for (mark, record) in items {
             if mark.index != end {
                 self.add(start, end, whole, part);
-                (start, end, whole, part) = (mark.index, mark.index, None, None);
+                start = mark.index;
+                end = mark.index;
+                whole = None;
+                part = None;
             }
             end += 1;
             match mark.last {
@@ -167,7 +175,8 @@ impl Watermark {
         whole: Option<(u64, &Record)>,
         part: Option<(u64, &Record)>,
     ) {
-        let (mut start, mut end) = (start.max(self.next), end);
+        let mut start = start.max(self.next);
+        let mut end = end;
         if end <= start {
             return;
         }
@@ -249,8 +258,11 @@ impl Watermark {
     fn rise_to(&mut self, done: DoneRecord) {
         let checkpoint = Checkpoint::At(done.sequence);
         if self.checkpoint.as_ref().is_none_or(|stored| *stored < checkpoint) {
-            (self.checkpoint, self.checkpoint_at) = (Some(checkpoint), done.arrived_at);
-            (self.partial, self.waits_since, self.resume) = (None, None, None);
+            self.checkpoint = Some(checkpoint);
+            self.checkpoint_at = done.arrived_at;
+            self.partial = None;
+            self.waits_since = None;
+            self.resume = None;
         }
     }
 
@@ -355,7 +367,9 @@ impl Watermark {
     /// Checkpoints the end of a closed shard whose records are all done.
     pub(crate) fn finish(&mut self) {
         self.checkpoint = Some(Checkpoint::ShardEnd);
-        (self.partial, self.resume, self.reached) = (None, None, None);
+        self.partial = None;
+        self.resume = None;
+        self.reached = None;
         self.waits_since = None;
         self.attempts.clear();
     }
@@ -363,7 +377,8 @@ impl Watermark {
     /// Marks a bounded read of this shard as complete. `goes_on`: its child shards may hold more of the window.
     pub(crate) fn complete_window(&mut self, window: BoundedRead, goes_on: bool) {
         let resume = self.resume.get_or_insert_default();
-        (resume.read_from, resume.read_until) = (window.start_at.time(), Some(window.until));
+        resume.read_from = window.start_at.time();
+        resume.read_until = Some(window.until);
         resume.goes_on = goes_on;
     }
 

@@ -38,10 +38,12 @@ async fn writes_to_standard_output() {
 #[test]
 fn records_that_stdout_rejected_are_not_done() {
     let scratch = Scratch::new();
-    let (out, report) = (scratch.file(), scratch.0.join("report"));
+    let out = scratch.file();
+    let report = scratch.0.join("report");
     let mut command = test("writes_to_standard_output", &report);
     command.env("LIMIT", "16").stdout(std::fs::File::create(&out).unwrap());
-    let (mut child, began) = (KillOnDrop(command.spawn().unwrap()), Instant::now());
+    let mut child = KillOnDrop(command.spawn().unwrap());
+    let began = Instant::now();
     while child.0.try_wait().unwrap().is_none() {
         assert!(began.elapsed() < PATIENCE, "the writer does not end");
         std::thread::sleep(Duration::from_millis(10));
@@ -77,8 +79,10 @@ async fn a_writer_that_is_killed_tears_no_line_but_its_own() {
     let size = || std::fs::metadata(&path).unwrap().len();
     for number in 1..=10 {
         jsonl.handle(batch([plain(number)])).await.unwrap();
-        let (before, child) = (size(), test("writes_large_lines_for_ever", &path).spawn());
-        let (mut child, began) = (KillOnDrop(child.unwrap()), Instant::now());
+        let before = size();
+        let child = test("writes_large_lines_for_ever", &path).spawn();
+        let mut child = KillOnDrop(child.unwrap());
+        let began = Instant::now();
         while size() < before + number * 700_000 {
             assert!(began.elapsed() < PATIENCE, "the file stays at {} bytes", size());
             assert!(child.0.try_wait().unwrap().is_none(), "it ended by itself");

@@ -60,7 +60,8 @@ async fn a_line_has_every_field_of_its_record() {
     full.arrived_at = Some(Timestamp::from_millis(1_699_999_999_999));
     full.sub_sequence = Some(3);
     let mut bare = plain(2);
-    (bare.partition_key, bare.arrived_at) = (None, None);
+    bare.partition_key = None;
+    bare.arrived_at = None;
     bare.data = Default::default();
 
     let jsonl = open(&scratch.file());
@@ -138,7 +139,8 @@ async fn the_wait_for_a_lock_times_out() {
 
     let batch = batch([plain(2)]);
     let waiting = tokio::spawn({
-        let (jsonl, batch) = (jsonl.clone(), batch.clone());
+        let jsonl = jsonl.clone();
+        let batch = batch.clone();
         async move { jsonl.handle(batch).await }
     });
     sleep(LOCK_TIMEOUT / 2).await;
@@ -155,7 +157,8 @@ async fn waiting_for_the_output_is_not_working_time() {
     let scratch = Scratch::new();
     std::fs::write(scratch.file(), "").unwrap();
     let other = std::fs::File::open(scratch.file()).unwrap();
-    let (jsonl, batch) = (open(&scratch.file()), batch([plain(1)]));
+    let jsonl = open(&scratch.file());
+    let batch = batch([plain(1)]);
     let waiting = async || {
         batch.begins();
         let waiting = tokio::time::timeout(LOCK_TIMEOUT / 2, jsonl.handle(batch.clone()));

@@ -10,7 +10,8 @@ fn sequences(path: &Path) -> Vec<String> {
 #[tokio::test]
 async fn a_moved_file_is_recreated() {
     let scratch = Scratch::new();
-    let (path, moved) = (scratch.file(), scratch.0.join("records.jsonl.1"));
+    let path = scratch.file();
+    let moved = scratch.0.join("records.jsonl.1");
     let jsonl = open(&path);
     jsonl.handle(batch([plain(1)])).await.unwrap();
     std::fs::rename(&path, &moved).unwrap();
@@ -65,7 +66,8 @@ async fn concurrent_rotation_loses_no_line() {
     for number in 1..200 {
         let rotated = scratch.0.join(format!("rotated.{number}"));
         let rotating = tokio::task::spawn_blocking({
-            let (path, rotated) = (path.clone(), rotated.clone());
+            let path = path.clone();
+            let rotated = rotated.clone();
             move || std::fs::rename(path, rotated)
         });
         jsonl.handle(batch([plain(number)])).await.unwrap();

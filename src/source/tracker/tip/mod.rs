@@ -173,7 +173,8 @@ impl TipTracker {
 
     /// The shard has a new iterator.
     pub(in crate::source) fn on_open(&mut self) {
-        (self.silence, self.dead_ends) = (Silence::default(), 0);
+        self.silence = Silence::default();
+        self.dead_ends = 0;
     }
 
     /// Advances on a reply that came `now`. Returns how far the shard is read, if that is known.
@@ -190,7 +191,8 @@ impl TipTracker {
             self.stall.add(lag, now);
         }
         if reply.advances {
-            (self.had_dead_iterator, self.empty_to) = (false, None);
+            self.had_dead_iterator = false;
+            self.empty_to = None;
         }
         if reply.advances || reply.has_iterator {
             self.dead_ends = 0;
@@ -216,8 +218,8 @@ impl TipTracker {
         if !self.had_dead_iterator
             || self.empty_to.is_none_or(|to| read_to.time >= to + ARRIVAL_SKEW)
         {
-            (self.had_dead_iterator, self.empty_to) =
-                (false, self.empty_to.max(Some(read_to.time)));
+            self.had_dead_iterator = false;
+            self.empty_to = self.empty_to.max(Some(read_to.time));
         }
         Some(read_to)
     }

@@ -7,7 +7,8 @@ fn number(n: u64) -> SequenceNumber {
 }
 
 fn empty(lag_secs: Option<u64>, at_secs: i64) -> Observation<'static> {
-    let (lag, at) = (lag_secs.map(Duration::from_secs), Timestamp::from_secs(at_secs));
+    let lag = lag_secs.map(Duration::from_secs);
+    let at = Timestamp::from_secs(at_secs);
     Observation { lag, at, has_iterator: true, ..Observation::default() }
 }
 
@@ -29,8 +30,10 @@ fn an_empty_page_is_believed_when_the_next_one_agrees() {
     assert_eq!(read(&[Some(0), None, Some(0)]), None, "no lag was reported");
     assert_eq!(read(&[Some(0), Some(9)]), None, "the second contradicts it");
     assert_eq!(read(&[Some(9), Some(0), Some(0)]), Some((101, true)));
-    let (mut tip, now) = (TipTracker::new(None), Instant::now());
-    let (at, last) = (Timestamp::from_secs(7), number(1));
+    let mut tip = TipTracker::new(None);
+    let now = Instant::now();
+    let at = Timestamp::from_secs(7);
+    let last = number(1);
     assert_eq!(tip.on_reply(empty(Some(0), 7), now), None);
     let record = Observation { last: Some((&last, Some(at))), ..empty(Some(0), 7) };
     assert_eq!(tip.on_reply(record, now), Some(ReadTo { time: at, is_all: false }), "a fact");
@@ -94,7 +97,8 @@ fn new_records_are_progress_and_repeated_ones_are_not() {
 
 #[test]
 fn one_long_silence_is_no_stall() {
-    let (mut tip, start) = (TipTracker::new(None), Instant::now());
+    let mut tip = TipTracker::new(None);
+    let start = Instant::now();
     assert_eq!(
         (0..9).find(|n| stalls(&mut tip, None, Some(9), start + *n * 3_600 * SECOND)),
         Some(3)
@@ -120,7 +124,8 @@ fn reopenings_without_progress_are_counted() {
 
 #[test]
 fn records_that_repeat_after_a_reopening_are_no_progress() {
-    let (mut tip, start) = (TipTracker::new(None), Instant::now());
+    let mut tip = TipTracker::new(None);
+    let start = Instant::now();
     let stalled = (0..400).filter(|n| {
         let stalls = stalls(&mut tip, Some(7), Some(9), start + *n * SECOND);
         stalls && tip.resolve_stall() > 0

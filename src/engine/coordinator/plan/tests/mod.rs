@@ -47,8 +47,14 @@ impl World {
         };
         let states = rows.into_iter().enumerate().map(state).collect();
         let stop_at = NOW + secs(60.0);
-        let (started, looked, moved, fresh) = (NOW, NOW, NOW, true);
-        let (relay, max_shards, catches_up, denials) = (None, None, false, Denials::default());
+        let started = NOW;
+        let looked = NOW;
+        let moved = NOW;
+        let fresh = true;
+        let relay = None;
+        let max_shards = None;
+        let catches_up = false;
+        let denials = Denials::default();
         World {
             me,
             states,
@@ -205,7 +211,8 @@ fn looks_at_all_rows_come_every_second_for_ten_and_then_every_thirty() {
     let mut world = World::new(vec![held("other", 9.0, Some(50.0)), None]);
     world.states[1].1.ownership = Ownership::Held;
     assert_eq!(look(&world.plan_at(NOW)), (1.0, "all".to_owned()));
-    (world.started, world.moved) = (NOW - secs(10.0), NOW - secs(10.0));
+    world.started = NOW - secs(10.0);
+    world.moved = NOW - secs(10.0);
     assert_eq!(look(&world.plan_at(NOW)), (9.02, "0".to_owned()), "when its lease runs out");
     world.states[0].1.observe(NOW, held("other", 90.0, None), &world.me);
     assert_eq!(look(&world.plan_at(NOW)), (30.0, "all".to_owned()));
@@ -215,7 +222,8 @@ fn looks_at_all_rows_come_every_second_for_ten_and_then_every_thirty() {
 fn an_announced_release_is_looked_for_until_the_row_changes() {
     let mut world = World::new(vec![held("other", 9.0, Some(5.0)), None]);
     world.states[1].1.ownership = Ownership::Held;
-    (world.started, world.moved) = (NOW - secs(10.0), NOW - secs(10.0));
+    world.started = NOW - secs(10.0);
+    world.moved = NOW - secs(10.0);
     assert_eq!(look(&world.plan_at(NOW)), (4.85, "0".to_owned()));
     let late = world.plan_at(NOW + secs(7.0));
     assert_eq!(look(&late), (7.05, "0".to_owned()), "a last batch may run long");
@@ -225,7 +233,8 @@ fn an_announced_release_is_looked_for_until_the_row_changes() {
 fn planning_again_hardly_postpones_the_poll_for_a_release() {
     let mut world = World::new(vec![held("other", 9.0, Some(0.0)), None]);
     world.states[1].1.ownership = Ownership::Held;
-    (world.started, world.moved) = (NOW - secs(10.0), NOW - secs(10.0));
+    world.started = NOW - secs(10.0);
+    world.moved = NOW - secs(10.0);
     let polls = [0.0, 0.02, 0.08, 0.12].map(|time| look(&world.plan_at(NOW + secs(time))).0);
     assert_eq!(polls, [0.15, 0.17, 0.2, 0.2]);
 }
@@ -283,8 +292,10 @@ fn a_shard_that_another_run_has_failed_on_is_left_alone_until_it_is_due() {
     let mut world = World::new(vec![failed(40.0), None]);
     assert_eq!(world.take_at(NOW), "1");
     world.states[1].1.ownership = Ownership::Held;
-    (world.started, world.moved) = (NOW - secs(10.0), NOW - secs(10.0));
-    (world.looked, world.fresh) = (NOW + secs(20.0), false);
+    world.started = NOW - secs(10.0);
+    world.moved = NOW - secs(10.0);
+    world.looked = NOW + secs(20.0);
+    world.fresh = false;
     assert_eq!(look(&world.plan_at(NOW + secs(20.0))), (40.0, "0".to_owned()));
     assert_eq!(world.take_at(NOW + secs(40.0)), "0");
 }
@@ -411,7 +422,9 @@ fn a_run_that_is_short_looks_at_all_rows_only_where_it_could_claim_then() {
         for (_, state) in &mut world.states[2..10] {
             state.defer(Eligibility::DoneForRun);
         }
-        (world.started, world.moved, world.fresh) = (NOW - secs(10.0), NOW - secs(10.0), false);
+        world.started = NOW - secs(10.0);
+        world.moved = NOW - secs(10.0);
+        world.fresh = false;
         assert_eq!(look(&world.plan_at(NOW + secs(2.0))), (expected, "all".to_owned()));
     }
 }
@@ -427,7 +440,8 @@ fn all_rows_are_looked_at_again_200_ms_after_a_claim_whatever_comes_back_meanwhi
         let claim = Some(Claim { by: ME.into(), until: at(10.0) });
         row.map(|row| Row { claim, ..row })
     };
-    let (me, asked) = (world.me.clone(), plan.claim[0].0.clone());
+    let me = world.me.clone();
+    let asked = plan.claim[0].0.clone();
     world.moved = NOW + secs(0.01);
     for (shard, state) in &mut world.states {
         if *shard == asked {

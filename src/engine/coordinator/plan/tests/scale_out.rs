@@ -107,7 +107,8 @@ fn a_standby_inherits_one_owners_shards() {
     assert_eq!(relay(0, &shards).take_at(NOW), "0");
 
     let mut winner = relay(1, &[released("a", 1, 70), released("b", 2, 70)]);
-    (scale(&mut winner).predecessors, scale(&mut winner).cpu_percent) = (["a".into()].into(), 70);
+    scale(&mut winner).predecessors = ["a".into()].into();
+    scale(&mut winner).cpu_percent = 70;
     assert_eq!(winner.take_at(NOW), "1");
 
     let won = vec![(held("winner", 9.0, Some(500.0)), "a", 70, false)];
