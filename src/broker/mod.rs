@@ -35,7 +35,7 @@ use crate::subscription::Subscription;
 use crate::subscription::run::{Ends, Run};
 use crate::time::{Moment, SharedClock, SystemClock, at};
 use crate::util::cpu::CpuSpan;
-use crate::util::limit::{ConfigError, Wrong};
+use crate::util::limit::{ConfigError, InvalidSetting};
 use crate::util::panics::{catch_panic, catch_panic_sync};
 
 /// The default budget for pages, in bytes.
@@ -195,7 +195,7 @@ impl Broker {
                 }
             }
             wrong.extend(stream.check().err().map(|error| format!("Subscription::new: {error}")));
-            let of_stream = |wrong: Wrong| format!("{wrong} (the stream {stream})");
+            let of_stream = |wrong: InvalidSetting| format!("{wrong} (the stream {stream})");
             wrong.extend(read.check(read.failure.destination.is_some()).into_iter().map(of_stream));
             wrong.extend(
                 subscription.check_stream(&*self.store, &**handler).into_iter().map(of_stream),

@@ -1,7 +1,7 @@
 //! The results and errors of a handler whose writes are committed with the checkpoint.
 
 use super::{Handled, HandlerError, IntoHandled, WITHHELD, Writes};
-use crate::lease::{CancelReason, Cancellation, MOST_ACTIONS};
+use crate::lease::{CancelReason, Cancellation, MAX_ACTIONS};
 
 /// What is wrong with a handler's writes, where that decides more than the error's kind does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl HandlerError {
 
     pub(crate) fn too_many_actions(actions: usize) -> Self {
         let text = format!(
-            "the writes exceed the {MOST_ACTIONS} actions that a transaction holds beside the checkpoint"
+            "the writes exceed the {MAX_ACTIONS} actions that a transaction holds beside the checkpoint"
         );
         Self::too_many(text).payload_free().with_fault(WritesFault::TooManyActions(actions))
     }

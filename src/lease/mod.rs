@@ -54,7 +54,7 @@ pub use row::Standing;
 pub use stream::{Paused, Retention};
 pub use transaction::{CancelReason, Cancellation, Transacted, Transaction};
 pub use value::{Attributes, Odd, Value};
-pub(crate) use writes::MOST_ACTIONS;
+pub(crate) use writes::MAX_ACTIONS;
 pub use writes::Writes;
 
 use std::time::Duration;

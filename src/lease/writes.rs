@@ -10,10 +10,10 @@ use aws_sdk_dynamodb::types::TransactWriteItem;
 use super::dynamo::actions::{least_size, table_of};
 
 /// The most actions of a transaction, not counting the one that stores the checkpoint.
-pub(crate) const MOST_ACTIONS: usize = 99;
+pub(crate) const MAX_ACTIONS: usize = 99;
 
 /// The most bytes of the items in a transaction.
-const MOST_BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 
 /// Without DynamoDB's SDK there are no actions.
 #[cfg(not(feature = "dynamodb-lease"))]
@@ -86,7 +86,7 @@ impl Writes {
 
     /// Whether the items certainly exceed a transaction's size. Only DynamoDB knows the size of those that are stored.
     pub(crate) fn is_oversized(&self) -> bool {
-        self.0.iter().map(least_size).sum::<usize>() > MOST_BYTES
+        self.0.iter().map(least_size).sum::<usize>() > MAX_BYTES
     }
 }
 

@@ -66,24 +66,24 @@ pub(crate) struct Lineage {
     absent: BTreeMap<Arc<str>, Absence>,
     /// Parents that were not known to be finished when this run started one of their children.
     bypassed: BTreeSet<Arc<str>>,
-    doubt: Doubt,
+    doubt: ExpiryEvidence,
     profile: SourceProfile,
 }
 
 /// The evidence required from listings before a missing shard is treated as expired.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Doubt {
+pub(crate) struct ExpiryEvidence {
     /// The minimum time that the listings which omit the shard must span.
     confirmed_after: Duration,
 }
 
-impl Default for Doubt {
+impl Default for ExpiryEvidence {
     fn default() -> Self {
         Self { confirmed_after: LISTING_STALENESS }
     }
 }
 
-impl Doubt {
+impl ExpiryEvidence {
     /// One listing is enough, for a reader that stores no position.
     #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the tool uses it"))]
     pub(crate) const NONE: Self = Self { confirmed_after: Duration::ZERO };
@@ -116,7 +116,7 @@ impl Absence {
 
 impl Lineage {
     /// Creates an empty lineage for this kind of stream, with this threshold for missing shards.
-    pub(crate) fn new(profile: SourceProfile, doubt: Doubt) -> Self {
+    pub(crate) fn new(profile: SourceProfile, doubt: ExpiryEvidence) -> Self {
         Self { doubt, profile, ..Self::default() }
     }
 

@@ -6,7 +6,7 @@ use std::fmt;
 use arrayvec::ArrayString;
 
 /// The most digits that the Kinesis API documents for a sequence number.
-const MOST_DIGITS: usize = 129;
+const MAX_DIGITS: usize = 129;
 
 /// The digits of the numbers that Kinesis hands out today.
 const USUAL_DIGITS: usize = 56;
@@ -27,7 +27,7 @@ enum Digits {
 
 /// The error for a string that is not a sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a sequence number (1 to {MOST_DIGITS} decimal digits)")]
+#[error("{0:?} is not a sequence number (1 to {MAX_DIGITS} decimal digits)")]
 pub struct NotASequenceNumber(String);
 
 impl SequenceNumber {
@@ -37,7 +37,7 @@ impl SequenceNumber {
     /// If `text` is not 1 to 129 decimal digits.
     pub fn parse(text: &str) -> Result<Self, NotASequenceNumber> {
         if !is_decimal(text) {
-            return Err(NotASequenceNumber(text.chars().take(MOST_DIGITS + 1).collect()));
+            return Err(NotASequenceNumber(text.chars().take(MAX_DIGITS + 1).collect()));
         }
         let significant = text.trim_start_matches('0');
         Ok(Self::from_digits(if significant.is_empty() { "0" } else { significant }))
@@ -66,11 +66,11 @@ impl SequenceNumber {
     }
 }
 
-/// Whether `text` is 1 to [`MOST_DIGITS`] decimal digits. This runs for every record, so it has no
+/// Whether `text` is 1 to [`MAX_DIGITS`] decimal digits. This runs for every record, so it has no
 /// early exit and can be vectorised.
 fn is_decimal(text: &str) -> bool {
     let digits = text.bytes().fold(true, |digits, byte| digits & byte.is_ascii_digit());
-    digits && (1..=MOST_DIGITS).contains(&text.len())
+    digits && (1..=MAX_DIGITS).contains(&text.len())
 }
 
 impl TryFrom<String> for SequenceNumber {
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn numbers_of_every_length_keep_their_digits_and_order() {
-        for length in 1..MOST_DIGITS {
+        for length in 1..MAX_DIGITS {
             let nines = "9".repeat(length);
             let next = format!("1{}", "0".repeat(length));
             assert_eq!(sequence(&nines).as_str(), nines);

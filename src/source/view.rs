@@ -43,12 +43,12 @@ pub(crate) enum ViewStart {
 
 /// For how long transient failures are retried.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct RetryLimits {
     pub(crate) unavailable: Duration,
     pub(crate) throttled: Duration,
 }
 
-impl Patience {
+impl RetryLimits {
     /// Makes a call that reads no records, and repeats it while it fails transiently. `on_retry` gets each
     /// transient error, and for how long the call has failed.
     pub(crate) async fn retry<T, F>(
@@ -84,7 +84,7 @@ impl Outage {
     fn add(
         &mut self,
         error: SourceError,
-        patience: Patience,
+        patience: RetryLimits,
         on_retry: impl Fn(&SourceError, Duration),
     ) -> Result<(), SourceError> {
         let lasted = self.since.get_or_insert_with(Instant::now).elapsed();
@@ -116,7 +116,7 @@ pub(crate) struct Viewer {
     profile: SourceProfile,
     polling: Polling,
     clock: Arc<ViewClock>,
-    patience: Patience,
+    patience: RetryLimits,
     turns: Semaphore,
 }
 
@@ -127,7 +127,7 @@ impl Viewer {
         stream: &StreamName,
         share: f64,
         now: Timestamp,
-        patience: Patience,
+        patience: RetryLimits,
     ) -> Self {
         let profile = api.profile(stream);
         let share = if profile.quota.is_shared { share } else { 1.0 };
@@ -175,7 +175,7 @@ impl ShardView<'_> {
     }
 
     /// The next page, without the records of earlier ones. It must not be called after [`Onward::Ended`]. `on_retry`
-    /// is as for [`Patience::retry`].
+    /// is as for [`RetryLimits::retry`].
     pub(crate) async fn next(
         &mut self,
         on_retry: impl Fn(&SourceError, Duration),

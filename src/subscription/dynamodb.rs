@@ -7,7 +7,7 @@ use super::{ReadSettings, Subscription};
 use crate::handler::ErasedHandler;
 use crate::lease::LeaseStore;
 use crate::source::StreamName;
-use crate::util::limit::Wrong;
+use crate::util::limit::InvalidSetting;
 
 impl ReadSettings {
     /// The settings that cannot apply to `stream`. `lease_table` is that table's name or ARN.
@@ -15,8 +15,8 @@ impl ReadSettings {
         &self,
         stream: &StreamName,
         lease_table: Option<&str>,
-    ) -> Vec<Wrong> {
-        let wrong = |name, builder, allowed: String| Wrong { name, builder, allowed };
+    ) -> Vec<InvalidSetting> {
+        let wrong = |name, builder, allowed: String| InvalidSetting { name, builder, allowed };
         let filter = self.filter.as_ref().and_then(|filter| filter.for_stream(stream).err());
         let mut all =
             Vec::from_iter(filter.map(|why| wrong("FILTER", "Subscription::filter", why)));
@@ -55,12 +55,12 @@ impl Subscription {
         &self,
         store: &dyn LeaseStore,
         handler: &dyn ErasedHandler,
-    ) -> Vec<Wrong> {
+    ) -> Vec<InvalidSetting> {
         let mut all = self.read.check_stream(&self.stream, store.transaction_table());
         if !handler.supports_stream(&self.stream) {
             let why = "the handler takes events of another kind of stream: use `esm` for Kinesis, and \
                        `esm_dynamodb` for a DynamoDB table";
-            all.push(Wrong {
+            all.push(InvalidSetting {
                 name: "STREAMS",
                 builder: "Subscription::new",
                 allowed: why.to_owned(),

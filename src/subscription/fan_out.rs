@@ -2,7 +2,7 @@
 
 use super::{ReadSettings, Subscription};
 use crate::source::fan_out::choice::ConsumerChoice;
-use crate::util::limit::Wrong;
+use crate::util::limit::InvalidSetting;
 
 impl Subscription {
     /// Reads by enhanced fan-out through this registered consumer, given by name or ARN, instead of polling.
@@ -17,9 +17,10 @@ impl Subscription {
 }
 
 /// The invalid settings and combinations.
-pub(super) fn check(read: &ReadSettings) -> Vec<Wrong> {
+pub(super) fn check(read: &ReadSettings) -> Vec<InvalidSetting> {
     let consumer = read.pages.fan_out.consumer.as_deref();
     let allowed = consumer.and_then(|text| ConsumerChoice::parse(text).err());
-    let wrong = |allowed| Wrong { name: "CONSUMER", builder: "Subscription::consumer", allowed };
+    let wrong =
+        |allowed| InvalidSetting { name: "CONSUMER", builder: "Subscription::consumer", allowed };
     allowed.map(wrong).into_iter().collect()
 }

@@ -20,7 +20,7 @@ use crate::filter::Filter;
 use crate::record::position::{BoundedRead, OnGap, Position};
 use crate::source::{InvalidStreamName, PageSettings, StreamName, is_name};
 use crate::time::Timestamp;
-use crate::util::limit::{Limit, Wrong};
+use crate::util::limit::{InvalidSetting, Limit};
 
 /// The most records that the event source mapping puts in a batch.
 pub(crate) const BATCH_SIZE: Limit =
@@ -120,8 +120,12 @@ impl ReadSettings {
     }
 
     /// Returns the invalid settings. `has_destination`: whether an on-failure destination is set.
-    pub(crate) fn check(&self, has_destination: bool) -> Vec<Wrong> {
-        let wrong = |name, builder, allowed: &str| Wrong { name, builder, allowed: allowed.into() };
+    pub(crate) fn check(&self, has_destination: bool) -> Vec<InvalidSetting> {
+        let wrong = |name, builder, allowed: &str| InvalidSetting {
+            name,
+            builder,
+            allowed: allowed.into(),
+        };
         let FailurePolicy { retries, age, parks, .. } = self.failure;
         let namespace = self.namespace.as_deref().and_then(|text| namespace(text).err());
         let has_share = (0.01..=1.0).contains(&self.pages.share);

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::lease::OwnerId;
 use crate::source::StreamName;
-use crate::util::limit::{Limit, Wrong};
+use crate::util::limit::{InvalidSetting, Limit};
 
 /// How long before its deadline a run stops reading, unless it is set or the run is short.
 const DEFAULT_MARGIN: Duration = Duration::from_secs(5);
@@ -220,7 +220,7 @@ impl Run {
     }
 
     /// Returns the invalid settings.
-    pub(crate) fn check(&self) -> Vec<Wrong> {
+    pub(crate) fn check(&self) -> Vec<InvalidSetting> {
         let all = [
             MARGIN.check_time(self.margin),
             self.idle_exit.and_then(|silence| IDLE_EXIT.check_time(silence)),
@@ -228,7 +228,7 @@ impl Run {
             self.max_shards.and_then(|most| MAX_SHARDS.check(most.get())),
             MAX_RUNS.check(self.max_runs.get()),
             // An empty owner would make the row invalid for every reader.
-            self.owner.as_ref().filter(|owner| owner.as_str().is_empty()).map(|_| Wrong {
+            self.owner.as_ref().filter(|owner| owner.as_str().is_empty()).map(|_| InvalidSetting {
                 name: "",
                 builder: "Run::owner",
                 allowed: "give an id that is not empty".to_owned(),

@@ -2,9 +2,9 @@
 
 use super::{PARALLELIZATION_FACTOR, ReadSettings, Subscription};
 use crate::handler::{ErasedHandler, HandlerError, Writes};
-use crate::lease::{LeaseStore, MOST_ACTIONS};
+use crate::lease::{LeaseStore, MAX_ACTIONS};
 use crate::source::is_name;
-use crate::util::limit::Wrong;
+use crate::util::limit::InvalidSetting;
 
 /// The setting's name, without the prefix.
 pub(crate) const TABLES: &str = "TRANSACTION_TABLES";
@@ -51,7 +51,7 @@ impl TransactionSettings {
         &self,
         store: &dyn LeaseStore,
         handler: &dyn ErasedHandler,
-    ) -> Vec<Wrong> {
+    ) -> Vec<InvalidSetting> {
         if !self.is_on() {
             return Vec::new();
         }
@@ -75,7 +75,7 @@ impl TransactionSettings {
 
     /// Rejects writes that must not be sent, or that cannot fit in a transaction.
     pub(crate) fn check_writes(&self, writes: &Writes) -> Result<(), HandlerError> {
-        if writes.len() > MOST_ACTIONS {
+        if writes.len() > MAX_ACTIONS {
             return Err(HandlerError::too_many_actions(writes.len()));
         }
         for (index, table) in writes.tables().enumerate() {
@@ -102,28 +102,33 @@ impl TransactionSettings {
 
 /// Why a handler cannot be allowed to write to `table`.
 #[cfg(feature = "cli")]
-pub(crate) fn check_table(store: &dyn LeaseStore, table: &str) -> Option<Wrong> {
+pub(crate) fn check_table(store: &dyn LeaseStore, table: &str) -> Option<InvalidSetting> {
     (!is_name(table, 3..=255))
         .then(|| wrong(TABLE_NAMES))
         .or_else(|| check_lease_table(store, table))
 }
 
-fn check_lease_table(store: &dyn LeaseStore, table: &str) -> Option<Wrong> {
+fn check_lease_table(store: &dyn LeaseStore, table: &str) -> Option<InvalidSetting> {
     // The store may have been given an ARN, which ends with the name.
     (store.transaction_table()?.rsplit('/').next() == Some(table)).then(|| {
         wrong(&format!("a handler must not write to the lease table: remove {table} from the list"))
     })
 }
 
-fn wrong(allowed: &str) -> Wrong {
-    Wrong { name: TABLES, builder: "Subscription::transaction_tables", allowed: allowed.to_owned() }
+fn wrong(allowed: &str) -> InvalidSetting {
+    InvalidSetting {
+        name: TABLES,
+        builder: "Subscription::transaction_tables",
+        allowed: allowed.to_owned(),
+    }
 }
 
 /// The invalid settings and combinations.
-pub(super) fn check(read: &ReadSettings) -> Vec<Wrong> {
+pub(super) fn check(read: &ReadSettings) -> Vec<InvalidSetting> {
     let Some(tables) = &read.transactions.tables else { return Vec::new() };
     let are_names = !tables.is_empty() && tables.iter().all(|table| is_name(table, 3..=255));
-    let other = |name, builder, allowed: &str| Wrong { name, builder, allowed: allowed.into() };
+    let other =
+        |name, builder, allowed: &str| InvalidSetting { name, builder, allowed: allowed.into() };
     let lanes = &PARALLELIZATION_FACTOR;
     let all = [
         (!are_names).then(|| wrong(TABLE_NAMES)),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{PARALLELIZATION_FACTOR, ReadSettings, Subscription};
 use crate::handler::ErasedHandler;
 use crate::lease::LeaseStore;
-use crate::util::limit::{Limit, Wrong};
+use crate::util::limit::{InvalidSetting, Limit};
 
 pub(crate) const TUMBLING_WINDOW: Limit =
     Limit::seconds("TUMBLING_WINDOW_IN_SECONDS", "Subscription::tumbling_window", 0..=900);
@@ -41,7 +41,7 @@ impl TumblingSettings {
         &self,
         store: &dyn LeaseStore,
         handler: &dyn ErasedHandler,
-    ) -> Vec<Wrong> {
+    ) -> Vec<InvalidSetting> {
         let all = [
             (self.is_on() && !handler.supports_windows()).then_some(STATELESS_HANDLER),
             (self.is_on() && !store.supports_windows()).then_some(STATELESS_STORE),
@@ -50,12 +50,12 @@ impl TumblingSettings {
     }
 }
 
-fn wrong(setting: &Limit, allowed: &str) -> Wrong {
-    Wrong { name: setting.name, builder: setting.builder, allowed: allowed.into() }
+fn wrong(setting: &Limit, allowed: &str) -> InvalidSetting {
+    InvalidSetting { name: setting.name, builder: setting.builder, allowed: allowed.into() }
 }
 
 /// The invalid settings and combinations.
-pub(super) fn check(read: &ReadSettings) -> Vec<Wrong> {
+pub(super) fn check(read: &ReadSettings) -> Vec<InvalidSetting> {
     let length = read.tumbling.length;
     let is_on = read.tumbling.is_on();
     let all = [

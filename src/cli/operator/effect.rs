@@ -14,7 +14,7 @@ use crate::source::timing::ARRIVAL_SKEW;
 use crate::time::Timestamp;
 
 /// Counting a shard's skipped records stops here, after some seconds of reading.
-const MOST_COUNTED: usize = 10_000;
+const MAX_COUNTED: usize = 10_000;
 
 /// What a move does to the records of its shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,7 +146,7 @@ impl Operator {
         match counted {
             Ok(0) | Err(_) if is_back => MoveEffect::Replays,
             Ok(0) => MoveEffect::Keeps,
-            Ok(records) => MoveEffect::Skips { records, is_exact: records < MOST_COUNTED },
+            Ok(records) => MoveEffect::Skips { records, is_exact: records < MAX_COUNTED },
             Err(error) => MoveEffect::Unknown(error),
         }
     }
@@ -161,7 +161,7 @@ impl Operator {
                 skipped += usize::from(passes);
                 passes
             });
-            passes_all && skipped < MOST_COUNTED
+            passes_all && skipped < MAX_COUNTED
         };
         self.visit_backlog(survey, &planned.shard, count).await?;
         Ok(skipped)

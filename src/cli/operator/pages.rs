@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use super::{Exit, Operator, ToolError};
 use crate::record::Record;
-use crate::source::view::{Patience, ViewStart, Viewer};
+use crate::source::view::{RetryLimits, ViewStart, Viewer};
 use crate::source::{Onward, SourceError, SourceErrorKind, Tip};
 
 /// The part of a shard's read quota that a command uses. Most is left to the shard's consumers.
 const READ_SHARE: f64 = 0.4;
 
 /// A read gives up after so many pages. Kinesis may answer hours without records with hundreds of empty ones.
-const MOST_PAGES: usize = 2_000;
+const MAX_PAGES: usize = 2_000;
 
-const PATIENCE: Patience =
-    Patience { unavailable: Duration::from_secs(10), throttled: Duration::from_secs(30) };
+const PATIENCE: RetryLimits =
+    RetryLimits { unavailable: Duration::from_secs(10), throttled: Duration::from_secs(30) };
 
 /// How a read ended.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Operator {
         let now = self.store.now();
         let viewer = Viewer::new(api, &self.stream, READ_SHARE, now, PATIENCE);
         let mut view = viewer.open(shard, start).expecting(expected);
-        for pages in 1..=MOST_PAGES {
+        for pages in 1..=MAX_PAGES {
             let page = match view.next(|_, _| {}).await {
                 Err(error) if matches!(error.kind(), InvalidPosition | Trimmed) => {
                     return Ok(Visited::Rejected(error));
@@ -57,7 +57,7 @@ impl Operator {
             }
         }
         let text = format!(
-            "{MOST_PAGES} reads of {shard} of stream {} did not reach the records that are needed: try again",
+            "{MAX_PAGES} reads of {shard} of stream {} did not reach the records that are needed: try again",
             self.stream
         );
         Err(ToolError::new(Exit::Failed, text))

@@ -16,8 +16,8 @@ use super::waiting;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::text::short_shard;
 use crate::lease::{Checkpoint, Row};
-use crate::lineage::{Doubt, Lineage, Marks, Rows};
-use crate::source::view::Patience;
+use crate::lineage::{ExpiryEvidence, Lineage, Marks, Rows};
+use crate::source::view::RetryLimits;
 use crate::source::{Shard, SourceProfile};
 
 /// How often, a second apart, the shards are listed until a closed shard's children appear.
@@ -80,7 +80,7 @@ pub(super) async fn follow(
     }
 }
 
-async fn list(source: &ShardSource<'_>, patience: Patience) -> Result<Vec<Shard>, ToolError> {
+async fn list(source: &ShardSource<'_>, patience: RetryLimits) -> Result<Vec<Shard>, ToolError> {
     let list = || source.kinesis.list_shards(source.stream);
     Ok(patience.retry(list, |error, lasted| source.waits.retrying(error, lasted)).await?)
 }
@@ -119,7 +119,7 @@ impl ReadingOrder {
             finished: BTreeSet::new(),
             finished_row: Row { checkpoint: Some(Checkpoint::ShardEnd), ..Row::default() },
         };
-        let lineage = Lineage::new(profile, Doubt::NONE);
+        let lineage = Lineage::new(profile, ExpiryEvidence::NONE);
         let (listed, marks, started, childless) = Default::default();
         Self { listed, lineage, marks, rows, started, childless }
     }

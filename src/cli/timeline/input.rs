@@ -16,7 +16,7 @@ use crate::cli::text::{ProgressDisplay, count, progress};
 
 const GZIP: &[u8] = b"\x1f\x8b";
 /// How many layers of gzip are undone.
-const MOST_LAYERS: usize = 4;
+const MAX_LAYERS: usize = 4;
 /// The formats that are recognised but not read.
 const UNSUPPORTED: [(&[u8], &str); 6] = [
     (b"PK\x03\x04", "a zip archive"),
@@ -27,7 +27,7 @@ const UNSUPPORTED: [(&[u8], &str); 6] = [
     (GZIP, "compressed with gzip more than 4 times"),
 ];
 /// How many files without an entry are named.
-const MOST_NAMED: usize = 20;
+const MAX_NAMED: usize = 20;
 
 /// Reads all logs of one command.
 pub(super) struct LogReader<'a> {
@@ -51,8 +51,8 @@ impl<'a> LogReader<'a> {
         logs.iter().try_for_each(|path| reader.read(path))?;
         let events = reader.scanner.finish();
         let mut unused = reader.unused;
-        if unused.len() > MOST_NAMED {
-            let others = unused.split_off(MOST_NAMED).len();
+        if unused.len() > MAX_NAMED {
+            let others = unused.split_off(MAX_NAMED).len();
             unused.push(format!("{others} more files were not used in full"));
         }
         if events.is_empty() && !unused.is_empty() {
@@ -105,7 +105,7 @@ impl<'a> LogReader<'a> {
 
     fn read_file(&mut self, name: &str, file: impl Read) -> io::Result<()> {
         let (mut start, mut input) = peek(Box::new(file))?;
-        for _ in 0..MOST_LAYERS {
+        for _ in 0..MAX_LAYERS {
             if start.starts_with(GZIP) {
                 (start, input) = peek(Box::new(MultiGzDecoder::new(input)))?;
             }

@@ -9,11 +9,11 @@ const DAY: i64 = 86_400;
 /// Round distances between the ticks of an axis, in seconds.
 const STEPS: [i64; 17] =
     [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200];
-const MOST_TICKS: i64 = 9;
+const MAX_TICKS: i64 = 9;
 
 /// Round times within `period`, and their labels.
 pub(super) fn ticks(period: Period) -> impl Iterator<Item = (i64, String)> {
-    let least = period.millis() / MOST_TICKS / 1000 + 1;
+    let least = period.millis() / MAX_TICKS / 1000 + 1;
     let step = STEPS.into_iter().find(|step| *step >= least).unwrap_or((least / DAY + 1) * DAY);
     let times = (period.from / 1000 / step..=period.to / 1000 / step).map(move |n| n * step * 1000);
     times.filter(move |at| period.contains(*at)).map(move |at| {

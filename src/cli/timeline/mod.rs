@@ -26,7 +26,7 @@ use crate::cli::operator::{Exit, ToolError};
 use crate::time::{InvalidTime, Timestamp};
 
 /// The most runs in one picture.
-const MOST_RUNS: usize = 100_000;
+const MAX_RUNS: usize = 100_000;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct TimelineArguments {
@@ -106,9 +106,9 @@ fn narrowed(timeline: Timeline, from: Option<i64>, to: Option<i64>) -> Result<Ti
              --stream and --only-shards, or give a longer log",
         ));
     }
-    if timeline.runs.iter().filter(|run| run.period.meets(period)).count() > MOST_RUNS {
+    if timeline.runs.iter().filter(|run| run.period.meets(period)).count() > MAX_RUNS {
         return Err(usage(format!(
-            "the picture would have more than {MOST_RUNS} runs: narrow it with --from and --to"
+            "the picture would have more than {MAX_RUNS} runs: narrow it with --from and --to"
         )));
     }
     Ok(Timeline { period, ..timeline })

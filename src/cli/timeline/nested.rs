@@ -5,7 +5,7 @@
 use crate::util::json::{JsonReader, Token};
 
 /// The deepest nesting that an entry may have.
-const MOST_LEVELS: usize = 64;
+const MAX_LEVELS: usize = 64;
 
 /// How deep one search goes, which bounds its memory.
 const LOOK_LEVELS: usize = 4096;
@@ -19,7 +19,7 @@ pub(super) fn unparsable(text: &[u8], longest: usize) -> Vec<usize> {
     loop {
         match reader.next() {
             Ok(Some(Token::ObjectStart | Token::ArrayStart)) => {
-                found.extend(open.len().checked_sub(MOST_LEVELS).map(|outer| open[outer]));
+                found.extend(open.len().checked_sub(MAX_LEVELS).map(|outer| open[outer]));
                 open.push(reader.offset() - 1);
                 if open.len() == LOOK_LEVELS {
                     return found;

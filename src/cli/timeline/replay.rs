@@ -9,7 +9,7 @@ use crate::lease::LEASE_DURATION;
 /// Lambda retries an event under the same request id: an event this long after a run's end belongs to a new run.
 const SAME_RUN_MS: i64 = 1000;
 /// A frozen run logs its end after others have held the shard. This many later holdings are searched.
-const MOST_LATER_OWNERS: usize = 64;
+const MAX_LATER_OWNERS: usize = 64;
 
 /// `None` if no event is of a run.
 pub(super) fn replay(mut events: Vec<LogEvent>, filter: &LaneFilter) -> Option<Timeline> {
@@ -179,7 +179,7 @@ impl LogReplay<'_> {
 
 /// The run's latest holding, unless the run has logged its end.
 fn own_holding(lane: &mut [Holding], run: usize) -> Option<&mut Holding> {
-    let own = lane.iter_mut().rev().take(MOST_LATER_OWNERS).find(|held| held.run == run);
+    let own = lane.iter_mut().rev().take(MAX_LATER_OWNERS).find(|held| held.run == run);
     own.filter(|held| held.records.is_none())
 }
 

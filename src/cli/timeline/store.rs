@@ -6,7 +6,7 @@ use std::io;
 use super::event::{EventKind, LaneKey, LogEvent, ShardResult};
 
 /// The memory for events: about a million lease events.
-const MOST_MIB: usize = 256;
+const MAX_MIB: usize = 256;
 
 /// The lines that only show that a run is alive, such as a handler's, are reduced to the first and last of each minute.
 const MINUTE_MS: i64 = 60_000;
@@ -42,11 +42,11 @@ impl EventStore {
     }
 
     pub(super) fn check_size(&self) -> io::Result<()> {
-        if self.bytes <= MOST_MIB << 20 {
+        if self.bytes <= MAX_MIB << 20 {
             return Ok(());
         }
         Err(io::Error::other(format!(
-            "the logs have more than {MOST_MIB} MiB of runs and lease events (about a million): give the logs of a \
+            "the logs have more than {MAX_MIB} MiB of runs and lease events (about a million): give the logs of a \
              shorter period"
         )))
     }
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn too_many_events_are_refused() {
-        let mut store = EventStore { bytes: MOST_MIB << 20, ..EventStore::default() };
+        let mut store = EventStore { bytes: MAX_MIB << 20, ..EventStore::default() };
         store.check_size().unwrap();
         store.add(event(0, EventKind::Began, "run"));
         assert!(store.check_size().unwrap_err().to_string().contains("more than 256 MiB"));

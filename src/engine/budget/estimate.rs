@@ -9,7 +9,7 @@ use crate::handler::ErasedHandler;
 use crate::source::bound::PageBytes;
 
 /// The most records that Kinesis puts on one page.
-pub(super) const MOST_RECORDS: u32 = 10_000;
+pub(super) const MAX_RECORDS: u32 = 10_000;
 
 /// The most bytes of payload that Kinesis puts on one page.
 const LARGEST_PAGE: usize = 10 << 20;
@@ -139,7 +139,7 @@ impl Expected {
         let full = (even_share.clamp(SMALL_PAGE, LARGE_PAGE) / self.record()).max(cost.batch_size);
         // The largest number that fits, by bisection: a handler's memory need not grow in proportion.
         let mut limit = 1;
-        let mut too_many = full.min(MOST_RECORDS as usize) + 1;
+        let mut too_many = full.min(MAX_RECORDS as usize) + 1;
         while too_many - limit > 1 {
             let middle = usize::midpoint(limit, too_many);
             match self.reservation(bytes(middle), cost) <= room {
@@ -191,7 +191,7 @@ impl InTime {
             return;
         }
         let more = most + (most / 8).max(1);
-        self.0 = Some(more).filter(|more| *more < MOST_RECORDS);
+        self.0 = Some(more).filter(|more| *more < MAX_RECORDS);
     }
 }
 
@@ -202,11 +202,11 @@ mod tests {
     #[test]
     fn what_does_not_come_in_time_is_asked_for_in_halves_and_grows_back_slowly() {
         let mut in_time = InTime::default();
-        assert_eq!(in_time.limit(MOST_RECORDS), MOST_RECORDS);
+        assert_eq!(in_time.limit(MAX_RECORDS), MAX_RECORDS);
         let mut limits = Vec::new();
         for _ in 0..15 {
-            in_time.cut_short(in_time.limit(MOST_RECORDS));
-            limits.push(in_time.limit(MOST_RECORDS));
+            in_time.cut_short(in_time.limit(MAX_RECORDS));
+            limits.push(in_time.limit(MAX_RECORDS));
         }
         assert_eq!(limits[..4], [5_000, 2_500, 1_250, 625]);
         assert_eq!(limits[13..], [1, 1]);
@@ -220,12 +220,12 @@ mod tests {
             behind_ms: Some(9),
         };
         in_time.came(page(0, 1));
-        assert_eq!(in_time.limit(MOST_RECORDS), 1, "a page that is not full says nothing");
+        assert_eq!(in_time.limit(MAX_RECORDS), 1, "a page that is not full says nothing");
         let mut pages = 0;
         while in_time != InTime::default() {
-            let limit = in_time.limit(MOST_RECORDS);
+            let limit = in_time.limit(MAX_RECORDS);
             in_time.came(page(limit, limit));
-            let grown = in_time.limit(MOST_RECORDS);
+            let grown = in_time.limit(MAX_RECORDS);
             assert!(grown > limit && grown <= limit + (limit / 8).max(1), "{limit} {grown}");
             pages += 1;
         }

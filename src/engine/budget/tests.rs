@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use leasehold_world::seed;
 
-use super::estimate::MOST_RECORDS;
+use super::estimate::MAX_RECORDS;
 use super::*;
 use crate::handler::Count;
 use crate::source::bound::{PageBytes, PageMemory};
@@ -76,7 +76,7 @@ fn page(share: &Share, record: usize) -> Option<(usize, Reservation)> {
 async fn with_plenty_of_memory_a_page_has_a_second_of_the_quota_or_a_batch() {
     let budget = Budget::new(300 * MIB);
     let limits = [100, KIB, MIB].map(|record| limit(&share(&budget, record)));
-    assert_eq!(limits, [MOST_RECORDS, 2_000, 100]);
+    assert_eq!(limits, [MAX_RECORDS, 2_000, 100]);
     assert_eq!(budget.used(), 0);
 }
 

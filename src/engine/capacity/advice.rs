@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::lease::RENEWAL_INTERVAL;
 
 /// The largest function that Lambda offers, in MB.
-const MOST_MEMORY_MB: u32 = 10_240;
+const MAX_MEMORY_MB: u32 = 10_240;
 
 /// Advice is a multiple of this, in MB.
 const STEP_MB: u32 = 64;
@@ -24,7 +24,7 @@ pub(super) const LARGE_BATCH: usize = 1_000;
 
 /// A larger batch is advised if it saves this share of the CPU, and then leaves at most this use of the quota.
 const LEAST_SAVING: f64 = 0.1;
-const MOST_PERCENT: f64 = 95.0;
+const MAX_PERCENT: f64 = 95.0;
 
 /// How a shard's records are divided into invocations of the target.
 #[derive(Clone, Copy, Debug)]
@@ -103,7 +103,7 @@ impl Demand {
         let renewals = renewal_work(self.observed);
         let saving = self.avoidable / (self.avoidable + self.needed + renewals);
         let left = percent as f64 * self.overload(period) * (1.0 - saving);
-        saving >= LEAST_SAVING && left <= MOST_PERCENT
+        saving >= LEAST_SAVING && left <= MAX_PERCENT
     }
 }
 
@@ -125,10 +125,10 @@ pub(super) fn memory_for_cpu(memory_mb: u32, percent: u64, overload: f64) -> u32
 
 /// How to get the CPU of so much memory.
 pub(super) fn remedy(needed_mb: u32) -> String {
-    match needed_mb.div_ceil(MOST_MEMORY_MB) {
+    match needed_mb.div_ceil(MAX_MEMORY_MB) {
         ..=1 => format!("raise MemorySize to {needed_mb} MB"),
         runs => format!(
-            "raise MemorySize to {MOST_MEMORY_MB} MB, and spread the shards over {runs} runs with MaxRuns \
+            "raise MemorySize to {MAX_MEMORY_MB} MB, and spread the shards over {runs} runs with MaxRuns \
              (in a relay) or LEASEHOLD_MAX_SHARDS"
         ),
     }
@@ -136,12 +136,12 @@ pub(super) fn remedy(needed_mb: u32) -> String {
 
 /// The memory for a read-ahead budget that is `factor` times as large.
 pub(super) fn memory_for_pages(memory_mb: u32, factor: f64) -> u32 {
-    round_up(f64::from(memory_mb) * factor.max(1.0) + 1.0).min(MOST_MEMORY_MB)
+    round_up(f64::from(memory_mb) * factor.max(1.0) + 1.0).min(MAX_MEMORY_MB)
 }
 
 /// The memory at which one run has the CPU to renew and poll so many shards.
 pub(super) fn memory_for_shards(shards: usize) -> u32 {
-    round_up(shards as f64).min(MOST_MEMORY_MB)
+    round_up(shards as f64).min(MAX_MEMORY_MB)
 }
 
 fn round_up(memory_mb: f64) -> u32 {

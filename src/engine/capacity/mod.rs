@@ -44,7 +44,7 @@ const MB_PER_SLOT: usize = 8;
 const BYTES_PER_SLOT: usize = 128 << 10;
 
 /// ... up to this many, so that several large pages are in flight.
-const MOST_SLOTS: usize = 4;
+const MAX_SLOTS: usize = 4;
 
 /// The CPU quota of the process, shared by all of its runs. The default is no quota.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +79,7 @@ impl Capacity {
 
     pub(super) fn measured_by(memory_mb: u32, clock: CpuClock) -> Self {
         let cpu = Arc::new(CpuMeter::new(f64::from(memory_mb) / f64::from(MB_PER_VCPU), clock));
-        let slots = (memory_mb as usize / MB_PER_SLOT).max(MOST_SLOTS);
+        let slots = (memory_mb as usize / MB_PER_SLOT).max(MAX_SLOTS);
         Self(Some(Arc::new(Quota {
             memory_mb,
             lease_writes: Admission::new(slots, cpu.clone()),
@@ -106,7 +106,7 @@ impl Capacity {
 
     /// Waits until a page may be fetched that is expected to have so many bytes; `None`: as many as fit.
     pub(crate) async fn admit_page(&self, bytes: Option<usize>) -> Option<Permit> {
-        let slots = bytes.map_or(MOST_SLOTS, |bytes| slots(bytes).max(1));
+        let slots = bytes.map_or(MAX_SLOTS, |bytes| slots(bytes).max(1));
         let permit = self.0.as_ref()?.pages.admit(slots).await;
         self.yield_to_lease_writes().await;
         Some(permit)
@@ -161,7 +161,7 @@ impl Capacity {
 }
 
 fn slots(bytes: usize) -> usize {
-    (bytes / BYTES_PER_SLOT).min(MOST_SLOTS)
+    (bytes / BYTES_PER_SLOT).min(MAX_SLOTS)
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use crate::util::backoff::Backoff;
 use crate::util::panics::catch_panic;
 
 /// The most parked keys of a shard. A row holds 400 KB.
-const MOST_PARKED: usize = 100;
+const MAX_PARKED: usize = 100;
 
 /// The parts of a lane that take part in giving records up.
 pub(super) struct GiveUp<'a> {
@@ -225,7 +225,7 @@ impl GiveUp<'_> {
     fn pass(&self, work: &Work, records: &[Record], keys: BTreeSet<String>) -> Result<(), Problem> {
         let mut watermark = self.lane.shard.lease.watermark();
         let count = keys.len();
-        if count > 0 && !watermark.park(keys, MOST_PARKED) {
+        if count > 0 && !watermark.park(keys, MAX_PARKED) {
             return Err(self.too_many_keys(records, count, watermark.parked().len()));
         }
         watermark.done(work.marks().iter().copied().zip(records));
@@ -234,7 +234,7 @@ impl GiveUp<'_> {
 
     fn check_room(&self, records: &[Record], keys: &BTreeSet<String>) -> Result<(), Problem> {
         let parked = self.lane.shard.lease.watermark().parked();
-        let fits = keys.is_empty() || parked.union(keys).count() <= MOST_PARKED;
+        let fits = keys.is_empty() || parked.union(keys).count() <= MAX_PARKED;
         if fits { Ok(()) } else { Err(self.too_many_keys(records, keys.len(), parked.len())) }
     }
 
@@ -275,10 +275,10 @@ impl GiveUp<'_> {
     }
 
     fn too_many_keys(&self, records: &[Record], keys: usize, parked: usize) -> Problem {
-        let smaller = if keys > MOST_PARKED { "lower LEASEHOLD_BATCH_SIZE, and " } else { "" };
+        let smaller = if keys > MAX_PARKED { "lower LEASEHOLD_BATCH_SIZE, and " } else { "" };
         blocked(format!(
             "{} of {} can be given up only if their keys are parked, and that would be more than \
-             {MOST_PARKED}: {keys} beside the {parked} that are parked already; {smaller}redrive and release \
+             {MAX_PARKED}: {keys} beside the {parked} that are parked already; {smaller}redrive and release \
              some keys (`leasehold parked`)",
             place(records),
             self.lane.shard.id,

@@ -30,7 +30,7 @@ use crate::util::backoff::Backoff;
 /// How a lease ended.
 #[derive(Debug)]
 pub(crate) struct LeaseEnd {
-    pub(crate) fate: Fate,
+    pub(crate) fate: LeaseOutcome,
     /// The last checkpoint seen in the row.
     pub(crate) checkpoint: Option<String>,
     /// The row, if the last write returned it.
@@ -39,7 +39,7 @@ pub(crate) struct LeaseEnd {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum LeaseOutcome {
     Released,
     /// Another owner has it, or it was not renewed before the fence.
     Lost,
@@ -145,13 +145,13 @@ impl Renewer {
                 WriteResult::Rejected { row, .. } => return self.lost(row),
                 WriteResult::Fenced(error) => return self.fenced(error),
                 WriteResult::Failed(error) => {
-                    return self.end(Fate::Abandoned, None, Some(error.into()));
+                    return self.end(LeaseOutcome::Abandoned, None, Some(error.into()));
                 }
             }
         };
         match order {
             Ok(()) => self.release().await,
-            Err(_) => self.end(Fate::Abandoned, None, None),
+            Err(_) => self.end(LeaseOutcome::Abandoned, None, None),
         }
     }
 
@@ -159,7 +159,7 @@ impl Renewer {
     async fn release(&mut self) -> LeaseEnd {
         let end = self.shard.context.phases.end.clone();
         match self.write(WriteKind::Release, end.cancelled()).await {
-            WriteResult::Applied(row) => self.end(Fate::Released, Some(row), None),
+            WriteResult::Applied(row) => self.end(LeaseOutcome::Released, Some(row), None),
             WriteResult::Rejected { row: Some(row), .. } if row.is_owned_by(self.lease.owner()) => {
                 let row = self.vacate(row).await;
                 self.edited(row)
@@ -168,16 +168,22 @@ impl Renewer {
             WriteResult::Rejected { row, was_unanswered: true }
                 if row.as_ref().is_none_or(|row| self.lease.may_have_released(row)) =>
             {
-                self.end(Fate::Released, row, None)
+                self.end(LeaseOutcome::Released, row, None)
             }
             WriteResult::Rejected { row, .. } => self.lost(row),
             WriteResult::Fenced(error) => self.fenced(error),
-            WriteResult::Failed(error) => self.end(Fate::Abandoned, None, Some(error.into())),
+            WriteResult::Failed(error) => {
+                self.end(LeaseOutcome::Abandoned, None, Some(error.into()))
+            }
             WriteResult::Interrupted((), error) => {
                 let key = self.lease.key();
                 let text =
                     format!("the lease {key} could not be released, and will expire: {error}");
-                self.end(Fate::Abandoned, None, Some(Problem::new(Cause::Store(error), text)))
+                self.end(
+                    LeaseOutcome::Abandoned,
+                    None,
+                    Some(Problem::new(Cause::Store(error), text)),
+                )
             }
         }
     }
@@ -350,24 +356,24 @@ impl Renewer {
              and reading continues from there"
         );
         let error = Some(Problem::new(Cause::LeaseLost(None), text));
-        LeaseEnd { fate: Fate::Edited, checkpoint, row: Some(row), error }
+        LeaseEnd { fate: LeaseOutcome::Edited, checkpoint, row: Some(row), error }
     }
 
     fn lost(&self, row: Option<Row>) -> LeaseEnd {
         let key = self.lease.key();
         let (fate, text) = match row.as_ref().map(|row| &row.owner) {
             Some(Some(owner)) => {
-                (Fate::Lost, format!("the lease {key} was lost: {owner} holds it now"))
+                (LeaseOutcome::Lost, format!("the lease {key} was lost: {owner} holds it now"))
             }
             Some(None) => {
-                (Fate::Lost, format!("the lease {key} was lost: it was released by force"))
+                (LeaseOutcome::Lost, format!("the lease {key} was lost: it was released by force"))
             }
             None => {
                 let text = format!(
                     "the row {key} was deleted from the lease table while this run held it: this run \
                      does not recreate it, and the next one starts the shard as if it had never been read"
                 );
-                (Fate::Deleted, text)
+                (LeaseOutcome::Deleted, text)
             }
         };
         self.end(fate, row, Some(Problem::new(Cause::LeaseLost(None), text)))
@@ -384,10 +390,10 @@ impl Renewer {
             reason.as_deref().unwrap_or("the process was not running"),
             hint.unwrap_or_default()
         );
-        self.end(Fate::Lost, None, Some(Problem::new(Cause::LeaseLost(last_error), text)))
+        self.end(LeaseOutcome::Lost, None, Some(Problem::new(Cause::LeaseLost(last_error), text)))
     }
 
-    fn end(&self, fate: Fate, row: Option<Row>, error: Option<Problem>) -> LeaseEnd {
+    fn end(&self, fate: LeaseOutcome, row: Option<Row>, error: Option<Problem>) -> LeaseEnd {
         LeaseEnd { fate, checkpoint: self.lease.checkpoint().map(ToString::to_string), row, error }
     }
 

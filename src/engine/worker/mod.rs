@@ -27,7 +27,7 @@ use super::reader::{Read, ReadEnd, Reader};
 use super::recovery::CrashTracker;
 use super::renewal::held::HeldLease;
 use super::renewal::watermark::Watermark;
-use super::renewal::{ClaimSeen, Fate, LeaseEnd, Renewer};
+use super::renewal::{ClaimSeen, LeaseEnd, LeaseOutcome, Renewer};
 use super::timing::JOIN_TIMEOUT;
 use super::tumbling::keeper::WindowKeeper;
 use super::tumbling::storage::WindowStorage;
@@ -189,7 +189,7 @@ impl Worker {
         let joined = renewing.await.map_err(|error| Panicked::ended("the renewal task", &error));
         let lease = joined.flatten().unwrap_or_else(|panicked| {
             let error = Some(panicked.into());
-            LeaseEnd { fate: Fate::Abandoned, checkpoint: None, row: None, error }
+            LeaseEnd { fate: LeaseOutcome::Abandoned, checkpoint: None, row: None, error }
         });
         if let Some(storage) = storage {
             storage.delete_after_release().await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::engine::processor::ProcessEnd;
 use crate::engine::reader::{Read, ReadEnd};
-use crate::engine::renewal::{Fate, LeaseEnd};
+use crate::engine::renewal::{LeaseEnd, LeaseOutcome};
 use crate::lease::Row;
 use crate::report::problem::{Cause, Problem};
 use crate::report::summary::{Origin, Outcome};
@@ -164,21 +164,21 @@ pub(super) fn report(
     let stuck = done.processed.is_none();
     let stuck_problem = stuck.then(|| Problem::new(Cause::StuckThread, STUCK));
     let finished_manually =
-        ending.fate == Fate::Edited && ending.row.as_ref().is_some_and(Row::is_finished);
+        ending.fate == LeaseOutcome::Edited && ending.row.as_ref().is_some_and(Row::is_finished);
     let error = match ending.fate {
-        Fate::Edited if finished_manually => stuck_problem,
-        Fate::Lost | Fate::Deleted | Fate::Edited => {
+        LeaseOutcome::Edited if finished_manually => stuck_problem,
+        LeaseOutcome::Lost | LeaseOutcome::Deleted | LeaseOutcome::Edited => {
             stuck_problem.or(ending.error).or_else(|| done.problem())
         }
-        Fate::Released | Fate::Abandoned => {
+        LeaseOutcome::Released | LeaseOutcome::Abandoned => {
             stuck_problem.or_else(|| done.problem()).or(ending.error)
         }
     };
     let outcome = match ending.fate {
-        Fate::Edited if finished_manually && !stuck => Outcome::Finished,
-        Fate::Lost | Fate::Edited if !stuck => Outcome::Lost,
-        Fate::Deleted => Outcome::Failed,
-        Fate::Released if done.excused() => Outcome::Released,
+        LeaseOutcome::Edited if finished_manually && !stuck => Outcome::Finished,
+        LeaseOutcome::Lost | LeaseOutcome::Edited if !stuck => Outcome::Lost,
+        LeaseOutcome::Deleted => Outcome::Failed,
+        LeaseOutcome::Released if done.excused() => Outcome::Released,
         _ if error.is_some() => Outcome::Failed,
         _ if from.is_none() || done.finished() || done.read_until() => Outcome::Finished,
         // A frozen process woke at its fence and only then read its renewal's reply. The remaining records are
@@ -197,7 +197,7 @@ pub(super) fn report(
         caught_up: done.caught_up(),
         stuck,
         is_of_stream: done.is_of_stream(),
-        row_deleted: ending.fate == Fate::Deleted,
+        row_deleted: ending.fate == LeaseOutcome::Deleted,
         was_asked: false,
         had_no_time: done.had_no_time(),
         row: ending.row,
@@ -216,7 +216,7 @@ mod tests {
             let read = Read { end: ReadEnd::CaughtUp, behind_ms: None, unread: None };
             let done = WorkEnd { read: Some(Ok(read)), processed: Some(processed), records: 0 };
             let ending =
-                LeaseEnd { fate: Fate::Released, checkpoint: None, row: None, error: None };
+                LeaseEnd { fate: LeaseOutcome::Released, checkpoint: None, row: None, error: None };
             report("shard".into(), Some(Origin::Checkpoint), done, ending).outcome
         };
         assert_eq!(outcome(ProcessEnd::Lost), Outcome::Lost);

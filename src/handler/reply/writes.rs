@@ -2,7 +2,7 @@
 
 use super::{BatchResponse, FAILURES, ReplyReader};
 use crate::handler::{Batch, Handled, HandlerError, WITHHELD, Writes, WritesFault};
-use crate::lease::MOST_ACTIONS;
+use crate::lease::MAX_ACTIONS;
 use crate::util::json;
 
 pub(crate) const TRANSACT_ITEMS: &str = "TransactItems";
@@ -30,8 +30,8 @@ impl ReplyReader {
         let mut all = items.and_then(json::elements).ok_or_else(|| {
             missing("has no list TransactItems: return {\"TransactItems\": []} if there is nothing to write")
         })?;
-        let items: Vec<_> = all.by_ref().take(MOST_ACTIONS + 1).collect();
-        if items.len() > MOST_ACTIONS {
+        let items: Vec<_> = all.by_ref().take(MAX_ACTIONS + 1).collect();
+        if items.len() > MAX_ACTIONS {
             return Err(HandlerError::too_many_actions(
                 items.len() + all.take_while(Result::is_ok).count(),
             ));

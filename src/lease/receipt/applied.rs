@@ -127,7 +127,7 @@ impl Stored for Applied {
 
     fn load(value: &Value) -> Option<Self> {
         /// No aggregate of 10 MiB has more user records.
-        const MOST_USERS: u64 = 5 << 20;
+        const MAX_USERS: u64 = 5 << 20;
         let mut applied: BTreeMap<_, Option<BTreeSet<u64>>> = BTreeMap::new();
         for entry in BTreeSet::<String>::load(value)? {
             let (digest, run) =
@@ -135,7 +135,7 @@ impl Stored for Applied {
             let users = applied.entry(u64::from_str_radix(digest, 16).ok()?).or_default();
             if let Some(run) = run {
                 let (first, last) = run.split_once('-')?;
-                let last: u64 = last.parse().ok().filter(|last| *last < MOST_USERS)?;
+                let last: u64 = last.parse().ok().filter(|last| *last < MAX_USERS)?;
                 users.get_or_insert_default().extend(first.parse().ok()?..=last);
             }
         }

@@ -40,7 +40,7 @@ use crate::util::backoff::Backoff;
 use crate::util::sync::lock;
 
 /// The most records that `GetRecords` takes as its limit.
-const MOST_RECORDS: u32 = 10_000;
+const MAX_RECORDS: u32 = 10_000;
 
 /// How often a listing is started if its token expires, which happens after 300 s.
 const LISTINGS: usize = 3;
@@ -347,7 +347,7 @@ impl KinesisApi for KinesisSource {
                 .get_records()
                 .set_stream_arn(arn(stream))
                 .shard_iterator(iterator)
-                .limit(bound.limit.clamp(1, MOST_RECORDS).cast_signed());
+                .limit(bound.limit.clamp(1, MAX_RECORDS).cast_signed());
             let (date, watch) = date();
             let first = FirstRecords::<PageDecoder>::new(bound);
             let sent = request.customize().interceptor(watch).interceptor(first.clone()).send();

@@ -80,13 +80,13 @@ impl Limit {
     }
 
     /// Returns the violation if the number is out of bounds.
-    pub(crate) fn check(&self, number: impl TryInto<u64>) -> Option<Wrong> {
+    pub(crate) fn check(&self, number: impl TryInto<u64>) -> Option<InvalidSetting> {
         let fits = number.try_into().is_ok_and(|number| self.range.contains(&number));
         (!fits).then(|| self.wrong())
     }
 
     /// Returns the violation if the duration is out of bounds.
-    pub(crate) fn check_time(&self, time: Duration) -> Option<Wrong> {
+    pub(crate) fn check_time(&self, time: Duration) -> Option<InvalidSetting> {
         let bounds = self.as_time(*self.range.start())..=self.as_time(*self.range.end());
         (!bounds.contains(&time)).then(|| self.wrong())
     }
@@ -104,8 +104,8 @@ impl Limit {
         }
     }
 
-    fn wrong(&self) -> Wrong {
-        Wrong { name: self.name, builder: self.builder, allowed: self.allowed() }
+    fn wrong(&self) -> InvalidSetting {
+        InvalidSetting { name: self.name, builder: self.builder, allowed: self.allowed() }
     }
 
     fn allowed(&self) -> String {
@@ -125,7 +125,7 @@ impl Limit {
 
 /// An invalid setting, with a description of the allowed values.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wrong {
+pub(crate) struct InvalidSetting {
     /// Its name in the environment, without the prefix.
     pub(crate) name: &'static str,
     /// The builder method that sets it.
@@ -133,7 +133,7 @@ pub(crate) struct Wrong {
     pub(crate) allowed: String,
 }
 
-impl fmt::Display for Wrong {
+impl fmt::Display for InvalidSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.builder, self.allowed)
     }

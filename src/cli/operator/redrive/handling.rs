@@ -99,12 +99,12 @@ impl BatchOutcome {
         unreadable + self.kept.iter().map(|kept| kept.records.len()).sum::<usize>()
     }
 
-    fn add(&mut self, record: Record, fate: RecordFate) {
+    fn add(&mut self, record: Record, fate: RecordOutcome) {
         let because = match fate {
-            RecordFate::Delivered => return self.delivered += 1,
-            RecordFate::Repeated => return self.repeated += 1,
-            RecordFate::Open => KeptBecause::NotReached,
-            RecordFate::Kept(because) => because,
+            RecordOutcome::Delivered => return self.delivered += 1,
+            RecordOutcome::Repeated => return self.repeated += 1,
+            RecordOutcome::Open => KeptBecause::NotReached,
+            RecordOutcome::Kept(because) => because,
         };
         match self.kept.last_mut().filter(|last| last.because == because) {
             Some(last) => last.records.push(record),
@@ -115,7 +115,7 @@ impl BatchOutcome {
 
 /// What has become of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum RecordFate {
+pub(super) enum RecordOutcome {
     Open,
     Delivered,
     Repeated,
@@ -124,7 +124,7 @@ pub(super) enum RecordFate {
 
 pub(super) struct StoredRecord {
     item: Item,
-    pub(super) fate: RecordFate,
+    pub(super) fate: RecordOutcome,
 }
 
 /// The deliveries of one redrive.
@@ -139,7 +139,7 @@ struct ShardHandling {
     delivery: Delivery,
     /// The fates of the shard's earlier records. A run that crashes before its checkpoint leaves a batch that the next
     /// run gives up again.
-    seen: HashMap<RecordIdentity, RecordFate>,
+    seen: HashMap<RecordIdentity, RecordOutcome>,
 }
 
 impl Handling {
@@ -198,13 +198,16 @@ impl Handling {
             }
         };
         let entries = host.entries;
-        let has_delivered = entries.iter().any(|entry| entry.fate == RecordFate::Delivered);
+        let has_delivered = entries.iter().any(|entry| entry.fate == RecordOutcome::Delivered);
         settings.output.as_deref().filter(|_| has_delivered).map_or(Ok(()), sync)?;
         let all = entries.len();
         let mut outcome = BatchOutcome::of(stored);
         for StoredRecord { item, fate } in entries {
             if drops_copies
-                && !matches!(fate, RecordFate::Open | RecordFate::Kept(KeptBecause::Unconfirmed(_)))
+                && !matches!(
+                    fate,
+                    RecordOutcome::Open | RecordOutcome::Kept(KeptBecause::Unconfirmed(_))
+                )
             {
                 shard.seen.insert(identity(&item.record), fate.clone());
             }
@@ -241,7 +244,7 @@ impl ShardHandling {
 
 impl StoredRecord {
     fn open(item: Item) -> Self {
-        Self { item, fate: RecordFate::Open }
+        Self { item, fate: RecordOutcome::Open }
     }
 }
 
@@ -249,14 +252,14 @@ impl StoredRecord {
 fn choose(
     host: &mut StoredHost<'_>,
     deaggregates: bool,
-    seen: Option<&HashMap<RecordIdentity, RecordFate>>,
+    seen: Option<&HashMap<RecordIdentity, RecordOutcome>>,
 ) {
     let mut entries = Vec::new();
     for entry in std::mem::take(&mut host.entries) {
         let record = &entry.item.record;
         let is_begun =
             host.ledger.as_ref().is_some_and(|ledger| ledger.verdict(record) == Verdict::Unpack);
-        if entry.fate != RecordFate::Open
+        if entry.fate != RecordOutcome::Open
             || record.sub_sequence.is_some()
             || !(deaggregates || is_begun)
         {
@@ -271,27 +274,29 @@ fn choose(
         entries.extend(items.into_iter().map(StoredRecord::open));
     }
     for (index, StoredRecord { item, fate }) in
-        entries.iter_mut().enumerate().filter(|(_, it)| it.fate == RecordFate::Open)
+        entries.iter_mut().enumerate().filter(|(_, it)| it.fate == RecordOutcome::Open)
     {
         item.mark.index = index as u64;
         let earlier = seen.and_then(|seen| seen.get(&identity(&item.record)));
         *fate = match (host.ledger.as_ref().map(|ledger| ledger.verdict(&item.record)), earlier) {
             (Some(Verdict::Applied), _)
-            | (_, Some(RecordFate::Delivered | RecordFate::Repeated)) => RecordFate::Repeated,
+            | (_, Some(RecordOutcome::Delivered | RecordOutcome::Repeated)) => {
+                RecordOutcome::Repeated
+            }
             (Some(Verdict::Unconfirmed(Uncertainty::NoReceipt | Uncertainty::Rewound(_))), _)
                 if host.settings.unconfirmed == Unconfirmed::Delete =>
             {
-                RecordFate::Repeated
+                RecordOutcome::Repeated
             }
             (Some(Verdict::Unconfirmed(doubt)), _) => {
-                RecordFate::Kept(KeptBecause::Unconfirmed(doubt))
+                RecordOutcome::Kept(KeptBecause::Unconfirmed(doubt))
             }
-            (Some(Verdict::Unpack), _) => RecordFate::Kept(KeptBecause::Failed(
+            (Some(Verdict::Unpack), _) => RecordOutcome::Kept(KeptBecause::Failed(
                 "it was partly applied as an aggregate, and is none now".into(),
             )),
             (_, Some(kept)) => kept.clone(),
-            _ if item.what == Disposition::Pass => RecordFate::Delivered,
-            _ => RecordFate::Open,
+            _ if item.what == Disposition::Pass => RecordOutcome::Delivered,
+            _ => RecordOutcome::Open,
         };
     }
     host.entries = entries;
@@ -304,7 +309,7 @@ async fn deliver_open(delivery: &mut Delivery, host: &mut StoredHost<'_>) -> Res
         let mut items = Items::default();
         let size = delivery.batch_size(host.settings.batch_size);
         while let Some(entry) = host.entries.get(next).filter(|_| items.len() < size) {
-            if entry.fate == RecordFate::Open && items.push(entry.item.clone()).is_some() {
+            if entry.fate == RecordOutcome::Open && items.push(entry.item.clone()).is_some() {
                 break;
             }
             next += 1;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::handling::{HandlingSettings, KeptBecause, RecordFate, StoredRecord};
+use super::handling::{HandlingSettings, KeptBecause, RecordOutcome, StoredRecord};
 use super::ledger::{Entered, Ledger};
 use super::worklist::{Worklist, interrupted};
 use crate::cli::operator::{Exit, Operator, ToolError};
@@ -57,7 +57,7 @@ pub(super) struct StoredHost<'a> {
 
 impl StoredHost<'_> {
     /// Sets the fate of the first `count` records of the current part.
-    fn decide(&mut self, work: &mut Work, count: usize, fate: &RecordFate) {
+    fn decide(&mut self, work: &mut Work, count: usize, fate: &RecordOutcome) {
         for mark in &work.marks()[..count] {
             self.entries[mark.index as usize].fate = fate.clone();
         }
@@ -93,7 +93,7 @@ impl Host for StoredHost<'_> {
 
     async fn next_part(&mut self, work: &mut Work, _: bool) -> Result<Option<Attempts>, Halt> {
         if cut_at_parked(&self.failures.held_keys, work) {
-            self.decide(work, work.records().len(), &RecordFate::Kept(KeptBecause::HeldBack));
+            self.decide(work, work.records().len(), &RecordOutcome::Kept(KeptBecause::HeldBack));
             return Ok(None);
         }
         let before = work.attempts().unwrap_or_default();
@@ -130,7 +130,7 @@ impl Host for StoredHost<'_> {
             self.failures.in_a_row = 0;
             self.rejected_since = None;
         }
-        self.decide(work, done, &RecordFate::Delivered);
+        self.decide(work, done, &RecordOutcome::Delivered);
         Ok(())
     }
 
@@ -185,7 +185,7 @@ impl Host for StoredHost<'_> {
         self.decide(
             work,
             work.records().len(),
-            &RecordFate::Kept(KeptBecause::Failed(Arc::from(error))),
+            &RecordOutcome::Kept(KeptBecause::Failed(Arc::from(error))),
         );
         if self.failures.in_a_row < keep_going.most_failures {
             return Ok(());

@@ -9,7 +9,7 @@ use crate::cli::timeline::model::Holding;
 use crate::cli::timeline::svg::Rect;
 
 /// How many blockages are described below the picture.
-const MOST_LISTED: usize = 8;
+const MAX_LISTED: usize = 8;
 
 /// The characters that fit on a line of that list.
 const LINE: usize = 125;
@@ -81,10 +81,10 @@ impl Drawing<'_> {
             return;
         }
         self.canvas.text("heading", MARGIN, self.y + 8.0, "Blocked");
-        let earlier = distinct.len().saturating_sub(MOST_LISTED);
+        let earlier = distinct.len().saturating_sub(MAX_LISTED);
         if earlier > 0 {
             let note = format!(
-                "The latest {MOST_LISTED} of {}. Narrow the picture to see the others.",
+                "The latest {MAX_LISTED} of {}. Narrow the picture to see the others.",
                 distinct.len()
             );
             self.canvas.text("note", LEFT, self.y + 8.0, &note);

@@ -18,7 +18,7 @@ const TEXT_ROW: f64 = 16.0;
 /// Below this height a bar has no room for an outline or a marker.
 const THIN: f64 = 12.0;
 /// With more holdings they are rounded to pixels and have no tooltips, which bounds the size of a lane.
-const MOST_DETAILED: usize = 5000;
+const MAX_DETAILED: usize = 5000;
 
 /// What the legend explains, if it occurs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -180,11 +180,11 @@ impl Drawing<'_> {
                     let name = format!("shard {}", labels::shard(&key.shard));
                     self.canvas.text("right", LEFT - 8.0, self.y + height / 2.0, &name);
                 }
-                match holdings <= MOST_DETAILED {
+                match holdings <= MAX_DETAILED {
                     true => self.detailed_lane(&key.shard, lane, height),
                     false => self.dense_lane(lane, height),
                 }
-                self.blocked(&key.shard, lane, height, holdings <= MOST_DETAILED);
+                self.blocked(&key.shard, lane, height, holdings <= MAX_DETAILED);
                 self.gaps(lane, height);
                 self.markers(&key.shard, lane, height);
                 self.y += pitch;

@@ -15,7 +15,7 @@ use super::succession::without_superseded_failure;
 use crate::engine::context::Context;
 use crate::engine::timing::LEAST_RETENTION;
 use crate::lease::{OwnerId, Row, StoreError};
-use crate::lineage::{Doubt, Inherited, Lineage, Marks, Rows};
+use crate::lineage::{ExpiryEvidence, Inherited, Lineage, Marks, Rows};
 use crate::record::position::{BoundedRead, is_ahead};
 use crate::source::Shard;
 use crate::time::Timestamp;
@@ -70,7 +70,7 @@ impl Rows for SeenRows<'_> {
 impl ShardTable {
     pub(super) fn new(context: &Context) -> Self {
         let profile = context.source.catalog.profile(&context.stream);
-        let lineage = Lineage::new(profile, Doubt::of_a_run(context.run.total));
+        let lineage = Lineage::new(profile, ExpiryEvidence::of_a_run(context.run.total));
         Self { window: context.read.window(), lineage, ..Self::default() }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Host, Rules, Work};
 use crate::engine::processor::call::BatchFailure;
 use crate::handler::{Batch, FailureKind, HandlerError, Writes, WritesFault};
-use crate::lease::{Cancellation, MOST_ACTIONS};
+use crate::lease::{Cancellation, MAX_ACTIONS};
 use crate::report::problem::{Cause, Problem};
 use crate::util::backoff::Backoff;
 
@@ -144,7 +144,7 @@ impl Committer {
 
 /// How many records fill a transaction, if so many `records` have so many `actions`.
 fn fitting(records: usize, actions: usize) -> usize {
-    (records * MOST_ACTIONS).checked_div(actions).unwrap_or(usize::MAX)
+    (records * MAX_ACTIONS).checked_div(actions).unwrap_or(usize::MAX)
 }
 
 /// The problem of a transaction that failed because of a table, and not because of the handler.
