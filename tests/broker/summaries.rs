@@ -269,8 +269,12 @@ async fn failed_acquisition_is_excused_once_another_run_finishes_the_shard() {
 /// The handler fails from second 52 until `secs_long` after second 58. At second 60 one of the two
 /// shards is claimed: by a new run if `takes`, otherwise by a claimant that never acquires it.
 /// Returns the result of the first run, which ends at `end`.
-async fn fail_during_hand_over(secs_long: u64, takes: bool, end: u64) -> Result<Summary, Error> {
-    let scene = Scene::new(2);
+async fn fail_during_hand_over(
+    scene: &Scene,
+    secs_long: u64,
+    takes: bool,
+    end: u64,
+) -> Result<Summary, Error> {
     let began = Instant::now();
     let broker = || {
         let notes = scene.notes.clone();
@@ -305,7 +309,7 @@ async fn fail_during_hand_over(secs_long: u64, takes: bool, end: u64) -> Result<
 /// The claimant continues with the shard, and reports any failure itself.
 #[seeded::test]
 async fn failure_on_a_handed_over_shard_does_not_fail_the_run() {
-    let summary = fail_during_hand_over(20, true, 300).await.unwrap();
+    let summary = fail_during_hand_over(&Scene::new(2), 20, true, 300).await.unwrap();
     let outcomes: Vec<_> = summary.shards.iter().map(|shard| shard.outcome).collect();
     assert_eq!(outcomes, [Outcome::Released; 2], "{summary:?}");
 }
@@ -313,7 +317,7 @@ async fn failure_on_a_handed_over_shard_does_not_fail_the_run() {
 /// The run ends before the claim expires, so it cannot reacquire the shard.
 #[seeded::test]
 async fn failing_shard_that_no_claimant_acquires_fails_the_run() {
-    let result = fail_during_hand_over(20, false, 73).await;
+    let result = fail_during_hand_over(&Scene::new(2), 20, false, 73).await;
     let Err(Error::Failed { summary, .. }) = result else { panic!("{result:?}") };
     let outcomes: Vec<_> = summary.shards.iter().map(|shard| shard.outcome).collect();
     assert_eq!(outcomes, [Outcome::Failed; 2], "{summary:?}");
@@ -321,5 +325,30 @@ async fn failing_shard_that_no_claimant_acquires_fails_the_run() {
 
 #[seeded::test]
 async fn granted_shard_is_reacquired_when_the_claim_expires() {
-    fail_during_hand_over(20, false, 110).await.unwrap();
+    let scene = Scene::new(2);
+    let shard = scene.shard(0);
+    let claimed = LeaseKey::shard(None, STREAM, &shard);
+    let began = Instant::now();
+    let writes = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let noted = writes.clone();
+    scene.table.fail(move |key, change| {
+        if *key == claimed {
+            noted.lock().unwrap().push((began.elapsed(), change.clone()));
+        }
+        Fate::Pass
+    });
+    fail_during_hand_over(&scene, 20, false, 110).await.unwrap();
+
+    let times_of = |is_wanted: fn(&Change) -> bool| -> Vec<Duration> {
+        let writes = writes.lock().unwrap();
+        writes.iter().filter(|(_, change)| is_wanted(change)).map(|(at, _)| *at).collect()
+    };
+    let releases = times_of(is_release);
+    let acquisitions = times_of(is_acquisition);
+    let claim = secs(60)..secs(70);
+    assert!(claim.contains(&releases[0]), "the claim is granted: {releases:?}");
+    let [_, reacquired] = acquisitions[..] else { panic!("acquired at {acquisitions:?}") };
+    assert!((claim.end..claim.end + secs(5)).contains(&reacquired), "{reacquired:?}");
+    let expected: Vec<_> = (0..100).map(|n| n.to_string()).collect();
+    assert!(scene.notes.of(&shard).starts_with(&expected), "{:?}", scene.notes.of(&shard));
 }

@@ -3,13 +3,13 @@
 
 mod services;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::support::scripted::{Meets, Scripted};
-use crate::support::{Fate, Scene, is_release, is_renewal, name, stranger};
-use leasehold::lease::{Change, Edit};
+use crate::support::{Fate, Scene, is_acquisition, is_release, is_renewal, name, stranger};
+use leasehold::lease::{Change, Edit, FENCE_AFTER};
 use leasehold::stream::SourceErrorKind;
 use leasehold::time::Timestamp;
 use leasehold::{Batch, Error, Outcome, Position, Record, Run, Subscription, Summary, each};
@@ -262,22 +262,34 @@ async fn owner_stops_at_its_fence_without_releasing() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
     scene.put(&shard, 0..1000);
-    scene.table.fail(|_, change| if is_renewal(change) { Fate::Refuse } else { Fate::Pass });
-    let began = Instant::now();
-    let last = Arc::new(std::sync::Mutex::new(Duration::ZERO));
-    let note = last.clone();
+    // Only the first acquisition succeeds, so every call belongs to that lease. A release would succeed too.
+    let acquired_at = Arc::new(OnceLock::new());
+    let first = acquired_at.clone();
+    scene.table.fail(move |_, change| {
+        let is_first = is_acquisition(change) && first.set(Instant::now()).is_ok();
+        if is_first || is_release(change) { Fate::Pass } else { Fate::Refuse }
+    });
+    // The fence falls in the middle of a call.
+    const CALL: Duration = Duration::from_millis(200);
+    let last_active = Arc::new(std::sync::Mutex::new(None));
+    let note = last_active.clone();
     let handler = move |_: Batch| {
-        *note.lock().unwrap() = began.elapsed();
-        sleep(Duration::from_millis(100))
+        let note = note.clone();
+        async move {
+            *note.lock().unwrap() = Some(Instant::now());
+            sleep(CALL).await;
+            *note.lock().unwrap() = Some(Instant::now());
+        }
     };
     let subscription = Subscription::new(name()).start_at(HORIZON).batch_size(1);
     let broker = scene.broker().subscribe(subscription, handler);
-    let run = tokio::time::timeout(secs(9), broker.run(Run::lasting(secs(60))));
-    assert!(run.await.is_err(), "the run continues: it reacquires its own row");
-    // The first lease is fenced at 7.5 s, and the second begins only after that.
+    let run = tokio::time::timeout(secs(12), broker.run(Run::lasting(secs(60))));
+    assert!(run.await.is_err(), "the run continues, and tries to reacquire the shard");
+
+    let worked = last_active.lock().unwrap().unwrap() - *acquired_at.get().unwrap();
+    assert!((FENCE_AFTER - CALL..=FENCE_AFTER).contains(&worked), "it stopped after {worked:?}");
     let writes = scene.table.writes(&shard);
-    assert!(writes.iter().all(|change| !is_release(change)), "nothing is written after the fence");
-    assert!(*last.lock().unwrap() < secs(9));
+    assert!(!writes.iter().any(is_release), "{writes:?}");
 }
 
 #[seeded::test]
