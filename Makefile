@@ -235,7 +235,7 @@ bench-transactions: ## Compare exactly-once writes with a bare loop of the same 
 
 .PHONY: fan-out-bench
 fan-out-bench: ## Measure the delay and throughput of enhanced fan-out against a bare subscriber, over HTTP/2
-	FAN_OUT_BENCH=1 $(TEST) --config profile.dev.package.leasehold.opt-level=2 --test aws_clients fan_out::bench -- --nocapture
+	$(TEST) --config profile.dev.package.leasehold.opt-level=2 --test aws_clients fan_out::bench -- --ignored --nocapture
 
 .PHONY: memory
 memory: ## Measure the peak memory with 16 shards, pages of 10 MiB and 128 MB (MEMORY="-- lambda": those scenes)

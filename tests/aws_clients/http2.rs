@@ -25,8 +25,9 @@ const CREDENTIALS: &str = "proxy-authorization: basic dxnlcjpzzwnyzxq=";
 
 /// The child process: makes one call.
 #[tokio::test]
+#[ignore = "a process of another test"]
 async fn child() {
-    let Ok(endpoint) = std::env::var(ENDPOINT) else { return };
+    let endpoint = std::env::var(ENDPOINT).expect("only as a process of another test");
     let config = Config::builder()
         .behavior_version(BehaviorVersion::latest())
         .region(Region::new("eu-west-1"))
@@ -43,10 +44,14 @@ async fn call(server: &Server, endpoint: &str, variables: &[(&str, &str)]) {
     let roots = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&roots, server.certificate.pem()).unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap());
-    child.args(["--exact", "http2::child"]).env_clear().envs(variables.iter().copied());
+    child
+        .args(["--exact", "http2::child", "--ignored"])
+        .env_clear()
+        .envs(variables.iter().copied());
     child.env(ENDPOINT, endpoint).env("SSL_CERT_FILE", roots.path()).kill_on_drop(true);
     let output = timeout(PATIENCE, child.output()).await.unwrap().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains("1 passed"), "{report}");
 }
 
 /// A proxy that tunnels to one server, and answers plain requests itself.

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::server::{CONSUMER, EVENT_RECORDS, RECORD_BYTES, Server, Traffic, delay};
-use super::{ROOTS, is_own_process, read};
+use super::{is_own_process, read};
 
 const ROUNDS: usize = 3;
 const SHARDS: usize = 4;
@@ -98,9 +98,9 @@ async fn compare(traffic: Traffic, figure: fn(&Seen) -> f64) -> [f64; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a measurement: make fan-out-bench"]
 async fn a_broker_keeps_up_with_a_bare_subscriber() {
-    let is_wanted = ["FAN_OUT_BENCH", ROOTS].iter().any(|name| std::env::var_os(name).is_some());
-    if !is_wanted || !is_own_process("bench::a_broker_keeps_up_with_a_bare_subscriber").await {
+    if !is_own_process("bench::a_broker_keeps_up_with_a_bare_subscriber").await {
         return;
     }
     let p50 = |seen: &Seen| median(seen.delays.iter().map(|it| it.as_secs_f64() * 1e3).collect());

@@ -25,7 +25,9 @@ async fn is_own_process(test: &str) -> bool {
     }
     let roots = tempfile::NamedTempFile::new().unwrap();
     let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-    child.args(["--exact", &format!("fan_out::{test}"), "--nocapture"]).env_clear();
+    child
+        .args(["--exact", &format!("fan_out::{test}"), "--include-ignored", "--nocapture"])
+        .env_clear();
     child.env(ROOTS, roots.path()).env("SSL_CERT_FILE", roots.path());
     let output = wait::output(child).await;
     let [out, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
