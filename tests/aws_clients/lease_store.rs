@@ -107,9 +107,49 @@ impl LeaseStore for Unconditional {
 }
 
 #[tokio::test]
-#[should_panic(expected = "a_live_lease_cannot_be_taken")]
+#[should_panic(
+    expected = "a_live_lease_cannot_be_taken: Acquiring another owner's unexpired lease"
+)]
 async fn suite_rejects_a_store_that_ignores_conditions() {
     conformance::run(async |clock| Unconditional(MemoryLeaseStore::with_clock(clock))).await;
+}
+
+/// A store whose calls all fail.
+struct Unusable;
+
+#[async_trait::async_trait]
+impl LeaseStore for Unusable {
+    fn now(&self) -> Timestamp {
+        Timestamp::from_secs(1_700_000_000)
+    }
+
+    fn supports_windows(&self) -> bool {
+        true
+    }
+
+    async fn read(
+        &self,
+        _: &[LeaseKey],
+    ) -> Result<Vec<Result<Option<Attributes>, StoreError>>, StoreError> {
+        Err(StoreError::new(StoreErrorKind::Table, "no such table"))
+    }
+
+    async fn update(&self, _: &LeaseKey, _: &Condition, _: &Change) -> Result<Update, StoreError> {
+        Err(StoreError::new(StoreErrorKind::Table, "no such table"))
+    }
+}
+
+#[tokio::test]
+async fn every_conformance_failure_states_its_rule() {
+    let mut rules = std::collections::BTreeSet::new();
+    for case in conformance::cases() {
+        let name = case.name();
+        let failure = case.check(&async |_| Unusable).await.unwrap_err().to_string();
+        let (rule, violation) = failure.split_once(". Found: ").expect(name);
+        assert!(rule.contains(" must "), "{name}: {failure}");
+        assert!(violation.contains("no such table"), "{name}: {failure}");
+        assert!(rules.insert(rule.to_owned()), "{name} repeats another case's rule");
+    }
 }
 
 /// Arbitrary changes, except that the owner and the expiry are set together, as a valid row

@@ -6,13 +6,20 @@ use super::{Bench, Broken, CaseResult, kept, owner, same};
 use crate::lease::{CLAIM_DURATION, Claim, Edit, LEASE_DURATION, Row, Standing, protocol};
 
 super::rules![
-    a_claim_is_written_beside_the_lease_and_leaves_its_counter_alone,
-    a_claim_on_a_shard_of_another_owner_is_refused,
-    a_claim_on_a_shard_without_an_owner_is_refused,
-    a_live_claim_keeps_others_off_until_it_has_run_out,
-    a_claim_whose_reply_was_lost_stands,
-    an_owner_renews_beside_a_claim_and_sees_it,
-    an_owner_removes_a_claim_with_its_renewal,
+    a_claim_is_written_beside_the_lease_and_leaves_its_counter_alone:
+        "A claim must be stored without changing the counter or any other attribute.",
+    a_claim_on_a_shard_of_another_owner_is_refused:
+        "A claim must be rejected if the shard's owner is not the one that the claimant expects.",
+    a_claim_on_a_shard_without_an_owner_is_refused:
+        "A claim on a missing or unowned row must be rejected, and must not create the row.",
+    a_live_claim_keeps_others_off_until_it_has_run_out:
+        "A second claim must be rejected until the first has expired, and accepted afterwards.",
+    a_claim_whose_reply_was_lost_stands:
+        "Repeating a claim that is already stored must succeed.",
+    an_owner_renews_beside_a_claim_and_sees_it:
+        "A renewal of a claimed shard must succeed, and return the row with the claim.",
+    an_owner_removes_a_claim_with_its_renewal:
+        "A renewal that denies a claim must remove it in the same write.",
 ];
 
 /// A claim by `name` that is valid from now.

@@ -10,29 +10,52 @@ use crate::lease::{
 use crate::time::Timestamp;
 
 super::rules![
-    a_renewal_counts_from_now_and_moves_the_counter_by_one,
-    a_renewal_stores_the_checkpoint_in_the_same_write,
-    progress_is_stored_with_the_checkpoint_that_it_belongs_to,
-    a_checkpoint_leaves_the_expiry_as_it_is,
-    a_release_clears_the_owner_and_keeps_the_checkpoint,
-    a_release_stores_the_last_checkpoint_in_the_same_write,
-    a_shard_that_has_failed_says_so_until_it_is_taken,
-    a_released_shard_can_be_released_again,
-    whoever_lost_the_row_writes_nothing,
-    a_row_without_an_owner_is_lost,
-    an_expired_lease_that_nobody_took_can_be_renewed,
-    a_checkpoint_never_moves_back,
-    a_checkpoint_never_replaces_the_end_of_the_shard,
-    no_checkpoint_leaves_the_one_that_is_there,
-    a_late_write_of_ones_own_is_written_over,
-    a_row_that_a_hand_has_edited_is_lost_whatever_the_counter,
-    a_hand_is_told_from_a_lost_reply_of_ones_own,
-    a_hand_that_raises_the_counter_alone_moves_no_position,
-    what_a_hand_has_edited_can_be_taken_anew_by_its_owner,
-    a_key_that_a_hand_has_released_is_not_parked_again_beside_another,
-    a_write_with_an_old_counter_cannot_land,
-    a_write_whose_reply_was_lost_is_known_by_its_row,
-    a_held_row_that_is_not_there_is_not_made,
+    a_renewal_counts_from_now_and_moves_the_counter_by_one:
+        "A renewal must set the expiry from the store's current time, and raise the counter by one.",
+    a_renewal_stores_the_checkpoint_in_the_same_write:
+        "A renewal must store the checkpoint and its time in the same write.",
+    progress_is_stored_with_the_checkpoint_that_it_belongs_to:
+        "A batch's attempts must be stored with their checkpoint, and kept until a write replaces or removes them.",
+    a_checkpoint_leaves_the_expiry_as_it_is:
+        "Storing a checkpoint without renewing must leave the expiry unchanged.",
+    a_release_clears_the_owner_and_keeps_the_checkpoint:
+        "A release must remove the owner, the expiry and the planned release, and keep the checkpoint.",
+    a_release_stores_the_last_checkpoint_in_the_same_write:
+        "A release must store the final checkpoint in the same write.",
+    a_shard_that_has_failed_says_so_until_it_is_taken:
+        "A failure stored with a release must stay in the row until the next acquisition removes it.",
+    a_released_shard_can_be_released_again:
+        "Repeating a release must return no error, and leave the row unchanged.",
+    whoever_lost_the_row_writes_nothing:
+        "After another owner has acquired the lease, every write of the former owner must be rejected.",
+    a_row_without_an_owner_is_lost:
+        "A former owner's renewal must be rejected even if the row no longer has an owner.",
+    an_expired_lease_that_nobody_took_can_be_renewed:
+        "An owner must be able to renew its expired lease if no other owner has acquired it.",
+    a_checkpoint_never_moves_back:
+        "Storing a numerically smaller checkpoint must fail, and leave the row unchanged.",
+    a_checkpoint_never_replaces_the_end_of_the_shard:
+        "Replacing SHARD_END with a sequence number must fail, and leave the row unchanged.",
+    no_checkpoint_leaves_the_one_that_is_there:
+        "A renewal without a checkpoint must keep the stored checkpoint.",
+    a_late_write_of_ones_own_is_written_over:
+        "A renewal must succeed after an earlier renewal was applied but its reply was lost.",
+    a_row_that_a_hand_has_edited_is_lost_whatever_the_counter:
+        "After a manual edit of the checkpoint, the owner's writes must be rejected, even if the counter is unchanged.",
+    a_hand_is_told_from_a_lost_reply_of_ones_own:
+        "A manual edit of the checkpoint must end the lease even if it follows a renewal whose reply was lost.",
+    a_hand_that_raises_the_counter_alone_moves_no_position:
+        "After a manual edit that only raises the counter, the owner must keep its lease and store its checkpoint.",
+    what_a_hand_has_edited_can_be_taken_anew_by_its_owner:
+        "After a manual edit of the checkpoint, the owner must be able to reacquire the lease and continue from there.",
+    a_key_that_a_hand_has_released_is_not_parked_again_beside_another:
+        "Parking a new key must not restore a parked key that a manual edit has removed.",
+    a_write_with_an_old_counter_cannot_land:
+        "An owner's write must be rejected if its condition has an outdated or missing counter.",
+    a_write_whose_reply_was_lost_is_known_by_its_row:
+        "Repeating an applied write must be rejected, and the row must show the first write.",
+    a_held_row_that_is_not_there_is_not_made:
+        "An owner's write to a missing row must be rejected, and must not create the row.",
 ];
 
 async fn a_renewal_counts_from_now_and_moves_the_counter_by_one(bench: &Bench) -> CaseResult {
@@ -245,7 +268,9 @@ async fn edit(bench: &Bench, to: &str, counter: Edit<u64>) -> Result<Row, super:
         Condition::Held { owner: before.owner.unwrap_or(owner("me")), counter, checkpoint };
     match bench.store.write(&bench.key(), &condition, &change).await? {
         Update::Applied(row) => Ok(row),
-        Update::Refused(row) => Err(super::Broken(format!("no hand could edit {row:?}"))),
+        Update::Refused(row) => {
+            Err(super::Broken(format!("a manual edit was rejected by {row:?}")))
+        }
     }
 }
 

@@ -39,7 +39,7 @@ use crate::time::{Clock, SharedClock, Timestamp};
 /// Runs all cases, each on a store created by `make`. The store must use the given clock as its only source of time.
 ///
 /// # Panics
-/// If any case fails. The message names each failed case and what was wrong.
+/// If any case fails. The message names each failed case, its rule and the violation.
 pub async fn run<S: LeaseStore>(make: impl AsyncFn(SharedClock) -> S) {
     let mut broken = Vec::new();
     for case in cases() {
@@ -59,6 +59,8 @@ pub fn cases() -> Vec<Case> {
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
     name: &'static str,
+    /// The rule as one sentence, with which each failure begins.
+    rule: &'static str,
     run: CaseFn,
 }
 
@@ -73,7 +75,7 @@ impl Case {
     /// Runs the case on a store created by `make`.
     ///
     /// # Errors
-    /// If the store violates the rule. The error describes the violation.
+    /// If the store violates the rule. The error states the rule, and then the violation.
     pub async fn check<S: LeaseStore>(
         &self,
         make: &impl AsyncFn(SharedClock) -> S,
@@ -82,7 +84,8 @@ impl Case {
         let shared: SharedClock = Arc::<HandClock>::clone(&clock);
         let store = Arc::new(make(shared).await);
         let stream = OwnerId::unique("conformance").as_str().replace('/', "-");
-        (self.run)(&Bench { store, clock, stream }).await
+        let result = (self.run)(&Bench { store, clock, stream }).await;
+        result.map_err(|violation| Broken(format!("{} Found: {violation}", self.rule)))
     }
 }
 
@@ -222,11 +225,12 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, found: T, expected: T) -> Ca
     }
 }
 
-/// Names each case by its function.
+/// Lists the cases: each one's function, which gives it its name, and its rule.
 macro_rules! rules {
-    ($($case:ident),+ $(,)?) => {
+    ($($case:ident: $rule:literal),+ $(,)?) => {
         pub(super) const CASES: &[super::Case] = &[$(super::Case {
             name: stringify!($case),
+            rule: $rule,
             run: |bench| Box::pin($case(bench)),
         }),+];
     };

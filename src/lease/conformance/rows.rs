@@ -13,18 +13,30 @@ use crate::lease::{
 use crate::time::Timestamp;
 
 super::rules![
-    every_attribute_is_read_as_it_was_written,
-    every_attribute_can_be_removed,
-    an_attribute_that_is_not_named_is_left_alone,
-    rows_are_read_in_the_order_of_their_keys,
-    hundreds_of_rows_can_be_read_at_once,
-    rows_of_other_shards_streams_and_namespaces_are_others,
-    a_stream_that_nobody_opened_has_an_empty_row,
-    whoever_opens_a_stream_first_decides,
-    what_a_stream_lacks_is_filled_in_later,
-    of_many_that_open_a_stream_at_once_one_decides,
-    a_streams_row_is_no_shards_row,
-    a_store_that_supports_windows_keeps_and_removes_their_state,
+    every_attribute_is_read_as_it_was_written:
+        "Every attribute must be read back exactly as it was written.",
+    every_attribute_can_be_removed:
+        "A write must be able to remove every attribute.",
+    an_attribute_that_is_not_named_is_left_alone:
+        "A write must preserve every attribute that it does not name.",
+    rows_are_read_in_the_order_of_their_keys:
+        "A read must return one entry per key, in the order given, including missing rows and repeated keys.",
+    hundreds_of_rows_can_be_read_at_once:
+        "One read must accept hundreds of keys, and return an entry for each.",
+    rows_of_other_shards_streams_and_namespaces_are_others:
+        "Keys that differ in their shard, stream or namespace must have separate rows.",
+    a_stream_that_nobody_opened_has_an_empty_row:
+        "The row of a stream that was never opened must be read as empty.",
+    whoever_opens_a_stream_first_decides:
+        "Opening a stream again must keep the values that the first opening stored.",
+    what_a_stream_lacks_is_filled_in_later:
+        "Opening a stream again must add the attributes that its row lacks, and keep the others.",
+    of_many_that_open_a_stream_at_once_one_decides:
+        "Concurrent openings of a stream must all return the same row.",
+    a_streams_row_is_no_shards_row:
+        "Writes to a shard's row must leave the stream's own row unchanged.",
+    a_store_that_supports_windows_keeps_and_removes_their_state:
+        "A store that supports windows must keep a state of 256 KiB, and remove a row whether or not it exists.",
 ];
 
 /// A change that sets everything.

@@ -11,20 +11,34 @@ use crate::lease::{
 };
 
 super::rules![
-    a_row_that_is_not_there_can_be_taken,
-    a_row_without_an_owner_can_be_taken,
-    an_owner_can_take_its_own_row_again,
-    a_live_lease_cannot_be_taken,
-    an_expired_lease_can_be_taken,
-    a_take_counts_from_now,
-    a_take_moves_the_counter_by_one,
-    a_take_shows_the_checkpoint_and_keeps_it,
-    a_take_says_when_the_shard_is_given_back,
-    a_take_answers_the_claim,
-    a_take_on_an_old_look_is_tried_again_if_the_row_is_free,
-    a_take_on_an_old_look_is_refused_if_the_row_is_live,
-    a_take_with_an_old_counter_cannot_land,
-    of_many_that_take_a_row_at_once_one_has_it,
+    a_row_that_is_not_there_can_be_taken:
+        "Acquiring a shard that has no row must create the row with the new owner.",
+    a_row_without_an_owner_can_be_taken:
+        "A released shard must be available to any owner.",
+    an_owner_can_take_its_own_row_again:
+        "An owner must be able to reacquire its own unexpired lease.",
+    a_live_lease_cannot_be_taken:
+        "Acquiring another owner's unexpired lease must be rejected, and leave the row unchanged.",
+    an_expired_lease_can_be_taken:
+        "A lease must be available to another owner one millisecond after its expiry.",
+    a_take_counts_from_now:
+        "An acquisition must set the expiry to one lease duration after the store's current time.",
+    a_take_moves_the_counter_by_one:
+        "An acquisition must raise the lease counter by one.",
+    a_take_shows_the_checkpoint_and_keeps_it:
+        "An acquisition must return the stored checkpoint, and leave it unchanged.",
+    a_take_says_when_the_shard_is_given_back:
+        "An acquisition must store the owner's planned release time.",
+    a_take_answers_the_claim:
+        "An acquisition must remove the claim from the row.",
+    a_take_on_an_old_look_is_tried_again_if_the_row_is_free:
+        "An acquisition based on an outdated read must succeed if the lease is now free.",
+    a_take_on_an_old_look_is_refused_if_the_row_is_live:
+        "An acquisition based on an outdated read must be rejected if another owner now holds the lease.",
+    a_take_with_an_old_counter_cannot_land:
+        "A write to a free row must be rejected if its condition has an outdated or missing counter.",
+    of_many_that_take_a_row_at_once_one_has_it:
+        "Exactly one of many concurrent acquisitions of a shard must succeed.",
 ];
 
 async fn a_row_that_is_not_there_can_be_taken(bench: &Bench) -> CaseResult {
