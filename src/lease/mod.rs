@@ -115,6 +115,22 @@ pub enum Update<R = Attributes> {
 /// that uses a store directly. A broker calls only [`name`](Self::name), [`now`](Self::now), [`read`](Self::read), the
 /// two `update` methods and those for transactions and windows, so overriding the others does not affect it. Check
 /// your store with the [`conformance`] suite (feature `test-util`).
+///
+/// # Wrapping a store
+///
+/// A wrapper, such as one that adds logging, inherits the default of each method that it does not forward. It still
+/// compiles and passes the conformance suite, but loses features of the store inside. Forward these methods as well as
+/// the three required ones:
+///
+/// - Without [`update_annotated`](Self::update_annotated), annotations are dropped without an error: the tool sees no
+///   blocked shards, and a relay does not scale out.
+/// - Without [`supports_windows`](Self::supports_windows), a subscription with tumbling windows is refused. Forward it
+///   only together with `update_annotated` and [`remove`](Self::remove).
+/// - Without [`transaction_table`](Self::transaction_table), a subscription with transactions is refused. Forward it
+///   only together with [`transact`](Self::transact).
+/// - Without [`name`](Self::name), errors say "the lease table" in place of its name.
+///
+/// `Box<S>` forwards all of these. The other provided methods are built on them, and need no forwarding.
 #[async_trait]
 pub trait LeaseStore: Send + Sync + 'static {
     /// The table's name in error messages.

@@ -86,6 +86,24 @@ pub struct Page {
 }
 
 /// The Kinesis calls that a reader needs.
+///
+/// # Wrapping a source
+///
+/// The built-in sources also override hidden methods of this trait, which are not part of the public API. A wrapper
+/// that forwards the four documented methods compiles and polls, but inherits the hidden defaults and loses:
+///
+/// - **Enhanced fan-out:** a subscription with a [consumer](crate::Subscription::consumer) fails, with an error that
+///   says so.
+/// - **Bounded decoding:** each reply is decoded whole before the memory budget applies, so the process can exceed the
+///   budget by the replies in flight. No error reports this.
+/// - **Detection of a disabled DynamoDB stream:** runs keep succeeding once the stream is read to its end, although the
+///   table's changes no longer arrive.
+/// - **Opening a shard at a given record:** the shard is opened after the preceding sequence number, which the service
+///   may reject.
+///
+/// A wrapper cannot forward fan-out or bounded decoding, because their types are not exported. To observe or change the
+/// calls and lose nothing, add an interceptor to the SDK client from which the source is built. `Arc<K>` forwards
+/// every method, and `DynamoStreamsSource::beside` keeps all of the above for both of its sources.
 #[async_trait]
 pub trait KinesisApi: Send + Sync + 'static {
     /// Describes the stream (`DescribeStreamSummary`).
