@@ -8,12 +8,8 @@ mod memory;
 mod oracle;
 #[path = "../../src/record/mod.rs"]
 mod record;
-
-/// A stand-in for the type of a record's arrival time, which the parser only copies.
-mod time {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub struct Timestamp(i64);
-}
+#[path = "../../src/time/mod.rs"]
+mod time;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;

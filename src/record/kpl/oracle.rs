@@ -59,7 +59,7 @@ fn expected(whole: &Whole) -> Option<Vec<Record>> {
 
 /// Reads all user records, with a second iterator that resumes halfway.
 fn read_all(mut users: Users, data: &Bytes) -> Vec<Record> {
-    let total = users.total();
+    let total = users.len() as u64;
     let halves = ["0", "170141183460469231731687303715884105728"];
     let ends =
         ["170141183460469231731687303715884105727", "340282366920938463463374607431768211455"];
