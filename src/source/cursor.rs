@@ -140,16 +140,16 @@ pub(crate) struct Retrieved {
     pub(crate) tip: Tip,
     /// When the page was received, by the service's clock.
     pub(crate) at: Timestamp,
-    pub(crate) onward: Onward,
+    pub(crate) phase: ShardPhase,
     /// When more of the shard's backlog can be fetched; `None` if it has no known backlog.
     pub(crate) more: Option<Instant>,
     /// Why the reply is malformed, if it is.
     pub(crate) malformed: Option<&'static str>,
 }
 
-/// The shard's state after a page.
+/// Whether the shard is open, closed or read to its end, as of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Onward {
+pub(crate) enum ShardPhase {
     /// New records may arrive.
     Open,
     /// The shard is closed, but has more pages.

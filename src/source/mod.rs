@@ -12,6 +12,7 @@
 mod api;
 pub(crate) mod bound;
 mod catalog;
+mod continuation;
 mod cursor;
 #[cfg(feature = "dynamodb-streams")]
 mod dynamodb;
@@ -38,7 +39,7 @@ use std::time::Duration;
 
 pub use self::api::{KinesisApi, Page, Shard, Start, StreamDescription};
 use self::catalog::Catalog;
-pub(crate) use self::cursor::{Consumer, Onward, Opening, Retrieved, ShardCursor, StreamFacts};
+pub(crate) use self::cursor::{Consumer, Opening, Retrieved, ShardCursor, ShardPhase, StreamFacts};
 #[cfg(feature = "dynamodb-streams")]
 pub use self::dynamodb::DynamoStreamsSource;
 pub use self::error::{SourceError, SourceErrorKind};

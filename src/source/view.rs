@@ -16,7 +16,7 @@ use super::polling::Polling;
 use super::polling::pace::Pace;
 use super::timing::READ_BACKOFF;
 use super::{
-    Consumer, KinesisApi, Onward, Opening, PageSettings, Retrieved, ShardCursor, SourceError,
+    Consumer, KinesisApi, Opening, PageSettings, Retrieved, ShardCursor, ShardPhase, SourceError,
     SourceErrorKind, SourceProfile, Start, StreamFacts, StreamName,
 };
 use crate::record::SequenceNumber;
@@ -174,8 +174,8 @@ impl ShardView<'_> {
         Self { limit: records, ..self }
     }
 
-    /// The next page, without the records of earlier ones. It must not be called after [`Onward::Ended`]. `on_retry`
-    /// is as for [`RetryLimits::retry`].
+    /// The next page, without the records of earlier ones. It must not be called after [`ShardPhase::Ended`].
+    /// `on_retry` is as for [`RetryLimits::retry`].
     pub(crate) async fn next(
         &mut self,
         on_retry: impl Fn(&SourceError, Duration),
@@ -183,7 +183,7 @@ impl ShardView<'_> {
         let mut outage = Outage::default();
         loop {
             let error = match self.fetch().await {
-                Ok(page) if page.onward != Onward::Unclear => return Ok(page),
+                Ok(page) if page.phase != ShardPhase::Unclear => return Ok(page),
                 Ok(page) if !page.records.is_empty() || page.gap.is_some() => return Ok(page),
                 Ok(Retrieved { malformed: Some(what), .. }) => self.malformed(what),
                 Ok(_) => continue,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Exit, Operator, ToolError};
 use crate::record::Record;
 use crate::source::view::{RetryLimits, ViewStart, Viewer};
-use crate::source::{Onward, SourceError, SourceErrorKind, Tip};
+use crate::source::{ShardPhase, SourceError, SourceErrorKind, Tip};
 
 /// The part of a shard's read quota that a command uses. Most is left to the shard's consumers.
 const READ_SHARE: f64 = 0.4;
@@ -52,7 +52,7 @@ impl Operator {
             if page.records.into_iter().try_for_each(&mut visit).is_break() {
                 return Ok(Visited::Stopped(pages));
             }
-            if page.onward == Onward::Ended || page.tip == Tip::Confirmed {
+            if page.phase == ShardPhase::Ended || page.tip == Tip::Confirmed {
                 return Ok(Visited::Exhausted);
             }
         }

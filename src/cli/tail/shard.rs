@@ -11,7 +11,7 @@ use crate::cli::operator::ToolError;
 use crate::record::Record;
 use crate::record::position::Position;
 use crate::source::view::{PAGE_BYTES, ViewStart, Viewer};
-use crate::source::{KinesisApi, Onward, Retrieved, Start, StreamName, Tip};
+use crate::source::{KinesisApi, Retrieved, ShardPhase, Start, StreamName, Tip};
 use crate::time::Timestamp;
 
 /// Kinesis reports its time in whole seconds, and a record can appear shortly after its arrival time.
@@ -133,7 +133,7 @@ impl ShardSource<'_> {
         if has_late || self.is_past_range(page) {
             return Ok(Some(TailEnd::RangeDone));
         }
-        Ok((page.onward == Onward::Ended).then_some(TailEnd::Closed))
+        Ok((page.phase == ShardPhase::Ended).then_some(TailEnd::Closed))
     }
 
     /// Whether empty pages show that no wanted record can follow.

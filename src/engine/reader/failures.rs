@@ -8,7 +8,7 @@ use crate::engine::failure::{FailureTracker, Operation};
 use crate::engine::timing::LONGEST_RUN;
 use crate::engine::worker::HeldShard;
 use crate::report::problem::{Cause, Problem, Signature};
-use crate::source::{Onward, Retrieved, SourceError, SourceErrorKind};
+use crate::source::{Retrieved, ShardPhase, SourceError, SourceErrorKind};
 
 /// The failures of one reader since its last good page.
 pub(super) struct ReadFailures {
@@ -78,7 +78,7 @@ impl ReadFailures {
             let text = format!("reading {} gave a malformed reply: {what}", self.shard);
             self.add(SourceError::new(SourceErrorKind::Unavailable, text));
         }
-        if page.onward != Onward::Unclear {
+        if page.phase != ShardPhase::Unclear {
             self.tracker.clear();
         }
     }

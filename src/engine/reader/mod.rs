@@ -30,7 +30,7 @@ use crate::report::problem::Problem;
 use crate::source::bound::{PageBound, PageBytes};
 use crate::source::tracker::tip::ReadTo;
 use crate::source::{
-    Consumer, Onward, Opening, Retrieved, ShardCursor, SourceError, StreamFacts, Tip,
+    Consumer, Opening, Retrieved, ShardCursor, ShardPhase, SourceError, StreamFacts, Tip,
 };
 use crate::time::Timestamp;
 use crate::util::sync::lock;
@@ -284,11 +284,10 @@ impl Reader {
         pages: &dyn ShardCursor,
     ) -> Result<Option<ReadEnd>, SourceError> {
         self.observe(&page);
-        let is_at_tip = page.onward == Onward::Open && page.tip >= Tip::Presumed;
+        let is_at_tip = page.phase == ShardPhase::Open && page.tip >= Tip::Presumed;
         let is_quiet = is_at_tip && page.read_to.is_none() && page.behind_ms == Some(0);
         let confirmed_to = page.confirmed_to;
-        let Retrieved { records, size, after, gap, behind_ms, read_to, at, onward, more, .. } =
-            page;
+        let Retrieved { records, size, after, gap, behind_ms, read_to, at, phase, more, .. } = page;
         if let Some(gap) = gap {
             let HeldShard { context, id, stream, lease, .. } = &*self.shard;
             gap::report_in_shard(context, id, &gap, stream.opened_at)?;
@@ -310,13 +309,13 @@ impl Reader {
         let is_on_its_way = more.is_some_and(|at| at <= Instant::now() + READ_INTERVAL);
         self.lanes.send(entries, behind_ms, is_on_its_way, room, reservation);
         let has_excluded = self.sieve.leaves_out();
-        match onward {
+        match phase {
             _ if is_over => return Ok(Some(ReadEnd::Until { goes_on: false })),
             // A later run still has to read the excluded records.
-            Onward::Ended if has_excluded => return Ok(Some(ReadEnd::Until { goes_on: true })),
-            Onward::Ended => return Ok(Some(ReadEnd::Closed)),
-            Onward::Unclear => return Ok(None),
-            Onward::Open | Onward::Closed => {}
+            ShardPhase::Ended if has_excluded => return Ok(Some(ReadEnd::Until { goes_on: true })),
+            ShardPhase::Ended => return Ok(Some(ReadEnd::Closed)),
+            ShardPhase::Unclear => return Ok(None),
+            ShardPhase::Open | ShardPhase::Closed => {}
         }
         // A later run can use the bookmark only if all earlier records were passed on.
         if !has_excluded {
@@ -333,7 +332,7 @@ impl Reader {
         }
         // A closed shard is read to its end.
         let has_caught_up = is_at_tip
-            || (onward == Onward::Open && read_to.is_some_and(|to| to.covers(self.began)));
+            || (phase == ShardPhase::Open && read_to.is_some_and(|to| to.covers(self.began)));
         Ok((has_caught_up && self.shard.context.run.stop_when_caught_up)
             .then_some(ReadEnd::CaughtUp))
     }
@@ -359,7 +358,7 @@ impl Reader {
         let overflow = page.overflow.map(|rest| rest.first_record);
         tracing::debug!(records, bytes, overflow, behind_ms, "read a page");
         // An empty malformed reply says nothing about the next page's size.
-        if records > 0 || page.onward != Onward::Unclear {
+        if records > 0 || page.phase != ShardPhase::Unclear {
             self.failures.has_read = true;
             self.behind_ms = behind_ms;
             self.share.saw(PageSize { records, bytes, overflow, limit: self.limit, behind_ms });

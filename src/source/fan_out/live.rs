@@ -10,8 +10,10 @@ use futures_util::FutureExt;
 use tokio::time::{Instant, timeout};
 
 use super::api::{EventEnd, EventPart, Interruption, ShardEvents};
+use crate::record::SequenceNumber;
 use crate::source::bound::{BufferMemory, Overflow, PageBound, PageBytes};
-use crate::source::polling::pushed::{EventPage, Sequel};
+use crate::source::continuation::Continuation;
+use crate::source::polling::pushed::EventPage;
 use crate::source::{SourceError, SourceErrorKind};
 
 /// What [`sdk::http_client`](crate::sdk::http_client) holds of a response: its HTTP/2 window, and one frame.
@@ -72,11 +74,12 @@ impl LiveSubscription {
     ) -> Result<EventPage, Interruption> {
         let mut records = Vec::new();
         let mut size = PageBytes::default();
-        // The sequel and the lag of the last complete event, and the records up to its end.
+        // The continuation and the lag of the last complete event, and the records up to its end.
         let mut latest = None;
         let mut complete = 0;
         let mut complete_size = size;
-        let (sequel, behind_ms) = loop {
+        let mut overflow = None;
+        let (continuation, behind_ms) = loop {
             let received = match latest.clone().filter(|_| records.len() == complete) {
                 None => self.receive_within(RECORD_TIMEOUT, buffer).await,
                 Some(end) => match self.receive(buffer).now_or_never() {
@@ -88,16 +91,17 @@ impl LiveSubscription {
                 Ok(EventPart::Record(record)) => {
                     let is_full = records.len() >= bound.limit.max(1) as usize;
                     if is_full || !bound.memory.try_fit(size, record.size()) {
-                        let overflow = Overflow { first_record: record.size(), bytes: 0 };
+                        overflow =
+                            (!is_full).then(|| Overflow { first_record: record.size(), bytes: 0 });
                         self.pending = Some(Ok(EventPart::Record(record)));
-                        break (Sequel::Cut((!is_full).then_some(overflow)), None);
+                        break (Continuation::Truncated, None);
                     }
                     size = size.with(record.size());
                     records.push(record);
                 }
                 Ok(EventPart::End(end)) => {
-                    let end = (sequel(&end, records.len() > complete), end.behind_ms);
-                    if !matches!(end.0, Sequel::Continues(_)) {
+                    let end = (continuation_after(&end, records.len() > complete), end.behind_ms);
+                    if !end.0.has_next() {
                         break end;
                     }
                     latest = Some(end);
@@ -114,7 +118,7 @@ impl LiveSubscription {
             }
         };
         records.shrink_to_fit();
-        Ok(EventPage { records, size, sequel, behind_ms })
+        Ok(EventPage { records, size, continuation, overflow, behind_ms })
     }
 
     async fn receive_within(&mut self, limit: Duration, buffer: &mut dyn BufferMemory) -> Received {
@@ -142,12 +146,12 @@ impl LiveSubscription {
 }
 
 /// Determines how reading continues after an event (§ends-where-closed).
-fn sequel(end: &EventEnd, has_records: bool) -> Sequel {
+fn continuation_after(end: &EventEnd, has_records: bool) -> Continuation<SequenceNumber> {
     match (&end.continuation, end.has_children) {
-        (Some(continuation), false) => Sequel::Continues(continuation.clone()),
+        (Some(continuation), false) => Continuation::Next(continuation.clone()),
         // Some stand-ins name the children in every event of a closed shard, although more records follow.
-        (Some(_), true) if has_records => Sequel::Unknown,
-        (_, true) => Sequel::Ended,
-        (None, false) => Sequel::Unknown,
+        (Some(_), true) if has_records => Continuation::Unknown,
+        (_, true) => Continuation::Ended,
+        (None, false) => Continuation::Unknown,
     }
 }

@@ -22,8 +22,9 @@ use self::api::Interruption;
 use self::live::{BUFFER_BYTES, LiveSubscription};
 use self::registration::Registration;
 use super::bound::{BufferMemory, PageBound, Unlimited};
+use super::continuation::Continuation;
 use super::cursor::{CONTINUATION_PREFIX, Consumer, Opening, Retrieved, Room, ShardCursor};
-use super::polling::pushed::{EventPage, Sequel};
+use super::polling::pushed::EventPage;
 use super::polling::{Poller, Polling};
 use super::{KinesisApi, SourceError, SourceErrorKind, Start, StreamName};
 use crate::record::SequenceNumber;
@@ -207,13 +208,13 @@ impl Subscriber {
     fn follow(&mut self, page: &EventPage) {
         self.backoff.reset();
         self.failing_since = None;
-        self.continuation = match &page.sequel {
-            Sequel::Continues(continuation) if page.records.is_empty() => {
+        self.continuation = match &page.continuation {
+            Continuation::Next(continuation) if page.records.is_empty() => {
                 Some(continuation.clone())
             }
             _ => None,
         };
-        if page.sequel == Sequel::Unknown {
+        if page.continuation == Continuation::Unknown {
             self.poll_for_a_while();
         }
     }

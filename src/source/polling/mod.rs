@@ -13,14 +13,17 @@ use async_trait::async_trait;
 use tokio::time::{Instant, sleep_until};
 
 use self::pace::{Pace, PageFacts};
-use self::reply::{Continuation, Reply};
+use self::reply::Reply;
 use super::bound::PageBound;
 use super::catalog::closed::ClosedShards;
-use super::cursor::{CONTINUATION_PREFIX, Consumer, Onward, Opening, Retrieved, Room, ShardCursor};
+use super::continuation::Continuation;
+use super::cursor::{
+    CONTINUATION_PREFIX, Consumer, Opening, Retrieved, Room, ShardCursor, ShardPhase,
+};
 use super::profile::TipEvidence;
 use super::timing::{ITERATOR_AGE, READ_BACKOFF};
 use super::tracker::tip::TipState;
-use super::tracker::{ArrivedPage, Lead, OpenAt, ShardTracker};
+use super::tracker::{ArrivedPage, OpenAt, ShardTracker};
 use super::{KinesisApi, SourceError, SourceErrorKind, SourceProfile, StreamName};
 use crate::time::Timestamp;
 use crate::util::backoff::Backoff;
@@ -203,11 +206,18 @@ impl Poller {
     fn accept(&mut self, reply: Reply, limit: u32, at: Timestamp) -> Retrieved {
         let behind_ms = reply.behind_ms();
         let malformed = reply.malformation();
-        let Reply { records, size, payload, onward: next, overflow, .. } = reply;
-        let lead = next.lead();
+        let Reply { records, size, payload, continuation, overflow, .. } = reply;
         let is_full = records.len() >= limit as usize;
-        let arrived =
-            ArrivedPage { records, size, overflow, is_full, behind_ms, lead, malformed, at };
+        let arrived = ArrivedPage {
+            records,
+            size,
+            overflow,
+            is_full,
+            behind_ms,
+            continuation: continuation.without_token(),
+            malformed,
+            at,
+        };
         let (mut page, movement) = self.tracker.advance(arrived);
         let facts = PageFacts {
             records: page.records.len(),
@@ -215,26 +225,26 @@ impl Poller {
             limit,
             behind_ms: behind_ms.filter(|_| self.stream.profile.tip == TipEvidence::Lag),
             tip: page.tip,
-            is_closed: page.onward == Onward::Closed,
+            is_closed: page.phase == ShardPhase::Closed,
             follows_tip: movement.follows_tip,
             repeats: movement.repeats,
             is_truncated: overflow.is_some(),
         };
-        if movement.advances || lead == Lead::Continues {
+        if movement.advances || continuation.has_next() {
             self.backoff.reset();
         }
         self.due = self.stream.pace.due(self.called, facts);
-        let has_more = (lead == Lead::Continues && facts.has_more()) || facts.is_truncated;
+        let has_more = (continuation.has_next() && facts.has_more()) || facts.is_truncated;
         page.more = has_more.then_some(self.due);
-        self.follow(next, facts, movement.advances);
+        self.follow(continuation, facts, movement.advances);
         page
     }
 
     /// Chooses the next iterator, and overrides the pace where the reply calls for it.
-    fn follow(&mut self, next: Continuation, page: PageFacts, advances: bool) {
+    fn follow(&mut self, continuation: Continuation<String>, page: PageFacts, advances: bool) {
         let used = self.iterator.take();
-        match next {
-            Continuation::Iterator(next) => {
+        match continuation {
+            Continuation::Next(next) => {
                 self.iterator = Some(next);
                 if page.is_closed && page.records == 0 && page.behind_ms == Some(0) {
                     // The end is near, and the children are waiting.

@@ -7,7 +7,8 @@ use super::reply::put_in_order;
 use crate::record::{Record, SequenceNumber};
 use crate::source::Retrieved;
 use crate::source::bound::{Overflow, PageBytes};
-use crate::source::tracker::{ArrivedPage, Lead};
+use crate::source::continuation::Continuation;
+use crate::source::tracker::ArrivedPage;
 use crate::time::Timestamp;
 
 /// The records of one or more events, or of a part of one.
@@ -15,22 +16,11 @@ use crate::time::Timestamp;
 pub(in crate::source) struct EventPage {
     pub(in crate::source) records: Vec<Record>,
     pub(in crate::source) size: PageBytes,
-    pub(in crate::source) sequel: Sequel,
+    pub(in crate::source) continuation: Continuation<SequenceNumber>,
+    /// Set if the page was truncated for lack of memory, rather than at its record limit.
+    pub(in crate::source) overflow: Option<Overflow>,
     /// The lag that the last event reported, if the page ends with it.
     pub(in crate::source) behind_ms: Option<u64>,
-}
-
-/// What follows an [`EventPage`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::source) enum Sequel {
-    /// More events, after this continuation number.
-    Continues(SequenceNumber),
-    /// A record that has arrived, for which the page was too full or had too little memory.
-    Cut(Option<Overflow>),
-    /// Nothing: the shard has ended.
-    Ended,
-    /// The last event does not say, or contradicts itself.
-    Unknown,
 }
 
 impl Poller {
@@ -44,24 +34,34 @@ impl Poller {
 
     /// Advances over a page that began to arrive `at` that time.
     pub(in crate::source) fn accept_pushed(&mut self, page: EventPage, at: Timestamp) -> Retrieved {
-        let EventPage { mut records, size, sequel, behind_ms } = page;
+        let EventPage { mut records, size, continuation, overflow, behind_ms } = page;
         let malformed = put_in_order(&mut records).then_some("its records are not in order");
         self.iterator = None;
         self.is_resumed = false;
-        let is_full = matches!(sequel, Sequel::Cut(_));
-        let (lead, overflow, behind_ms) = match sequel {
-            Sequel::Continues(_) => (Lead::Continues, None, behind_ms),
-            Sequel::Ended => (Lead::Ended, None, behind_ms),
-            Sequel::Unknown => (Lead::Interrupted, None, None),
+        let is_full = continuation == Continuation::Truncated;
+        let (continuation, behind_ms) = match continuation {
+            Continuation::Next(_) | Continuation::Ended => {
+                (continuation.without_token(), behind_ms)
+            }
+            // A poll settles this. It starts after the last record, as it does for a truncated page.
+            Continuation::Unknown | Continuation::Circle => (Continuation::Truncated, None),
             // The event's lag has not arrived yet, and would describe the end of the event rather than of this page.
-            Sequel::Cut(overflow) => {
+            Continuation::Truncated => {
                 let age = records.last().and_then(|last| age_ms(last.arrived_at?, at));
-                (Lead::Interrupted, overflow, age)
+                (Continuation::Truncated, age)
             }
         };
-        let has_more = is_full || (lead == Lead::Continues && behind_ms > Some(0));
-        let arrived =
-            ArrivedPage { records, size, overflow, is_full, behind_ms, lead, malformed, at };
+        let has_more = is_full || (continuation.has_next() && behind_ms > Some(0));
+        let arrived = ArrivedPage {
+            records,
+            size,
+            overflow,
+            is_full,
+            behind_ms,
+            continuation,
+            malformed,
+            at,
+        };
         Retrieved { more: has_more.then(Instant::now), ..self.tracker.advance(arrived).0 }
     }
 }

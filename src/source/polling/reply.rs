@@ -6,34 +6,7 @@
 use crate::record::Record;
 use crate::source::Page;
 use crate::source::bound::{BoundedPage, Overflow, PageBytes};
-use crate::source::tracker::Lead;
-
-/// How to continue reading after a page.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Continuation {
-    /// Continue with this iterator.
-    Iterator(String),
-    /// The reply lists child shards, so this shard has ended.
-    Ended,
-    /// There is no iterator. Only the stream's listing can tell whether the shard is closed.
-    Unknown,
-    /// The reply has records but returns the request's iterator, which would yield the same records again.
-    Circle,
-    /// Continue after the last record kept. The reply did not fit in memory, so its iterator points too far.
-    Truncated,
-}
-
-impl Continuation {
-    pub(super) fn lead(&self) -> Lead {
-        match self {
-            Self::Iterator(_) => Lead::Continues,
-            Self::Ended => Lead::Ended,
-            Self::Unknown => Lead::DeadEnd,
-            Self::Circle => Lead::Circles,
-            Self::Truncated => Lead::Interrupted,
-        }
-    }
-}
+use crate::source::continuation::Continuation;
 
 /// A reply, with its records in order.
 #[derive(Debug)]
@@ -42,7 +15,7 @@ pub(super) struct Reply {
     pub(super) size: PageBytes,
     /// The payload bytes of the whole reply.
     pub(super) payload: usize,
-    pub(super) onward: Continuation,
+    pub(super) continuation: Continuation<String>,
     pub(super) overflow: Option<Overflow>,
     /// How far behind the tip the page ends, in milliseconds, as reported.
     reported_ms: Option<u64>,
@@ -56,27 +29,27 @@ impl Reply {
         let BoundedPage { page, size, payload, overflow } = read;
         let Page { mut records, next, behind_ms: reported_ms, has_children, .. } = page;
         let was_out_of_order = put_in_order(&mut records);
-        let onward = match next {
+        let continuation = match next {
             _ if overflow.is_some() => Continuation::Truncated,
             Some(next) if next == asked_with && !records.is_empty() => Continuation::Circle,
-            Some(next) => Continuation::Iterator(next),
+            Some(next) => Continuation::Next(next),
             None if has_children => Continuation::Ended,
             None => Continuation::Unknown,
         };
-        Self { records, size, payload, onward, overflow, reported_ms, was_out_of_order }
+        Self { records, size, payload, continuation, overflow, reported_ms, was_out_of_order }
     }
 
     /// How far behind the tip the page ends, if the reply can be trusted.
     pub(super) fn behind_ms(&self) -> Option<u64> {
-        match self.onward {
-            Continuation::Iterator(_) | Continuation::Ended => self.reported_ms,
+        match self.continuation {
+            Continuation::Next(_) | Continuation::Ended => self.reported_ms,
             Continuation::Unknown | Continuation::Circle | Continuation::Truncated => None,
         }
     }
 
     /// Why the reply is malformed, if it is.
     pub(super) fn malformation(&self) -> Option<&'static str> {
-        match self.onward {
+        match self.continuation {
             Continuation::Circle => Some("its next iterator is the one that it was asked with"),
             _ if self.was_out_of_order => Some("its records are not in order"),
             _ => None,
@@ -133,18 +106,22 @@ mod tests {
     fn contradictory_reply_is_not_trusted() {
         let one = [("1", "")];
         let rows = [
-            (reply(&one, Some("next"), false), Continuation::Iterator("next".into()), Some(0)),
-            (reply(&[], Some("next"), false), Continuation::Iterator("next".into()), Some(0)),
+            (reply(&one, Some("next"), false), Continuation::Next("next".into()), Some(0)),
+            (reply(&[], Some("next"), false), Continuation::Next("next".into()), Some(0)),
             // An idle shard may return the same iterator indefinitely.
-            (reply(&[], Some("used"), false), Continuation::Iterator("used".into()), Some(0)),
+            (reply(&[], Some("used"), false), Continuation::Next("used".into()), Some(0)),
             (reply(&one, Some("used"), false), Continuation::Circle, None),
             (reply(&one, None, true), Continuation::Ended, Some(0)),
             (reply(&[], None, true), Continuation::Ended, Some(0)),
             (reply(&one, None, false), Continuation::Unknown, None),
             (reply(&[], None, false), Continuation::Unknown, None),
         ];
-        for (reply, onward, behind_ms) in rows {
-            assert_eq!((&reply.onward, reply.behind_ms()), (&onward, behind_ms), "{reply:?}");
+        for (reply, continuation, behind_ms) in rows {
+            assert_eq!(
+                (&reply.continuation, reply.behind_ms()),
+                (&continuation, behind_ms),
+                "{reply:?}"
+            );
         }
     }
 

@@ -58,7 +58,7 @@ async fn a_shard_resumes_at_a_bookmark_and_is_read_to_its_end() {
     let of = stream(5);
     let mut pages = open(&of, None);
     let page = pages.next(pin!(ready(PageBound::records(2)))).await.unwrap();
-    assert_eq!((page.records.len(), page.onward, page.more.is_some()), (2, Onward::Open, true));
+    assert_eq!((page.records.len(), page.phase, page.more.is_some()), (2, ShardPhase::Open, true));
 
     let mut later = open(&of, pages.bookmark());
     let page = later.next(pin!(ready(PageBound::records(10)))).await.unwrap();
@@ -67,7 +67,7 @@ async fn a_shard_resumes_at_a_bookmark_and_is_read_to_its_end() {
 
     of.0.split(&of.0.shards()[0]);
     let page = later.next(pin!(ready(PageBound::records(10)))).await.unwrap();
-    assert_eq!((page.records.len(), page.onward), (0, Onward::Ended));
+    assert_eq!((page.records.len(), page.phase), (0, ShardPhase::Ended));
     assert_eq!(later.bookmark(), None);
 }
 
@@ -110,7 +110,7 @@ async fn a_truncated_last_page_does_not_end_a_closed_shard() {
     for room in [0, 400, 0, 400, 400] {
         let page = pages.next(pin!(ready(within(room)))).await.unwrap();
         assert_eq!(page.overflow.is_some(), page.more.is_some());
-        ends.push((page.records.len(), page.onward == Onward::Ended, page.behind_ms));
+        ends.push((page.records.len(), page.phase == ShardPhase::Ended, page.behind_ms));
         read.extend(page.records.into_iter().map(|record| record.sequence));
     }
     let cut = |records| (records, false, None);

@@ -17,8 +17,9 @@ use self::gap::GapDetector;
 use self::position::ReadPosition;
 use self::tip::{Observation, Tip, TipState, TipTracker};
 use super::bound::{Overflow, PageBytes};
+use super::continuation::Continuation;
 use super::profile::TipEvidence;
-use super::{Onward, Opening, Retrieved, Start, StreamFacts};
+use super::{Opening, Retrieved, ShardPhase, Start, StreamFacts};
 use crate::record::{Record, SequenceNumber};
 use crate::time::Timestamp;
 
@@ -32,25 +33,10 @@ pub(super) struct ArrivedPage {
     pub(super) is_full: bool,
     /// The reported lag, if the reply is consistent.
     pub(super) behind_ms: Option<u64>,
-    pub(super) lead: Lead,
+    pub(super) continuation: Continuation,
     pub(super) malformed: Option<&'static str>,
     /// When it came, by the service's clock.
     pub(super) at: Timestamp,
-}
-
-/// How reading continues after a reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lead {
-    /// Reading continues with the next page.
-    Continues,
-    /// The end of the reply is missing, so reading continues after its last record.
-    Interrupted,
-    /// The next iterator would return the same records again.
-    Circles,
-    /// The reply has neither a next iterator nor child shards.
-    DeadEnd,
-    /// The shard has ended, and reading continues with its children.
-    Ended,
 }
 
 /// How a reply relates to the earlier ones.
@@ -192,7 +178,16 @@ impl ShardTracker {
 
     /// Advances over a reply. The caller knows when more can be fetched, and sets [`Retrieved::more`].
     pub(super) fn advance(&mut self, page: ArrivedPage) -> (Retrieved, Movement) {
-        let ArrivedPage { records, size, overflow, is_full, behind_ms, lead, malformed, at } = page;
+        let ArrivedPage {
+            records,
+            size,
+            overflow,
+            is_full,
+            behind_ms,
+            continuation,
+            malformed,
+            at,
+        } = page;
         self.note_retained(&records, at);
         let last = records.last().map(|record| (&record.sequence, record.arrived_at));
         let movement = Movement {
@@ -205,12 +200,12 @@ impl ShardTracker {
             advances: movement.advances,
             is_full,
             lag: behind_ms.filter(|_| self.evidence == TipEvidence::Lag).map(Duration::from_millis),
-            has_iterator: lead == Lead::Continues,
-            is_dead_end: lead == Lead::DeadEnd,
+            has_iterator: continuation.has_next(),
+            is_dead_end: continuation == Continuation::Unknown,
             at,
         };
         let read_to = self.tip.on_reply(seen, Instant::now());
-        let has_ended = lead == Lead::Ended;
+        let has_ended = continuation == Continuation::Ended;
         let tip = self.tip.tip(read_to, self.evidence);
         self.confirmation.on_page(last.is_none() && seen.has_iterator, at);
         if last.is_some() {
@@ -229,11 +224,13 @@ impl ShardTracker {
             after: self.position.advance(last, read_to, at),
             tip: if self.confirmation.is_pending(at) { Tip::NotReached } else { tip },
             confirmed_to: self.confirmation.reached,
-            onward: match lead {
-                Lead::Ended => Onward::Ended,
-                Lead::Circles | Lead::DeadEnd => Onward::Unclear,
-                Lead::Continues | Lead::Interrupted if self.is_closed => Onward::Closed,
-                Lead::Continues | Lead::Interrupted => Onward::Open,
+            phase: match continuation {
+                Continuation::Ended => ShardPhase::Ended,
+                Continuation::Circle | Continuation::Unknown => ShardPhase::Unclear,
+                Continuation::Next(()) | Continuation::Truncated if self.is_closed => {
+                    ShardPhase::Closed
+                }
+                Continuation::Next(()) | Continuation::Truncated => ShardPhase::Open,
             },
             records,
             size,
@@ -277,7 +274,7 @@ impl ShardTracker {
             confirmed_to: self.confirmation.reached,
             tip: Tip::NotReached,
             at,
-            onward: if has_ended { Onward::Ended } else { Onward::Unclear },
+            phase: if has_ended { ShardPhase::Ended } else { ShardPhase::Unclear },
             more: None,
             malformed: (!has_ended).then_some("it has no next iterator, and the shard is open"),
         })
