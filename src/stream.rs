@@ -1,6 +1,6 @@
 //! Stream sources and the Kinesis calls that they use.
 //!
-//! A [`Source`] describes streams and opens their shards, with one consumer per stream. It is built on [`KinesisApi`],
+//! A [`Source`] describes streams and opens their shards. It is built on [`KinesisApi`],
 //! which [`KinesisSource`] implements with the SDK. Tests can substitute their own implementation.
 
 #[cfg(feature = "dynamodb-streams")]

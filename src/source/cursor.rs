@@ -18,8 +18,8 @@ use crate::time::Timestamp;
 /// releases send a prefixed bookmark as an iterator, and discard it when Kinesis rejects it.
 pub(super) const CONTINUATION_PREFIX: &str = "continuation:";
 
-/// One run's access to a stream. Kinesis offers two ways to read: polling, and push (enhanced fan-out).
-pub(crate) trait Consumer: Send + Sync {
+/// Opens the cursors of one run on one stream. Kinesis offers two ways to read: polling, and push (enhanced fan-out).
+pub(crate) trait CursorFactory: Send + Sync {
     /// Opens a shard. Makes no call until the first page is requested.
     fn open(&self, shard: &Arc<str>, from: Opening) -> Box<dyn ShardCursor>;
 }

@@ -39,7 +39,9 @@ use std::time::Duration;
 
 pub use self::api::{KinesisApi, Page, Shard, Start, StreamDescription};
 use self::catalog::Catalog;
-pub(crate) use self::cursor::{Consumer, Opening, Retrieved, ShardCursor, ShardPhase, StreamFacts};
+pub(crate) use self::cursor::{
+    CursorFactory, Opening, Retrieved, ShardCursor, ShardPhase, StreamFacts,
+};
 #[cfg(feature = "dynamodb-streams")]
 pub use self::dynamodb::DynamoStreamsSource;
 pub use self::error::{SourceError, SourceErrorKind};
@@ -106,16 +108,16 @@ impl From<aws_sdk_kinesis::Client> for Source {
 }
 
 impl Source {
-    /// Creates the consumer for one run. `lasts` is the run's duration, if limited. `ends_at_tip` means that the run
-    /// may end once it has caught up.
-    pub(crate) fn consumer(
+    /// Creates the cursor factory for one run. `lasts` is the run's duration, if limited. `ends_at_tip` means that the
+    /// run may end once it has caught up.
+    pub(crate) fn cursor_factory(
         &self,
         stream: &StreamName,
         pages: &PageSettings,
         lasts: Option<Duration>,
         ends_at_tip: bool,
         ticks: Ticks,
-    ) -> Arc<dyn Consumer> {
+    ) -> Arc<dyn CursorFactory> {
         let pace = Pace::new(pages, self.api.profile(stream), ends_at_tip).with_ticks(ticks);
         let polling = Polling::new(self.api.clone(), stream.clone(), pace, lasts);
         match &pages.fan_out.consumer {

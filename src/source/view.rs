@@ -16,8 +16,8 @@ use super::polling::Polling;
 use super::polling::pace::Pace;
 use super::timing::READ_BACKOFF;
 use super::{
-    Consumer, KinesisApi, Opening, PageSettings, Retrieved, ShardCursor, ShardPhase, SourceError,
-    SourceErrorKind, SourceProfile, Start, StreamFacts, StreamName,
+    CursorFactory, KinesisApi, Opening, PageSettings, Retrieved, ShardCursor, ShardPhase,
+    SourceError, SourceErrorKind, SourceProfile, Start, StreamFacts, StreamName,
 };
 use crate::record::SequenceNumber;
 use crate::time::Timestamp;

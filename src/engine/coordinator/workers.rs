@@ -26,7 +26,7 @@ use crate::lease::{Acquire, FAILED_AGAIN, StoreErrorKind, Taken};
 use crate::report::problem::{Cause, Problem};
 use crate::report::spans;
 use crate::report::summary::Outcome;
-use crate::source::{Consumer, StreamFacts};
+use crate::source::{CursorFactory, StreamFacts};
 use crate::time::{Moment, Timestamp};
 use crate::util::panics::catch_panic;
 
@@ -35,8 +35,8 @@ pub(super) enum WorkerEvent {
     Ended(Box<ShardReport>),
 }
 
-/// The open stream, its consumer, and where workers report claims.
-type Attachment = (Arc<OpenStream>, Arc<dyn Consumer>, UnboundedSender<ClaimSeen>);
+/// The open stream, its cursor factory, and where workers report claims.
+type Attachment = (Arc<OpenStream>, Arc<dyn CursorFactory>, UnboundedSender<ClaimSeen>);
 
 /// The acquisitions and workers of one stream.
 pub(super) struct Workers {
@@ -74,14 +74,14 @@ impl Workers {
 
     pub(super) fn attach(&mut self, stream: Arc<OpenStream>, claims: UnboundedSender<ClaimSeen>) {
         let Context { source, read, run, capacity, .. } = &*self.context;
-        let consumer = source.consumer(
+        let cursors = source.cursor_factory(
             &stream.name,
             &read.pages,
             run.total,
             run.stop_when_caught_up,
             capacity.ticks(),
         );
-        self.stream = Some((stream, consumer, claims));
+        self.stream = Some((stream, cursors, claims));
     }
 
     /// Takes over the outcomes of the previous session, and its workers that are still ending.
@@ -258,7 +258,7 @@ impl Workers {
         mut taken: Taken,
         shards: &mut ShardTable,
     ) {
-        let Some((stream, consumer, claims)) = self.stream.clone() else { return };
+        let Some((stream, cursors, claims)) = self.stream.clone() else { return };
         let context = self.context.clone();
         let state = shards.state(&id);
         taken.had_expired |= std::mem::take(&mut state.from_expired);
@@ -283,7 +283,7 @@ impl Workers {
 
         let worker = Worker {
             context,
-            consumer,
+            cursors,
             stream,
             id: id.clone(),
             hash_range: shards.listing(&id).and_then(|shard| shard.hash_range),

@@ -30,7 +30,7 @@ use crate::report::problem::Problem;
 use crate::source::bound::{PageBound, PageBytes};
 use crate::source::tracker::tip::ReadTo;
 use crate::source::{
-    Consumer, Opening, Retrieved, ShardCursor, ShardPhase, SourceError, StreamFacts, Tip,
+    CursorFactory, Opening, Retrieved, ShardCursor, ShardPhase, SourceError, StreamFacts, Tip,
 };
 use crate::time::Timestamp;
 use crate::util::sync::lock;
@@ -87,7 +87,7 @@ impl Reader {
     /// Reads from `start` until `stop` is cancelled, the lease is lost or the shard ends.
     pub(super) async fn read(
         shard: Arc<HeldShard>,
-        consumer: &dyn Consumer,
+        cursors: &dyn CursorFactory,
         start: StartPosition,
         lanes: Lanes,
         stop: CancellationToken,
@@ -129,7 +129,7 @@ impl Reader {
             last_page: (Instant::now(), 0),
             failures: ReadFailures::new(shard.clone()),
         };
-        let mut pages = consumer.open(&shard.id, from);
+        let mut pages = cursors.open(&shard.id, from);
         let end = tokio::select! {
             biased;
             () = shard.lease.cancelled() => ReadEnd::Stopped,

@@ -36,7 +36,7 @@ use crate::lease::{FAILED_AGAIN, ShardFailure, Taken};
 use crate::record::HashRange;
 use crate::report::counters::Counter;
 use crate::report::problem::{Cause, Problem};
-use crate::source::Consumer;
+use crate::source::CursorFactory;
 use crate::time::{Moment, Timestamp, at};
 use crate::util::panics::{Panicked, catch_panic};
 use crate::util::sync::lock;
@@ -140,7 +140,7 @@ impl Control {
 /// An acquired shard, ready to be worked on.
 pub(super) struct Worker {
     pub(super) context: Arc<Context>,
-    pub(super) consumer: Arc<dyn Consumer>,
+    pub(super) cursors: Arc<dyn CursorFactory>,
     pub(super) stream: Arc<OpenStream>,
     pub(super) id: Arc<str>,
     /// The parked partition keys, from its row or its parents'.
@@ -270,7 +270,7 @@ impl Worker {
         }
         let culprits =
             "leasehold itself, the stream's source, the clock, or one of the handler's methods,";
-        let reading = Reader::read(shard.clone(), &*self.consumer, start, lanes, stop.clone());
+        let reading = Reader::read(shard.clone(), &*self.cursors, start, lanes, stop.clone());
         let reading = reading.inspect(|read| {
             let read_to = match read.end {
                 ReadEnd::Closed => Some(Timestamp::from_millis(i64::MAX)),

@@ -23,7 +23,7 @@ use self::live::{BUFFER_BYTES, LiveSubscription};
 use self::registration::Registration;
 use super::bound::{BufferMemory, PageBound, Unlimited};
 use super::continuation::Continuation;
-use super::cursor::{CONTINUATION_PREFIX, Consumer, Opening, Retrieved, Room, ShardCursor};
+use super::cursor::{CONTINUATION_PREFIX, CursorFactory, Opening, Retrieved, Room, ShardCursor};
 use super::polling::pushed::EventPage;
 use super::polling::{Poller, Polling};
 use super::{KinesisApi, SourceError, SourceErrorKind, Start, StreamName};
@@ -91,7 +91,7 @@ impl FanOut {
     }
 }
 
-impl Consumer for FanOut {
+impl CursorFactory for FanOut {
     fn open(&self, shard: &Arc<str>, mut from: Opening) -> Box<dyn ShardCursor> {
         let now = Instant::now();
         let stored = from.bookmark.as_deref().and_then(|it| it.strip_prefix(CONTINUATION_PREFIX));

@@ -18,7 +18,7 @@ use super::bound::PageBound;
 use super::catalog::closed::ClosedShards;
 use super::continuation::Continuation;
 use super::cursor::{
-    CONTINUATION_PREFIX, Consumer, Opening, Retrieved, Room, ShardCursor, ShardPhase,
+    CONTINUATION_PREFIX, CursorFactory, Opening, Retrieved, Room, ShardCursor, ShardPhase,
 };
 use super::profile::TipEvidence;
 use super::timing::{ITERATOR_AGE, READ_BACKOFF};
@@ -77,7 +77,7 @@ impl Polling {
     }
 }
 
-impl Consumer for Polling {
+impl CursorFactory for Polling {
     fn open(&self, shard: &Arc<str>, from: Opening) -> Box<dyn ShardCursor> {
         Box::new(self.poller(shard, from))
     }

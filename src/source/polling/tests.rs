@@ -49,7 +49,7 @@ fn open(
         Opening { bookmark, ..Opening::at(Start::TrimHorizon, Arc::new(Facts(clock.clone()))) };
     let shard = stream.shards()[0].as_str().into();
     source
-        .consumer(&"orders".parse().unwrap(), &pages, None, false, Default::default())
+        .cursor_factory(&"orders".parse().unwrap(), &pages, None, false, Default::default())
         .open(&shard, from)
 }
 

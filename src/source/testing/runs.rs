@@ -16,12 +16,12 @@ use crate::util::sync::lock;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-struct TestConsumer {
+struct TestApp {
     source: TestSource,
     table: Arc<dyn LeaseStore>,
 }
 
-impl TestConsumer {
+impl TestApp {
     fn of(source: &TestSource) -> Self {
         let table = Arc::new(MemoryLeaseStore::with_clock(source.clock.clone()));
         Self { source: source.clone(), table }
@@ -58,12 +58,12 @@ async fn a_run_catches_up_through_roll_overs_and_later_runs_wait_for_no_sibling(
     source.put("cd");
     source.roll_over();
     source.put("e");
-    let consumer = TestConsumer::of(&source);
-    let (letters, took) = consumer.catch_up().await;
+    let app = TestApp::of(&source);
+    let (letters, took) = app.catch_up().await;
     assert!(letters == "abcde" && took < 4 * SECOND, "{letters} in {took:?}");
 
     let listings = source.stream.calls()["list_shards"];
-    let (letters, took) = consumer.catch_up().await;
+    let (letters, took) = app.catch_up().await;
     assert!(letters.is_empty() && took < 2 * SECOND, "{letters} in {took:?}");
     assert_eq!(source.stream.calls()["list_shards"], listings + 1);
 }
@@ -71,12 +71,12 @@ async fn a_run_catches_up_through_roll_overs_and_later_runs_wait_for_no_sibling(
 #[seeded::test]
 async fn an_idle_run_exits_and_polls_slowly_until_then() {
     let source = TestSource::lagless();
-    let consumer = TestConsumer::of(&source);
+    let app = TestApp::of(&source);
     let producing = async {
         sleep(10 * SECOND).await;
         source.put("a");
     };
-    let run = consumer.run(Run::lasting(600 * SECOND).idle_exit(30 * SECOND));
+    let run = app.run(Run::lasting(600 * SECOND).idle_exit(30 * SECOND));
     let ((letters, took), ()) = tokio::join!(run, producing);
     assert_eq!(letters, "a");
     assert!((40 * SECOND..43 * SECOND).contains(&took), "{took:?}");
@@ -89,16 +89,16 @@ async fn silence_stores_no_position_and_later_runs_find_the_record_after_it() {
     let source = TestSource::lagless();
     source.start_with_empty_pages(60, None);
     source.put("a");
-    let consumer = TestConsumer::of(&source);
+    let app = TestApp::of(&source);
     let key = LeaseKey::shard(None, "orders", &source.open_shard());
     for _ in 0..10 {
-        assert_eq!(consumer.catch_up().await.0, "");
-        let rows = consumer.table.rows(std::slice::from_ref(&key)).await.unwrap();
+        assert_eq!(app.catch_up().await.0, "");
+        let rows = app.table.rows(std::slice::from_ref(&key)).await.unwrap();
         let row = rows[0].clone().unwrap().unwrap();
         assert_eq!(row.progress().resume.and_then(|resume| resume.empty_at), None);
         assert_eq!(row.checkpoint, None);
     }
-    assert_eq!(consumer.catch_up().await.0, "a");
+    assert_eq!(app.catch_up().await.0, "a");
 }
 
 /// §caught-up: a single empty page does not prove that the shard has been read to its tip.
@@ -108,6 +108,6 @@ async fn one_empty_page_does_not_end_a_run() {
         let source = TestSource::kinesis();
         source.start_with_empty_pages(1, lag);
         source.put("abc");
-        assert_eq!(TestConsumer::of(&source).catch_up().await.0, "abc", "{lag:?}");
+        assert_eq!(TestApp::of(&source).catch_up().await.0, "abc", "{lag:?}");
     }
 }
