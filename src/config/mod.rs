@@ -219,13 +219,15 @@ impl Config {
 
         let own = [RUN.check_time(run_time), MEMORY.check(memory_mb)];
         let has_destination = vars.is_set("ON_FAILURE");
-        let wrong = [read.check(has_destination), run.check(), own.into_iter().flatten().collect()];
-        for wrong in wrong.into_iter().flatten() {
-            vars.refused(wrong.name, &wrong.allowed);
+        let invalid =
+            [read.check(has_destination), run.check(), own.into_iter().flatten().collect()];
+        for invalid in invalid.into_iter().flatten() {
+            vars.refused(invalid.name, &invalid.allowed);
         }
         let streams = streams?;
-        for wrong in streams.iter().flat_map(|stream| read.check_stream(stream, table.as_deref())) {
-            vars.refused(wrong.name, &wrong.allowed);
+        for invalid in streams.iter().flat_map(|stream| read.check_stream(stream, table.as_deref()))
+        {
+            vars.refused(invalid.name, &invalid.allowed);
         }
         let subscribe = |stream| Subscription { stream, read: read.clone() };
         Some(Self {
@@ -363,8 +365,8 @@ impl FunctionConfig {
         let handler = reader.required("HANDLER", handler::parse);
         let timeout = TARGET_TIMEOUT.name;
         let target_timeout = reader.optional(timeout, |text| TARGET_TIMEOUT.time(text));
-        if let Some(wrong) = target_timeout.and_then(|time| TARGET_TIMEOUT.check_time(time)) {
-            reader.refused(timeout, &wrong.allowed);
+        if let Some(invalid) = target_timeout.and_then(|time| TARGET_TIMEOUT.check_time(time)) {
+            reader.refused(timeout, &invalid.allowed);
         }
         let config = Config::read(&mut reader);
         match handler {

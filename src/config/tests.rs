@@ -210,8 +210,8 @@ fn whole_numbers_have_bounds() {
 fn only_a_function_that_is_invoked_has_a_time_out() {
     let lambda = |timeout| read(&[("HANDLER", "lambda:orders"), ("TARGET_TIMEOUT_MS", timeout)]);
     assert_eq!(lambda("30000").unwrap().target_timeout.map(millis_of), Some(30_000));
-    for wrong in ["0", "never"] {
-        let error = lambda(wrong).unwrap_err().to_string();
+    for invalid in ["0", "never"] {
+        let error = lambda(invalid).unwrap_err().to_string();
         assert!(error.contains("milliseconds from 1 to"), "{error}");
     }
     for handler in ["count", "jsonl:-"] {
@@ -297,8 +297,8 @@ fn nothing_is_given_up_without_a_destination() {
     refused("MAXIMUM_RETRY_ATTEMPTS", &["0", "5"], "so that nothing is dropped by omission");
     refused("MAXIMUM_RECORD_AGE_IN_SECONDS", &["3600"], "say in LEASEHOLD_ON_FAILURE");
     // A destination that is wrong is one problem, not two.
-    let wrong = problem(&[("ON_FAILURE", "failed"), ("MAXIMUM_RETRY_ATTEMPTS", "5")]);
-    assert!(wrong.starts_with("LEASEHOLD_ON_FAILURE="), "{wrong}");
+    let invalid = problem(&[("ON_FAILURE", "failed"), ("MAXIMUM_RETRY_ATTEMPTS", "5")]);
+    assert!(invalid.starts_with("LEASEHOLD_ON_FAILURE="), "{invalid}");
 }
 
 #[test]
@@ -401,9 +401,9 @@ fn unknown_names_suggest_the_nearest_setting() {
 
 #[test]
 fn all_errors_are_reported_in_one_line() {
-    let wrong =
+    let invalid =
         [("STREAMS", "a/b"), ("POLL_MS", "5\n0"), ("BATCH_SISE", "1"), ("ON_FAILURE", "drop")];
-    let error = FunctionConfig::from_vars(vars(&wrong)).unwrap_err();
+    let error = FunctionConfig::from_vars(vars(&invalid)).unwrap_err();
     let text = error.to_string();
     assert_eq!(error.problems().count(), 5, "{text}");
     assert!(text.starts_with("5 settings are wrong: "), "{text}");
@@ -433,8 +433,8 @@ fn unrelated_variables_are_ignored() {
 fn custom_handler_excludes_the_handler_setting() {
     let config = Config::from_vars(vars(&[("STREAMS", "orders")])).unwrap();
     assert_eq!(config.subscriptions[0].stream.name(), "orders");
-    let wrong = [("STREAMS", "orders"), ("HANDLER", "count"), ("TARGET_TIMEOUT_MS", "1")];
-    let error = Config::from_vars(vars(&wrong)).unwrap_err();
+    let invalid = [("STREAMS", "orders"), ("HANDLER", "count"), ("TARGET_TIMEOUT_MS", "1")];
+    let error = Config::from_vars(vars(&invalid)).unwrap_err();
     assert_eq!(error.problems().count(), 2, "{error}");
     assert!(error.to_string().contains("its own handler"), "{error}");
 }

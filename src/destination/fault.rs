@@ -15,13 +15,13 @@ pub(super) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const OBJECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Describes a call that writes a batch, for error messages.
-pub(super) struct DestinationCall<'a> {
+pub(super) struct Call<'a> {
     pub(super) to: &'a DestinationArn,
     pub(super) batch: &'a FailedBatch,
     pub(super) region: Option<&'a str>,
 }
 
-impl fmt::Display for DestinationCall<'_> {
+impl fmt::Display for Call<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let FailedBatch { stream, shard, records, .. } = self.batch;
         write!(f, "{} of failed records of shard {shard} of stream {stream}", self.action())?;
@@ -32,7 +32,7 @@ impl fmt::Display for DestinationCall<'_> {
     }
 }
 
-impl DestinationCall<'_> {
+impl Call<'_> {
     /// The IAM action.
     fn action(&self) -> &'static str {
         match self.to.service() {
@@ -121,7 +121,7 @@ mod tests {
         ];
         let to = DestinationArn::parse("arn:aws:sns:eu-west-1:123456789012:failed").unwrap();
         let batch = failed([record(17, "secret")]);
-        let call = DestinationCall { to: &to, batch: &batch, region: Some("eu-west-1") };
+        let call = Call { to: &to, batch: &batch, region: Some("eu-west-1") };
         for (meaning, kind, part) in rows {
             let code = Some("Code".to_owned());
             let error = call.failed(&SdkFailure { meaning, code, message: "told".to_owned() });
@@ -145,7 +145,7 @@ mod tests {
         ] {
             let to = DestinationArn::parse(arn).unwrap();
             let batch = failed([record(17, "")]);
-            let call = DestinationCall { to: &to, batch: &batch, region: None };
+            let call = Call { to: &to, batch: &batch, region: None };
             assert!(call.to_string().starts_with(part), "{call}");
         }
     }

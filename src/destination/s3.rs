@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use super::envelope::Iso;
-use super::fault::{DestinationCall, OBJECT_TIMEOUT};
+use super::fault::{Call, OBJECT_TIMEOUT};
 use super::{
     Destination, DestinationArn, DestinationError, Document, FailedBatch, Fit, InvalidDestination,
     Service, naming,
@@ -117,9 +117,7 @@ impl S3Destination {
         };
         self.keys.signed(send).await.map(drop).map_err(|error| {
             let region = self.client.config().region().map(Region::as_ref);
-            DestinationCall { to: &self.bucket, batch, region }
-                .failed(&SdkFailure::of(&error))
-                .done_to(before)
+            Call { to: &self.bucket, batch, region }.failed(&SdkFailure::of(&error)).done_to(before)
         })
     }
 

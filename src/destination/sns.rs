@@ -3,7 +3,7 @@
 use aws_sdk_sns::Client;
 use aws_sdk_sns::config::Region;
 
-use super::fault::{DestinationCall, MESSAGE_TIMEOUT};
+use super::fault::{Call, MESSAGE_TIMEOUT};
 use super::{
     Destination, DestinationArn, DestinationError, Document, FailedBatch, Fit, InvalidDestination,
     Service, naming,
@@ -65,9 +65,7 @@ impl SnsDestination {
         let published = self.keys.signed(|| call.clone().send()).await;
         published.map(drop).map_err(|error| {
             let region = self.client.config().region().map(Region::as_ref);
-            DestinationCall { to: &self.topic, batch, region }
-                .failed(&SdkFailure::of(&error))
-                .done_to(before)
+            Call { to: &self.topic, batch, region }.failed(&SdkFailure::of(&error)).done_to(before)
         })
     }
 

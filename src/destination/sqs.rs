@@ -3,7 +3,7 @@
 use aws_sdk_sqs::Client;
 use aws_sdk_sqs::config::Region;
 
-use super::fault::{DestinationCall, MESSAGE_TIMEOUT};
+use super::fault::{Call, MESSAGE_TIMEOUT};
 use super::{
     Destination, DestinationArn, DestinationError, Document, Documents, FailedBatch, Fit,
     InvalidDestination, Service, naming,
@@ -73,9 +73,7 @@ impl SqsDestination {
         let sent = self.keys.signed(|| call.clone().send()).await;
         sent.map(drop).map_err(|error| {
             let region = self.client.config().region().map(Region::as_ref);
-            DestinationCall { to: &self.queue, batch, region }
-                .failed(&SdkFailure::of(&error))
-                .done_to(before)
+            Call { to: &self.queue, batch, region }.failed(&SdkFailure::of(&error)).done_to(before)
         })
     }
 

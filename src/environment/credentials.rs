@@ -191,11 +191,11 @@ struct ProviderCache {
     clock: SharedClock,
     make: Arc<MakeProvider>,
     completed_loads: AtomicU64,
-    state: Mutex<CredentialState>,
+    state: Mutex<State>,
 }
 
 #[derive(Default)]
-struct CredentialState {
+struct State {
     chain: Option<SharedCredentialsProvider>,
     load: Option<JoinHandle<Loaded>>,
     /// The result of the last load, if it succeeded.
@@ -236,7 +236,7 @@ impl ProviderCache {
     async fn credentials(&self) -> Provided {
         let seen = self.completed_loads.load(Ordering::Acquire);
         let mut state = self.state.lock().await;
-        let CredentialState { chain, load, latest, is_fresh } = &mut *state;
+        let State { chain, load, latest, is_fresh } = &mut *state;
         // A load that completed while this call waited for the lock also counts.
         let is_fresh =
             std::mem::take(is_fresh) || self.completed_loads.load(Ordering::Acquire) > seen;

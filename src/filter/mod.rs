@@ -26,7 +26,7 @@ use self::pattern::{Child, Node, Rule, matches_one};
 use crate::record::{Record, kpl};
 
 pub use self::error::FilterError;
-pub(crate) use self::verdict::FilterVerdict;
+pub(crate) use self::verdict::Verdict;
 
 /// Selects the records that a handler receives, using the filter patterns of Lambda's event source mapping (ESM).
 ///
@@ -193,25 +193,25 @@ impl Filter {
     ///
     /// The payload is read only if a pattern that could still match refers to it.
     pub fn keeps(&self, record: &Record) -> bool {
-        self.verdict(record) == FilterVerdict::Matched
+        self.verdict(record) == Verdict::Matched
     }
 
     /// Like [`Filter::keeps`], but distinguishes payloads that a pattern could not examine.
-    pub(crate) fn verdict(&self, record: &Record) -> FilterVerdict {
+    pub(crate) fn verdict(&self, record: &Record) -> Verdict {
         if kpl::is_aggregate(record) {
-            return FilterVerdict::Matched;
+            return Verdict::Matched;
         }
         let data = LazyCell::new(|| self.payloads.look_at(&record.data));
-        let mut verdict = FilterVerdict::NotMatched;
+        let mut verdict = Verdict::NotMatched;
         for alternative in &self.alternatives {
             let mut metadata = alternative.metadata.iter();
             if !metadata.all(|(field, rules)| matches_one(rules, field.of(record))) {
                 continue;
             }
             match alternative.data.map(|asked| data.as_ref().map(|data| data.of(asked))) {
-                None | Some(Ok(true)) => return FilterVerdict::Matched,
+                None | Some(Ok(true)) => return Verdict::Matched,
                 Some(Ok(false)) => {}
-                Some(Err(_)) => verdict = FilterVerdict::Unreadable,
+                Some(Err(_)) => verdict = Verdict::Unreadable,
             }
         }
         verdict

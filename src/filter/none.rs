@@ -2,7 +2,7 @@
 
 mod verdict;
 
-pub(crate) use self::verdict::FilterVerdict;
+pub(crate) use self::verdict::Verdict;
 use crate::record::Record;
 use crate::source::StreamName;
 
@@ -15,7 +15,7 @@ impl Filter {
         match *self {}
     }
 
-    pub(crate) fn verdict(&self, _: &Record) -> FilterVerdict {
+    pub(crate) fn verdict(&self, _: &Record) -> Verdict {
         match *self {}
     }
 

@@ -2,7 +2,7 @@
 
 /// Whether a record matches a filter and, if it does not, whether its payload could be examined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FilterVerdict {
+pub(crate) enum Verdict {
     /// The handler receives the record.
     Matched,
     /// No pattern matches.

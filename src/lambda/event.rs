@@ -263,15 +263,15 @@ mod tests {
     /// §plausible-deadline
     #[test]
     fn no_event_widens_a_run() {
-        let most = NonZeroUsize::new;
-        let run = || Run::until_stopped().stop_when_caught_up(true).max_shards(most(2).unwrap());
+        let max = NonZeroUsize::new;
+        let run = || Run::until_stopped().stop_when_caught_up(true).max_shards(max(2).unwrap());
         let wide = json!({"stop_when_caught_up": false, "max_shards": 3});
         let options = read(&wide).unwrap().narrow(run());
-        assert_eq!((options.stop_when_caught_up, options.max_shards), (true, most(2)));
+        assert_eq!((options.stop_when_caught_up, options.max_shards), (true, max(2)));
         let narrow = json!({"stop_when_caught_up": true, "max_shards": 1});
         for run in [run(), Run::until_stopped()] {
             let options = read(&narrow).unwrap().narrow(run);
-            assert_eq!((options.stop_when_caught_up, options.max_shards), (true, most(1)));
+            assert_eq!((options.stop_when_caught_up, options.max_shards), (true, max(1)));
         }
     }
 

@@ -43,8 +43,11 @@ impl ShardFacts {
         visit();
         let row = rows.row(shard);
         let absence = lineage.absent.get(shard);
-        let exceeds_threshold =
-            || absence.is_some_and(|absence| absence.duration() >= lineage.doubt.confirmed_after);
+        let exceeds_threshold = || {
+            absence.is_some_and(|absence| {
+                absence.duration() >= lineage.expiry_evidence.confirmed_after
+            })
+        };
         Self {
             has_row: row.is_some(),
             is_known: rows.is_known(shard),

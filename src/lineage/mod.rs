@@ -66,7 +66,7 @@ pub(crate) struct Lineage {
     absent: BTreeMap<Arc<str>, Absence>,
     /// Parents that were not known to be finished when this run started one of their children.
     bypassed: BTreeSet<Arc<str>>,
-    doubt: ExpiryEvidence,
+    expiry_evidence: ExpiryEvidence,
     profile: SourceProfile,
 }
 
@@ -116,8 +116,8 @@ impl Absence {
 
 impl Lineage {
     /// Creates an empty lineage for this kind of stream, with this threshold for missing shards.
-    pub(crate) fn new(profile: SourceProfile, doubt: ExpiryEvidence) -> Self {
-        Self { doubt, profile, ..Self::default() }
+    pub(crate) fn new(profile: SourceProfile, expiry_evidence: ExpiryEvidence) -> Self {
+        Self { expiry_evidence, profile, ..Self::default() }
     }
 
     fn add(&mut self, shard: Shard) {
@@ -140,7 +140,7 @@ impl Lineage {
         rows: &impl Rows,
     ) -> Self {
         let bypassed = std::mem::take(&mut self.bypassed);
-        let mut newer = Self { bypassed, ..Self::new(self.profile, self.doubt) };
+        let mut newer = Self { bypassed, ..Self::new(self.profile, self.expiry_evidence) };
         for shard in shards {
             newer.add(shard);
         }
@@ -194,7 +194,8 @@ impl Lineage {
     /// Whether this absence shows that an unfinished shard is past retention. The shard's row must have been read
     /// first.
     fn proves_expiry(&self, shard: &str, absence: &Absence, rows: &impl Rows) -> bool {
-        let needed = if absence.was_open { LEAST_RETENTION } else { self.doubt.confirmed_after };
+        let needed =
+            if absence.was_open { LEAST_RETENTION } else { self.expiry_evidence.confirmed_after };
         absence.duration() >= needed && rows.is_known(shard) && !rows.stays(shard)
     }
 

@@ -50,7 +50,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     #[tokio::test]
     async fn requests_during_a_blocked_flush_share_the_next_one() {
@@ -58,19 +58,19 @@ mod tests {
         let (unblock, blocked) = channel();
         let flusher = Flusher::start(move || {
             started.send(()).unwrap();
-            blocked.recv_timeout(PATIENCE).unwrap()
+            blocked.recv_timeout(TIMEOUT).unwrap()
         });
         let flusher = flusher.unwrap();
         let first = flusher.flush();
-        starts.recv_timeout(PATIENCE).unwrap();
+        starts.recv_timeout(TIMEOUT).unwrap();
         (0..1_000).for_each(|_| drop(flusher.flush()));
         let mut last = Box::pin(flusher.flush());
 
         unblock.send(()).unwrap();
-        timeout(PATIENCE, first).await.unwrap();
+        timeout(TIMEOUT, first).await.unwrap();
         assert!((&mut last).now_or_never().is_none(), "the first flush began too early for it");
         unblock.send(()).unwrap();
-        timeout(PATIENCE, last).await.unwrap();
+        timeout(TIMEOUT, last).await.unwrap();
         drop(flusher);
         assert_eq!(starts.iter().count(), 1, "one more flush served all later requests");
     }

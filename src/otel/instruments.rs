@@ -28,7 +28,7 @@ const BETWEEN_SAMPLES: Duration = Duration::from_millis(2);
 /// The values of one gauge that have not been exported yet, by their attributes.
 type UnexportedValues = Arc<Mutex<HashMap<Vec<KeyValue>, u64>>>;
 
-enum OtelInstrument {
+enum Instrument {
     Counter(Counter<u64>),
     Gauge(UnexportedValues),
 }
@@ -36,7 +36,7 @@ enum OtelInstrument {
 /// One instrument for each metric, created when the metric is first reported.
 pub(super) struct Instruments {
     meter: Meter,
-    by_name: Mutex<HashMap<&'static str, OtelInstrument>>,
+    by_name: Mutex<HashMap<&'static str, Instrument>>,
     call_duration: Histogram<f64>,
     queue: Mutex<ReportQueue>,
 }
@@ -110,19 +110,19 @@ impl Instruments {
         let mut by_name = lock(&self.by_name);
         for metric in report.metrics().chain(counters_not_in_cloudwatch(report)).filter(is_wanted) {
             match by_name.entry(metric.name).or_insert_with(|| self.create(metric)) {
-                OtelInstrument::Counter(counter) => counter.add(metric.value, &attributes),
-                OtelInstrument::Gauge(values) => {
+                Instrument::Counter(counter) => counter.add(metric.value, &attributes),
+                Instrument::Gauge(values) => {
                     lock(values).insert(attributes.clone(), metric.value);
                 }
             }
         }
     }
 
-    fn create(&self, metric: Metric) -> OtelInstrument {
+    fn create(&self, metric: Metric) -> Instrument {
         let name = exported_name(metric.name);
         let unit = exported_unit(metric.unit);
         if !metric.is_gauge {
-            return OtelInstrument::Counter(self.meter.u64_counter(name).with_unit(unit).build());
+            return Instrument::Counter(self.meter.u64_counter(name).with_unit(unit).build());
         }
         // Each value is exported once. A synchronous gauge would repeat its last value in every later export, and
         // show the lag or pause that an earlier run of this process saw as current.
@@ -136,7 +136,7 @@ impl Instruments {
                 }
             })
             .build();
-        OtelInstrument::Gauge(values)
+        Instrument::Gauge(values)
     }
 }
 

@@ -45,7 +45,7 @@ use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::registry::LookupSpan;
 
 use self::pipelines::Pipelines;
-use self::settings::OtelSettings;
+use self::settings::Settings;
 use crate::aws::is_from_transport;
 use crate::report::metrics::StreamMetrics;
 use crate::report::spans;
@@ -70,7 +70,7 @@ impl Telemetry {
         let start = || {
             let variable =
                 |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
-            let settings = OtelSettings::read(&variable)?;
+            let settings = Settings::read(&variable)?;
             let pipelines = Pipelines::start(&settings).map_err(|error| {
                 ConfigError::new(vec![format!("the OTLP exporter failed to start: {error}")])
             })?;

@@ -22,7 +22,7 @@ use super::attributes;
 use super::flusher::Flusher;
 use super::instruments::Instruments;
 use super::queue::{BoundedQueue, SpanCounts};
-use super::settings::{OtelSettings, OtlpTarget};
+use super::settings::{OtlpTarget, Settings};
 use super::transport::{self, OtlpTransport};
 use crate::handler::{Batch, Propagators};
 use crate::report::spans::{SpanExport, SpanOutcome};
@@ -56,7 +56,7 @@ pub(super) struct SignalSender {
 type Started<T> = Result<T, Box<dyn Error>>;
 
 impl Pipelines {
-    pub(super) fn start(settings: &OtelSettings) -> Started<Self> {
+    pub(super) fn start(settings: &Settings) -> Started<Self> {
         if settings.traces.is_none() && settings.metrics.is_none() {
             return Ok(Self::default());
         }
@@ -78,7 +78,7 @@ impl Pipelines {
 
 impl TracePipeline {
     fn start(
-        settings: &OtelSettings,
+        settings: &Settings,
         target: &OtlpTarget,
         runtime: &Handle,
         resource: &Resource,
@@ -103,7 +103,7 @@ impl TracePipeline {
 
 impl MetricPipeline {
     fn start(
-        settings: &OtelSettings,
+        settings: &Settings,
         target: &OtlpTarget,
         runtime: &Handle,
         resource: &Resource,
@@ -160,7 +160,7 @@ fn scope() -> InstrumentationScope {
 }
 
 /// Describes this process. `OTEL_RESOURCE_ATTRIBUTES` overrides the defaults, and `OTEL_SERVICE_NAME` overrides both.
-fn resource(settings: &OtelSettings) -> Resource {
+fn resource(settings: &Settings) -> Resource {
     let variable =
         |key: &'static str, name: &str| Some(KeyValue::new(key, std::env::var(name).ok()?));
     let mut resource = Resource::builder_empty()

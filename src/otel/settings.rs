@@ -34,7 +34,7 @@ pub(super) struct OtlpTarget {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct OtelSettings {
+pub(super) struct Settings {
     pub(super) traces: Option<OtlpTarget>,
     pub(super) metrics: Option<OtlpTarget>,
     pub(super) service_name: Option<String>,
@@ -44,10 +44,10 @@ pub(super) struct OtelSettings {
     pub(super) metric_interval: Duration,
 }
 
-impl OtelSettings {
+impl Settings {
     /// The variables of a signal that is not exported are not checked.
     pub(super) fn read(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
-        let mut variables = OtelVariables { lookup, problems: Vec::new() };
+        let mut variables = Variables { lookup, problems: Vec::new() };
         if variables
             .get("OTEL_SDK_DISABLED")
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
@@ -84,12 +84,12 @@ impl OtelSettings {
 }
 
 /// The environment, and the problems found in it so far.
-struct OtelVariables<'a> {
+struct Variables<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
     problems: Vec<String>,
 }
 
-impl OtelVariables<'_> {
+impl Variables<'_> {
     /// An empty variable counts as unset.
     fn get(&self, name: &str) -> Option<String> {
         (self.lookup)(name).filter(|value| !value.trim().is_empty())
@@ -202,14 +202,14 @@ mod tests {
     const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
     const COLLECTOR: (&str, &str) = (ENDPOINT, "http://collector:4318");
 
-    fn read(variables: &[(&str, &str)]) -> Result<OtelSettings, ConfigError> {
-        OtelSettings::read(&|name| {
+    fn read(variables: &[(&str, &str)]) -> Result<Settings, ConfigError> {
+        Settings::read(&|name| {
             variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned())
         })
     }
 
     fn urls(variables: &[(&str, &str)]) -> [String; 2] {
-        let OtelSettings { traces, metrics, .. } = read(variables).unwrap();
+        let Settings { traces, metrics, .. } = read(variables).unwrap();
         [traces, metrics]
             .map(|target| target.map(|target| target.url.to_string()).unwrap_or_default())
     }
@@ -226,7 +226,7 @@ mod tests {
         for (value, is_disabled) in [("true", true), ("TRUE", true), ("false", false), ("", false)]
         {
             let settings = read(&[COLLECTOR, ("OTEL_SDK_DISABLED", value)]).unwrap();
-            assert_eq!(settings == OtelSettings::default(), is_disabled, "{value}");
+            assert_eq!(settings == Settings::default(), is_disabled, "{value}");
         }
     }
 

@@ -210,7 +210,7 @@ impl Meter {
             unread_shards: self.counters.unread.count(),
             paused: self.counters.is_paused.load(Ordering::Relaxed).then_some(1),
             leases_held: self.counters.held(),
-            lag_ms: self.counters.lags.most(),
+            lag_ms: self.counters.lags.max(),
             cpu_percent: self.cpu.as_mut().and_then(CpuSpan::lap).filter(|_| has_worked),
             ..self.reported.take_increase(&self.counters)
         }
@@ -223,7 +223,7 @@ impl Meter {
         let mut report = self.report().ended(self.counters.failures.get() > 0);
         if is_only {
             // All leases are released by now, so a short run would always report none.
-            report.leases_held = self.counters.most_held.get();
+            report.leases_held = self.counters.max_held.get();
         }
         report
     }

@@ -26,11 +26,11 @@ const ITERATOR_LIFE: Duration = Duration::from_secs(300);
 pub struct MemoryStream {
     name: StreamName,
     clock: SharedClock,
-    state: Arc<Mutex<StreamState>>,
+    state: Arc<Mutex<State>>,
 }
 
 #[derive(Debug, Default)]
-struct StreamState {
+struct State {
     shards: BTreeMap<String, Contents>,
     next_sequence: u64,
     created_at: Timestamp,
@@ -59,8 +59,7 @@ struct Contents {
 impl MemoryStream {
     /// Creates a stream with this many open shards.
     pub fn new(name: StreamName, shards: usize, clock: SharedClock) -> Self {
-        let state =
-            StreamState { created_at: clock.wall(), next_sequence: 1, ..StreamState::default() };
+        let state = State { created_at: clock.wall(), next_sequence: 1, ..State::default() };
         let stream = Self { name, clock, state: Arc::new(Mutex::new(state)) };
         for hash_range in HashRange::parts(shards) {
             stream.state().add(&[], Some(hash_range));
@@ -68,7 +67,7 @@ impl MemoryStream {
         stream
     }
 
-    fn state(&self) -> MutexGuard<'_, StreamState> {
+    fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }
 
@@ -152,7 +151,7 @@ impl MemoryStream {
     }
 }
 
-impl StreamState {
+impl State {
     fn add(&mut self, parents: &[&str], hash_range: Option<HashRange>) -> String {
         let last =
             self.shards.keys().next_back().and_then(|id| id.rsplit('-').next()?.parse().ok());

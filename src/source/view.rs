@@ -84,18 +84,18 @@ impl Outage {
     fn add(
         &mut self,
         error: SourceError,
-        patience: RetryLimits,
+        retry_limits: RetryLimits,
         on_retry: impl Fn(&SourceError, Duration),
     ) -> Result<(), SourceError> {
         let lasted = self.since.get_or_insert_with(Instant::now).elapsed();
         let is_retried = match error.kind() {
             SourceErrorKind::Throttled => {
                 self.unavailable_since = None;
-                lasted < patience.throttled
+                lasted < retry_limits.throttled
             }
             SourceErrorKind::Unavailable | SourceErrorKind::ExpiredIterator => {
                 self.unavailable_since.get_or_insert_with(Instant::now).elapsed()
-                    < patience.unavailable
+                    < retry_limits.unavailable
             }
             _ => false,
         };
@@ -116,7 +116,7 @@ pub(crate) struct Viewer {
     profile: SourceProfile,
     polling: Polling,
     clock: Arc<ViewClock>,
-    patience: RetryLimits,
+    retry_limits: RetryLimits,
     turns: Semaphore,
 }
 
@@ -127,7 +127,7 @@ impl Viewer {
         stream: &StreamName,
         share: f64,
         now: Timestamp,
-        patience: RetryLimits,
+        retry_limits: RetryLimits,
     ) -> Self {
         let profile = api.profile(stream);
         let share = if profile.quota.is_shared { share } else { 1.0 };
@@ -138,7 +138,7 @@ impl Viewer {
             profile,
             polling: Polling::new(api, stream.clone(), pace, None),
             clock: Arc::new(ViewClock(now, Instant::now())),
-            patience,
+            retry_limits,
             turns: Semaphore::new(PAGES_AT_ONCE),
         }
     }
@@ -192,7 +192,7 @@ impl ShardView<'_> {
             if error.is_cut_short() {
                 self.limit = self.limit.div_ceil(2);
             }
-            outage.add(error, self.viewer.patience, &on_retry)?;
+            outage.add(error, self.viewer.retry_limits, &on_retry)?;
         }
     }
 

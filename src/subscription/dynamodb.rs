@@ -16,16 +16,16 @@ impl ReadSettings {
         stream: &StreamName,
         lease_table: Option<&str>,
     ) -> Vec<InvalidSetting> {
-        let wrong = |name, builder, allowed: String| InvalidSetting { name, builder, allowed };
+        let invalid = |name, builder, allowed: String| InvalidSetting { name, builder, allowed };
         let filter = self.filter.as_ref().and_then(|filter| filter.for_stream(stream).err());
         let mut all =
-            Vec::from_iter(filter.map(|why| wrong("FILTER", "Subscription::filter", why)));
+            Vec::from_iter(filter.map(|why| invalid("FILTER", "Subscription::filter", why)));
         let Some(table) = stream.table() else { return all };
         if self.pages.fan_out.consumer.is_some() {
             let why = format!(
                 "DynamoDB Streams has no enhanced fan-out: remove it to read the table {table}"
             );
-            all.push(wrong("CONSUMER", "Subscription::consumer", why));
+            all.push(invalid("CONSUMER", "Subscription::consumer", why));
         }
         let is_source = |other: &str| {
             let other = StreamName::parse(&format!("dynamodb:{other}")).or_else(|_| other.parse());
@@ -35,7 +35,7 @@ impl ReadSettings {
             let why = format!(
                 "{table} is the lease table, and each checkpoint would be a new change to read: read another table"
             );
-            all.push(wrong("STREAMS", "Subscription::new", why));
+            all.push(invalid("STREAMS", "Subscription::new", why));
         }
         let mut written = self.transactions.tables.iter().flatten();
         if self.filter.is_none() && written.any(|written| is_source(written)) {
@@ -43,7 +43,7 @@ impl ReadSettings {
                 "each write to {table} would come back as a change to handle: write to another table, or set a \
                  LEASEHOLD_FILTER (Subscription::filter) that excludes the handler's own writes"
             );
-            all.push(wrong(TABLES, "Subscription::transaction_tables", why));
+            all.push(invalid(TABLES, "Subscription::transaction_tables", why));
         }
         all
     }

@@ -20,7 +20,7 @@ impl Subscription {
 pub(super) fn check(read: &ReadSettings) -> Vec<InvalidSetting> {
     let consumer = read.pages.fan_out.consumer.as_deref();
     let allowed = consumer.and_then(|text| ConsumerChoice::parse(text).err());
-    let wrong =
+    let invalid =
         |allowed| InvalidSetting { name: "CONSUMER", builder: "Subscription::consumer", allowed };
-    allowed.map(wrong).into_iter().collect()
+    allowed.map(invalid).into_iter().collect()
 }

@@ -121,7 +121,7 @@ impl ReadSettings {
 
     /// Returns the invalid settings. `has_destination`: whether an on-failure destination is set.
     pub(crate) fn check(&self, has_destination: bool) -> Vec<InvalidSetting> {
-        let wrong = |name, builder, allowed: &str| InvalidSetting {
+        let invalid = |name, builder, allowed: &str| InvalidSetting {
             name,
             builder,
             allowed: allowed.into(),
@@ -132,21 +132,21 @@ impl ReadSettings {
         let tries = &MAXIMUM_RETRY_ATTEMPTS;
         let ages = &MAXIMUM_RECORD_AGE;
         let homeless = |limit: &Limit| {
-            (!has_destination).then(|| wrong(limit.name, limit.builder, NEEDS_DESTINATION))
+            (!has_destination).then(|| invalid(limit.name, limit.builder, NEEDS_DESTINATION))
         };
         let all = [
-            namespace.map(|allowed| wrong("NAMESPACE", "Subscription::namespace", &allowed)),
+            namespace.map(|allowed| invalid("NAMESPACE", "Subscription::namespace", &allowed)),
             (self.start_at.is_at_or_after(self.until))
-                .then(|| wrong("UNTIL", "Subscription::until", EMPTY_WINDOW)),
+                .then(|| invalid("UNTIL", "Subscription::until", EMPTY_WINDOW)),
             BATCH_SIZE.check(self.batch_size),
             BATCHING_WINDOW.check_time(self.batching_window),
             POLL.check_time(self.pages.poll),
-            (!has_share).then(|| wrong("READ_SHARE", "Subscription::read_share", READ_SHARE)),
+            (!has_share).then(|| invalid("READ_SHARE", "Subscription::read_share", READ_SHARE)),
             PARALLELIZATION_FACTOR.check(self.lanes.get()),
             retries.and_then(|retries| tries.check(retries).or_else(|| homeless(tries))),
             age.and_then(|age| ages.check_time(age).or_else(|| homeless(ages))),
             (parks && !has_destination).then(|| {
-                wrong("PARK_FAILING_KEYS", "Subscription::park_failing_keys", PARKS_SOMEWHERE)
+                invalid("PARK_FAILING_KEYS", "Subscription::park_failing_keys", PARKS_SOMEWHERE)
             }),
         ];
         let features = [transactions::check(self), fan_out::check(self), tumbling::check(self)];

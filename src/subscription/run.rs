@@ -225,7 +225,7 @@ impl Run {
             MARGIN.check_time(self.margin),
             self.idle_exit.and_then(|silence| IDLE_EXIT.check_time(silence)),
             self.relay.and_then(|ahead| RELAY.check_time(ahead)),
-            self.max_shards.and_then(|most| MAX_SHARDS.check(most.get())),
+            self.max_shards.and_then(|max| MAX_SHARDS.check(max.get())),
             MAX_RUNS.check(self.max_runs.get()),
             // An empty owner would make the row invalid for every reader.
             self.owner.as_ref().filter(|owner| owner.as_str().is_empty()).map(|_| InvalidSetting {

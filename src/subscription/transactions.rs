@@ -56,7 +56,7 @@ impl TransactionSettings {
             return Vec::new();
         }
         let of_store = match store.transaction_table() {
-            None => Some(wrong(
+            None => Some(invalid(
                 "the lease store has no transactions: keep the leases in DynamoDB (LEASEHOLD_TABLE, \
                  DynamoLeaseStore), or remove LEASEHOLD_TRANSACTION_TABLES",
             )),
@@ -65,7 +65,7 @@ impl TransactionSettings {
             }
         };
         let of_handler = (!handler.supports_transactions()).then(|| {
-            wrong(
+            invalid(
                 "this handler cannot return writes: use lambda:FUNCTION or a Rust handler that returns `Writes`, or \
                  remove LEASEHOLD_TRANSACTION_TABLES",
             )
@@ -104,18 +104,20 @@ impl TransactionSettings {
 #[cfg(feature = "cli")]
 pub(crate) fn check_table(store: &dyn LeaseStore, table: &str) -> Option<InvalidSetting> {
     (!is_name(table, 3..=255))
-        .then(|| wrong(TABLE_NAMES))
+        .then(|| invalid(TABLE_NAMES))
         .or_else(|| check_lease_table(store, table))
 }
 
 fn check_lease_table(store: &dyn LeaseStore, table: &str) -> Option<InvalidSetting> {
     // The store may have been given an ARN, which ends with the name.
     (store.transaction_table()?.rsplit('/').next() == Some(table)).then(|| {
-        wrong(&format!("a handler must not write to the lease table: remove {table} from the list"))
+        invalid(&format!(
+            "a handler must not write to the lease table: remove {table} from the list"
+        ))
     })
 }
 
-fn wrong(allowed: &str) -> InvalidSetting {
+fn invalid(allowed: &str) -> InvalidSetting {
     InvalidSetting {
         name: TABLES,
         builder: "Subscription::transaction_tables",
@@ -131,7 +133,7 @@ pub(super) fn check(read: &ReadSettings) -> Vec<InvalidSetting> {
         |name, builder, allowed: &str| InvalidSetting { name, builder, allowed: allowed.into() };
     let lanes = &PARALLELIZATION_FACTOR;
     let all = [
-        (!are_names).then(|| wrong(TABLE_NAMES)),
+        (!are_names).then(|| invalid(TABLE_NAMES)),
         (read.lanes.get() > 1).then(|| other(lanes.name, lanes.builder, ONE_LANE)),
         read.until.map(|_| other("UNTIL", "Subscription::until", NO_END)),
     ];

@@ -46,11 +46,11 @@ impl TumblingSettings {
             (self.is_on() && !handler.supports_windows()).then_some(STATELESS_HANDLER),
             (self.is_on() && !store.supports_windows()).then_some(STATELESS_STORE),
         ];
-        all.into_iter().flatten().map(|allowed| wrong(&TUMBLING_WINDOW, allowed)).collect()
+        all.into_iter().flatten().map(|allowed| invalid(&TUMBLING_WINDOW, allowed)).collect()
     }
 }
 
-fn wrong(setting: &Limit, allowed: &str) -> InvalidSetting {
+fn invalid(setting: &Limit, allowed: &str) -> InvalidSetting {
     InvalidSetting { name: setting.name, builder: setting.builder, allowed: allowed.into() }
 }
 
@@ -60,9 +60,9 @@ pub(super) fn check(read: &ReadSettings) -> Vec<InvalidSetting> {
     let is_on = read.tumbling.is_on();
     let all = [
         TUMBLING_WINDOW.check_time(length),
-        (length.subsec_nanos() > 0).then(|| wrong(&TUMBLING_WINDOW, WHOLE_SECONDS)),
-        (is_on && read.lanes.get() > 1).then(|| wrong(&PARALLELIZATION_FACTOR, ONE_LANE)),
-        (is_on && read.transactions.is_on()).then(|| wrong(&TUMBLING_WINDOW, NO_TRANSACTIONS)),
+        (length.subsec_nanos() > 0).then(|| invalid(&TUMBLING_WINDOW, WHOLE_SECONDS)),
+        (is_on && read.lanes.get() > 1).then(|| invalid(&PARALLELIZATION_FACTOR, ONE_LANE)),
+        (is_on && read.transactions.is_on()).then(|| invalid(&TUMBLING_WINDOW, NO_TRANSACTIONS)),
     ];
     all.into_iter().flatten().collect()
 }

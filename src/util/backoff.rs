@@ -2,30 +2,30 @@
 
 use std::time::Duration;
 
-/// Waits that double from `first` up to `most`, each cut short by up to a half, so that many who
+/// Waits that double from `first` up to `max`, each cut short by up to a half, so that many who
 /// failed together do not come back together.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     next: Duration,
     first: Duration,
-    most: Duration,
+    max: Duration,
 }
 
 impl Backoff {
-    /// Waits from `first` up to `most`.
-    pub(crate) fn new(first: Duration, most: Duration) -> Self {
-        Self { next: first, first, most }
+    /// Waits from `first` up to `max`.
+    pub(crate) fn new(first: Duration, max: Duration) -> Self {
+        Self { next: first, first, max }
     }
 
     /// Waits within these bounds.
-    pub(crate) fn between((first, most): (Duration, Duration)) -> Self {
-        Self::new(first, most)
+    pub(crate) fn between((first, max): (Duration, Duration)) -> Self {
+        Self::new(first, max)
     }
 
     /// The next wait.
     pub(crate) fn next(&mut self) -> Duration {
         let wait = self.next.mul_f64(0.5 + 0.5 * fastrand::f64());
-        self.next = (self.next * 2).min(self.most);
+        self.next = (self.next * 2).min(self.max);
         wait
     }
 

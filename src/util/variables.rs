@@ -34,7 +34,7 @@ impl EnvReader {
         self.vars.get(name).map(String::as_str)
     }
 
-    /// Whether a setting is there, be it right or wrong.
+    /// Whether a setting is there, whether valid or not.
     pub(crate) fn is_set(&mut self, name: &'static str) -> bool {
         self.value(name).is_some()
     }
@@ -50,19 +50,19 @@ impl EnvReader {
         match parse(value.trim()) {
             // A byte that was not Unicode: see `environment`.
             Ok(_) if value.contains(char::REPLACEMENT_CHARACTER) => {
-                self.wrong(name, &value, "give text in UTF-8");
+                self.note_invalid(name, &value, "give text in UTF-8");
                 None
             }
             Ok(setting) => Some(setting),
             Err(allowed) => {
                 let or_leave = if value.trim().is_empty() { ", or remove the setting" } else { "" };
-                self.wrong(name, &value, &format!("{allowed}{or_leave}"));
+                self.note_invalid(name, &value, &format!("{allowed}{or_leave}"));
                 None
             }
         }
     }
 
-    /// Reads a setting into its place, which stays as it is where the setting is left out, or wrong.
+    /// Reads a setting into its place, which stays as it is where the setting is left out, or invalid.
     pub(crate) fn read_into<T>(
         &mut self,
         place: &mut T,
@@ -74,7 +74,7 @@ impl EnvReader {
         }
     }
 
-    /// A setting that must be there. `None`: it is missing, or wrong.
+    /// A setting that must be there. `None`: it is missing, or invalid.
     pub(crate) fn required<T>(
         &mut self,
         name: &'static str,
@@ -92,12 +92,12 @@ impl EnvReader {
     /// A setting that must not be there, and why.
     pub(crate) fn refused(&mut self, name: &'static str, why: &str) {
         if let Some(value) = self.value(name) {
-            self.wrong(name, &value, why);
+            self.note_invalid(name, &value, why);
         }
     }
 
-    /// `setting` if nothing was wrong; else everything that was. It must be `None` only where a
-    /// required setting was missing or wrong.
+    /// `setting` if all settings were valid; otherwise every problem. It must be `None` only where a
+    /// required setting was missing or invalid.
     pub(crate) fn finish<T>(mut self, setting: Option<T>) -> Result<T, ConfigError> {
         self.report_unknown();
         let problems = self.problems;
@@ -112,7 +112,7 @@ impl EnvReader {
         (!value.trim().is_empty() || NEVER_EMPTY.contains(&name)).then(|| value.clone())
     }
 
-    fn wrong(&mut self, name: &str, value: &str, remedy: &str) {
+    fn note_invalid(&mut self, name: &str, value: &str, remedy: &str) {
         let mut shown: String = value.chars().take(SHOWN).collect();
         if shown.len() < value.len() {
             shown.push('…');

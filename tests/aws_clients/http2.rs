@@ -16,7 +16,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::server::{Action, PATIENCE, Protocol, Server};
+use self::server::{Action, Protocol, Server, TIMEOUT};
 
 const ENDPOINT: &str = "HTTP2_TEST_ENDPOINT";
 
@@ -49,7 +49,7 @@ async fn call(server: &Server, endpoint: &str, variables: &[(&str, &str)]) {
         .env_clear()
         .envs(variables.iter().copied());
     child.env(ENDPOINT, endpoint).env("SSL_CERT_FILE", roots.path()).kill_on_drop(true);
-    let output = timeout(PATIENCE, child.output()).await.unwrap().unwrap();
+    let output = timeout(TIMEOUT, child.output()).await.unwrap().unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && report.contains("1 passed"), "{report}");
 }

@@ -16,7 +16,7 @@ use crate::cli::operator::ToolError;
 use crate::cli::payload::{Compression, Decoded, Decompressor, UnpackedJson, user_records};
 use crate::cli::text::{progress, short_shard};
 use crate::esm::Base64;
-use crate::filter::FilterVerdict;
+use crate::filter::Verdict;
 use crate::record::{Record, SequenceNumber};
 use crate::source::StreamName;
 use crate::time::Timestamp;
@@ -158,9 +158,9 @@ impl<'a, W: Write> Printer<'a, W> {
             Err(why) => self.note(TailNote::NotDecompressed, || as_stored(shard, record, why)),
         }
         match self.options.filter.as_ref().map(|filter| filter.verdict(record)) {
-            None | Some(FilterVerdict::Matched) => {}
-            Some(FilterVerdict::NotMatched) => return Ok(()),
-            Some(FilterVerdict::Unreadable) => {
+            None | Some(Verdict::Matched) => {}
+            Some(Verdict::NotMatched) => return Ok(()),
+            Some(Verdict::Unreadable) => {
                 self.note(TailNote::Unreadable, || {
                     format!(
                         "record {} of {shard} is not a single JSON value; --filter skips it and others like it",

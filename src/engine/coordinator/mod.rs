@@ -229,7 +229,7 @@ impl Coordinator<'_> {
     /// Records how the stream is consumed, once the run has held a lease. Returns whether to plan again.
     async fn record_consumption(&mut self) -> bool {
         let context = self.context.clone();
-        let has_held = context.counters.most_held.get() > 0;
+        let has_held = context.counters.max_held.get() > 0;
         let Some(entry) = self.entry.take_if(|entry| has_held && entry.is_due()) else {
             return false;
         };

@@ -133,10 +133,10 @@ fn a_payload_that_is_not_one_json_value_is_unreadable() {
     let other_key = filter(r#"{"partitionKey": ["other"], "data": {"n": [1]}}"#);
     let or_key = filter(r#"{"$or": [{"data": {"n": [1]}}, {"partitionKey": ["key-1"]}]}"#);
     for payload in [&b"\x1f\x8b\x08\0"[..], b"{\"n\": 1}\n{\"n\": 1}\n", b"text", b""] {
-        assert_eq!(on_data.verdict(&record(payload)), FilterVerdict::Unreadable);
-        assert_eq!(other_key.verdict(&record(payload)), FilterVerdict::NotMatched);
-        assert_eq!(or_key.verdict(&record(payload)), FilterVerdict::Matched);
+        assert_eq!(on_data.verdict(&record(payload)), Verdict::Unreadable);
+        assert_eq!(other_key.verdict(&record(payload)), Verdict::NotMatched);
+        assert_eq!(or_key.verdict(&record(payload)), Verdict::Matched);
     }
-    assert_eq!(on_data.verdict(&record(r#"{"n": 2}"#)), FilterVerdict::NotMatched);
-    assert_eq!(on_data.verdict(&record(r#"{"n": 1}"#)), FilterVerdict::Matched);
+    assert_eq!(on_data.verdict(&record(r#"{"n": 2}"#)), Verdict::NotMatched);
+    assert_eq!(on_data.verdict(&record(r#"{"n": 1}"#)), Verdict::Matched);
 }

@@ -23,7 +23,7 @@ const REOPEN_ATTEMPTS: usize = 3;
 const KEPT_CAPACITY: usize = 256 * 1024;
 
 #[derive(Serialize)]
-struct RecordLine<'a> {
+struct Line<'a> {
     invocation: &'a str,
     stream: &'a str,
     shard: &'a str,
@@ -37,7 +37,7 @@ struct RecordLine<'a> {
     fencing_token: Option<u64>,
 }
 
-impl<'a> RecordLine<'a> {
+impl<'a> Line<'a> {
     fn new(batch: &'a Batch, record: &'a Record, at: Timestamp) -> Self {
         Self {
             invocation: batch.invocation(),
@@ -95,7 +95,7 @@ impl Sink {
         batch.begins();
         let mut done = batch.done();
         for (index, record) in batch.iter().enumerate().skip(done) {
-            let line = RecordLine::new(batch, record, at);
+            let line = Line::new(batch, record, at);
             serde_json::to_writer(&mut self.lines, &line).map_err(|error| {
                 HandlerError::new(format!(
                     "record {} cannot be written as JSON: {error}",

@@ -23,7 +23,7 @@ const RESERVED: [&str; 3] = ["timestamp", "level", "target"];
 pub(super) struct Flat;
 
 #[derive(Serialize)]
-struct LogLine<'a> {
+struct Line<'a> {
     timestamp: String,
     level: &'a str,
     #[serde(flatten)]
@@ -66,7 +66,7 @@ where
         {
             *summary = object;
         }
-        let line = serde_json::to_string(&LogLine { timestamp, level, fields, target });
+        let line = serde_json::to_string(&Line { timestamp, level, fields, target });
         writeln!(writer, "{}", line.map_err(|_| fmt::Error)?)
     }
 }

@@ -120,29 +120,29 @@ fn shortened(line: &[u8]) -> Vec<u8> {
     let Ok(whole) = serde_json::from_slice::<Value>(line) else {
         return cut(String::from_utf8_lossy(line), MAX_LINE - 1).into_bytes();
     };
-    let mut most = MAX_LINE / 2;
+    let mut max_length = MAX_LINE / 2;
     loop {
         let mut shortened = whole.clone();
-        cut_texts(&mut shortened, most);
+        cut_texts(&mut shortened, max_length);
         let mut shortened = shortened.to_string().into_bytes();
         shortened.push(b'\n');
         if shortened.len() <= MAX_LINE {
             return shortened;
         }
-        if most == 0 {
+        if max_length == 0 {
             // Only a line with thousands of fields gets here.
             return format!("{{\"message\":\"dropped a log line of {} bytes\"}}\n", line.len())
                 .into_bytes();
         }
-        most /= 2;
+        max_length /= 2;
     }
 }
 
-fn cut_texts(value: &mut Value, most: usize) {
+fn cut_texts(value: &mut Value, max_length: usize) {
     match value {
-        Value::String(text) => *text = cut(std::mem::take(text), most.max(64)),
-        Value::Array(values) => values.iter_mut().for_each(|value| cut_texts(value, most)),
-        Value::Object(fields) => fields.values_mut().for_each(|value| cut_texts(value, most)),
+        Value::String(text) => *text = cut(std::mem::take(text), max_length.max(64)),
+        Value::Array(values) => values.iter_mut().for_each(|value| cut_texts(value, max_length)),
+        Value::Object(fields) => fields.values_mut().for_each(|value| cut_texts(value, max_length)),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }

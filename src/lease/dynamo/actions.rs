@@ -2,7 +2,7 @@
 
 use aws_sdk_dynamodb::types::{AttributeValue, TransactWriteItem};
 
-use super::codec::DynamoItem;
+use super::codec::Item;
 
 /// The table of an action, or `None` unless it is exactly one operation.
 pub(in crate::lease) fn table_of(action: &TransactWriteItem) -> Option<&str> {
@@ -28,7 +28,7 @@ pub(in crate::lease) fn least_size(action: &TransactWriteItem) -> usize {
     items.into_iter().flatten().map(item_size).sum()
 }
 
-fn item_size(item: &DynamoItem) -> usize {
+fn item_size(item: &Item) -> usize {
     item.iter().map(|(name, value)| name.len() + value_size(value)).sum()
 }
 

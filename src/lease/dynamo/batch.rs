@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use aws_sdk_dynamodb::operation::batch_get_item::BatchGetItemOutput;
 
-use super::codec::{DynamoItem, KEY};
+use super::codec::{Item, KEY};
 use crate::lease::StoreError;
 
 /// Rows that were read, and keys that were not.
 #[derive(Debug, Default)]
 pub(super) struct BulkRead {
-    found: HashMap<String, DynamoItem>,
+    found: HashMap<String, Item>,
     pub(super) unread: Vec<String>,
     /// The reason for the unread keys, if the service gave one.
     pub(super) error: Option<StoreError>,
@@ -21,7 +21,7 @@ pub(super) struct BulkRead {
 /// The result for one row.
 #[derive(Debug)]
 pub(super) enum RowRead<'a> {
-    Row(&'a DynamoItem),
+    Row(&'a Item),
     NoRow,
     /// The row was not read. Contains the reason, if the service gave one.
     Nothing(Option<&'a StoreError>),

@@ -10,16 +10,16 @@ use crate::lease::{Attributes, Value};
 pub(super) const KEY: &str = "lease_key";
 
 /// An item: its attributes by name.
-pub(super) type DynamoItem = HashMap<String, AttributeValue>;
+pub(super) type Item = HashMap<String, AttributeValue>;
 
 /// An item as a row, without its key.
-pub(super) fn row(item: &DynamoItem) -> Attributes {
+pub(super) fn row(item: &Item) -> Attributes {
     let mut row = attributes(item);
     row.remove(KEY);
     row
 }
 
-fn attributes(item: &DynamoItem) -> Attributes {
+fn attributes(item: &Item) -> Attributes {
     item.iter().map(|(name, found)| (name.clone(), read(found))).collect()
 }
 

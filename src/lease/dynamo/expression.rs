@@ -5,14 +5,14 @@
 
 use std::collections::HashMap;
 
-use super::codec::{self, DynamoItem};
+use super::codec::{self, Item};
 use crate::lease::{Change, Condition, Edit, Test, Value};
 
 /// The parts of an `UpdateItem` call.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Expression {
     names: HashMap<String, String>,
-    values: DynamoItem,
+    values: Item,
     sets: Vec<String>,
     removes: Vec<String>,
     adds: Vec<String>,
@@ -31,7 +31,7 @@ impl Expression {
     }
 
     /// The names and the values of the placeholders; `None` for an empty map, which DynamoDB refuses.
-    pub(super) fn into_placeholders(self) -> (Option<HashMap<String, String>>, Option<DynamoItem>) {
+    pub(super) fn into_placeholders(self) -> (Option<HashMap<String, String>>, Option<Item>) {
         let Self { names, values, .. } = self;
         ((!names.is_empty()).then_some(names), (!values.is_empty()).then_some(values))
     }

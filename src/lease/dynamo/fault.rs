@@ -8,7 +8,7 @@ use crate::lease::{StoreError, StoreErrorKind};
 
 /// Describes a call for error messages.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TableCall<'a> {
+pub(super) struct Call<'a> {
     /// The API operation, which is also the IAM action.
     pub(super) action: &'static str,
     pub(super) table: &'a str,
@@ -17,7 +17,7 @@ pub(super) struct TableCall<'a> {
     pub(super) region: &'a str,
 }
 
-impl fmt::Display for TableCall<'_> {
+impl fmt::Display for Call<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} on ", self.action)?;
         if let Some(key) = self.key {
@@ -27,7 +27,7 @@ impl fmt::Display for TableCall<'_> {
     }
 }
 
-impl TableCall<'_> {
+impl Call<'_> {
     /// The error for a call that failed.
     pub(super) fn failed(&self, failure: &SdkFailure) -> StoreError {
         let mut error = StoreError::new(self.kind(failure), self.text(failure));
@@ -44,7 +44,7 @@ impl TableCall<'_> {
 
     /// The error for a row that was still unread after all retries.
     pub(super) fn unread(&self, key: &str, rounds: u32, error: Option<&StoreError>) -> StoreError {
-        let TableCall { action, table, region, .. } = self;
+        let Call { action, table, region, .. } = self;
         let (kind, why) = match error {
             Some(error) => (error.kind(), error.to_string()),
             None => (
@@ -67,11 +67,11 @@ impl TableCall<'_> {
         StoreError::new(StoreErrorKind::Unavailable, text)
     }
 
-    /// The error for a write that was built with a clock that was wrong by `wrong_by_ms`.
-    pub(super) fn untimely(&self, wrong_by_ms: i64) -> StoreError {
+    /// The error for a write that was built with a clock that was wrong by `error_ms`.
+    pub(super) fn untimely(&self, error_ms: i64) -> StoreError {
         let text = format!(
             "{self} was not sent: this host was suspended, or its clock was set, and its time was off by \
-             {wrong_by_ms} ms; the write is retried with the service's time"
+             {error_ms} ms; the write is retried with the service's time"
         );
         StoreError::new(StoreErrorKind::Untimely, text)
     }
@@ -91,7 +91,7 @@ impl TableCall<'_> {
     }
 
     fn text(&self, failure: &SdkFailure) -> String {
-        let TableCall { action, table, region, .. } = self;
+        let Call { action, table, region, .. } = self;
         match failure.meaning {
             Meaning::Throttled => format!("{self} was throttled: {failure}"),
             Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
@@ -135,12 +135,8 @@ impl TableCall<'_> {
 mod tests {
     use super::*;
 
-    const CALL: TableCall<'_> = TableCall {
-        action: "UpdateItem",
-        table: "leases",
-        key: Some("orders:0"),
-        region: "eu-west-1",
-    };
+    const CALL: Call<'_> =
+        Call { action: "UpdateItem", table: "leases", key: Some("orders:0"), region: "eu-west-1" };
 
     fn failure(meaning: Meaning, message: &str) -> SdkFailure {
         SdkFailure { meaning, code: Some("Code".into()), message: message.into() }

@@ -27,9 +27,9 @@ use aws_sdk_dynamodb::types::{
 use futures_util::{StreamExt, stream};
 
 use self::batch::{BulkRead, RowRead};
-use self::codec::{DynamoItem, KEY};
+use self::codec::{Item, KEY};
 use self::expression::Expression;
-use self::fault::TableCall;
+use self::fault::Call;
 use self::offset::ServerOffset;
 use super::{
     Attributes, Change, Condition, LeaseKey, LeaseStore, Row, StoreError, Transacted, Transaction,
@@ -51,7 +51,7 @@ const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const SIGNING_A_WRITE: Duration = Duration::from_secs(1);
 
 /// The clock error that a write tolerates. Replies give the service's time only to the second.
-const WRONG_MS: i64 = 1_000;
+const MAX_CLOCK_ERROR_MS: i64 = 1_000;
 
 /// The most keys that `BatchGetItem` takes.
 const KEYS_PER_CALL: usize = 100;
@@ -117,9 +117,9 @@ impl DynamoLeaseStore {
         self
     }
 
-    fn call<'a>(&'a self, action: &'static str, key: Option<&'a LeaseKey>) -> TableCall<'a> {
+    fn call<'a>(&'a self, action: &'static str, key: Option<&'a LeaseKey>) -> Call<'a> {
         let region = region_text(self.given.config().region().map(Region::as_ref));
-        TableCall { action, table: &self.table, key: key.map(LeaseKey::as_str), region }
+        Call { action, table: &self.table, key: key.map(LeaseKey::as_str), region }
     }
 
     /// The client for the next call. Overriding the timeout in each call would rebuild its configuration each time.
@@ -148,11 +148,10 @@ impl DynamoLeaseStore {
 
     async fn ask(
         &self,
-        call: &TableCall<'_>,
+        call: &Call<'_>,
         keys: &[String],
     ) -> Result<BatchGetItemOutput, StoreError> {
-        let wanted =
-            keys.iter().map(|key| DynamoItem::from([(KEY.to_owned(), codec::string(key))]));
+        let wanted = keys.iter().map(|key| Item::from([(KEY.to_owned(), codec::string(key))]));
         let wanted =
             KeysAndAttributes::builder().consistent_read(true).set_keys(Some(wanted.collect()));
         let wanted = wanted.build().map_err(|error| call.unbuilt(&error))?;
@@ -194,16 +193,16 @@ impl DynamoLeaseStore {
     /// clock was wrong, the pending write is not sent, and the caller must rebuild it.
     async fn check_clock(&self, key: &LeaseKey) -> Result<(), StoreError> {
         let now = Moment::now(&*self.clock);
-        if !self.corrected || !lock(&self.offset).is_in_doubt(&now) {
+        if !self.corrected || !lock(&self.offset).is_suspect(&now) {
             return Ok(());
         }
         let before = self.correction_ms(&now);
         self.ask(&self.call("BatchGetItem", None), &[key.as_str().to_owned()]).await?;
-        let wrong_by = before - self.correction_ms(&Moment::now(&*self.clock));
-        if wrong_by.abs() <= WRONG_MS {
+        let error_ms = before - self.correction_ms(&Moment::now(&*self.clock));
+        if error_ms.abs() <= MAX_CLOCK_ERROR_MS {
             return Ok(());
         }
-        Err(self.call("UpdateItem", Some(key)).untimely(wrong_by))
+        Err(self.call("UpdateItem", Some(key)).untimely(error_ms))
     }
 
     fn update_item(&self, key: &LeaseKey, expression: Expression) -> UpdateItemFluentBuilder {

@@ -87,7 +87,7 @@ impl ServerOffset {
     }
 
     /// Whether the wall clock has jumped ahead of the monotonic clock since the last reply.
-    pub(super) fn is_in_doubt(&self, now: &Moment) -> bool {
+    pub(super) fn is_suspect(&self, now: &Moment) -> bool {
         self.0.is_some_and(|known| known.parted_ms(now) > 0)
     }
 }
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!((offset.correction_ms(&host.now()), offset.is_known()), (0, false));
         offset.learn(host.asks(5, 10, 0, 0));
         assert_eq!((offset.correction_ms(&host.now()), offset.is_known()), (0, true));
-        assert!(!offset.is_in_doubt(&host.now()));
+        assert!(!offset.is_suspect(&host.now()));
     }
 
     #[test]
@@ -192,7 +192,7 @@ mod tests {
             for back_ms in [500, 11_000, 3_600_000] {
                 let set = Host { wall_ms: host.wall_ms - back_ms, ..host };
                 assert_eq!(offset.correction_ms(&set.now()), before + back_ms);
-                assert!(!offset.is_in_doubt(&set.now()));
+                assert!(!offset.is_suspect(&set.now()));
             }
         }
     }
@@ -205,18 +205,18 @@ mod tests {
         host.goes_on(2_000);
         let mut set_ahead = Host { wall_ms: host.wall_ms + 30_000, ..host };
         assert_eq!(offset.correction_ms(&set_ahead.now()), -30_000);
-        assert!(offset.is_in_doubt(&set_ahead.now()));
+        assert!(offset.is_suspect(&set_ahead.now()));
         let mut of_that = offset;
         of_that.learn(set_ahead.asks(5, 10, -30_000, 0));
         let correction = of_that.correction_ms(&set_ahead.now());
         assert!((-30_010..=-29_000).contains(&correction), "{correction}");
-        assert!(!of_that.is_in_doubt(&set_ahead.now()));
+        assert!(!of_that.is_suspect(&set_ahead.now()));
 
         // The machine was suspended: its monotonic clock stood still, and its wall clock is right.
         let mut thawed = set_ahead;
         offset.learn(thawed.asks(5, 10, 0, 0));
         assert_eq!(offset.correction_ms(&thawed.now()), 0);
-        assert!(!offset.is_in_doubt(&thawed.now()));
+        assert!(!offset.is_suspect(&thawed.now()));
     }
 
     /// Includes steps smaller than the bounds' width, which an intersection alone would miss.
@@ -254,7 +254,7 @@ mod tests {
         let late = Host { wall_ms: host.wall_ms - 400, ..host };
         assert_eq!(offset.correction_ms(&late.now()), 0);
         let early = Host { wall_ms: host.wall_ms + 400, ..host };
-        assert!(!offset.is_in_doubt(&early.now()));
+        assert!(!offset.is_suspect(&early.now()));
     }
 
     prop_compose! {

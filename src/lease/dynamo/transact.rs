@@ -8,7 +8,7 @@ use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
 use super::actions::table_of;
 use super::codec::{self, KEY};
 use super::expression::Expression;
-use super::fault::TableCall;
+use super::fault::Call;
 use super::{DynamoLeaseStore, SIGNING_A_WRITE};
 use crate::aws::{Meaning, SdkFailure};
 use crate::lease::{
@@ -82,7 +82,7 @@ impl DynamoLeaseStore {
 }
 
 fn rejected(
-    call: &TableCall<'_>,
+    call: &Call<'_>,
     writes: &Writes,
     error: &SdkError<TransactWriteItemsError, HttpResponse>,
 ) -> Result<Transacted, StoreError> {
@@ -159,7 +159,7 @@ fn invalid(message: &str) -> CancelReason {
 /// Interprets a cancellation, which has one reason per action. A failed lease condition comes first, because a stale
 /// owner's conditions may fail only because its successor has applied the same writes. A lasting reason comes before a
 /// transient one.
-fn by_reasons(call: &TableCall<'_>, writes: &Writes, reasons: &[CancellationReason]) -> Transacted {
+fn by_reasons(call: &Call<'_>, writes: &Writes, reasons: &[CancellationReason]) -> Transacted {
     let own = writes.len();
     let has_failed = |found: &CancellationReason| found.code() == Some("ConditionalCheckFailed");
     if reasons.iter().skip(own).any(has_failed) {

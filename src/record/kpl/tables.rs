@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::wire::{Fields, Malformed, WireField};
+use super::wire::{Field, Fields, Malformed};
 
 pub(super) const PARTITION_KEY: &str = "partition key";
 pub(super) const HASH_KEY: &str = "explicit hash key";
@@ -30,7 +30,7 @@ pub(super) struct Tables {
 /// A key may take only 2 bytes in the message, which is less than its index entry.
 #[derive(Debug)]
 pub(super) struct KeyTable {
-    field: WireField,
+    field: Field,
     count: usize,
     /// The indexed keys, which always include the first.
     places: Vec<KeySpan>,
@@ -52,7 +52,7 @@ impl KeySpan {
 }
 
 impl KeyTable {
-    fn new(field: WireField) -> Self {
+    fn new(field: Field) -> Self {
         Self { field, count: 0, places: Vec::new() }
     }
 
@@ -108,19 +108,19 @@ impl Tables {
         let mut records = 0;
         for field in Fields::of(message) {
             match field?.0 {
-                WireField::PartitionKey => all_partition_keys += 1,
-                WireField::HashKey => all_hash_keys += 1,
-                WireField::Record => records += 1,
+                Field::PartitionKey => all_partition_keys += 1,
+                Field::HashKey => all_hash_keys += 1,
+                Field::Record => records += 1,
             }
         }
-        let mut partition_keys = KeyTable::new(WireField::PartitionKey);
-        let mut hash_keys = KeyTable::new(WireField::HashKey);
+        let mut partition_keys = KeyTable::new(Field::PartitionKey);
+        let mut hash_keys = KeyTable::new(Field::HashKey);
         for field in Fields::of(message) {
             let (field, range) = field?;
             let (table, keys, all) = match field {
-                WireField::PartitionKey => (PARTITION_KEY, &mut partition_keys, all_partition_keys),
-                WireField::HashKey => (HASH_KEY, &mut hash_keys, all_hash_keys),
-                WireField::Record => continue,
+                Field::PartitionKey => (PARTITION_KEY, &mut partition_keys, all_partition_keys),
+                Field::HashKey => (HASH_KEY, &mut hash_keys, all_hash_keys),
+                Field::Record => continue,
             };
             let index = keys.len();
             let length = range.len();

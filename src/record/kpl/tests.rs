@@ -252,16 +252,16 @@ fn tables(users: &Users, data: &Bytes) -> usize {
 
 #[test]
 fn tiny_fields_in_10_mib_need_little_extra_memory() {
-    let most = 10 << 20;
+    let max_bytes = 10 << 20;
     let smallest: &[u8] = &[0x1A, 4, 0x08, 0, 0x1A, 0];
-    let message = [&[0x0A, 1, b'a'], &smallest.repeat(most / smallest.len())[..]].concat();
+    let message = [&[0x0A, 1, b'a'], &smallest.repeat(max_bytes / smallest.len())[..]].concat();
     let data = Aggregate::seal_message(&message);
     let users = users(&data);
     assert_eq!(users.len(), 1_747_626);
     assert!(tables(&users, &data) < 1024);
     assert_eq!(users.map(|user| user.data.len()).sum::<usize>(), 0);
 
-    let keys = Aggregate::seal_message(&[0x0A, 0].repeat(most / 2));
+    let keys = Aggregate::seal_message(&[0x0A, 0].repeat(max_bytes / 2));
     assert!(tables(&self::users(&keys), &keys) <= keys.len() / 4);
 }
 

@@ -9,7 +9,7 @@ use prost::Message;
 use super::super::hash::{HashRange, hash_of, parse_hash_key};
 use super::super::{Record, SequenceNumber};
 use super::tables::{HASH_KEY, PARTITION_KEY, Tables};
-use super::wire::{Fields, Malformed, WireField, WireRecord};
+use super::wire::{Field, Fields, Malformed, WireRecord};
 use crate::time::Timestamp;
 
 /// An iterator that decodes one aggregate's user records in order.
@@ -123,7 +123,7 @@ impl Users {
     fn step(&self, cursor: &mut Cursor) -> Result<Option<User>, Malformed> {
         let mut fields = Fields::from(&self.message, cursor.at);
         while let Some(field) = fields.next() {
-            let (WireField::Record, range) = field? else { continue };
+            let (Field::Record, range) = field? else { continue };
             let record = cursor.number;
             *cursor = Cursor { at: fields.at(), number: record + 1 };
             // Decoding from a slice makes the record's data a slice too.

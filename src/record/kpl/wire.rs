@@ -35,7 +35,7 @@ pub(crate) enum Malformed {
 
 /// A known field of the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WireField {
+pub(super) enum Field {
     PartitionKey,
     HashKey,
     Record,
@@ -78,15 +78,15 @@ impl<'a> Fields<'a> {
         self.length - self.rest.len()
     }
 
-    fn step(&mut self) -> Result<Option<(WireField, Range<usize>)>, Malformed> {
+    fn step(&mut self) -> Result<Option<(Field, Range<usize>)>, Malformed> {
         while !self.rest.is_empty() {
             let key = self.varint()?;
             let number = key >> 3;
             let kind = key & 7;
             let field = match number {
-                1 if self.groups == 0 => Some(WireField::PartitionKey),
-                2 if self.groups == 0 => Some(WireField::HashKey),
-                3 if self.groups == 0 => Some(WireField::Record),
+                1 if self.groups == 0 => Some(Field::PartitionKey),
+                2 if self.groups == 0 => Some(Field::HashKey),
+                3 if self.groups == 0 => Some(Field::Record),
                 0 => return Err(Malformed::WrongType(number)),
                 _ => None,
             };
@@ -124,7 +124,7 @@ impl<'a> Fields<'a> {
 }
 
 impl Iterator for Fields<'_> {
-    type Item = Result<(WireField, Range<usize>), Malformed>;
+    type Item = Result<(Field, Range<usize>), Malformed>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.step().transpose()

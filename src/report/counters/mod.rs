@@ -42,7 +42,7 @@ macro_rules! counters {
             /// Leases that have ended, for any reason.
             pub(crate) ended: Counter,
             /// The most leases that were held at once.
-            pub(crate) most_held: Counter,
+            pub(crate) max_held: Counter,
             /// 1 once the work on the stream has ended with a failure.
             pub(crate) failures: Counter,
             /// Whether the stream's row showed a pause when it was last read.
@@ -67,7 +67,7 @@ impl Counters {
     /// Counts the acquisition of a shard's lease.
     pub(crate) fn took(&self, shard: &str) {
         self.taken.add(1);
-        self.most_held.0.fetch_max(self.held(), Ordering::Relaxed);
+        self.max_held.0.fetch_max(self.held(), Ordering::Relaxed);
         self.unread.remove(shard);
     }
 
@@ -123,7 +123,7 @@ impl Lags {
     }
 
     /// The largest lag that was seen recently.
-    pub(crate) fn most(&self) -> Option<u64> {
+    pub(crate) fn max(&self) -> Option<u64> {
         let lags = lock(&self.0);
         let known = lags.values().filter(|lag| lag.seen.elapsed() <= LAG_VALID_FOR);
         known.map(|lag| lag.millis).max()
@@ -159,7 +159,7 @@ mod tests {
         for minute in 0..10 {
             lags.saw(&mine, Some(&row(3_600 + 60 * minute)), time(3_601 + 60 * minute));
             let expected = if minute < 2 { 3_600_000 } else { 1_000 };
-            assert_eq!(lags.most(), Some(expected), "{minute}");
+            assert_eq!(lags.max(), Some(expected), "{minute}");
             tokio::time::advance(Duration::from_secs(60)).await;
         }
     }
@@ -174,15 +174,15 @@ mod tests {
         };
         let lags = Lags::default();
         let shards: Vec<Arc<str>> = ["a", "b", "c"].map(Arc::from).to_vec();
-        assert_eq!(lags.most(), None);
+        assert_eq!(lags.max(), None);
         lags.saw(&shards[0], Some(&row("7", 90)), time(100));
         lags.saw(&shards[1], Some(&row("7", 70)), time(100));
         lags.saw(&shards[2], Some(&row("SHARD_END", 10)), time(100));
-        assert_eq!(lags.most(), Some(30_000));
+        assert_eq!(lags.max(), Some(30_000));
         let value = Resume { empty_at: Some(time(99)), ..Resume::default() };
         let resume = Some(Behind { checkpoint: Some("7".parse().unwrap()), value });
         lags.saw(&shards[1], Some(&Row { resume, ..row("7", 70) }), time(100));
-        assert_eq!(lags.most(), Some(10_000), "the second has nothing new");
+        assert_eq!(lags.max(), Some(10_000), "the second has nothing new");
     }
 
     /// For example, if its first batch keeps failing.
@@ -193,6 +193,6 @@ mod tests {
         let value = Resume { waits_since: Some(Timestamp::from_secs(40)), ..Resume::default() };
         let row = Row { resume: Some(Behind { checkpoint: None, value }), ..Row::default() };
         lags.saw(&shard, Some(&row), Timestamp::from_secs(100));
-        assert_eq!(lags.most(), Some(60_000));
+        assert_eq!(lags.max(), Some(60_000));
     }
 }

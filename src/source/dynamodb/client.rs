@@ -10,7 +10,7 @@ use aws_sdk_dynamodbstreams::types::{ShardIteratorType, StreamDescription};
 use aws_smithy_types::DateTime;
 
 use super::decoder::ChangeDecoder;
-use super::fault::StreamsCall;
+use super::fault::Call;
 use crate::aws::{Keys, SdkFailure, no_retries, region_text, timeouts};
 use crate::source::bound::{PageBound, PageBuilder};
 use crate::source::sdk::{CONTROL_TIMEOUT, FirstRecords, PAGE_TIMEOUT, date, is_cut_short};
@@ -87,8 +87,8 @@ impl StreamsClient {
         action: &'static str,
         stream: &'a StreamName,
         shard: Option<&'a str>,
-    ) -> StreamsCall<'a> {
-        StreamsCall { action, stream, shard, region: region_text(self.region(stream)) }
+    ) -> Call<'a> {
+        Call { action, stream, shard, region: region_text(self.region(stream)) }
     }
 
     /// The ARN of the newest stream of the table that `stream` names, if it has one.

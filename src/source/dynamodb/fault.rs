@@ -7,7 +7,7 @@ use crate::source::{SourceError, SourceErrorKind, StreamName};
 
 /// A call, as messages name it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct StreamsCall<'a> {
+pub(super) struct Call<'a> {
     /// The operation, which is also the IAM action.
     pub(super) action: &'static str,
     pub(super) stream: &'a StreamName,
@@ -15,7 +15,7 @@ pub(super) struct StreamsCall<'a> {
     pub(super) region: &'a str,
 }
 
-impl fmt::Display for StreamsCall<'_> {
+impl fmt::Display for Call<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} on ", self.action)?;
         if let Some(shard) = self.shard {
@@ -25,7 +25,7 @@ impl fmt::Display for StreamsCall<'_> {
     }
 }
 
-impl StreamsCall<'_> {
+impl Call<'_> {
     pub(super) fn failed(&self, failure: &SdkFailure) -> SourceError {
         let mut error = SourceError::new(self.kind(failure.meaning), self.text(failure));
         error.meaning = Some(failure.meaning);

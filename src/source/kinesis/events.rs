@@ -234,23 +234,23 @@ mod tests {
     fn decode(input: &[u8], chunk: usize) -> (Vec<EventPart>, Result<bool, EventFault>, usize) {
         let mut decoder = EventDecoder::default();
         let mut parts = Vec::new();
-        let mut most = 0;
+        let mut max_bytes = 0;
         for chunk in input.chunks(chunk) {
             decoder.supply(Bytes::copy_from_slice(chunk));
             loop {
                 let part = decoder.next_part(&mut |bytes| {
-                    most = most.max(bytes);
+                    max_bytes = max_bytes.max(bytes);
                     true
                 });
-                assert!(decoder.text.capacity() <= most);
+                assert!(decoder.text.capacity() <= max_bytes);
                 match part {
                     Ok(Some(part)) => parts.push(part),
                     Ok(None) => break,
-                    Err(fault) => return (parts, Err(fault), most),
+                    Err(fault) => return (parts, Err(fault), max_bytes),
                 }
             }
         }
-        (parts, Ok(decoder.is_between_events()), most)
+        (parts, Ok(decoder.is_between_events()), max_bytes)
     }
 
     fn sizes(parts: &[EventPart]) -> Vec<Option<usize>> {
@@ -276,12 +276,12 @@ mod tests {
                 input.extend(event(&records));
                 expected.extend(sizes.into_iter().map(Some).chain([None]));
             }
-            let (parts, end, most) = decode(&input, rng.usize(1..largest));
+            let (parts, end, max_bytes) = decode(&input, rng.usize(1..largest));
             assert_eq!((sizes(&parts), end), (expected, Ok(true)), "seed {seed}");
-            assert!(most <= USUAL_TEXT.max(2 * largest), "seed {seed}: {most}");
+            assert!(max_bytes <= USUAL_TEXT.max(2 * largest), "seed {seed}: {max_bytes}");
         }
-        let (parts, _, most) = decode(&event(&vec![record(1, 1_000); 1_000]), usize::MAX);
-        assert_eq!((parts.len(), most), (1_001, USUAL_TEXT));
+        let (parts, _, max_bytes) = decode(&event(&vec![record(1, 1_000); 1_000]), usize::MAX);
+        assert_eq!((parts.len(), max_bytes), (1_001, USUAL_TEXT));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::source::{SourceError, SourceErrorKind, StreamName};
 
 /// A call, as error messages name it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct KinesisCall<'a> {
+pub(super) struct Call<'a> {
     /// The operation's name, which is also that of its IAM action.
     pub(super) action: &'static str,
     /// The stream that it is about.
@@ -18,7 +18,7 @@ pub(super) struct KinesisCall<'a> {
     pub(super) region: &'a str,
 }
 
-impl fmt::Display for KinesisCall<'_> {
+impl fmt::Display for Call<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} on ", self.action)?;
         if let Some(shard) = self.shard {
@@ -28,7 +28,7 @@ impl fmt::Display for KinesisCall<'_> {
     }
 }
 
-impl KinesisCall<'_> {
+impl Call<'_> {
     /// The error for a call that failed.
     pub(super) fn failed(&self, failure: &SdkFailure) -> SourceError {
         self.error(failure, self.text(failure))
@@ -68,7 +68,7 @@ impl KinesisCall<'_> {
     }
 
     fn text(&self, failure: &SdkFailure) -> String {
-        let KinesisCall { action, stream, region, .. } = self;
+        let Call { action, stream, region, .. } = self;
         match failure.meaning {
             Meaning::Throttled => format!("{self} was throttled: {failure}"),
             Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
@@ -132,8 +132,7 @@ mod tests {
             (Meaning::Unknown, SourceErrorKind::Shard, "Code: told"),
         ];
         let stream = StreamName::parse("orders").unwrap();
-        let call =
-            KinesisCall { action: "GetRecords", stream: &stream, shard: None, region: "eu-west-1" };
+        let call = Call { action: "GetRecords", stream: &stream, shard: None, region: "eu-west-1" };
         for (meaning, kind, part) in rows {
             let error = call.failed(&failure(meaning, "told"));
             assert_eq!(error.kind(), kind, "{meaning:?}");
@@ -147,8 +146,7 @@ mod tests {
     fn a_missing_shard_differs_from_a_missing_stream() {
         let stream = StreamName::parse("orders").unwrap();
         let shard = Some("shardId-000000000009");
-        let call =
-            KinesisCall { action: "GetShardIterator", stream: &stream, shard, region: "here" };
+        let call = Call { action: "GetShardIterator", stream: &stream, shard, region: "here" };
         let error = call.failed(&failure(Meaning::MissingShard, "told"));
         assert_eq!(
             error.to_string(),

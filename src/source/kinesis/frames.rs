@@ -36,7 +36,7 @@ pub(super) enum FramePart {
 
 /// The part of a frame that comes next, with the lengths that are still to be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum FrameSection {
+enum Section {
     #[default]
     Prelude,
     Headers {
@@ -49,7 +49,7 @@ enum FrameSection {
 #[derive(Default)]
 pub(super) struct FrameReader {
     input: Bytes,
-    section: FrameSection,
+    section: Section,
     /// The start of a prelude, of the headers or of a checksum.
     partial: Vec<u8>,
     checksum: Hasher,
@@ -63,35 +63,35 @@ impl FrameReader {
 
     /// Whether the stream may end here.
     pub(super) fn is_between_frames(&self) -> bool {
-        self.section == FrameSection::Prelude && self.partial.is_empty()
+        self.section == Section::Prelude && self.partial.is_empty()
     }
 
     /// The next part, or `None` if more input is needed. The error says what is malformed.
     pub(super) fn next_part(&mut self) -> Result<Option<FramePart>, &'static str> {
         match self.section {
-            FrameSection::Prelude => {
+            Section::Prelude => {
                 let Some(prelude) = self.take(PRELUDE) else { return Ok(None) };
                 self.section = parse_prelude(&prelude)?;
                 self.checksum.update(&prelude);
                 self.next_part()
             }
-            FrameSection::Headers { headers, payload } => {
+            Section::Headers { headers, payload } => {
                 let Some(headers) = self.take(headers) else { return Ok(None) };
                 self.checksum.update(&headers);
-                self.section = FrameSection::Payload(payload);
+                self.section = Section::Payload(payload);
                 Ok(Some(FramePart::Start(kind(&headers).ok_or("a frame has malformed headers")?)))
             }
-            FrameSection::Payload(0) => {
+            Section::Payload(0) => {
                 let Some(stated) = self.take(CHECKSUM) else { return Ok(None) };
-                self.section = FrameSection::Prelude;
+                self.section = Section::Prelude;
                 let is_right =
                     std::mem::take(&mut self.checksum).finalize().to_be_bytes() == *stated;
                 is_right.then_some(Some(FramePart::End)).ok_or("a frame has a wrong checksum")
             }
-            FrameSection::Payload(left) => {
+            Section::Payload(left) => {
                 let piece = self.input.split_to(left.min(self.input.len()).min(PAYLOAD_PIECE));
                 self.checksum.update(&piece);
-                self.section = FrameSection::Payload(left - piece.len());
+                self.section = Section::Payload(left - piece.len());
                 Ok((!piece.is_empty()).then_some(FramePart::Payload(piece)))
             }
         }
@@ -106,7 +106,7 @@ impl FrameReader {
     }
 }
 
-fn parse_prelude(prelude: &[u8]) -> Result<FrameSection, &'static str> {
+fn parse_prelude(prelude: &[u8]) -> Result<Section, &'static str> {
     let mut fields = prelude;
     let total = fields.get_u32() as usize;
     let headers = fields.get_u32() as usize;
@@ -115,9 +115,7 @@ fn parse_prelude(prelude: &[u8]) -> Result<FrameSection, &'static str> {
     }
     let payload = total.checked_sub(PRELUDE + CHECKSUM).and_then(|rest| rest.checked_sub(headers));
     match payload {
-        Some(payload) if headers <= LONGEST_HEADERS => {
-            Ok(FrameSection::Headers { headers, payload })
-        }
+        Some(payload) if headers <= LONGEST_HEADERS => Ok(Section::Headers { headers, payload }),
         _ => Err("a frame has invalid lengths"),
     }
 }

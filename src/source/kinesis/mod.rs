@@ -26,7 +26,7 @@ use aws_smithy_types::DateTime;
 use tokio::time::sleep;
 
 use self::decoder::PageDecoder;
-use self::fault::KinesisCall;
+use self::fault::Call;
 use self::padding::Padding;
 use super::bound::{BoundedPage, PageBound};
 use super::fan_out::api::{ConsumerId, Interruption, RegisteredConsumer, ShardEvents};
@@ -108,9 +108,9 @@ impl KinesisSource {
         client
     }
 
-    fn call<'a>(&'a self, action: &'static str, stream: &'a StreamName) -> KinesisCall<'a> {
+    fn call<'a>(&'a self, action: &'static str, stream: &'a StreamName) -> Call<'a> {
         let region = stream.region().or_else(|| home_region(&self.home));
-        KinesisCall { action, stream, shard: None, region: region_text(region) }
+        Call { action, stream, shard: None, region: region_text(region) }
     }
 
     /// Opens a shard at the position that `place` puts into the request.
@@ -120,7 +120,7 @@ impl KinesisSource {
         shard: &str,
         place: impl FnOnce(GetShardIteratorFluentBuilder) -> GetShardIteratorFluentBuilder,
     ) -> Result<String, SourceError> {
-        let call = KinesisCall { shard: Some(shard), ..self.call("GetShardIterator", stream) };
+        let call = Call { shard: Some(shard), ..self.call("GetShardIterator", stream) };
         let request = self
             .client(stream)
             .get_shard_iterator()

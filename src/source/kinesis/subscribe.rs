@@ -18,7 +18,7 @@ use aws_smithy_types::config_bag::ConfigBag;
 use http_body::Body;
 
 use super::events::{EventDecoder, EventFault};
-use super::fault::KinesisCall;
+use super::fault::Call;
 use super::{KinesisSource, control};
 use crate::aws::{Meaning, SdkFailure, causes};
 use crate::record::SequenceNumber;
@@ -63,7 +63,7 @@ impl KinesisSource {
         shard: &str,
         start: &Start,
     ) -> Result<Box<dyn ShardEvents>, Interruption> {
-        let call = KinesisCall { shard: Some(shard), ..self.call(SUBSCRIBE, stream) };
+        let call = Call { shard: Some(shard), ..self.call(SUBSCRIBE, stream) };
         let request = self.client(stream).subscribe_to_shard().consumer_arn(consumer_arn);
         let position = starting_position(start, |number| self.padding.apply(stream, shard, number));
         let request = request.shard_id(shard).set_starting_position(position);
@@ -85,11 +85,7 @@ impl KinesisSource {
 }
 
 /// The error of a failed `DescribeStreamConsumer`. IAM checks a look-up by name against the ARN without its timestamp.
-fn look_up_error(
-    call: &KinesisCall<'_>,
-    consumer: &ConsumerId,
-    failure: &SdkFailure,
-) -> SourceError {
+fn look_up_error(call: &Call<'_>, consumer: &ConsumerId, failure: &SdkFailure) -> SourceError {
     let (Meaning::Denied, ConsumerId::Name { stream_arn, name }) = (failure.meaning, consumer)
     else {
         return call.failed(failure);
@@ -120,7 +116,7 @@ fn starting_position(
 }
 
 /// What a refusal, or an error within the event stream, means for a subscriber.
-fn interruption(call: &KinesisCall<'_>, failure: &SdkFailure) -> Interruption {
+fn interruption(call: &Call<'_>, failure: &SdkFailure) -> Interruption {
     let transient =
         || SourceError::new(SourceErrorKind::Unavailable, format!("{call} failed: {failure}"));
     match failure.meaning {
@@ -168,7 +164,7 @@ struct ResponseEvents {
 impl ResponseEvents {
     fn interrupted(&self, fault: EventFault) -> Interruption {
         let Self { stream, shard, region, .. } = self;
-        let call = KinesisCall { action: SUBSCRIBE, stream, shard: Some(shard), region };
+        let call = Call { action: SUBSCRIBE, stream, shard: Some(shard), region };
         match fault {
             EventFault::Service { code, message } => {
                 interruption(&call, &SdkFailure::in_event_stream(&code, &message))

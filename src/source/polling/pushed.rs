@@ -29,7 +29,7 @@ impl Poller {
         if self.tracker.probe_if_expired() {
             self.iterator = None;
         }
-        self.tracker.is_in_doubt()
+        self.tracker.needs_verification()
     }
 
     /// Advances over a page that began to arrive `at` that time.

@@ -105,7 +105,7 @@ impl ShardTracker {
     }
 
     /// Whether the shard must be polled, to look for a gap or to settle a stall or a possible end.
-    pub(super) fn is_in_doubt(&self) -> bool {
+    pub(super) fn needs_verification(&self) -> bool {
         self.gaps.is_probing()
             || matches!(self.state(), TipState::Stalled(_) | TipState::DeadEnd(_))
     }

@@ -28,11 +28,11 @@ impl Nesting {
         (self.depth > 0).then_some(if object { Container::Object } else { Container::Array })
     }
 
-    /// Opens a container. The depth cannot exceed `most`, which limits how far the stack grows.
-    pub(super) fn open(&mut self, container: Container, most: usize) {
+    /// Opens a container. The depth cannot exceed `max_depth`, which limits how far the stack grows.
+    pub(super) fn open(&mut self, container: Container, max_depth: usize) {
         if self.depth > 0 && self.depth.is_multiple_of(WORD_BITS) {
             if self.outer.len() == self.outer.capacity() {
-                let left = (most / WORD_BITS).saturating_sub(self.outer.len());
+                let left = (max_depth / WORD_BITS).saturating_sub(self.outer.len());
                 let room = self.outer.len().min(left).max(1);
                 self.outer.reserve_exact(room);
             }

@@ -127,13 +127,13 @@ fn nested(depth: usize) -> String {
 /// A payload has at most 10 MiB.
 #[test]
 fn deep_nesting_takes_little_memory() {
-    let most = 10 << 20;
-    let unclosed = "[".repeat(most);
-    let objects = "{\"\":".repeat(most / 5) + "1" + &"}".repeat(most / 5);
-    for (json, is_whole) in [(nested(most / 2), true), (objects, true), (unclosed, false)] {
+    let max_bytes = 10 << 20;
+    let unclosed = "[".repeat(max_bytes);
+    let objects = "{\"\":".repeat(max_bytes / 5) + "1" + &"}".repeat(max_bytes / 5);
+    for (json, is_whole) in [(nested(max_bytes / 2), true), (objects, true), (unclosed, false)] {
         let mut reader = JsonReader::new(json.as_bytes());
         assert_eq!(reader.finish().is_ok(), is_whole);
-        assert!(reader.memory() <= most / 16 + 64, "{}", reader.memory());
+        assert!(reader.memory() <= max_bytes / 16 + 64, "{}", reader.memory());
     }
 }
 

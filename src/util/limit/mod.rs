@@ -82,13 +82,13 @@ impl Limit {
     /// Returns the violation if the number is out of bounds.
     pub(crate) fn check(&self, number: impl TryInto<u64>) -> Option<InvalidSetting> {
         let fits = number.try_into().is_ok_and(|number| self.range.contains(&number));
-        (!fits).then(|| self.wrong())
+        (!fits).then(|| self.invalid())
     }
 
     /// Returns the violation if the duration is out of bounds.
     pub(crate) fn check_time(&self, time: Duration) -> Option<InvalidSetting> {
         let bounds = self.as_time(*self.range.start())..=self.as_time(*self.range.end());
-        (!bounds.contains(&time)).then(|| self.wrong())
+        (!bounds.contains(&time)).then(|| self.invalid())
     }
 
     /// The longest time that is allowed.
@@ -104,7 +104,7 @@ impl Limit {
         }
     }
 
-    fn wrong(&self) -> InvalidSetting {
+    fn invalid(&self) -> InvalidSetting {
         InvalidSetting { name: self.name, builder: self.builder, allowed: self.allowed() }
     }
 
@@ -148,9 +148,9 @@ mod tests {
         let window = Limit::seconds("WINDOW", "Subscription::window", 0..=300);
         assert_eq!(window.time("300"), Ok(Duration::from_secs(300)));
         assert_eq!(window.check_time(Duration::from_secs(300)), None);
-        let wrong = window.check_time(Duration::from_millis(300_001)).unwrap();
+        let invalid = window.check_time(Duration::from_millis(300_001)).unwrap();
         let expected = "Subscription::window: give a whole number of seconds from 0 to 300";
-        assert_eq!(wrong.to_string(), expected);
+        assert_eq!(invalid.to_string(), expected);
         assert!(window.check_time(Duration::MAX).is_some());
     }
 

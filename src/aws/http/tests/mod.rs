@@ -15,7 +15,7 @@ use http_body::Body;
 use hyper_util::client::proxy::matcher::Matcher;
 use tokio::task::JoinHandle;
 
-use self::server::{Action, PATIENCE, Protocol, Server};
+use self::server::{Action, Protocol, Server, TIMEOUT};
 use super::*;
 use crate::time::{TestClock, Timestamp};
 
@@ -38,7 +38,7 @@ impl Scene {
         let tls = connect::tls_config(server.roots()).unwrap();
         let client =
             client(clock.clone(), Dialer::new(None, Matcher::builder().build(), Some(tls)));
-        Self { server, clock, client, connect_timeout: PATIENCE }
+        Self { server, clock, client, connect_timeout: TIMEOUT }
     }
 
     /// Sends a request, and returns when the response headers have arrived.
@@ -56,7 +56,7 @@ impl Scene {
     /// A whole call, which returns the size of the response.
     fn call(&self) -> impl Future<Output = Result<usize, BoxError>> + use<> {
         let response = self.send("request".into());
-        async { timeout(PATIENCE, async { read(response.await?).await }).await? }
+        async { timeout(TIMEOUT, async { read(response.await?).await }).await? }
     }
 
     /// Starts calls that the server holds, and waits until it has them all.

@@ -54,7 +54,7 @@ async fn a_slot_is_in_use_until_the_body_ends_or_is_dropped() {
     assert_eq!(scene.server.seen().requests, [0, 1]);
     scene.server.accept_tls(false);
     drop(first);
-    let third = timeout(PATIENCE, scene.send(SdkBody::empty())).await.unwrap().unwrap();
+    let third = timeout(TIMEOUT, scene.send(SdkBody::empty())).await.unwrap().unwrap();
     scene.server.release();
     read(second).await.unwrap();
     scene.call().await.unwrap();
@@ -92,12 +92,12 @@ async fn an_unreachable_host_fails_all_waiting_calls_within_two_connect_timeouts
     scene.connect_timeout = Duration::from_millis(200);
     scene.server.accept_tls(false);
     let calls = join_all((0..300).map(|_| scene.send(SdkBody::empty())));
-    for call in timeout(PATIENCE, calls).await.unwrap() {
+    for call in timeout(TIMEOUT, calls).await.unwrap() {
         assert!(call.unwrap_err().is_timeout());
     }
     assert!(scene.server.seen().connections <= 2 * MAX_HANDSHAKES);
     scene.server.accept_tls(true);
-    scene.connect_timeout = PATIENCE;
+    scene.connect_timeout = TIMEOUT;
     scene.call().await.unwrap();
 }
 

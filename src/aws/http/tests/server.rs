@@ -20,7 +20,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long a test waits for something that must happen.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]
 pub enum Protocol {
@@ -139,7 +139,7 @@ impl Server {
 
     pub async fn until(&self, condition: impl FnMut(&Seen) -> bool) {
         let mut seen = self.shared.seen.subscribe();
-        let is_met = tokio::time::timeout(PATIENCE, seen.wait_for(condition)).await.is_ok();
+        let is_met = tokio::time::timeout(TIMEOUT, seen.wait_for(condition)).await.is_ok();
         assert!(is_met, "the server has only seen {:?}", self.seen());
     }
 }

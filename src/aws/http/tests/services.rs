@@ -54,7 +54,7 @@ impl Scene {
         let options = LambdaTargetOptions { timeout, ..LambdaTargetOptions::default() };
         let target =
             LambdaTarget::new(&aws_sdk_lambda::Client::new(&self.aws()), "orders", options);
-        let handled = tokio::time::timeout(PATIENCE, target.handle(batch([plain(1)]))).await;
+        let handled = tokio::time::timeout(TIMEOUT, target.handle(batch([plain(1)]))).await;
         handled.expect("the handler does not wait").err().map(|error| error.kind())
     }
 }

@@ -29,7 +29,7 @@ use crate::engine::context::Context;
 use crate::engine::renewal::watermark::Mark;
 use crate::engine::timing::BATCH_LINGER;
 use crate::esm;
-use crate::filter::{Filter, FilterVerdict};
+use crate::filter::{Filter, Verdict};
 use crate::handler::ErasedHandler;
 use crate::record::Record;
 use crate::report::counters::Counters;
@@ -277,7 +277,7 @@ impl Batcher {
     fn filter_out(&self, record: &Record) -> bool {
         let Some(filter) = &self.filter else { return false };
         let verdict = filter.verdict(record);
-        if verdict == FilterVerdict::Unreadable {
+        if verdict == Verdict::Unreadable {
             self.counters.filter_unreadable.add(1);
             if !self.counters.warned_of_payload.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
@@ -287,8 +287,8 @@ impl Batcher {
                 );
             }
         }
-        self.counters.filtered.add((verdict != FilterVerdict::Matched).into());
-        verdict != FilterVerdict::Matched
+        self.counters.filtered.add((verdict != Verdict::Matched).into());
+        verdict != Verdict::Matched
     }
 
     /// The common fast path: moves as many records as fit, when none needs a filter or lane check.

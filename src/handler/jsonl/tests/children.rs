@@ -45,7 +45,7 @@ fn records_that_stdout_rejected_are_not_done() {
     let mut child = KillOnDrop(command.spawn().unwrap());
     let began = Instant::now();
     while child.0.try_wait().unwrap().is_none() {
-        assert!(began.elapsed() < PATIENCE, "the writer does not end");
+        assert!(began.elapsed() < TIMEOUT, "the writer does not end");
         std::thread::sleep(Duration::from_millis(10));
     }
     let text = std::fs::read_to_string(&out).unwrap();
@@ -84,7 +84,7 @@ async fn a_writer_that_is_killed_tears_no_line_but_its_own() {
         let mut child = KillOnDrop(child.unwrap());
         let began = Instant::now();
         while size() < before + number * 700_000 {
-            assert!(began.elapsed() < PATIENCE, "the file stays at {} bytes", size());
+            assert!(began.elapsed() < TIMEOUT, "the file stays at {} bytes", size());
             assert!(child.0.try_wait().unwrap().is_none(), "it ended by itself");
             tokio::task::yield_now().await;
         }

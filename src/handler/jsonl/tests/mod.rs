@@ -16,7 +16,7 @@ use crate::handler::testing::{batch, plain};
 use crate::time::{TestClock, Timestamp};
 
 /// A bound for waits, long enough for a very busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A temporary directory, deleted on drop.
 struct Scratch(PathBuf);
@@ -214,7 +214,7 @@ async fn a_dropped_future_leaves_no_half_line() {
     let began = Instant::now();
     while let Err(error) = jsonl.handle(batch([plain(2)])).await {
         assert!(
-            began.elapsed() < PATIENCE && error.text().contains("an earlier write"),
+            began.elapsed() < TIMEOUT && error.text().contains("an earlier write"),
             "{error:?}"
         );
     }
