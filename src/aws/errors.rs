@@ -207,38 +207,49 @@ enum Pattern {
     Kms,
 }
 
+/// The meaning of an error with this code, if its message matches the pattern.
+struct MessageRule {
+    code: &'static str,
+    pattern: Pattern,
+    meaning: Meaning,
+}
+
+const fn rule(code: &'static str, pattern: Pattern, meaning: Meaning) -> MessageRule {
+    MessageRule { code, pattern, meaning }
+}
+
 /// Ambiguous codes, which the message decides.
-const MESSAGE_RULES: &[(&str, Pattern, Meaning)] = &[
+const MESSAGE_RULES: &[MessageRule] = &[
     // "KMS key access denied error: ...", "... is not authorized to perform: kms:Decrypt on resource ...":
     // access is denied to the KMS key of the table, stream, queue or bucket.
-    ("AccessDenied", Pattern::Kms, Meaning::Key),
-    ("AccessDeniedException", Pattern::Kms, Meaning::Key),
-    ("AuthorizationError", Pattern::Kms, Meaning::Key),
-    ("NotAuthorized", Pattern::Kms, Meaning::Key),
+    rule("AccessDenied", Pattern::Kms, Meaning::Key),
+    rule("AccessDeniedException", Pattern::Kms, Meaning::Key),
+    rule("AuthorizationError", Pattern::Kms, Meaning::Key),
+    rule("NotAuthorized", Pattern::Kms, Meaning::Key),
     // Clock skew, or a delayed request: "Signature expired: 20260101T000000Z is now earlier than ...", "Signature not
     // yet current: ..."
-    ("AccessDenied", Pattern::Prefix("Signature "), Meaning::Credentials),
-    ("AccessDeniedException", Pattern::Prefix("Signature "), Meaning::Credentials),
-    ("ValidationException", Pattern::Prefix("Signature "), Meaning::Credentials),
-    ("InvalidArgumentException", Pattern::Contains("trim horizon"), Meaning::PastRetention),
-    ("InvalidArgumentException", Pattern::Contains("been trimmed"), Meaning::PastRetention),
+    rule("AccessDenied", Pattern::Prefix("Signature "), Meaning::Credentials),
+    rule("AccessDeniedException", Pattern::Prefix("Signature "), Meaning::Credentials),
+    rule("ValidationException", Pattern::Prefix("Signature "), Meaning::Credentials),
+    rule("InvalidArgumentException", Pattern::Contains("trim horizon"), Meaning::PastRetention),
+    rule("InvalidArgumentException", Pattern::Contains("been trimmed"), Meaning::PastRetention),
     // "Shard shardId-000000000007 in stream orders under account 1 does not exist"; a missing stream:
     // "Stream orders under account 1 not found."
-    ("ResourceNotFoundException", Pattern::Prefix("Shard "), Meaning::MissingShard),
+    rule("ResourceNotFoundException", Pattern::Prefix("Shard "), Meaning::MissingShard),
     // "The provided key element does not match the schema", "The number of conditions on the keys is
     // invalid", "One or more parameter values were invalid: Type mismatch for key"
-    ("ValidationException", Pattern::Contains("key element"), Meaning::OtherKey),
-    ("ValidationException", Pattern::Contains("conditions on the keys"), Meaning::OtherKey),
-    ("ValidationException", Pattern::Contains("type mismatch for key"), Meaning::OtherKey),
+    rule("ValidationException", Pattern::Contains("key element"), Meaning::OtherKey),
+    rule("ValidationException", Pattern::Contains("conditions on the keys"), Meaning::OtherKey),
+    rule("ValidationException", Pattern::Contains("type mismatch for key"), Meaning::OtherKey),
 ];
 
 /// Classifies a service's error response.
 pub(super) fn meaning(code: Option<&str>, message: &str, status: u16) -> Meaning {
     let by_message =
-        |code| MESSAGE_RULES.iter().find(|row| row.0 == code && row.1.matches(message));
+        |code| MESSAGE_RULES.iter().find(|rule| rule.code == code && rule.pattern.matches(message));
     let by_code = |code| CODES.iter().find(|row| row.0 == code);
     let known = code.and_then(|code| match by_message(code) {
-        Some(row) => Some(row.2),
+        Some(rule) => Some(rule.meaning),
         None => by_code(code).map(|row| row.1),
     });
     known.unwrap_or_else(|| by_status(status))
@@ -439,7 +450,8 @@ mod tests {
     #[test]
     fn every_meaning_has_one_row() {
         let rows = |meaning| REACTIONS.iter().filter(|row| row.0 == meaning).count();
-        let meanings = CODES.iter().map(|row| row.1).chain(MESSAGE_RULES.iter().map(|row| row.2));
+        let meanings =
+            CODES.iter().map(|row| row.1).chain(MESSAGE_RULES.iter().map(|rule| rule.meaning));
         for meaning in meanings.chain([Meaning::Setup, Meaning::Unknown]) {
             assert_eq!(rows(meaning), 1, "{meaning:?}");
         }

@@ -203,8 +203,8 @@ impl Config {
     fn read(vars: &mut EnvReader) -> Option<Self> {
         let streams = vars.required("STREAMS", streams);
         let table = vars.optional("TABLE", table);
-        let (read, on_failure) =
-            (read_settings(vars), vars.optional("ON_FAILURE", on_failure::read));
+        let read = read_settings(vars);
+        let on_failure = vars.optional("ON_FAILURE", on_failure::read);
         let run = run_settings(vars);
         let bucket_owner = vars.optional("ON_FAILURE_BUCKET_OWNER", account);
         let stream_role = stream_role(vars);

@@ -16,13 +16,19 @@ use crate::record::Record;
 /// Each shard of a stream is a group, so a stuck message delays only that shard's later messages.
 /// The destination drops a repeated id for five minutes.
 #[cfg(any(feature = "sqs", feature = "sns"))]
-pub(super) fn fifo(
-    to: &DestinationArn,
-    batch: &FailedBatch,
-    document: &Document,
-) -> Option<(String, String)> {
+pub(super) fn fifo(to: &DestinationArn, batch: &FailedBatch, document: &Document) -> FifoIds {
     let records = batch.records.get(document.records.clone()).unwrap_or_default();
-    to.is_fifo().then(|| (Digest::of_shard(batch).hex(), name(batch, records)))
+    FifoIds {
+        group: to.is_fifo().then(|| Digest::of_shard(batch).hex()),
+        deduplication: to.is_fifo().then(|| name(batch, records)),
+    }
+}
+
+/// The ids of a message. A destination that is not FIFO gets neither.
+#[cfg(any(feature = "sqs", feature = "sns"))]
+pub(super) struct FifoIds {
+    pub(super) group: Option<String>,
+    pub(super) deduplication: Option<String>,
 }
 
 /// A name for these records of a batch. It is stable across retries, so a lost reply causes no

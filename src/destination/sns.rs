@@ -58,9 +58,10 @@ impl SnsDestination {
         document: Document,
     ) -> Result<(), DestinationError> {
         let before = document.records.start;
-        let (group, name) = naming::fifo(&self.topic, batch, &document).unzip();
+        let ids = naming::fifo(&self.topic, batch, &document);
         let call = self.client.publish().topic_arn(self.topic.as_str());
-        let call = call.set_message_group_id(group).set_message_deduplication_id(name);
+        let call =
+            call.set_message_group_id(ids.group).set_message_deduplication_id(ids.deduplication);
         let call = call.message(document.json);
         let published = self.keys.signed(|| call.clone().send()).await;
         published.map(drop).map_err(|error| {

@@ -66,9 +66,10 @@ impl SqsDestination {
 
     async fn send(&self, batch: &FailedBatch, document: Document) -> Result<(), DestinationError> {
         let before = document.records.start;
-        let (group, name) = naming::fifo(&self.queue, batch, &document).unzip();
+        let ids = naming::fifo(&self.queue, batch, &document);
         let call = self.client.send_message().queue_url(&self.url);
-        let call = call.set_message_group_id(group).set_message_deduplication_id(name);
+        let call =
+            call.set_message_group_id(ids.group).set_message_deduplication_id(ids.deduplication);
         let call = call.message_body(document.json);
         let sent = self.keys.signed(|| call.clone().send()).await;
         sent.map(drop).map_err(|error| {

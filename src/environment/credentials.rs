@@ -211,10 +211,12 @@ impl Provider {
         clock: SharedClock,
         make: impl Fn() -> BoxFuture<'static, SharedCredentialsProvider> + Send + Sync + 'static,
     ) -> Self {
-        let completed_loads = AtomicU64::default();
-        let state = Mutex::default();
-        let shared =
-            Arc::new(ProviderCache { clock, make: Arc::new(make), completed_loads, state });
+        let shared = Arc::new(ProviderCache {
+            clock,
+            make: Arc::new(make),
+            completed_loads: AtomicU64::default(),
+            state: Mutex::default(),
+        });
         Self { runtime: Handle::current(), shared }
     }
 

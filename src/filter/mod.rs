@@ -158,9 +158,12 @@ impl Filter {
     }
 
     fn compile(patterns: Vec<Node>, is_for_changes: bool) -> Self {
-        let alternatives = Vec::new();
-        let payloads = Matcher::new();
-        let mut filter = Self { alternatives, payloads, patterns: Vec::new(), is_for_changes };
+        let mut filter = Self {
+            alternatives: Vec::new(),
+            payloads: Matcher::new(),
+            patterns: Vec::new(),
+            is_for_changes,
+        };
         for pattern in &patterns {
             if is_for_changes {
                 // A change's payload has all the fields of its event.

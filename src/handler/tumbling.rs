@@ -59,9 +59,14 @@ impl TumblingWindow {
     /// Creates a window with this state, for testing a handler: see [`Batch::with_window`](super::Batch::with_window).
     /// A window's first call has the state `{}`.
     pub fn new(start: Timestamp, end: Timestamp, state_json: impl Into<Arc<str>>) -> Self {
-        let state = state_json.into();
-        let new_state = Arc::default();
-        Self { start, end, state, is_final: false, is_terminated_early: false, new_state }
+        Self {
+            start,
+            end,
+            state: state_json.into(),
+            is_final: false,
+            is_terminated_early: false,
+            new_state: Arc::default(),
+        }
     }
 
     /// Makes this the window's final call, for testing a handler.

@@ -132,13 +132,15 @@ impl CheckpointBound for Resume {
             (None, None) => None,
             _ => return None,
         };
-        let empty_at = member(members, "empty_at")?;
-        let told_at = member(members, "told_at")?;
-        let read_from = member(members, "read_from")?;
-        let read_until = member(members, "read_until")?;
-        let waits_since = member(members, "waits_since")?;
-        let goes_on = member::<u64>(members, "goes_on")?.is_some();
-        Some(Self { iterator, empty_at, told_at, read_until, read_from, goes_on, waits_since })
+        Some(Self {
+            iterator,
+            empty_at: member(members, "empty_at")?,
+            told_at: member(members, "told_at")?,
+            read_until: member(members, "read_until")?,
+            read_from: member(members, "read_from")?,
+            goes_on: member::<u64>(members, "goes_on")?.is_some(),
+            waits_since: member(members, "waits_since")?,
+        })
     }
 
     /// A pending record that arrived before `empty_at` disproves that the shard was empty.

@@ -130,6 +130,16 @@ pub(crate) struct StateRows {
     bytes: u64,
 }
 
+/// The parts of a state row's name.
+#[derive(Debug, PartialEq, Eq)]
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the tool lists them"))]
+pub(crate) struct StateRowName<'a> {
+    pub(crate) shard: &'a str,
+    /// The id of the state that the row is a part of.
+    pub(crate) id: &'a str,
+    pub(crate) written_at: Timestamp,
+}
+
 impl StateRows {
     /// Names new rows for `state`.
     pub(crate) fn new(state: &str, now: Timestamp) -> Self {
@@ -149,13 +159,13 @@ impl StateRows {
         })
     }
 
-    /// The shard, the id and the time of writing of a state row. `name` is its key after the stream's.
+    /// Parses the name of a state row, which is its key after the stream's.
     #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the tool lists them"))]
-    pub(crate) fn parse_name(name: &str) -> Option<(&str, &str, Timestamp)> {
+    pub(crate) fn parse_name(name: &str) -> Option<StateRowName<'_>> {
         let (shard, rest) = name.strip_prefix(STATE_ROW_PREFIX)?.split_once('/')?;
         let (id, _) = rest.split_once('/')?;
         let (millis, _) = id.split_once('-')?;
-        Some((shard, id, Timestamp::from_millis(millis.parse().ok()?)))
+        Some(StateRowName { shard, id, written_at: Timestamp::from_millis(millis.parse().ok()?) })
     }
 
     /// Whether `state` is as long as the one that was written.
@@ -211,7 +221,8 @@ mod tests {
         let keys: Vec<_> = rows.keys(&LeaseKey::stream(Some("app"), "orders"), "shard").collect();
         assert_eq!(keys.len(), divided.len());
         let name = keys[2].as_str().strip_prefix("app/orders:").unwrap();
-        assert_eq!(StateRows::parse_name(name), Some(("shard", rows.id.as_str(), NOW)));
+        let expected = StateRowName { shard: "shard", id: &rows.id, written_at: NOW };
+        assert_eq!(StateRows::parse_name(name), Some(expected));
         assert_ne!(StateRows::new(&state, NOW).id, rows.id);
     }
 }

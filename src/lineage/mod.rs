@@ -136,7 +136,8 @@ impl Lineage {
     pub(crate) fn renewed(
         mut self,
         shards: Vec<Shard>,
-        (sent, answered): (Instant, Instant),
+        sent: Instant,
+        answered: Instant,
         rows: &impl Rows,
     ) -> Self {
         let bypassed = std::mem::take(&mut self.bypassed);

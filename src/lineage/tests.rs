@@ -24,7 +24,7 @@ type Table = BTreeMap<&'static str, Row>;
 
 /// These shards, as a listing shows them that was sent at this time, and answered at once.
 fn listed_at(lineage: Lineage, at: Instant, shards: Vec<Shard>, rows: &impl Rows) -> Lineage {
-    lineage.renewed(shards, (at, at), rows)
+    lineage.renewed(shards, at, at, rows)
 }
 
 fn lineage_of(shards: Vec<Shard>) -> Lineage {
@@ -233,7 +233,7 @@ fn a_listing_that_waits_for_its_answer_confirms_nothing_meanwhile() {
     let rows = Table::new();
     let second = |secs| start + Duration::from_secs(secs);
     // The first was throttled for 9 s, and answered by what there was then.
-    let lineage = Lineage::default().renewed(listing("bcd"), (start, second(9)), &rows);
+    let lineage = Lineage::default().renewed(listing("bcd"), start, second(9), &rows);
     let lineage = listed_at(lineage, second(10), listing("bcd"), &rows);
     assert_eq!(may_begin(&lineage, &rows), "");
     let lineage = listed_at(lineage, second(14), listing("bcd"), &rows);

@@ -68,14 +68,12 @@ impl Instruments {
         let mut queue = lock(&self.queue);
         let is_new = queue.known.insert((stream.clone(), namespace.clone()));
         if is_new {
-            let failed_runs = Some(0);
-            let successful_runs = Some(0);
             let zeros = StreamMetrics::default();
             queue.zeros.push(StreamMetrics {
                 stream,
                 namespace,
-                failed_runs,
-                successful_runs,
+                failed_runs: Some(0),
+                successful_runs: Some(0),
                 ..zeros
             });
         }

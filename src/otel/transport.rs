@@ -58,9 +58,13 @@ pub(super) struct OtlpTransport {
 
 impl OtlpTransport {
     pub(super) fn new(runtime: Handle, target: &OtlpTarget) -> Self {
-        let client = PlainClient::new(Arc::new(SystemClock));
-        let url = target.url.clone();
-        Self { client, url, runtime, timeout: target.timeout, warned_at: Arc::default() }
+        Self {
+            client: PlainClient::new(Arc::new(SystemClock)),
+            url: target.url.clone(),
+            runtime,
+            timeout: target.timeout,
+            warned_at: Arc::default(),
+        }
     }
 
     /// Keeps a connection ready for the next export, until the handle is dropped.

@@ -144,9 +144,11 @@ counted!(stream_metrics {
 impl StreamMetrics {
     /// Marks this as a run's last report.
     pub(crate) fn ended(self, has_failed: bool) -> Self {
-        let failed_runs = Some(has_failed.into());
-        let successful_runs = Some((!has_failed).into());
-        Self { failed_runs, successful_runs, ..self }
+        Self {
+            failed_runs: Some(has_failed.into()),
+            successful_runs: Some((!has_failed).into()),
+            ..self
+        }
     }
 }
 
@@ -190,9 +192,11 @@ pub(crate) struct Meter {
 
 impl Meter {
     pub(crate) fn new(stream: &str, namespace: Option<&str>, counters: Arc<Counters>) -> Self {
-        let stream = stream.to_owned();
-        let namespace = namespace.map(str::to_owned);
-        let reported = StreamMetrics { stream, namespace, ..Default::default() };
+        let reported = StreamMetrics {
+            stream: stream.to_owned(),
+            namespace: namespace.map(str::to_owned),
+            ..Default::default()
+        };
         Self { counters, reported, is_first: true, cpu: None }
     }
 

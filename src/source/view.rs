@@ -137,7 +137,7 @@ impl Viewer {
             stream: stream.clone(),
             profile,
             polling: Polling::new(api, stream.clone(), pace, None),
-            clock: Arc::new(ViewClock(now, Instant::now())),
+            clock: Arc::new(ViewClock { service_time: now, at: Instant::now() }),
             retry_limits,
             turns: Semaphore::new(PAGES_AT_ONCE),
         }
@@ -230,7 +230,10 @@ impl PageMemory for SmallPage {
 }
 
 /// The service's time at an instant. Without a retention period, a view has a gap only where the service reports one.
-struct ViewClock(Timestamp, Instant);
+struct ViewClock {
+    service_time: Timestamp,
+    at: Instant,
+}
 
 impl StreamFacts for ViewClock {
     fn arn(&self) -> Arc<str> {
@@ -238,7 +241,7 @@ impl StreamFacts for ViewClock {
     }
 
     fn now(&self, server_time: Option<Timestamp>) -> Timestamp {
-        server_time.unwrap_or_else(|| self.0 + self.1.elapsed())
+        server_time.unwrap_or_else(|| self.service_time + self.at.elapsed())
     }
 
     fn retention(&self) -> Option<Duration> {

@@ -107,7 +107,7 @@ impl std::ops::Sub<Duration> for Timestamp {
 impl fmt::Display for Timestamp {
     /// Formats the time as RFC 3339 in UTC, to the millisecond.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (year, month, day) = date(self.0.div_euclid(DAY_MS));
+        let Date { year, month, day } = date(self.0.div_euclid(DAY_MS));
         if !(1..=9_999).contains(&year) {
             return write!(f, "{} ms after 1970", self.0);
         }
@@ -127,11 +127,18 @@ impl fmt::Display for Timestamp {
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
-/// The Gregorian year, month and day that is `days` after 1970-01-01.
+/// A Gregorian date. Months and days count from 1.
+struct Date {
+    year: i64,
+    month: i64,
+    day: i64,
+}
+
+/// The date that is `days` after 1970-01-01.
 ///
 /// Years are counted from March, so that a leap day is the last of its year; 400 of them have 146,097 days
 /// ("chrono-Compatible Low-Level Date Algorithms", Howard Hinnant).
-fn date(days: i64) -> (i64, i64, i64) {
+fn date(days: i64) -> Date {
     let since_march_0 = days + 719_468;
     let era = since_march_0.div_euclid(146_097);
     let day = since_march_0.rem_euclid(146_097);
@@ -140,7 +147,11 @@ fn date(days: i64) -> (i64, i64, i64) {
     let month = (5 * day + 2) / 153;
     let day = day - (153 * month + 2) / 5 + 1;
     let is_next = month >= 10;
-    (era * 400 + year + i64::from(is_next), if is_next { month - 9 } else { month + 3 }, day)
+    Date {
+        year: era * 400 + year + i64::from(is_next),
+        month: if is_next { month - 9 } else { month + 3 },
+        day,
+    }
 }
 
 /// A source of time: the process's wall clock and monotonic clock.

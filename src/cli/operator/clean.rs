@@ -67,8 +67,8 @@ impl Operator {
         let mut by_shard: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
         for name in keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str())) {
             let parsed = StateRows::parse_name(name);
-            if let Some((shard, id, _)) = parsed.filter(|(.., at)| *at + UNUSED_AFTER < now) {
-                by_shard.entry(shard).or_default().push((id, name));
+            if let Some(row) = parsed.filter(|row| row.written_at + UNUSED_AFTER < now) {
+                by_shard.entry(row.shard).or_default().push((row.id, name));
             }
         }
         let mut unused = Vec::new();

@@ -120,7 +120,7 @@ impl Operator {
             pause: PauseState::of(&own, own_attributes.get(PAUSED)),
             now,
         };
-        let lineage = Lineage::default().renewed(listed, (Instant::now(), Instant::now()), &survey);
+        let lineage = Lineage::default().renewed(listed, Instant::now(), Instant::now(), &survey);
         let marks = Marks::new(&lineage, &survey, None);
         survey.presumed_done = marks.presumed_done().map(ToString::to_string).collect();
         Ok(survey)

@@ -128,7 +128,7 @@ impl ReadingOrder {
         self.listed.extend(listing.into_iter().map(|shard| (shard.id.clone(), shard)));
         let listing = self.listed.values().cloned().collect();
         let now = Instant::now();
-        self.lineage = std::mem::take(&mut self.lineage).renewed(listing, (now, now), &self.rows);
+        self.lineage = std::mem::take(&mut self.lineage).renewed(listing, now, now, &self.rows);
         if let Some(selected) = &mut self.rows.selected {
             let mut next: Vec<_> = selected.iter().cloned().collect();
             while let Some(parent) = next.pop() {

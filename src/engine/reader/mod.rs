@@ -78,8 +78,9 @@ pub(super) struct Reader {
     /// The lag that the latest page reported, and whether the shard had more.
     behind_ms: Option<u64>,
     has_more: bool,
-    /// When the latest page arrived, or reading began; and its size.
-    last_page: (Instant, usize),
+    /// When the latest page arrived, or reading began.
+    last_page_at: Instant,
+    last_page_bytes: usize,
     failures: ReadFailures,
 }
 
@@ -126,7 +127,8 @@ impl Reader {
             limit: 0,
             behind_ms: None,
             has_more: false,
-            last_page: (Instant::now(), 0),
+            last_page_at: Instant::now(),
+            last_page_bytes: 0,
             failures: ReadFailures::new(shard.clone()),
         };
         let mut pages = cursors.open(&shard.id, from);
@@ -136,7 +138,9 @@ impl Reader {
             () = stop.cancelled() => ReadEnd::Stopped,
             end = reader.read_pages(&mut *pages) => end,
         };
-        if let (ReadEnd::Failed(error), true) = (&end, reader.sieve.next > 0) {
+        if let ReadEnd::Failed(error) = &end
+            && reader.sieve.next > 0
+        {
             // The worker reports it only once the earlier records are handled, which may take the whole run.
             tracing::warn!(event = "read_stopped", %error, "stopped reading shard after an error");
         }
@@ -203,7 +207,8 @@ impl Reader {
         let reservation = allowance.and_then(|allowance| allowance.take());
         let mut reservation = reservation.unwrap_or_else(|| self.share.nothing());
         reservation.attach(self.shard.context.capacity.page_arrived(permit, self.load(&page)));
-        self.last_page = (Instant::now(), page.size.total);
+        self.last_page_at = Instant::now();
+        self.last_page_bytes = page.size.total;
         Ok((page, reservation))
     }
 
@@ -214,7 +219,7 @@ impl Reader {
         let began = Instant::now();
         self.lanes.wanted().await;
         let mut reservation = self.wait_for_memory().await;
-        let expected = (self.failures.has_read && !self.has_more).then_some(self.last_page.1);
+        let expected = (self.failures.has_read && !self.has_more).then_some(self.last_page_bytes);
         let capacity = self.shard.context.capacity.clone();
         let mut turn = pin!(capacity.admit_page(expected));
         let permit = match turn.as_mut().now_or_never() {
@@ -250,29 +255,27 @@ impl Reader {
 
     fn page_cost(&self) -> PageCost {
         let context = &self.shard.context;
-        let handler = context.handler.clone();
-        let batch_size = context.read.batch_size;
-        PageCost { handler, lanes: self.lanes.used(), batch_size }
+        PageCost {
+            handler: context.handler.clone(),
+            lanes: self.lanes.used(),
+            batch_size: context.read.batch_size,
+        }
     }
 
     /// What a page shows of the shard's traffic.
     fn load(&self, page: &Retrieved) -> PageLoad {
-        let interval = self.last_page.0.elapsed();
+        let interval = self.last_page_at.elapsed();
         let arrival = |record: Option<&Record>| record?.arrived_at;
         let ends = arrival(page.records.first()).zip(arrival(page.records.last()));
         // A page that reaches the tip has all that was written since the previous one.
         let span = ends.filter(|_| page.more.is_some()).map(|(first, last)| last.since(first));
-        let bytes = page.size.total;
-        let poll = self.shard.context.read.pages.poll;
-        let records = page.records.len();
-        let invocations = self.invocations;
         PageLoad {
-            bytes,
-            records,
-            invocations,
+            bytes: page.size.total,
+            records: page.records.len(),
+            invocations: self.invocations,
             written_in: span.unwrap_or(interval),
             interval,
-            poll,
+            poll: self.shard.context.read.pages.poll,
         }
     }
 
@@ -319,14 +322,11 @@ impl Reader {
         }
         // A later run can use the bookmark only if all earlier records were passed on.
         if !has_excluded {
-            let index = self.sieve.next;
-            let bookmark = pages.bookmark();
-            let read_to = read_to.map(|read_to| read_to.time);
             self.shard.lease.watermark().note_position(Reached {
-                index,
-                bookmark,
+                index: self.sieve.next,
+                bookmark: pages.bookmark(),
                 at,
-                read_to,
+                read_to: read_to.map(|read_to| read_to.time),
                 is_quiet,
             });
         }

@@ -34,7 +34,8 @@ fn unnamed_fields_may_hold_anything() {
     let named = filter(r#"{"data": {"n": [1]}}"#);
     let deeper = filter(r#"{"data": {"in": {"n": [{"exists": false}]}}}"#);
     for value in strange() {
-        let (value, shown) = (&value, shown(&value));
+        let shown = shown(&value);
+        let value = &value;
         assert!(named.keeps(&with(value, r#"{"n": 1, "text": "#, "}")), "{shown}");
         assert!(named.keeps(&with(value, r#"{"text": "#, r#", "n": 1}"#)), "{shown}");
         assert!(named.keeps(&with(value, r#"[{"n": 1}, {"text": "#, "}]")), "{shown}");

@@ -220,8 +220,7 @@ impl LambdaTarget {
     ) -> HandlerError {
         let arn = self.function_arn(batch.stream_arn());
         let name = self.function.as_str();
-        let arn = arn.as_deref();
-        let function = FunctionLabel { name, arn, region: self.region() };
+        let function = FunctionLabel { name, arn: arn.as_deref(), region: self.region() };
         let failure = SdkFailure::of(error);
         match error {
             SdkError::ServiceError(answer) if function_error_header(answer.raw()).is_some() => {

@@ -72,9 +72,12 @@ pub(super) fn next_request(
     }
     if let (0, Some(record)) = (fitting, records.first()) {
         let request = body.len() + entry_size(source, record)? + end.len();
-        let sequence = record.sequence.clone();
-        let data = record.data.len();
-        return Err(Unfit::TooLarge { sequence, data, request, limit });
+        return Err(Unfit::TooLarge {
+            sequence: record.sequence.clone(),
+            data: record.data.len(),
+            request,
+            limit,
+        });
     }
     body.extend_from_slice(&end);
     Ok(Request { records: fitting, body })

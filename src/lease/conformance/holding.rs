@@ -359,8 +359,7 @@ async fn a_key_that_a_hand_has_released_is_not_parked_again_beside_another(
     same("the parked keys", row.parked.clone(), parking(&["a", "b"]).parked)?;
     // A manual edit that does not change the counter.
     let me = owner("me");
-    let counter = row.counter;
-    let condition = Condition::Held { owner: me, counter, checkpoint: row.checkpoint };
+    let condition = Condition::Held { owner: me, counter: row.counter, checkpoint: row.checkpoint };
     let parked = Edit::Set(["b".to_owned()].into());
     let change = Change { parked, ..Change::default() };
     bench.store.write(&bench.key(), &condition, &change).await?;

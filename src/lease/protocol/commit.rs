@@ -24,8 +24,10 @@ pub struct Commit {
     counter: Option<u64>,
     /// The row as the transaction leaves it.
     after: Row,
-    /// The batch's last record, and its index in an aggregate.
-    last: (SequenceNumber, Option<u64>),
+    /// The batch's last record.
+    last_sequence: SequenceNumber,
+    /// Its index in an aggregate.
+    last_sub_sequence: Option<u64>,
     /// The reason to report if it turns out not to be committed.
     cancellation: Option<Cancellation>,
 }
@@ -82,7 +84,8 @@ impl Commit {
             transaction: Transaction::new(lease.key.clone(), condition, change, writes),
             counter: lease.row.counter,
             after,
-            last: (last.sequence.clone(), last.sub_sequence),
+            last_sequence: last.sequence.clone(),
+            last_sub_sequence: last.sub_sequence,
             cancellation: None,
         })
     }
@@ -96,7 +99,7 @@ impl Commit {
 
     /// The outcome, once the row's counter has moved on.
     fn outcome(&self, lease: &Lease) -> CommitState {
-        if covers(&lease.row, &self.last.0, self.last.1) {
+        if covers(&lease.row, &self.last_sequence, self.last_sub_sequence) {
             return CommitState::Committed;
         }
         CommitState::Cancelled(self.cancellation.clone().unwrap_or_else(|| {

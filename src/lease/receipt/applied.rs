@@ -83,7 +83,8 @@ impl Receipt {
     pub(crate) fn apply(
         &self,
         key: LeaseKey,
-        (records, unpacked): (&[Record], &BTreeMap<SequenceNumber, u64>),
+        records: &[Record],
+        unpacked: &BTreeMap<SequenceNumber, u64>,
         writes: Writes,
     ) -> Transaction {
         let mut applied = self.applied.clone();
@@ -164,8 +165,7 @@ mod tests {
     fn apply(row: &mut Attributes, records: &[Record]) -> Receipt {
         let key = LeaseKey::stream(None, "any");
         let unpacked = [(2.into(), 3)].into();
-        let transaction =
-            Receipt::read(row).unwrap().apply(key, (records, &unpacked), Writes::new());
+        let transaction = Receipt::read(row).unwrap().apply(key, records, &unpacked, Writes::new());
         assert!(transaction.condition.holds(Some(row)));
         transaction.annotations.into_iter().for_each(|(name, edit)| edit.apply(name, row));
         assert!(!transaction.condition.holds(Some(row)), "a late copy must be refused");

@@ -27,7 +27,8 @@ impl ClosedShards {
         &self,
         shard: &str,
         since: Instant,
-        (source, stream): (&dyn KinesisApi, &StreamName),
+        source: &dyn KinesisApi,
+        stream: &StreamName,
     ) -> Result<bool, SourceError> {
         // The lock is held during the request, so that concurrent callers wait for the same listing.
         let mut listed = self.0.lock().await;

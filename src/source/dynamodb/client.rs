@@ -164,7 +164,8 @@ impl StreamsClient {
     pub(super) async fn records(
         &self,
         stream: &StreamName,
-        (shard, iterator): (&str, &str),
+        shard: &str,
+        iterator: &str,
         bound: &PageBound,
     ) -> Result<RecordsReply, SourceError> {
         let client = self.client(stream);

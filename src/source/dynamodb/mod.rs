@@ -236,7 +236,7 @@ impl KinesisApi for DynamoStreamsSource {
             return Ok(PageBuilder::new(bound).finish(page));
         }
         let RecordsReply { records, next, is_complete, server_time } =
-            self.catalog.client.records(stream, (shard, iterator), bound).await?;
+            self.catalog.client.records(stream, shard, iterator, bound).await?;
         let may_be_last = next.is_none() && is_complete && !records.has_overflowed();
         let has_children = may_be_last && self.catalog.confirms_end(stream, shard).await;
         let next = next.map(|next| wrap(shard, &next));

@@ -11,8 +11,15 @@ const ALLOWED: &str = "give a consumer's name (1 to 128 of a-z A-Z 0-9 _ . -), o
 pub(crate) enum ConsumerChoice<'a> {
     /// The consumer of this name, on each stream.
     Name(&'a str),
-    /// The ARNs of streams, each with the ARN of its consumer.
-    Arns(Vec<(&'a str, &'a str)>),
+    /// One consumer for each of some streams.
+    Arns(Vec<ConsumerArn<'a>>),
+}
+
+/// A consumer's ARN, and the stream's ARN within it.
+#[derive(Debug)]
+pub(crate) struct ConsumerArn<'a> {
+    consumer: &'a str,
+    stream: &'a str,
 }
 
 impl<'a> ConsumerChoice<'a> {
@@ -21,13 +28,13 @@ impl<'a> ConsumerChoice<'a> {
         if is_name(text.trim(), 1..=128) {
             return Ok(Self::Name(text.trim()));
         }
-        let mut arns: Vec<(&str, &str)> = Vec::new();
+        let mut arns: Vec<ConsumerArn<'_>> = Vec::new();
         for arn in text.split(',').map(str::trim).filter(|arn| !arn.is_empty()) {
             let stream = stream_of(arn).ok_or(ALLOWED)?;
-            if arns.iter().any(|(other, _)| *other == stream) {
+            if arns.iter().any(|other| other.stream == stream) {
                 return Err(format!("give only one consumer for the stream {stream}"));
             }
-            arns.push((stream, arn));
+            arns.push(ConsumerArn { consumer: arn, stream });
         }
         if arns.is_empty() { Err(ALLOWED.to_owned()) } else { Ok(Self::Arns(arns)) }
     }
@@ -54,13 +61,13 @@ impl<'a> ConsumerChoice<'a> {
             Self::Name(name) => {
                 Ok(ConsumerId::Name { stream_arn: stream_arn.to_owned(), name: name.to_owned() })
             }
-            Self::Arns(arns) => match arns.iter().find(|(of, _)| is_this(of)) {
-                Some((_, arn)) => Ok(ConsumerId::Arn((*arn).to_owned())),
+            Self::Arns(arns) => match arns.iter().find(|arn| is_this(arn.stream)) {
+                Some(arn) => Ok(ConsumerId::Arn(arn.consumer.to_owned())),
                 None => Err(fail(format!(
                     "has no consumer of stream {}, only of {}: give the ARN of a consumer that is registered \
                      with this stream",
                     if stream_arn.is_empty() { stream.name() } else { stream_arn },
-                    arns.iter().map(|(of, _)| *of).collect::<Vec<_>>().join(", ")
+                    arns.iter().map(|arn| arn.stream).collect::<Vec<_>>().join(", ")
                 ))),
             },
         }

@@ -41,9 +41,14 @@ pub(super) struct PageDecoder {
 
 impl ReplyDecoder for PageDecoder {
     fn new(bound: &PageBound) -> Self {
-        let page = PageBuilder::new(bound);
-        let payload = PartialPayload::default();
-        Self { page, rest: Vec::new(), payload, next_at: None, due: 0, oversized: None }
+        Self {
+            page: PageBuilder::new(bound),
+            rest: Vec::new(),
+            payload: PartialPayload::default(),
+            next_at: None,
+            due: 0,
+            oversized: None,
+        }
     }
 
     fn push(&mut self, chunk: &[u8]) {

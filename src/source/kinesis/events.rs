@@ -4,6 +4,7 @@
 //! remains when the event is complete.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use aws_smithy_types::DateTime;
 use bytes::Bytes;
@@ -39,7 +40,7 @@ pub(super) struct EventDecoder {
     /// The payload so far.
     text: Vec<u8>,
     /// The part of `text` whose records were taken, once the list is found.
-    taken: Option<(usize, usize)>,
+    taken: Option<Range<usize>>,
     /// Whether a record may have been completed since the last attempt to take one. A large record must not be
     /// scanned again for each piece.
     may_have_record: bool,
@@ -81,11 +82,11 @@ impl EventDecoder {
     }
 
     fn take_record(&mut self) -> Option<EventPart> {
-        let (start, end) = self.taken.filter(|_| self.may_have_record)?;
-        let found = first_record(&self.text[end..]);
+        let taken = self.taken.as_mut().filter(|_| self.may_have_record)?;
+        let found = first_record(&self.text[taken.end..]);
         self.may_have_record = found.is_some();
         let (record, length) = found?;
-        self.taken = Some((start, end + length));
+        taken.end += length;
         if length > USUAL_TEXT {
             // The record now takes the memory of its text.
             self.drop_taken();
@@ -95,9 +96,9 @@ impl EventDecoder {
     }
 
     fn drop_taken(&mut self) {
-        if let Some((start, end)) = self.taken.filter(|(start, end)| start < end) {
-            self.text.drain(start..end);
-            self.taken = Some((start, start));
+        if let Some(taken) = self.taken.as_mut().filter(|taken| taken.start < taken.end) {
+            self.text.drain(taken.start..taken.end);
+            taken.end = taken.start;
         }
     }
 
@@ -125,7 +126,7 @@ impl EventDecoder {
         self.text.extend_from_slice(piece);
         self.may_have_record = memchr(b'}', &self.text[recent..]).is_some();
         if self.taken.is_none() && self.may_have_record && self.kind == Some(FrameKind::Records) {
-            self.taken = list_start(&self.text).map(|start| (start, start));
+            self.taken = list_start(&self.text).map(|start| start..start);
         }
     }
 

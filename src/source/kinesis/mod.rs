@@ -27,7 +27,7 @@ use tokio::time::sleep;
 
 use self::decoder::PageDecoder;
 use self::fault::Call;
-use self::padding::Padding;
+use self::padding::{Padding, StartingNumber};
 use super::bound::{BoundedPage, PageBound};
 use super::fan_out::api::{ConsumerId, Interruption, RegisteredConsumer, ShardEvents};
 use super::sdk::{CONTROL_TIMEOUT, FirstRecords, PAGE_TIMEOUT, date, is_cut_short, timestamp};
@@ -387,8 +387,9 @@ impl KinesisApi for KinesisSource {
 // These count as unknown (§distrust-one-reply).
 
 /// A listed shard's id and starting sequence number.
-fn starting_number(listed: &types::Shard) -> Option<(&str, &str)> {
-    Some((&listed.shard_id, &listed.sequence_number_range.as_ref()?.starting_sequence_number))
+fn starting_number(listed: &types::Shard) -> Option<StartingNumber<'_>> {
+    let range = listed.sequence_number_range.as_ref()?;
+    Some(StartingNumber { shard: &listed.shard_id, number: &range.starting_sequence_number })
 }
 
 /// Converts a listed shard, unless it has no id.

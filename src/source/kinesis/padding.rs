@@ -10,6 +10,12 @@ use crate::record::SequenceNumber;
 use crate::source::StreamName;
 use crate::util::sync::lock;
 
+/// A listed shard's id and starting sequence number, as Kinesis wrote it.
+pub(super) struct StartingNumber<'a> {
+    pub(super) shard: &'a str,
+    pub(super) number: &'a str,
+}
+
 /// The widths of padded shards, for each stream that has been listed.
 #[derive(Debug, Default)]
 pub(super) struct Padding(Mutex<HashMap<StreamName, HashMap<String, usize>>>);
@@ -19,10 +25,10 @@ impl Padding {
     pub(super) fn learn<'a>(
         &self,
         stream: &StreamName,
-        shards: impl Iterator<Item = (&'a str, &'a str)>,
+        shards: impl Iterator<Item = StartingNumber<'a>>,
     ) {
-        let padded = shards.filter(|(_, first)| first.starts_with('0'));
-        let widths = padded.map(|(shard, first)| (shard.to_owned(), first.len()));
+        let padded = shards.filter(|first| first.number.starts_with('0'));
+        let widths = padded.map(|first| (first.shard.to_owned(), first.number.len()));
         lock(&self.0).entry(stream.clone()).or_default().extend(widths);
     }
 

@@ -265,7 +265,7 @@ impl Poller {
     /// Finds out what a reply without a next iterator means.
     async fn check_listing(&mut self, since: Instant) -> Result<Option<Retrieved>, SourceError> {
         let PolledStream { api, name, closed, pace, .. } = &*self.stream;
-        let is_closed = closed.contains(&self.shard, since, (&**api, name)).await?;
+        let is_closed = closed.contains(&self.shard, since, &**api, name).await?;
         let is_likely_end = is_closed && self.iterator.is_some();
         let wait = if is_likely_end { pace.call_interval() } else { self.backoff.next() };
         self.due = Instant::now() + wait;

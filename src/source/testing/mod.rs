@@ -39,8 +39,10 @@ pub(crate) struct TestSource {
 
 #[derive(Default)]
 struct Script {
-    /// The empty pages that each new iterator starts with, and their lag.
-    empty_pages: (u32, Option<u64>),
+    /// The empty pages that each new iterator starts with.
+    empty_pages: u32,
+    /// The lag that those pages report.
+    empty_behind_ms: Option<u64>,
     failure: Option<SourceErrorKind>,
     /// A shard that listings omit.
     unlisted: Option<String>,
@@ -85,7 +87,9 @@ impl TestSource {
 
     /// Makes each new iterator return so many empty pages with this lag before any record.
     pub(crate) fn start_with_empty_pages(&self, pages: u32, behind_ms: Option<u64>) {
-        lock(&self.script).empty_pages = (pages, behind_ms);
+        let mut script = lock(&self.script);
+        script.empty_pages = pages;
+        script.empty_behind_ms = behind_ms;
     }
 
     /// Makes all calls fail with this kind of error, or succeed again.
@@ -129,7 +133,7 @@ impl KinesisApi for TestSource {
     ) -> Result<String, SourceError> {
         self.check()?;
         let iterator = self.stream.iterator(stream, shard, start).await?;
-        Ok(format!("{}|{iterator}", lock(&self.script).empty_pages.0))
+        Ok(format!("{}|{iterator}", lock(&self.script).empty_pages))
     }
 
     async fn records(
@@ -143,7 +147,7 @@ impl KinesisApi for TestSource {
         let (empty_pages, iterator) = iterator.split_once('|').unwrap();
         if let Some(left) = empty_pages.parse::<u32>().unwrap().checked_sub(1) {
             // A lag that is not 0 falls by a minute with each page.
-            let lag = lock(&self.script).empty_pages.1;
+            let lag = lock(&self.script).empty_behind_ms;
             let behind_ms =
                 lag.map(|lag| if lag == 0 { 0 } else { lag + u64::from(left) * 60_000 });
             return Ok(Page {

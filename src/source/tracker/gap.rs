@@ -137,7 +137,8 @@ impl GapDetector {
     /// describe the shard after it.
     pub(crate) fn on_page(
         &mut self,
-        (after, first): (Option<&SequenceNumber>, Option<&Record>),
+        after: Option<&SequenceNumber>,
+        first: Option<&Record>,
         read_to: Option<ReadTo>,
         has_ended: bool,
         now: Timestamp,

@@ -218,9 +218,8 @@ impl ShardTracker {
             self.behind_ms = behind_ms;
         }
         self.first.take_if(|_| last.is_some());
-        let before = (self.position.last(), records.first());
         let retrieved = Retrieved {
-            gap: self.gaps.on_page(before, read_to, has_ended, at),
+            gap: self.gaps.on_page(self.position.last(), records.first(), read_to, has_ended, at),
             after: self.position.advance(last, read_to, at),
             tip: if self.confirmation.is_pending(at) { Tip::NotReached } else { tip },
             confirmed_to: self.confirmation.reached,
@@ -268,7 +267,7 @@ impl ShardTracker {
             size: PageBytes::default(),
             overflow: None,
             after: None,
-            gap: self.gaps.on_page((self.position.last(), None), None, has_ended, at),
+            gap: self.gaps.on_page(self.position.last(), None, None, has_ended, at),
             behind_ms: self.behind_ms,
             read_to: None,
             confirmed_to: self.confirmation.reached,

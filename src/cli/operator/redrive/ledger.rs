@@ -130,7 +130,7 @@ impl<'a> Ledger<'a> {
             return Ok(Entered::Outdated);
         }
         let transaction =
-            self.receipt.apply(self.key.clone(), (records, &self.unpacked), writes.clone());
+            self.receipt.apply(self.key.clone(), records, &self.unpacked, writes.clone());
         Ok(Entered::Cancelled(match self.operator.store.transact(&transaction).await {
             Ok(Transacted::Committed) => return Ok(Entered::Committed),
             Ok(Transacted::Cancelled(cancellation)) => cancellation,

@@ -112,8 +112,7 @@ impl ShardTable {
         let before = self.lineage.forgotten_parents().clone();
         let now = context.store.now();
         let lineage = std::mem::take(&mut self.lineage);
-        self.lineage =
-            lineage.renewed(shards, (sent, Instant::now()), &SeenRows(&self.states, now));
+        self.lineage = lineage.renewed(shards, sent, Instant::now(), &SeenRows(&self.states, now));
         let lineage = &self.lineage;
         let parents = self.lineage.forgotten_parents();
         for shard in lineage.listed() {
