@@ -1,17 +1,15 @@
 //! The commands that work on the lease table, and their options. The doc comments here are the help texts.
 
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 
+use super::parse::{account, position, record, records, seconds, shard, trimmed};
 use super::redrive::RedriveArguments;
 use crate::destination::DestinationArn;
 use crate::record::SequenceNumber;
 use crate::record::position::Position;
-use crate::source::is_name;
-use crate::time::{Clock, InvalidTime, SystemClock, parse_relative};
 
 // The commands that call AWS.
 #[derive(Debug, Subcommand)]
@@ -223,58 +221,4 @@ pub(super) struct ImportArguments {
     /// Do not ask after a warning
     #[arg(long, short)]
     pub(super) yes: bool,
-}
-
-/// Parses a value without the spaces around it.
-pub(super) fn trimmed<T: FromStr>(text: &str) -> Result<T, T::Err> {
-    text.trim().parse()
-}
-
-/// Parses `latest`, `trim_horizon`, or a time, which may be relative to now.
-pub(super) fn position(text: &str) -> Result<Position, InvalidTime> {
-    Position::parse_with(text, |time| parse_relative(time, SystemClock.wall()))
-        .map_err(|error| error.or_keywords("latest, trim_horizon, an age (2h ago) or "))
-}
-
-/// Parses a shard's id or number into its id.
-pub(super) fn shard(text: &str) -> Result<String, &'static str> {
-    let text = text.trim();
-    // A DynamoDB shard has no number.
-    let parts = text.strip_prefix("shardId-").and_then(|id| id.split_once('-'));
-    if parts.is_some_and(|(time, rest)| is_name(time, 1..=32) && is_name(rest, 1..=32)) {
-        return Ok(text.to_owned());
-    }
-    let number: Result<u64, _> = text.strip_prefix("shardId-").unwrap_or(text).parse();
-    number
-        .map(|number| format!("shardId-{number:012}"))
-        .map_err(|_| "give a shard's id or its number")
-}
-
-/// Parses `SEQUENCE` or `SEQUENCE.SUB`.
-pub(super) fn record(text: &str) -> Result<(SequenceNumber, Option<u64>), String> {
-    let mut parts = text.trim().splitn(2, '.');
-    let sequence = SequenceNumber::parse(parts.next().unwrap_or_default());
-    let user = parts.next().map(str::parse).transpose();
-    let user =
-        user.map_err(|_| "after the dot, give the number of a user record, counted from 0")?;
-    Ok((sequence.map_err(|error| error.to_string())?, user))
-}
-
-/// Parses an AWS account id.
-pub(super) fn account(text: &str) -> Result<String, &'static str> {
-    let text = text.trim();
-    let is_account = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
-    is_account.then(|| text.to_owned()).ok_or("give an AWS account id of 12 digits")
-}
-
-/// Parses a number of records that fits in one batch.
-pub(super) fn records(text: &str) -> Result<usize, &'static str> {
-    let records = text.trim().parse().ok().filter(|records| (1..=10_000).contains(records));
-    records.ok_or("give 1 to 10000 records")
-}
-
-/// Parses a whole number of seconds, up to a day.
-pub(super) fn seconds(text: &str) -> Result<Duration, &'static str> {
-    let seconds = text.trim().parse().ok().filter(|seconds| (1..=86_400).contains(seconds));
-    seconds.map(Duration::from_secs).ok_or("give 1 to 86400 seconds")
 }

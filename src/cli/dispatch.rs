@@ -2,9 +2,9 @@
 
 use super::args::StreamCommand;
 use super::commands::{blocked, reposition};
+use super::global::GlobalArguments;
 use super::session::Session;
 use super::text::progress;
-use super::top::GlobalArguments;
 use super::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
 use super::{check, commands, redrive, watch};
 use crate::cli::operator::{Exit, ToolError};

@@ -5,7 +5,10 @@ use std::io::{self, Write};
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 
-use super::text::is_control;
+/// Whether a character controls a terminal, or reverses the text that follows.
+pub(super) fn is_control(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
 
 /// Writes bytes as one line of text. Control characters and bytes that are not UTF-8 are escaped.
 pub(super) fn write_text_escaped(output: &mut impl Write, bytes: &[u8]) -> io::Result<()> {

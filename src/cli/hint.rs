@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::OnceLock;
 
-use super::top::GlobalArguments;
+use super::global::GlobalArguments;
 
 /// How a suggested command begins in a message.
 const OPENING: &str = "`leasehold ";

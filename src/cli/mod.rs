@@ -9,8 +9,10 @@ mod commands;
 mod deployed;
 mod dispatch;
 mod escape;
+mod global;
 mod hint;
 mod operator;
+mod parse;
 mod payload;
 mod program;
 mod put;
@@ -84,9 +86,7 @@ fn run(arguments: Arguments) -> Result<(), ToolError> {
         Command::Put(options) => block_on(put::run(&arguments.global, options)),
         Command::Streams(options) => block_on(streams::run(&arguments.global, options)),
         Command::Run(options) => block_on(run::run(&arguments.global, options)),
-        Command::Timeline(options) => {
-            timeline::run(top::timeline_streams(&arguments.global)?, options)
-        }
+        Command::Timeline(options) => timeline::run(timeline::streams(&arguments.global)?, options),
         Command::Completions { shell } => {
             // Generate into a buffer, because `clap_complete` panics if it writes to a closed pipe.
             let mut script = Vec::new();

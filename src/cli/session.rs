@@ -9,8 +9,8 @@ use aws_smithy_types::retry::RetryConfig;
 use aws_smithy_types::timeout::TimeoutConfig;
 
 use super::deployed::variables_of;
+use super::global::GlobalArguments;
 use super::text::progress;
-use super::top::GlobalArguments;
 use super::variables::{drop_unused_invalid, naming_flags};
 use crate::cli::operator::table::RawTable;
 use crate::cli::operator::{Exit, Operator, ToolError};

@@ -7,9 +7,9 @@ use aws_sdk_kinesis::types::StreamDescriptionSummary;
 use serde::Serialize;
 use tokio::time::interval;
 
+use super::global::GlobalArguments;
 use super::session::ToolAccount;
 use super::text::{ProgressDisplay, progress, say_json, say_table, warn};
-use super::top::GlobalArguments;
 use crate::cli::operator::streams::{describe, list};
 use crate::cli::operator::{Exit, ToolError};
 use crate::source::StreamName;

@@ -10,7 +10,7 @@ use console::{Alignment, measure_text_width, pad_str, style};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use super::escape::write_json_escaped;
+use super::escape::{is_control, write_json_escaped};
 use super::hint::with_typed_options;
 use crate::cli::operator::{Exit, ToolError};
 
@@ -148,11 +148,6 @@ pub(super) fn warn(line: impl AsRef<str>) {
 /// Prints a line to standard error. A failure is ignored, so that it interrupts no work.
 pub(super) fn progress(line: impl AsRef<str>) {
     let _ = DISPLAYS.suspend(|| writeln!(stderr(), "{}", printable(line.as_ref())));
-}
-
-/// Whether a character controls a terminal, or reverses the text that follows.
-pub(super) fn is_control(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Escapes control characters: producers choose partition keys, and must not control an operator's terminal.

@@ -2,8 +2,8 @@
 
 use std::ffi::OsString;
 
-use super::ProgramArguments;
-use crate::cli::top::GlobalArguments;
+use super::args::ProgramArguments;
+use crate::cli::global::GlobalArguments;
 
 /// A variable, and its new value or `None` to remove it.
 pub(super) type Change = (OsString, Option<OsString>);

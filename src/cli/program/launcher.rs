@@ -12,10 +12,11 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
 
+use super::args::{ProgramArguments, ProgramSettings};
 use super::environment::Change;
 use super::output::{Forwarder, ProcessOutput};
 use super::process::Process;
-use super::{Printer, ProgramArguments, ProgramSettings, Sink};
+use super::{Printer, Sink};
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::text::warn;
 use crate::handler::HandlerError;

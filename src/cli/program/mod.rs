@@ -4,6 +4,7 @@
 //! ([`runtime`]). This module adds what both need: a cap on concurrent calls, and the rule that an interruption is
 //! not an attempt.
 
+mod args;
 mod environment;
 mod launcher;
 mod output;
@@ -13,7 +14,6 @@ mod process;
 mod reply;
 mod runtime;
 
-use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,11 +22,12 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::args::{ProgramArguments, ProgramSettings};
 use self::launcher::Launcher;
 pub(super) use self::output::escaped;
 pub(super) use self::printer::{Printer, Sink};
 use self::runtime::RuntimePool;
-use super::top::GlobalArguments;
+use super::global::GlobalArguments;
 use crate::cli::operator::ToolError;
 use crate::esm::base64_len;
 use crate::handler::reply::ReplyReader;
@@ -37,33 +38,6 @@ const DEFAULT_CONCURRENCY: u16 = 16;
 
 /// The time in which a signal that this process has received reaches the run and its shards.
 const SIGNAL_DELAY: Duration = Duration::from_millis(20);
-
-#[derive(Debug, clap::Args)]
-pub(super) struct ProgramArguments {
-    /// Keep the program running, and serve it the Lambda Runtime API: for a runtime client or a bootstrap binary
-    #[arg(long, requires = "command")]
-    runtime: bool,
-    /// The most programs that run at once (default: 16)
-    #[arg(long, requires = "command", value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
-    concurrency: Option<u16>,
-    /// For a debugger or a prompt: run one program at a time, on this terminal and without a timeout
-    #[arg(long, requires = "command", conflicts_with = "concurrency")]
-    debug: bool,
-    /// The program and its arguments. Without --runtime it is started for each batch, with the event on standard input
-    #[arg(value_name = "COMMAND", last = true)]
-    command: Vec<OsString>,
-}
-
-/// The settings that a program has in common with a `lambda:` function.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ProgramSettings {
-    /// `LEASEHOLD_TARGET_TIMEOUT_MS`
-    pub(super) timeout: Option<Duration>,
-    /// `LEASEHOLD_REPORT_BATCH_ITEM_FAILURES`
-    pub(super) reports_failures: bool,
-    /// Whether the command prints its own result, so that the program's standard output goes to standard error.
-    pub(super) reserves_stdout: bool,
-}
 
 impl ProgramArguments {
     pub(super) fn is_given(&self) -> bool {

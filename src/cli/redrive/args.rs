@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 
-use crate::cli::args::{account, records, shard, trimmed};
 use crate::cli::operator::files::is_dash;
 use crate::cli::operator::redrive::{RedriveSource, Unconfirmed};
+use crate::cli::parse::{account, records, shard, trimmed};
 use crate::cli::program::ProgramArguments;
 use crate::destination::DestinationArn;
 

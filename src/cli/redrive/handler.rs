@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
 use super::RedriveArguments;
+use crate::cli::global::GlobalArguments;
 use crate::cli::operator::files::{create_private, is_same_file};
 use crate::cli::operator::redrive::RedriveSource;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::program::{Program, ProgramSettings};
 use crate::cli::session::Session;
-use crate::cli::top::GlobalArguments;
 use crate::config::HandlerSetting;
 use crate::handler::{AnyHandler, JsonlOutput};
 

@@ -13,12 +13,12 @@ pub(super) use self::args::RedriveArguments;
 use self::handler::RedriveTarget;
 use self::report::{Report, describe_left, totals};
 use super::commands::records::{record_json, record_lines};
+use super::global::GlobalArguments;
 use super::session::Session;
 use super::text::{
     ProgressDisplay, count, dry_run, plan, progress, report, reserve_stdout, say, say_json,
     say_table, unapplied, warn, with_progress,
 };
-use super::top::GlobalArguments;
 use crate::cli::operator::files::{NewFile, is_dash};
 use crate::cli::operator::redrive::{
     Redrive, RedriveSource, Selection, StoreAccess, StoredBatch, Worklist,

@@ -1,5 +1,6 @@
 //! `leasehold run`: a consumer whose handler is a local program (docs/reading.md).
 
+mod args;
 mod banner;
 mod dry_run;
 mod ending;
@@ -12,22 +13,21 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+pub(super) use self::args::RunArguments;
 use self::dry_run::DryRun;
 use self::ending::{Ending, Tally, tool_error};
 use self::failures::FailureTarget;
 use self::settings::{Overrides, Settings};
-use super::args::{position, records};
+use super::global::GlobalArguments;
 use super::hint::Hint;
-use super::program::{Program, ProgramArguments, ProgramSettings};
+use super::program::{Program, ProgramSettings};
 use super::session::ToolAccount;
 use super::text::progress;
-use super::top::GlobalArguments;
 use crate::broker::Broker;
 use crate::cli::operator::{Exit, ToolError};
 use crate::config::Config;
 use crate::environment::Environment;
 use crate::lease::MemoryLeaseStore;
-use crate::record::position::Position;
 use crate::report::error::Error;
 use crate::report::summary::Reason;
 use crate::subscription::run::Run;
@@ -42,42 +42,6 @@ const WHILE_PAUSED: Duration = Duration::from_secs(5);
 
 const NO_DRY_RUN: &str = "run has no --dry-run, because it cannot prevent the program's own effects: --in-memory moves no \
                           checkpoint and commits no writes";
-
-#[derive(Debug, clap::Args)]
-#[command(mut_arg("command", |command| command.required(true)))]
-pub(super) struct RunArguments {
-    /// Where shards without a checkpoint start: trim_horizon, latest, a time or an age (default: LEASEHOLD_START_AT)
-    #[arg(long, visible_alias = "since", value_name = "POSITION", allow_hyphen_values = true, value_parser = position)]
-    start_at: Option<Position>,
-    /// Keep leases and checkpoints in memory, even if LEASEHOLD_TABLE is set, and print writes instead of committing them
-    #[arg(long, conflicts_with = "table")]
-    in_memory: bool,
-    /// Stop after the records that are in the stream now (default: LEASEHOLD_STOP_WHEN_CAUGHT_UP)
-    #[arg(long)]
-    no_follow: bool,
-    /// Keep waiting for new records, which is the default
-    #[arg(long, short, conflicts_with = "no_follow")]
-    follow: bool,
-    /// The most records in a batch (default: LEASEHOLD_BATCH_SIZE, or 100)
-    #[arg(long, value_name = "RECORDS", value_parser = records)]
-    batch_size: Option<usize>,
-    /// The part of each shard's read quota to use (default: LEASEHOLD_READ_SHARE, but at most 0.25 in a trial of
-    /// --function)
-    #[arg(long, value_name = "SHARE")]
-    read_share: Option<f64>,
-    /// Where given-up records go: a file, - for standard output, an ARN or discard (default: LEASEHOLD_ON_FAILURE, but a
-    /// new file in a trial of --function)
-    #[arg(long, value_name = "FILE|ARN", value_parser = FailureTarget::parse)]
-    on_failure: Option<FailureTarget>,
-    /// Log every lease that is acquired or released
-    #[arg(long, short)]
-    verbose: bool,
-    /// Refused, with an explanation
-    #[arg(long, hide = true)]
-    dry_run: bool,
-    #[command(flatten)]
-    program: ProgramArguments,
-}
 
 pub(super) async fn run(global: &GlobalArguments, options: RunArguments) -> Result<(), ToolError> {
     if options.dry_run {

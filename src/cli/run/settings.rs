@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::RunArguments;
+use super::args::RunArguments;
 use super::failures::{FailureTarget, default_path};
+use crate::cli::global::GlobalArguments;
 use crate::cli::operator::{Exit, ToolError};
-use crate::cli::top::GlobalArguments;
 use crate::config::{Config, FunctionConfig};
 use crate::record::position::Position;
 use crate::source::StreamName;

@@ -3,8 +3,7 @@
 use clap::ArgGroup;
 
 use super::start::RecordPlace;
-use crate::cli::args::{position, record, shard};
-use crate::cli::top::time;
+use crate::cli::parse::{position, record, shard, time};
 use crate::filter::Filter;
 use crate::record::SequenceNumber;
 use crate::record::position::Position;

@@ -10,8 +10,7 @@ use flate2::read::MultiGzDecoder;
 
 use super::event::LogEvent;
 use super::scan::Scanner;
-use super::usage;
-use crate::cli::operator::ToolError;
+use crate::cli::operator::{Exit, ToolError};
 use crate::cli::text::{ProgressDisplay, count, progress};
 
 const GZIP: &[u8] = b"\x1f\x8b";
@@ -156,4 +155,8 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 #[cfg(not(unix))]
 fn is_same_file(one: &Path, other: &Path) -> bool {
     fs::canonicalize(one).is_ok_and(|one| fs::canonicalize(other).is_ok_and(|other| one == other))
+}
+
+pub(super) fn usage(message: impl Into<String>) -> ToolError {
+    ToolError::new(Exit::Usage, message)
 }

@@ -18,11 +18,13 @@ use std::fs;
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
-use self::input::LogReader;
+use self::input::{LogReader, usage};
 use self::model::{LaneFilter, Period, Timeline};
+use super::global::GlobalArguments;
 use super::text::{ProgressDisplay, progress, say};
 use crate::cli::operator::files::is_dash;
 use crate::cli::operator::{Exit, ToolError};
+use crate::source::StreamName;
 use crate::time::{InvalidTime, Timestamp};
 
 /// The most runs in one picture.
@@ -49,7 +51,7 @@ pub(super) struct TimelineArguments {
 
 /// Also accepts a time without a zone as UTC, the form in which Logs Insights shows times.
 fn time(text: &str) -> Result<i64, InvalidTime> {
-    super::top::time(text).map(Timestamp::as_millis).or_else(|error| {
+    super::parse::time(text).map(Timestamp::as_millis).or_else(|error| {
         let at = event::written_time(text.trim()).ok_or(error)?;
         progress(format!(
             "note: {text} has no time zone, and is read as {}",
@@ -59,8 +61,24 @@ fn time(text: &str) -> Result<i64, InvalidTime> {
     })
 }
 
-pub(super) fn usage(message: impl Into<String>) -> ToolError {
-    ToolError::new(Exit::Usage, message)
+/// The names in `--stream`. Options that would seem to select runs, and cannot, are refused.
+pub(super) fn streams(global: &GlobalArguments) -> Result<Vec<String>, ToolError> {
+    if global.namespace.is_some() || global.table.is_some() || global.function.is_some() {
+        return Err(usage(
+            "timeline cannot select by --namespace, --table or --function: give it the logs of one function",
+        ));
+    }
+    let name = |text: &str| match StreamName::parse(text.trim()) {
+        Ok(stream) => Ok(stream.name().to_owned()),
+        Err(error) => Err(usage(format!("--stream: {error}"))),
+    };
+    global
+        .stream
+        .iter()
+        .flat_map(|list| list.split(','))
+        .filter(|text| !text.trim().is_empty())
+        .map(name)
+        .collect()
 }
 
 pub(super) fn run(streams: Vec<String>, arguments: TimelineArguments) -> Result<(), ToolError> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::cli::text::is_control;
+use crate::cli::escape::is_control;
 
 /// The picture's width in pixels.
 pub(super) const WIDTH: f64 = 900.0;

@@ -164,7 +164,7 @@ async fn keys_and_payloads_cannot_control_a_terminal() {
     let escaped = r"é\u{1b}[2J\n\t\u{9b}\u{202e}";
     assert!(scene.output(ALL).await.ends_with(&format!("\t{escaped}\t{escaped}\\xff\n")));
     let json = scene.output(&format!("{ALL} --json")).await;
-    assert!(!json.trim_end().contains(crate::cli::text::is_control), "{json:?}");
+    assert!(!json.trim_end().contains(crate::cli::escape::is_control), "{json:?}");
     assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["partition_key"], text);
 }
 

@@ -1,0 +1,31 @@
+//! The options and settings of a local program. The doc comments of the options are the help texts.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct ProgramArguments {
+    /// Keep the program running, and serve it the Lambda Runtime API: for a runtime client or a bootstrap binary
+    #[arg(long, requires = "command")]
+    pub(super) runtime: bool,
+    /// The most programs that run at once (default: 16)
+    #[arg(long, requires = "command", value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(super) concurrency: Option<u16>,
+    /// For a debugger or a prompt: run one program at a time, on this terminal and without a timeout
+    #[arg(long, requires = "command", conflicts_with = "concurrency")]
+    pub(super) debug: bool,
+    /// The program and its arguments. Without --runtime it is started for each batch, with the event on standard input
+    #[arg(value_name = "COMMAND", last = true)]
+    pub(super) command: Vec<OsString>,
+}
+
+/// The settings that a program has in common with a `lambda:` function.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cli) struct ProgramSettings {
+    /// `LEASEHOLD_TARGET_TIMEOUT_MS`
+    pub(in crate::cli) timeout: Option<Duration>,
+    /// `LEASEHOLD_REPORT_BATCH_ITEM_FAILURES`
+    pub(in crate::cli) reports_failures: bool,
+    /// Whether the command prints its own result, so that the program's standard output goes to standard error.
+    pub(in crate::cli) reserves_stdout: bool,
+}
