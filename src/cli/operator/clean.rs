@@ -7,8 +7,9 @@ use tokio::time::sleep;
 
 use super::check::{Access, Probe};
 use super::receipts::is_receipt_row;
+use super::retry::retry;
 use super::survey::Survey;
-use super::{Operator, ToolError, retry};
+use super::{Operator, ToolError};
 use crate::lease::extras::FullRow;
 use crate::lease::tumbling::{RowWindow, STATE_ROW_PREFIX, StateRows};
 use crate::lease::{LeaseKey, Row};

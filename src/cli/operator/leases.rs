@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::retry::TRIES;
 use super::survey::Survey;
-use super::{Exit, Operator, TRIES, ToolError, edits};
+use super::{Exit, Operator, ToolError, edits};
 use crate::lease::{Change, LEASE_DURATION, OwnerId, RENEWAL_INTERVAL, Row, Update};
 use crate::lineage::Rows;
 

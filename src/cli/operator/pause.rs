@@ -5,12 +5,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::paused::{BY, Pause, PauseState, split};
+use super::retry::{TRIES, retry};
 use super::survey::Survey;
-use super::{Exit, Operator, TRIES, ToolError, retry};
+use super::{Exit, Operator, ToolError};
 use crate::lease::protocol::next;
-use crate::lease::{
-    Attributes, Change, Condition, Edit, OwnerId, PAUSED, StreamRow, Test, Update, Value,
-};
+use crate::lease::{Attributes, Change, Condition, Edit, OwnerId, PAUSED, Test, Update, Value};
 
 /// Every run notices a pause within 5 s; an acquisition that it sent before then is applied within a second.
 const NOTICED: Duration = Duration::from_secs(6);
@@ -172,21 +171,5 @@ impl Operator {
         }
         let text = format!("another command keeps changing the pause of stream {key}: try again");
         Err(ToolError::new(Exit::Failed, text))
-    }
-
-    /// The stream's own row, decoded and as it is stored.
-    pub(super) async fn own_row(&self) -> Result<(StreamRow, Attributes), ToolError> {
-        let keys = [self.stream_key()];
-        let read = || async { self.store.read(&keys).await?.pop().transpose() };
-        let stored = retry(read).await?.flatten();
-        let row = StreamRow::read(stored.as_ref()).map_err(|odd| {
-            let text = format!(
-                "row {} of {} is invalid: {odd}; correct that attribute",
-                keys[0],
-                self.store.name()
-            );
-            ToolError::new(Exit::Refused, text)
-        })?;
-        Ok((row, stored.unwrap_or_default()))
     }
 }

@@ -9,8 +9,9 @@ use aws_sdk_kinesis::types::{PutRecordsRequestEntry, PutRecordsResultEntry};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::retry::RETRY;
 use super::streams::client_for;
-use super::{Exit, RETRY, ToolError};
+use super::{Exit, ToolError};
 use crate::source::StreamName;
 use crate::util::backoff::Backoff;
 

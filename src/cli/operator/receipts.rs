@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::edits::Place;
 use super::moves::Move;
+use super::retry::retry;
 use super::survey::Survey;
-use super::{Exit, Operator, ToolError, retry};
+use super::{Exit, Operator, ToolError};
 use crate::lease::receipt::rewinds::{REWINDS_PREFIX, ReplayStart, Rewind, Rewinds};
 use crate::lease::receipt::{RECEIPT_PREFIX, Receipt};
 use crate::lease::{Attributes, Change, Condition, LeaseKey, Odd, Partial, Row, Update, rows};

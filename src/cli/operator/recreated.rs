@@ -7,23 +7,13 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::moves::Move;
 use super::paused::PauseState;
+use super::retry::retry;
 use super::survey::Survey;
 use super::table::RawTable;
-use super::{Exit, Operator, SHARDS_AT_ONCE, ToolError, retry};
+use super::{Exit, Operator, SHARDS_AT_ONCE, ToolError};
 use crate::lease::OwnerId;
 use crate::source::StreamName;
 use crate::time::Timestamp;
-
-/// The error of every command but the recovery.
-pub(super) fn refusal(operator: &Operator, (old, new): (Timestamp, Timestamp)) -> ToolError {
-    let text = format!(
-        "stream {} was deleted and recreated at {new}, but its rows in {} belong to the stream created at {old}: run \
-         `leasehold reset --to trim_horizon --apply` to read the new stream from its first record",
-        operator.stream_key(),
-        operator.store.name()
-    );
-    ToolError::new(Exit::Refused, text)
-}
 
 impl Operator {
     /// The stream that the rows belong to, if the table has a newer one and still retains it.

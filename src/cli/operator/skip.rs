@@ -9,10 +9,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::blockage::{Blockage, NextRecords};
+use super::failures::documents;
 use super::files::NewFile;
-use super::redrive::documents;
+use super::retry::retry;
 use super::survey::Survey;
-use super::{Exit, Operator, ToolError, edits, retry};
+use super::{Exit, Operator, ToolError, edits};
 use crate::destination::{AnyDestination, FailedBatch, put_batch};
 use crate::lease::attribute::RowPosition;
 use crate::lease::extras::{ExtraChange, FullRow};

@@ -4,22 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
+use super::context::RowsByShard;
 use super::paused::PauseState;
-use super::{Exit, Operator, ToolError, recreated, retry};
+use super::retry::retry;
+use super::{Exit, Operator, ToolError};
 use crate::engine::coordinator::opening::{known, same_stream};
 use crate::lease::consumption::Consumption;
-use crate::lease::extras::{Extras, FullRow};
-use crate::lease::rows::read_full;
-use crate::lease::{LeaseKey, PAUSED, Row, StoreError, StoreErrorKind, StreamRow};
+use crate::lease::extras::Extras;
+use crate::lease::{LeaseKey, PAUSED, Row, StreamRow};
 use crate::lineage::{LEAST_RETENTION, Lineage, Marks, Rows};
 use crate::source::{Shard, StreamDescription};
 use crate::time::Timestamp;
 
 /// How many holders an error names.
 const HOLDERS_NAMED: usize = 3;
-
-/// The rows that exist, by shard; an error stands for a malformed one.
-pub(super) type RowsByShard = BTreeMap<String, Result<Row, StoreError>>;
 
 /// A stream's shards and their rows.
 #[derive(Clone, Debug)]
@@ -68,14 +66,9 @@ impl Operator {
         }
     }
 
-    /// How the stream is consumed, if its row says so.
-    pub(crate) async fn consumption(&self) -> Result<Option<Consumption>, ToolError> {
-        Ok(Consumption::of(&self.own_row().await?.1))
-    }
-
     fn require_same_stream(&self, survey: Survey) -> Result<Survey, ToolError> {
         match survey.recreated {
-            Some(created) => Err(recreated::refusal(self, created)),
+            Some(created) => Err(recreation_refusal(self, created)),
             None => Ok(survey),
         }
     }
@@ -125,45 +118,17 @@ impl Operator {
         survey.presumed_done = marks.presumed_done().map(ToString::to_string).collect();
         Ok(survey)
     }
+}
 
-    /// Reads these shards' rows. Fails if any cannot be read (§unknown-is-not-absent).
-    pub(super) async fn rows(&self, shards: &BTreeSet<&str>) -> Result<RowsByShard, ToolError> {
-        Ok(self.rows_and_extras(shards).await?.0)
-    }
-
-    /// Reads one shard's row, which is empty if it does not exist. The inner error stands for a malformed one.
-    pub(super) async fn full_row(
-        &self,
-        shard: &str,
-    ) -> Result<Result<FullRow, StoreError>, ToolError> {
-        let (mut rows, mut extras) = self.rows_and_extras(&[shard].into()).await?;
-        let row = rows.remove(shard).unwrap_or_else(|| Ok(Row::default()));
-        Ok(row.map(|row| FullRow { row, extras: extras.remove(shard).unwrap_or_default() }))
-    }
-
-    async fn rows_and_extras(
-        &self,
-        shards: &BTreeSet<&str>,
-    ) -> Result<(RowsByShard, BTreeMap<String, Extras>), ToolError> {
-        let keys: Vec<_> = shards.iter().map(|shard| self.shard_key(shard)).collect();
-        retry(|| async {
-            let mut rows = RowsByShard::new();
-            let mut extras = BTreeMap::new();
-            for (&shard, found) in shards.iter().zip(read_full(&*self.store, &keys).await?) {
-                match found {
-                    Ok(None) => {}
-                    Ok(Some(full)) => {
-                        rows.insert(shard.to_owned(), Ok(full.row));
-                        extras.insert(shard.to_owned(), full.extras);
-                    }
-                    Err(error) if error.kind() != StoreErrorKind::Row => return Err(error),
-                    Err(error) => drop(rows.insert(shard.to_owned(), Err(error))),
-                }
-            }
-            Ok((rows, extras))
-        })
-        .await
-    }
+/// The error of every command but the recovery.
+fn recreation_refusal(operator: &Operator, (old, new): (Timestamp, Timestamp)) -> ToolError {
+    let text = format!(
+        "stream {} was deleted and recreated at {new}, but its rows in {} belong to the stream created at {old}: run \
+         `leasehold reset --to trim_horizon --apply` to read the new stream from its first record",
+        operator.stream_key(),
+        operator.store.name()
+    );
+    ToolError::new(Exit::Refused, text)
 }
 
 impl Rows for Survey {

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::edits::Place;
 use super::moves::Move;
+use super::retry::{TRIES, retry};
 use super::survey::Survey;
-use super::{Operator, TRIES, ToolError, retry};
+use super::{Operator, ToolError};
 use crate::lease::extras::{ExtraChange, FullRow};
 use crate::lease::tumbling::{RowWindow, StoredWindow};
 use crate::lease::{Change, Condition, Edit, Update, rows};

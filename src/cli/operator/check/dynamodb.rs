@@ -1,7 +1,7 @@
 //! The calls that reading a DynamoDB table's stream takes.
 
 use super::{Access, Probe};
-use crate::cli::operator::retry;
+use crate::cli::operator::retry::retry;
 use crate::source::{DynamoStreamsSource, KinesisApi, Start, StreamName};
 
 const ACTIONS: [&str; 3] =

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use super::{Access, Probe};
 use crate::aws::Meaning;
-use crate::cli::operator::{Exit, Operator, ToolError, retry};
+use crate::cli::operator::retry::retry;
+use crate::cli::operator::{Exit, Operator, ToolError};
 use crate::source::fan_out::api::{Interruption, RegisteredConsumer};
 use crate::source::fan_out::choice::ConsumerChoice;
 use crate::source::{SourceError, Start};

@@ -13,7 +13,8 @@ use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
 use aws_smithy_runtime_api::client::result::SdkError;
 use aws_smithy_types::error::metadata::ProvideErrorMetadata;
 
-use super::{Exit, Operator, ToolError, in_region, object_prefix, retry};
+use super::retry::retry;
+use super::{Exit, Operator, ToolError, in_region, object_prefix};
 use crate::aws::SdkFailure;
 use crate::destination::{DestinationArn, Service, url_of};
 use crate::handler::FunctionName;

@@ -12,7 +12,8 @@ use aws_sdk_dynamodb::types::{
 
 use super::{Access, FIRST_SHARD, Probe};
 use crate::aws::Meaning;
-use crate::cli::operator::{Exit, Operator, ToolError, retry};
+use crate::cli::operator::retry::retry;
+use crate::cli::operator::{Exit, Operator, ToolError};
 use crate::lease::{CancelReason, Change, Condition, Edit, Test, Transacted, Transaction};
 use crate::subscription::transactions::{TransactionSettings, check_table};
 

@@ -4,8 +4,11 @@ use async_trait::async_trait;
 use aws_config::SdkConfig;
 use aws_sdk_s3::Client;
 
-use super::{FailureStore, LARGEST_DOCUMENT, Remainder, Worklist, too_large};
-use crate::cli::operator::{Exit, ToolError, object_prefix, retry};
+use super::store::{FailureStore, Remainder};
+use super::worklist::Worklist;
+use crate::cli::operator::failures::{LARGEST_DOCUMENT, too_large};
+use crate::cli::operator::retry::retry;
+use crate::cli::operator::{Exit, ToolError, object_prefix};
 use crate::destination::{DestinationArn, S3Destination, put_batch};
 use crate::lease::LeaseKey;
 

@@ -7,10 +7,11 @@ use std::path::PathBuf;
 
 use async_trait::async_trait;
 
+use super::document::FailureDocument;
 use super::spool::{Spool, Spooled};
-use super::{
-    FailureDocument, FailureStore, LARGEST_DOCUMENT, Remainder, Worklist, documents, too_large,
-};
+use super::store::{FailureStore, Remainder};
+use super::worklist::Worklist;
+use crate::cli::operator::failures::{LARGEST_DOCUMENT, documents, too_large};
 use crate::cli::operator::files::{NewFile, decode_text, open_input, unreadable};
 use crate::cli::operator::{Exit, ToolError};
 

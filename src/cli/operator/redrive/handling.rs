@@ -1,7 +1,6 @@
 //! Chooses which records of a stored batch to deliver, and passes them through the engine's retry loop.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
@@ -9,123 +8,20 @@ use sha2::{Digest, Sha256};
 use super::document::{FailureDocument, StoredBatch};
 use super::host::{Failures, Halt, StoredHost};
 use super::ledger::{Ledger, Uncertainty, Unconfirmed, Verdict};
+use super::outcome::{BatchOutcome, KeptBecause, RecordOutcome, StoredRecord};
+use super::settings::HandlingSettings;
 use super::worklist::Worklist;
 use crate::cli::operator::files::sync;
 use crate::cli::operator::{Exit, Operator, ToolError};
 use crate::destination::{Discard, GivenUp};
 use crate::engine::processor::delivery::{Delivery, Host, Rules, Work};
-use crate::engine::processor::item::{Disposition, Item, Items};
+use crate::engine::processor::item::{Disposition, Items};
 use crate::engine::unpack;
-use crate::handler::{AnyHandler, Handler};
+use crate::handler::Handler;
 use crate::record::{Record, SequenceNumber};
 use crate::subscription::failure::FailurePolicy;
-use crate::subscription::transactions::TransactionSettings;
 
 type RecordIdentity = (SequenceNumber, Option<u64>, Option<String>, [u8; 32]);
-
-/// How a redrive delivers records.
-pub(crate) struct HandlingSettings {
-    pub(crate) handler: AnyHandler,
-    /// The file that the handler writes to, if it does.
-    pub(crate) output: Option<PathBuf>,
-    pub(crate) batch_size: usize,
-    /// Whether aggregates that were stored whole are unpacked.
-    pub(crate) deaggregates: bool,
-    /// If these are on, the handler returns writes, and the redrive commits them.
-    pub(crate) transactions: TransactionSettings,
-    pub(crate) unconfirmed: Unconfirmed,
-    /// `None`: the redrive stops at the first failure.
-    pub(crate) keep_going: Option<KeepGoing>,
-}
-
-/// How a redrive goes on after a record that fails.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct KeepGoing {
-    /// It ends early after so many failed records in a row.
-    pub(crate) most_failures: usize,
-    /// Whether later records with the partition key of a failed one are kept too.
-    pub(crate) holds_keys: bool,
-}
-
-/// Why records were not delivered.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum KeptBecause {
-    Failed(Arc<str>),
-    /// An earlier record of their key was kept.
-    HeldBack,
-    /// The redrive ended before them.
-    NotReached,
-    Unconfirmed(Uncertainty),
-}
-
-impl KeptBecause {
-    pub(crate) fn is_failure(&self) -> bool {
-        !matches!(self, Self::Unconfirmed(_))
-    }
-}
-
-/// Consecutive records that stay stored for one reason.
-#[derive(Debug)]
-pub(crate) struct Kept {
-    pub(crate) records: Vec<Record>,
-    pub(crate) because: KeptBecause,
-}
-
-/// What a redrive did with one stored batch.
-#[derive(Debug)]
-pub(crate) struct BatchOutcome {
-    pub(crate) batch: StoredBatch,
-    pub(crate) delivered: usize,
-    /// How many records were not delivered because they had been before.
-    pub(crate) repeated: usize,
-    pub(crate) kept: Vec<Kept>,
-    /// Set if the records could not be loaded. The batch is then kept.
-    pub(crate) unreadable: Option<ToolError>,
-    /// Set if the redrive must end.
-    pub(crate) error: Option<ToolError>,
-}
-
-impl BatchOutcome {
-    fn of(batch: StoredBatch) -> Self {
-        Self { batch, delivered: 0, repeated: 0, kept: Vec::new(), unreadable: None, error: None }
-    }
-
-    pub(super) fn unreadable(batch: StoredBatch, error: ToolError) -> Self {
-        Self { unreadable: Some(error), ..Self::of(batch) }
-    }
-
-    pub(crate) fn kept_records(&self) -> usize {
-        let unreadable = self.unreadable.as_ref().map_or(0, |_| self.batch.records);
-        unreadable + self.kept.iter().map(|kept| kept.records.len()).sum::<usize>()
-    }
-
-    fn add(&mut self, record: Record, fate: RecordOutcome) {
-        let because = match fate {
-            RecordOutcome::Delivered => return self.delivered += 1,
-            RecordOutcome::Repeated => return self.repeated += 1,
-            RecordOutcome::Open => KeptBecause::NotReached,
-            RecordOutcome::Kept(because) => because,
-        };
-        match self.kept.last_mut().filter(|last| last.because == because) {
-            Some(last) => last.records.push(record),
-            None => self.kept.push(Kept { records: vec![record], because }),
-        }
-    }
-}
-
-/// What has become of a record.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum RecordOutcome {
-    Open,
-    Delivered,
-    Repeated,
-    Kept(KeptBecause),
-}
-
-pub(super) struct StoredRecord {
-    item: Item,
-    pub(super) fate: RecordOutcome,
-}
 
 /// The deliveries of one redrive.
 pub(crate) struct Handling {
@@ -239,12 +135,6 @@ impl ShardHandling {
             counters: Arc::default(),
         });
         Self { id: id.to_owned(), delivery, seen: HashMap::new() }
-    }
-}
-
-impl StoredRecord {
-    fn open(item: Item) -> Self {
-        Self { item, fate: RecordOutcome::Open }
     }
 }
 

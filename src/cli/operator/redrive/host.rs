@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::handling::{HandlingSettings, KeptBecause, RecordOutcome, StoredRecord};
 use super::ledger::{Entered, Ledger};
+use super::outcome::{KeptBecause, RecordOutcome, StoredRecord};
+use super::settings::HandlingSettings;
 use super::worklist::{Worklist, interrupted};
 use crate::cli::operator::{Exit, Operator, ToolError};
 use crate::destination::GivenUp;

@@ -3,6 +3,7 @@
 //! This module finds, loads and deletes the batches. [`handling`] delivers their records through the engine's retry
 //! loop, and with transactions [`ledger`] has each applied once.
 
+mod access;
 mod bucket;
 mod document;
 mod file;
@@ -11,30 +12,28 @@ mod host;
 mod ledger;
 #[cfg(test)]
 mod model;
+mod outcome;
 mod queue;
+mod settings;
 mod spool;
 mod store;
 mod worklist;
 
+pub(crate) use self::access::{RedriveSource, StoreAccess};
 use self::document::FailureDocument;
 pub(crate) use self::document::StoredBatch;
-pub(crate) use self::handling::{
-    BatchOutcome, Handling, HandlingSettings, KeepGoing, Kept, KeptBecause,
-};
+pub(crate) use self::handling::Handling;
 pub(crate) use self::ledger::{Uncertainty, Unconfirmed};
+pub(crate) use self::outcome::{BatchOutcome, Kept, KeptBecause};
+pub(crate) use self::settings::{HandlingSettings, KeepGoing};
 use self::store::{FailureStore, Remainder};
-pub(crate) use self::store::{RedriveSource, StoreAccess};
 pub(crate) use self::worklist::{Selection, Worklist};
+use super::failures::documents;
 use super::survey::Survey;
 use super::{Exit, Operator, ToolError};
-use crate::destination::{FailedBatch, Fit, GivenUp};
-use crate::lease::OwnerId;
-use crate::lease::receipt::ReceiptId;
+use crate::destination::FailedBatch;
 use crate::record::Record;
 use crate::record::kpl::{self, Unpacked};
-
-/// The size limit of a failure document in bytes. The largest record, of 10 MiB, takes 14 MB.
-const LARGEST_DOCUMENT: usize = 16 << 20;
 
 /// One redrive. Whatever becomes of it, it must be [closed](Self::close).
 pub(crate) struct Redrive<'a> {
@@ -60,25 +59,6 @@ impl Operator {
         let namespace = self.namespace.clone();
         let list = Worklist { stream_arn, namespace, selection, ..Worklist::default() };
         Ok(Redrive { operator: self, store, list, shard: None, overlapped: Vec::new() })
-    }
-
-    /// These records as a batch that the tool gives up.
-    pub(super) fn failed_batch(&self, arn: &str, shard: &str, records: Vec<Record>) -> FailedBatch {
-        FailedBatch {
-            stream: self.stream.clone(),
-            stream_arn: arn.into(),
-            namespace: self.namespace.as_deref().map(Into::into),
-            shard: shard.into(),
-            records: records.into(),
-            reason: GivenUp::RetryAttemptsExhausted,
-            attempts: 0,
-            error: None,
-            invocation: "operator".into(),
-            owner: OwnerId::unique("operator"),
-            function: None,
-            reply: None,
-            at: self.store.now(),
-        }
     }
 }
 
@@ -235,28 +215,9 @@ impl Redrive<'_> {
     }
 }
 
-fn too_large(name: &str) -> ToolError {
-    let text = format!(
-        "{name} is larger than {} MiB, so it is not a failure document of leasehold",
-        LARGEST_DOCUMENT >> 20
-    );
-    ToolError::new(Exit::Usage, text)
-}
-
 fn damaged(stored: &StoredBatch) -> ToolError {
     let text = format!("batch {} does not hold the records that it names", stored.id);
     ToolError::new(Exit::Failed, text)
-}
-
-/// The failure documents of a batch, each with its records, and small enough for a redrive.
-pub(super) fn documents<'a>(
-    batch: &'a FailedBatch,
-    receipt: Option<&'a ReceiptId>,
-) -> impl Iterator<Item = Result<String, ToolError>> {
-    let documents = batch.documents(Fit { aim: LARGEST_DOCUMENT / 2, most: usize::MAX });
-    documents.with_receipt(receipt.map(ReceiptId::as_str)).map(|document| {
-        document.map(|it| it.json).map_err(|error| ToolError::new(Exit::Failed, error.to_string()))
-    })
 }
 
 /// The user record of this number in an aggregate; without a number, the record as it is.

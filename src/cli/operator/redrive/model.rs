@@ -17,10 +17,10 @@ use futures_util::FutureExt;
 
 use self::explore::{Model, Step, explore};
 use super::document::FailureDocument;
-use super::documents;
 use super::ledger::{Ledger, Unconfirmed, Verdict};
 use crate::cli::operator::Operator;
 use crate::cli::operator::edits::Place;
+use crate::cli::operator::failures::documents;
 use crate::cli::operator::moves::Move;
 use crate::handler::testing::{SHARD, plain};
 use crate::lease::receipt::{Issue, Receipt, ReceiptId};

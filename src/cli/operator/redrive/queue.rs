@@ -15,9 +15,12 @@ use aws_sdk_sqs::types::{
 };
 use sha2::{Digest, Sha256};
 
+use super::document::FailureDocument;
 use super::spool::{Spool, Spooled};
-use super::{FailureDocument, FailureStore, Remainder, Worklist};
-use crate::cli::operator::{Exit, ToolError, retry};
+use super::store::{FailureStore, Remainder};
+use super::worklist::Worklist;
+use crate::cli::operator::retry::retry;
+use crate::cli::operator::{Exit, ToolError};
 use crate::destination::{DestinationArn, SqsDestination, put_batch, url_of};
 use crate::lease::receipt::ReceiptId;
 use crate::time::Timestamp;

@@ -12,8 +12,9 @@ mod skip;
 mod steering;
 mod tumbling;
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::time::sleep;
@@ -22,10 +23,13 @@ use super::reset::ResetTo;
 use super::*;
 use crate::broker::Broker;
 use crate::handler::{Batch, Handler};
-use crate::lease::{Attributes, Edit, MemoryLeaseStore, StoreError, StoreErrorKind};
+use crate::lease::{
+    Attributes, Change, Condition, Edit, LeaseStore, MemoryLeaseStore, StoreError, StoreErrorKind,
+    Update,
+};
 use crate::record::SequenceNumber;
 use crate::record::position::Position;
-use crate::source::MemoryStream;
+use crate::source::{MemoryStream, StreamName};
 use crate::subscription::Subscription;
 use crate::subscription::run::Run;
 use crate::time::{Clock, TestClock, Timestamp};

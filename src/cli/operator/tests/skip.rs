@@ -10,7 +10,7 @@ use crate::destination::{
 };
 use crate::handler::HandlerError;
 use crate::lease::blocked::BlockedBy;
-use crate::lease::{Attempts, Behind, Checkpoint};
+use crate::lease::{Attempts, Behind, Checkpoint, Row};
 use crate::record::Aggregate;
 use crate::report::summary::Outcome;
 

@@ -1,0 +1,96 @@
+//! What every command is given: a stream, its lease table, and the reads of its rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::retry::retry;
+use super::{Exit, ToolError};
+use crate::lease::consumption::Consumption;
+use crate::lease::extras::{Extras, FullRow};
+use crate::lease::rows::read_full;
+use crate::lease::{Attributes, LeaseKey, LeaseStore, Row, StoreError, StoreErrorKind, StreamRow};
+use crate::source::{KinesisApi, StreamName};
+
+/// The rows that exist, by shard; an error stands for a malformed one.
+pub(super) type RowsByShard = BTreeMap<String, Result<Row, StoreError>>;
+
+/// One stream, and its rows in a lease table.
+pub(crate) struct Operator {
+    pub(crate) store: Arc<dyn LeaseStore>,
+    pub(crate) kinesis: Arc<dyn KinesisApi>,
+    pub(crate) stream: StreamName,
+    pub(crate) namespace: Option<String>,
+    /// Whether the settings name transaction tables.
+    pub(crate) is_transactional: bool,
+}
+
+impl Operator {
+    /// The key of the stream's own row, which also names the stream in texts.
+    pub(crate) fn stream_key(&self) -> LeaseKey {
+        LeaseKey::stream(self.namespace.as_deref(), self.stream.name())
+    }
+
+    pub(super) fn shard_key(&self, shard: &str) -> LeaseKey {
+        LeaseKey::shard(self.namespace.as_deref(), self.stream.name(), shard)
+    }
+
+    /// The stream's own row, decoded and as it is stored.
+    pub(super) async fn own_row(&self) -> Result<(StreamRow, Attributes), ToolError> {
+        let keys = [self.stream_key()];
+        let read = || async { self.store.read(&keys).await?.pop().transpose() };
+        let stored = retry(read).await?.flatten();
+        let row = StreamRow::read(stored.as_ref()).map_err(|odd| {
+            let text = format!(
+                "row {} of {} is invalid: {odd}; correct that attribute",
+                keys[0],
+                self.store.name()
+            );
+            ToolError::new(Exit::Refused, text)
+        })?;
+        Ok((row, stored.unwrap_or_default()))
+    }
+
+    /// How the stream is consumed, if its row says so.
+    pub(crate) async fn consumption(&self) -> Result<Option<Consumption>, ToolError> {
+        Ok(Consumption::of(&self.own_row().await?.1))
+    }
+
+    /// Reads these shards' rows. Fails if any cannot be read (§unknown-is-not-absent).
+    pub(super) async fn rows(&self, shards: &BTreeSet<&str>) -> Result<RowsByShard, ToolError> {
+        Ok(self.rows_and_extras(shards).await?.0)
+    }
+
+    /// Reads one shard's row, which is empty if it does not exist. The inner error stands for a malformed one.
+    pub(super) async fn full_row(
+        &self,
+        shard: &str,
+    ) -> Result<Result<FullRow, StoreError>, ToolError> {
+        let (mut rows, mut extras) = self.rows_and_extras(&[shard].into()).await?;
+        let row = rows.remove(shard).unwrap_or_else(|| Ok(Row::default()));
+        Ok(row.map(|row| FullRow { row, extras: extras.remove(shard).unwrap_or_default() }))
+    }
+
+    pub(super) async fn rows_and_extras(
+        &self,
+        shards: &BTreeSet<&str>,
+    ) -> Result<(RowsByShard, BTreeMap<String, Extras>), ToolError> {
+        let keys: Vec<_> = shards.iter().map(|shard| self.shard_key(shard)).collect();
+        retry(|| async {
+            let mut rows = RowsByShard::new();
+            let mut extras = BTreeMap::new();
+            for (&shard, found) in shards.iter().zip(read_full(&*self.store, &keys).await?) {
+                match found {
+                    Ok(None) => {}
+                    Ok(Some(full)) => {
+                        rows.insert(shard.to_owned(), Ok(full.row));
+                        extras.insert(shard.to_owned(), full.extras);
+                    }
+                    Err(error) if error.kind() != StoreErrorKind::Row => return Err(error),
+                    Err(error) => drop(rows.insert(shard.to_owned(), Err(error))),
+                }
+            }
+            Ok((rows, extras))
+        })
+        .await
+    }
+}

@@ -1,0 +1,50 @@
+//! Records that the tool itself gives up, as failure documents for a later redrive.
+
+use super::{Exit, Operator, ToolError};
+use crate::destination::{FailedBatch, Fit, GivenUp};
+use crate::lease::OwnerId;
+use crate::lease::receipt::ReceiptId;
+use crate::record::Record;
+
+/// The size limit of a failure document in bytes. The largest record, of 10 MiB, takes 14 MB.
+pub(super) const LARGEST_DOCUMENT: usize = 16 << 20;
+
+impl Operator {
+    /// These records as a batch that the tool gives up.
+    pub(super) fn failed_batch(&self, arn: &str, shard: &str, records: Vec<Record>) -> FailedBatch {
+        FailedBatch {
+            stream: self.stream.clone(),
+            stream_arn: arn.into(),
+            namespace: self.namespace.as_deref().map(Into::into),
+            shard: shard.into(),
+            records: records.into(),
+            reason: GivenUp::RetryAttemptsExhausted,
+            attempts: 0,
+            error: None,
+            invocation: "operator".into(),
+            owner: OwnerId::unique("operator"),
+            function: None,
+            reply: None,
+            at: self.store.now(),
+        }
+    }
+}
+
+/// The failure documents of a batch, each with its records, and small enough for a redrive.
+pub(super) fn documents<'a>(
+    batch: &'a FailedBatch,
+    receipt: Option<&'a ReceiptId>,
+) -> impl Iterator<Item = Result<String, ToolError>> {
+    let documents = batch.documents(Fit { aim: LARGEST_DOCUMENT / 2, most: usize::MAX });
+    documents.with_receipt(receipt.map(ReceiptId::as_str)).map(|document| {
+        document.map(|it| it.json).map_err(|error| ToolError::new(Exit::Failed, error.to_string()))
+    })
+}
+
+pub(super) fn too_large(name: &str) -> ToolError {
+    let text = format!(
+        "{name} is larger than {} MiB, so it is not a failure document of leasehold",
+        LARGEST_DOCUMENT >> 20
+    );
+    ToolError::new(Exit::Usage, text)
+}

@@ -1,0 +1,68 @@
+//! Opens the queue, bucket or file in which given-up batches are stored.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use aws_config::SdkConfig;
+
+use super::bucket::FailureBucket;
+use super::file::FailureFile;
+use super::queue::FailureQueue;
+use super::store::FailureStore;
+use crate::cli::operator::{Exit, Operator, ToolError, in_region};
+use crate::destination::{DestinationArn, Service};
+
+/// Where given-up batches are read from.
+#[derive(Clone, Debug)]
+pub(crate) enum RedriveSource {
+    Destination(DestinationArn),
+    File(PathBuf),
+}
+
+impl fmt::Display for RedriveSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Destination(arn) => write!(f, "{arn}"),
+            Self::File(path) => write!(f, "the file {path:?}"),
+        }
+    }
+}
+
+/// How to reach the stored batches.
+pub(crate) struct StoreAccess<'a> {
+    pub(crate) aws: &'a SdkConfig,
+    pub(crate) from: &'a RedriveSource,
+    pub(crate) bucket_owner: Option<String>,
+    /// The new file for the records of a file that are kept.
+    pub(crate) kept: Option<PathBuf>,
+}
+
+impl StoreAccess<'_> {
+    pub(super) fn open(
+        self,
+        operator: &Operator,
+        skips: bool,
+    ) -> Result<Box<dyn FailureStore>, ToolError> {
+        let Self { aws, from, bucket_owner, kept } = self;
+        let wrong = |why| Err(ToolError::new(Exit::Usage, format!("{from} is {why}")));
+        let arn = match from {
+            RedriveSource::File(path) => {
+                return Ok(Box::new(FailureFile::new(path.clone(), kept)?));
+            }
+            RedriveSource::Destination(arn) => arn,
+        };
+        let aws = in_region(aws, arn.region());
+        match arn.service() {
+            Service::Sns => wrong(
+                "a topic, which keeps nothing: give a queue that subscribes to it with --from",
+            ),
+            Service::Sqs if arn.is_fifo() && skips => wrong(
+                "a FIFO queue, in which nothing can be skipped: select the other shards with --shard",
+            ),
+            Service::Sqs => Ok(Box::new(FailureQueue::new(&aws, arn, operator.store.now())?)),
+            Service::S3 => {
+                Ok(Box::new(FailureBucket::new(&aws, arn, bucket_owner, &operator.stream_key())))
+            }
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! What a redrive did with a stored batch and with each of its records.
+
+use std::sync::Arc;
+
+use super::document::StoredBatch;
+use super::ledger::Uncertainty;
+use crate::cli::operator::ToolError;
+use crate::engine::processor::item::Item;
+use crate::record::Record;
+
+/// Why records were not delivered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum KeptBecause {
+    Failed(Arc<str>),
+    /// An earlier record of their key was kept.
+    HeldBack,
+    /// The redrive ended before them.
+    NotReached,
+    Unconfirmed(Uncertainty),
+}
+
+impl KeptBecause {
+    pub(crate) fn is_failure(&self) -> bool {
+        !matches!(self, Self::Unconfirmed(_))
+    }
+}
+
+/// Consecutive records that stay stored for one reason.
+#[derive(Debug)]
+pub(crate) struct Kept {
+    pub(crate) records: Vec<Record>,
+    pub(crate) because: KeptBecause,
+}
+
+/// What a redrive did with one stored batch.
+#[derive(Debug)]
+pub(crate) struct BatchOutcome {
+    pub(crate) batch: StoredBatch,
+    pub(crate) delivered: usize,
+    /// How many records were not delivered because they had been before.
+    pub(crate) repeated: usize,
+    pub(crate) kept: Vec<Kept>,
+    /// Set if the records could not be loaded. The batch is then kept.
+    pub(crate) unreadable: Option<ToolError>,
+    /// Set if the redrive must end.
+    pub(crate) error: Option<ToolError>,
+}
+
+impl BatchOutcome {
+    pub(super) fn of(batch: StoredBatch) -> Self {
+        Self { batch, delivered: 0, repeated: 0, kept: Vec::new(), unreadable: None, error: None }
+    }
+
+    pub(super) fn unreadable(batch: StoredBatch, error: ToolError) -> Self {
+        Self { unreadable: Some(error), ..Self::of(batch) }
+    }
+
+    pub(crate) fn kept_records(&self) -> usize {
+        let unreadable = self.unreadable.as_ref().map_or(0, |_| self.batch.records);
+        unreadable + self.kept.iter().map(|kept| kept.records.len()).sum::<usize>()
+    }
+
+    pub(super) fn add(&mut self, record: Record, fate: RecordOutcome) {
+        let because = match fate {
+            RecordOutcome::Delivered => return self.delivered += 1,
+            RecordOutcome::Repeated => return self.repeated += 1,
+            RecordOutcome::Open => KeptBecause::NotReached,
+            RecordOutcome::Kept(because) => because,
+        };
+        match self.kept.last_mut().filter(|last| last.because == because) {
+            Some(last) => last.records.push(record),
+            None => self.kept.push(Kept { records: vec![record], because }),
+        }
+    }
+}
+
+/// What has become of a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RecordOutcome {
+    Open,
+    Delivered,
+    Repeated,
+    Kept(KeptBecause),
+}
+
+pub(super) struct StoredRecord {
+    pub(super) item: Item,
+    pub(super) fate: RecordOutcome,
+}
+
+impl StoredRecord {
+    pub(super) fn open(item: Item) -> Self {
+        Self { item, fate: RecordOutcome::Open }
+    }
+}
