@@ -7,7 +7,7 @@ use super::args::CheckArguments;
 use super::session::Session;
 use super::text::{reserve_stdout, say, say_json, say_table, warn};
 use crate::cli::operator::check::{self, Access, Probe};
-use crate::cli::operator::{Exit, ToolError};
+use crate::cli::operator::{Exit, ToolError, clean};
 use crate::config::HandlerSetting;
 use crate::destination::Service;
 use crate::source::DynamoStreamsSource;
@@ -17,33 +17,33 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
     let has_windows = session.has_windows();
     let mut probes = Vec::new();
     let mut sentences = Vec::new();
-    for operator in &session.operators {
-        if operator.stream.table().is_some() {
+    for context in &session.contexts {
+        if context.stream.table().is_some() {
             let source = DynamoStreamsSource::new(&session.aws_for_streams);
-            let (found, sentence) = check::dynamodb::probes(&source, &operator.stream).await;
+            let (found, sentence) = check::dynamodb::probes(&source, &context.stream).await;
             probes.extend(found);
             sentences.extend(sentence);
         } else {
-            probes.extend(operator.check_stream().await);
+            probes.extend(check::stream(context).await);
         }
-        probes.extend(operator.check_table().await);
+        probes.extend(check::table(context).await);
         if has_windows {
-            probes.push(operator.check_state_deletion().await);
+            probes.push(clean::check_state_deletion(context).await);
         }
     }
-    let Session { operators, variables, .. } = session;
-    probes.extend(check::fan_out::probes(operators, variables).await);
-    probes.extend(check::transactions::probes(operators, variables).await);
+    let Session { contexts, variables, .. } = session;
+    probes.extend(check::fan_out::probes(contexts, variables).await);
+    probes.extend(check::transactions::probes(contexts, variables).await);
     if let HandlerSetting::Lambda(function) = &session.handler {
         probes.push(check::target(&session.aws, function).await);
     }
     if let Some(arn) = destination.as_ref().or(session.destination.as_ref()) {
         // Only S3 has a separate location for each stream, so any other destination is checked once.
         let streams = if arn.service() == Service::S3 { usize::MAX } else { 1 };
-        for operator in session.operators.iter().take(streams) {
+        for context in session.contexts.iter().take(streams) {
             let owner = session.bucket_owner(bucket_owner.clone());
             probes
-                .push(check::destination(&session.aws, (arn, owner), &operator.stream_key()).await);
+                .push(check::destination(&session.aws, (arn, owner), &context.stream_key()).await);
         }
     }
     if json {
@@ -73,7 +73,7 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
 /// Warns about settings that are valid but harmful. The exit code stays that of the permissions.
 async fn check_settings(session: &Session) {
     let filter = session.setting("LEASEHOLD_FILTER").filter;
-    let streams = session.operators.iter().map(|operator| &operator.stream);
+    let streams = session.contexts.iter().map(|context| &context.stream);
     let warnings =
         streams.filter_map(|stream| filter.as_ref().map(|filter| filter.for_stream(stream)));
     let warnings = warnings.flat_map(|filter| match filter {

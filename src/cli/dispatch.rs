@@ -7,7 +7,7 @@ use super::session::Session;
 use super::text::progress;
 use super::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
 use super::{check, commands, redrive, watch};
-use crate::cli::operator::{Exit, ToolError};
+use crate::cli::operator::{Exit, ToolError, recreated};
 
 pub(super) async fn on_stream(
     global: &GlobalArguments,
@@ -63,28 +63,26 @@ fn used_settings(command: &StreamCommand) -> Vec<&'static str> {
 
 /// Keeps a command on a table's previous stream for as long as runs read that one.
 async fn choose_streams(session: &mut Session, command: &StreamCommand) -> Result<(), ToolError> {
-    for operator in
-        session.operators.iter_mut().filter(|operator| operator.stream.table().is_some())
-    {
+    for context in session.contexts.iter_mut().filter(|context| context.stream.table().is_some()) {
         let previous = match command {
             StreamCommand::Import(_) => {
                 let text = format!(
                     "import is only for Kinesis streams: position {} with reset",
-                    operator.stream
+                    context.stream
                 );
                 return Err(ToolError::new(Exit::Usage, text));
             }
             StreamCommand::Check(_) | StreamCommand::Resume { .. } => None,
-            StreamCommand::Reset(_) => operator.undrained_predecessor().await?,
+            StreamCommand::Reset(_) => recreated::undrained_predecessor(context).await?,
             // The command reports the errors of the calls that it needs.
-            _ => operator.predecessor().await.ok().flatten(),
+            _ => recreated::predecessor(context).await.ok().flatten(),
         };
         if let Some(previous) = previous {
             progress(format!(
                 "note: the table has a new stream, but this command works on {previous:?}; once runs have read \
                  that to its end, reset moves to the new one"
             ));
-            operator.stream = previous;
+            context.stream = previous;
         }
     }
     Ok(())

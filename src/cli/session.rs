@@ -13,7 +13,7 @@ use super::global::GlobalArguments;
 use super::text::progress;
 use super::variables::{drop_unused_invalid, naming_flags};
 use crate::cli::operator::table::RawTable;
-use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::config::{Config, FunctionConfig, HandlerSetting};
 use crate::destination::{DestinationArn, OnFailure};
 use crate::environment;
@@ -37,7 +37,7 @@ pub(super) struct Session {
     /// The AWS configuration with the credentials of the stream role, if one is set.
     pub(super) aws_for_streams: SdkConfig,
     /// One for each stream.
-    pub(super) operators: Vec<Operator>,
+    pub(super) contexts: Vec<StreamContext>,
     pub(super) lease_table: String,
     /// `Count` if none is set.
     pub(super) handler: HandlerSetting,
@@ -73,10 +73,10 @@ impl Session {
         let store =
             Arc::new(DynamoLeaseStore::new(aws_sdk_dynamodb::Client::new(&aws), &lease_table));
         let aws_for_streams = with_stream_role(&config, &aws).await?;
-        let kinesis = Arc::new(environment::source(&aws_for_streams));
-        let operators = config.subscriptions.iter().map(|subscription| Operator {
+        let source = Arc::new(environment::source(&aws_for_streams));
+        let contexts = config.subscriptions.iter().map(|subscription| StreamContext {
             store: store.clone(),
-            kinesis: kinesis.clone(),
+            source: source.clone(),
             stream: subscription.stream.clone(),
             namespace: subscription.read.namespace.clone(),
             is_transactional: TransactionSettings::of_variables(&variables).is_on(),
@@ -88,7 +88,7 @@ impl Session {
         Ok(Self {
             aws,
             aws_for_streams,
-            operators: operators.collect(),
+            contexts: contexts.collect(),
             lease_table,
             handler,
             target_timeout,
@@ -98,11 +98,11 @@ impl Session {
     }
 
     /// For a command that works on one stream.
-    pub(super) fn operator(&self) -> Result<&Operator, ToolError> {
-        if let [only] = &self.operators[..] {
+    pub(super) fn context(&self) -> Result<&StreamContext, ToolError> {
+        if let [only] = &self.contexts[..] {
             return Ok(only);
         }
-        let names: Vec<_> = self.operators.iter().map(|operator| operator.stream.name()).collect();
+        let names: Vec<_> = self.contexts.iter().map(|context| context.stream.name()).collect();
         let text = format!(
             "this command works on one stream: choose one of {} with --stream",
             names.join(", ")

@@ -23,8 +23,8 @@ pub(super) async fn status(
     arguments: &StatusArguments,
 ) -> Result<(), ToolError> {
     let surveys = survey_all(session, &[]).await?;
-    for (operator, survey) in session.operators.iter().zip(&surveys) {
-        survey.consumption.iter().for_each(|entry| session.warn_of_disagreement(operator, entry));
+    for (context, survey) in session.contexts.iter().zip(&surveys) {
+        survey.consumption.iter().for_each(|entry| session.warn_of_disagreement(context, entry));
     }
     let terminal = Term::stdout();
     let redraws = arguments.watch && !arguments.json && terminal.is_term();
@@ -64,8 +64,9 @@ async fn show(
     let mut listed = Instant::now();
     let mut failure: Option<ToolError> = None;
     loop {
-        let streams = session.operators.iter().zip(&surveys);
-        let streams: Vec<_> = streams.map(|(operator, survey)| operator.status(survey)).collect();
+        let streams = session.contexts.iter().zip(&surveys);
+        let streams: Vec<_> =
+            streams.map(|(context, survey)| StreamStatus::of(context, survey)).collect();
         match failure.take() {
             failure if redraws => redraw(&terminal, &streams, arguments.all, failure)?,
             Some(error) => progress(format!("leasehold: {error}")),
@@ -88,10 +89,10 @@ async fn show(
 /// Surveys all streams, reusing the listings of any `earlier` surveys.
 async fn survey_all(session: &Session, earlier: &[Survey]) -> Result<Vec<Survey>, ToolError> {
     let mut surveys = Vec::new();
-    for (index, operator) in session.operators.iter().enumerate() {
+    for (index, context) in session.contexts.iter().enumerate() {
         surveys.push(match earlier.get(index) {
-            Some(survey) => operator.refresh(survey).await?,
-            None => operator.survey().await?,
+            Some(survey) => survey.reread(context).await?,
+            None => Survey::read(context).await?,
         });
     }
     Ok(surveys)

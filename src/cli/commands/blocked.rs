@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::records::{record_id, record_json, record_lines};
 use crate::cli::args::{InspectArguments, SkipArguments};
 use crate::cli::hint::Hint;
-use crate::cli::operator::blockage::{Blockage, NextRecords};
+use crate::cli::operator::blockage::{Blockage, NextRecords, blocking_records, next_records};
 use crate::cli::operator::files::{NewFile, is_dash};
 use crate::cli::operator::skip::SkipStore;
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{Exit, ToolError};
+use crate::cli::operator::{Exit, ToolError, skip};
 use crate::cli::session::Session;
 use crate::cli::text::{
     confirm, count, plan, progress, report, say, say_json, short_shard, warn, with_progress,
@@ -25,9 +25,9 @@ pub(in crate::cli) async fn inspect(
     arguments: InspectArguments,
 ) -> Result<(), ToolError> {
     let InspectArguments { shard, records, json } = arguments;
-    let operator = session.operator()?;
+    let context = session.context()?;
     let shard = shard.id();
-    let survey = operator.survey().await?;
+    let survey = Survey::read(context).await?;
     let blockage = survey.blockage(&shard)?;
     let heading = match (&blockage, records) {
         (None, Some(_)) => vec![format!("{shard} is not blocked. Its next records are:")],
@@ -38,15 +38,17 @@ pub(in crate::cli) async fn inspect(
     } else {
         heading.iter().try_for_each(say)?;
     }
-    let entry = session.consumption(operator).await?;
-    let of = (&survey, shard.as_str());
+    let entry = session.consumption(context).await?;
+
     let deaggregate = session.deaggregates(entry.as_ref());
     let read = async {
         match (records, &blockage) {
             (None, Some(blockage)) => {
-                operator.blocking_records(of, blockage, None, deaggregate).await
+                blocking_records(context, &survey, &shard, blockage, None, deaggregate).await
             }
-            (Some(limit), _) => operator.next_records(of, limit, None, deaggregate).await,
+            (Some(limit), _) => {
+                next_records(context, &survey, &shard, limit, None, deaggregate).await
+            }
             (None, None) => Ok(Default::default()),
         }
     };
@@ -89,18 +91,18 @@ pub(in crate::cli) async fn skip(
         let text = "--output needs a file: standard output may lose the only copy of the records";
         return Err(ToolError::new(Exit::Usage, text));
     }
-    let operator = session.operator()?;
+    let context = session.context()?;
     let shard = shard.id();
-    let survey = operator.survey().await?;
+    let survey = Survey::read(context).await?;
     let Some(blockage) = survey.blockage(&shard)? else {
         let text =
             format!("{shard} is not blocked, so nothing was skipped: see `leasehold status`");
         return Err(ToolError::new(Exit::Refused, text));
     };
     blockage.require_bad_records(&shard)?;
-    let entry = session.consumption(operator).await?;
+    let entry = session.consumption(context).await?;
     let deaggregate = session.deaggregates(entry.as_ref());
-    let read = operator.blocking_records((&survey, &shard), &blockage, records, deaggregate);
+    let read = blocking_records(context, &survey, &shard, &blockage, records, deaggregate);
     let mut next = with_progress(format!("Reading {shard}"), read).await?;
     // A redrive must not deliver records that the function's filter excludes.
     if let Some(filter) = session.setting("LEASEHOLD_FILTER").filter {
@@ -127,7 +129,7 @@ pub(in crate::cli) async fn skip(
     if !yes {
         confirm(&format!("Skip {skipped} of {shard}?"))?;
     }
-    let skipping = operator.skip(&survey, (&blockage, &next), store, timeout);
+    let skipping = skip::skip(context, &survey, &blockage, &next, store, timeout);
     with_progress(format!("Waiting for the owner to release {shard}"), skipping).await?;
     report(format!("Skipped {skipped} of {shard}."));
     report(advice);
@@ -141,9 +143,9 @@ fn skip_store(
     output: Option<PathBuf>,
     bucket_owner: Option<String>,
 ) -> Result<(SkipStore, String), ToolError> {
-    let operator = session.operator()?;
-    let stream = operator.stream.name();
-    let now = operator.store.now().as_millis();
+    let context = session.context()?;
+    let stream = context.stream.name();
+    let now = context.store.now().as_millis();
     let default = || PathBuf::from(format!("skipped-{stream}-{}-{now}.jsonl", short_shard(shard)));
     Ok(match (&session.destination, output) {
         (Some(arn), None) => {

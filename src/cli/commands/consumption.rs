@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cli::operator::{Operator, ToolError};
+use crate::cli::operator::{StreamContext, ToolError};
 use crate::cli::session::Session;
 use crate::cli::text::warn;
 use crate::config::HandlerSetting;
@@ -21,10 +21,10 @@ impl Session {
     /// `LEASEHOLD_` variable conflicts with them.
     pub(in crate::cli) async fn consumption(
         &self,
-        operator: &Operator,
+        context: &StreamContext,
     ) -> Result<Option<Consumption>, ToolError> {
-        let entry = operator.consumption().await?;
-        entry.iter().for_each(|entry| self.warn_of_disagreement(operator, entry));
+        let entry = context.consumption().await?;
+        entry.iter().for_each(|entry| self.warn_of_disagreement(context, entry));
         Ok(entry)
     }
 
@@ -62,7 +62,11 @@ impl Session {
     }
 
     /// Warns of each variable that is set, and differs from the stream's `entry`.
-    pub(in crate::cli) fn warn_of_disagreement(&self, operator: &Operator, entry: &Consumption) {
+    pub(in crate::cli) fn warn_of_disagreement(
+        &self,
+        context: &StreamContext,
+        entry: &Consumption,
+    ) {
         let tables = TransactionSettings::of_variables(&self.variables).tables;
         let window = self.is_given(WINDOW).then(|| self.window_length());
         let given = [
@@ -80,7 +84,7 @@ impl Session {
             warn(format!(
                 "the row of {} says that it is consumed with {stored}, but {name} means {given}; the setting takes \
                  precedence",
-                operator.stream_key()
+                context.stream_key()
             ));
         }
     }

@@ -15,49 +15,51 @@ use super::session::Session;
 use super::text::{count, dry_run, plan, progress, report, say, say_table, with_progress};
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{Operator, ToolError};
+use crate::cli::operator::tumbling::remove_void_window;
+use crate::cli::operator::{StreamContext, ToolError, clean, leases, pause, receipts};
 
 /// A survey before an edit.
-async fn survey(operator: &Operator) -> Result<Survey, ToolError> {
-    let survey = operator.survey().await?;
-    note_if_unread(operator, &survey)?;
+async fn survey(context: &StreamContext) -> Result<Survey, ToolError> {
+    let survey = Survey::read(context).await?;
+    note_if_unread(context, &survey)?;
     Ok(survey)
 }
 
 /// With a mistyped namespace an edit would succeed, on rows that nobody reads.
-fn note_if_unread(operator: &Operator, survey: &Survey) -> Result<(), ToolError> {
-    if survey.opened_at.is_none() { plan(format!("note: {}", unread(operator))) } else { Ok(()) }
+fn note_if_unread(context: &StreamContext, survey: &Survey) -> Result<(), ToolError> {
+    if survey.opened_at.is_none() { plan(format!("note: {}", unread(context))) } else { Ok(()) }
 }
 
-fn unread(operator: &Operator) -> String {
-    let key = operator.stream_key();
-    let table = operator.store.name();
+fn unread(context: &StreamContext) -> String {
+    let key = context.stream_key();
+    let table = context.store.name();
     format!(
         "no run has read {key} with {table} yet; if one should have, check --table and --namespace"
     )
 }
 
 pub(super) async fn pause(session: &Session, wait: Option<Duration>) -> Result<(), ToolError> {
-    try_join_all(session.operators.iter().map(survey)).await?;
-    for operator in &session.operators {
-        operator.pause().await?;
-        report(format!("Paused {}.", operator.stream_key()));
+    try_join_all(session.contexts.iter().map(survey)).await?;
+    for context in &session.contexts {
+        pause::pause(context).await?;
+        report(format!("Paused {}.", context.stream_key()));
     }
     let Some(timeout) = wait else { return Ok(()) };
-    let released =
-        try_join_all(session.operators.iter().map(|operator| operator.wait_for_release(timeout)));
+    let released = try_join_all(
+        session.contexts.iter().map(|context| pause::wait_for_release(context, timeout)),
+    );
     with_progress("Waiting for the runs to release their shards", released).await?;
     report("No shard is held.");
     Ok(())
 }
 
 pub(super) async fn resume(session: &Session, force: bool) -> Result<(), ToolError> {
-    let surveys = try_join_all(session.operators.iter().map(survey)).await?;
-    for (operator, survey) in session.operators.iter().zip(surveys) {
-        operator.resume(force).await?;
+    let surveys = try_join_all(session.contexts.iter().map(survey)).await?;
+    for (context, survey) in session.contexts.iter().zip(surveys) {
+        pause::resume(context, force).await?;
         report(match survey.pause {
-            PauseState::Running => format!("{} was not paused.", operator.stream_key()),
-            _ => format!("Resumed {}: the next run reads it.", operator.stream_key()),
+            PauseState::Running => format!("{} was not paused.", context.stream_key()),
+            _ => format!("Resumed {}: the next run reads it.", context.stream_key()),
         });
     }
     Ok(())
@@ -68,10 +70,10 @@ pub(super) async fn release(
     arguments: ReleaseArguments,
 ) -> Result<(), ToolError> {
     let ReleaseArguments { shard, force, grace } = arguments;
-    let operator = session.operator()?;
+    let context = session.context()?;
     let shard = shard.id();
     let force = force.then(|| grace.or(session.target_timeout).unwrap_or_default());
-    let Some(seized) = operator.seize(&survey(operator).await?, &shard, force).await? else {
+    let Some(seized) = leases::seize(context, &survey(context).await?, &shard, force).await? else {
         report(format!("{shard} has no owner; nothing was changed."));
         return Ok(());
     };
@@ -82,16 +84,16 @@ pub(super) async fn release(
             seized.wait.as_secs()
         ));
     }
-    with_progress(format!("Releasing {shard}"), operator.free(seized)).await?;
+    with_progress(format!("Releasing {shard}"), leases::free(context, seized)).await?;
     report(format!("Released {shard} from {owner}."));
     Ok(())
 }
 
 pub(super) async fn parked(session: &Session, release: Option<String>) -> Result<(), ToolError> {
-    let operator = session.operator()?;
-    let survey = survey(operator).await?;
+    let context = session.context()?;
+    let survey = survey(context).await?;
     if let Some(key) = release {
-        let shards = operator.unpark(&survey, &key).await?;
+        let shards = leases::unpark(context, &survey, &key).await?;
         report(format!("Released {key:?} in {}.", shards.join(", ")));
         return Ok(());
     }
@@ -106,11 +108,11 @@ pub(super) async fn parked(session: &Session, release: Option<String>) -> Result
 }
 
 pub(super) async fn clean(session: &Session, apply: bool) -> Result<(), ToolError> {
-    let operator = session.operator()?;
+    let context = session.context()?;
     let table = session.table(&session.lease_table);
-    let survey = survey(operator).await?;
+    let survey = survey(context).await?;
     let keys = with_progress("Scanning the lease table", table.lease_keys()).await?;
-    let leftovers = with_progress("Listing the shards again", operator.plan_clean(&survey, &keys));
+    let leftovers = with_progress("Listing the shards again", clean::plan(context, &survey, &keys));
     let mut rows = 0;
     for leftover in leftovers.await? {
         let key = &leftover.key;
@@ -127,20 +129,21 @@ pub(super) async fn clean(session: &Session, apply: bool) -> Result<(), ToolErro
         if apply { report(line) } else { plan(line)? }
     }
     let states =
-        with_progress("Looking for unused states", operator.unused_state_rows(&keys)).await?;
+        with_progress("Looking for unused states", clean::unused_state_rows(context, &keys))
+            .await?;
     let receipts =
-        with_progress("Looking for spent receipts", operator.spent_receipts(&keys)).await?;
+        with_progress("Looking for spent receipts", receipts::spent(context, &keys)).await?;
     for key in states.into_iter().chain(receipts) {
         let line = format!("delete  {key}");
         if apply {
-            operator.delete_row(&key).await?;
+            clean::delete_row(context, &key).await?;
             report(line);
         } else {
             plan(line)?;
         }
         rows += 1;
     }
-    let windows = clean_void_windows(operator, &survey, apply).await?;
+    let windows = clean_void_windows(context, &survey, apply).await?;
     let what = match (rows, windows) {
         (_, 0) => count(rows, "row"),
         (0, _) => count(windows, "unused window"),
@@ -156,14 +159,14 @@ pub(super) async fn clean(session: &Session, apply: bool) -> Result<(), ToolErro
 
 /// Removes the `window` attributes that no run will read, or lists them. Returns their number.
 async fn clean_void_windows(
-    operator: &Operator,
+    context: &StreamContext,
     survey: &Survey,
     apply: bool,
 ) -> Result<usize, ToolError> {
     let mut windows = 0;
     for shard in survey.void_windows() {
         let what = format!("the unused window in the row of {shard}");
-        if apply && !operator.remove_void_window(shard).await? {
+        if apply && !remove_void_window(context, shard).await? {
             report(format!("keep    {what}: the row keeps changing; pause the stream first"));
             continue;
         }

@@ -15,10 +15,10 @@ impl Session {
         let value = self.variables.get(name)?;
         // The other two variables are only there to pass validation. A filter needs the real stream name, because its
         // validity depends on the kind of stream.
-        let operator = self.operators.first().filter(|_| name == "LEASEHOLD_FILTER");
+        let context = self.contexts.first().filter(|_| name == "LEASEHOLD_FILTER");
         let variables = [
             (name, value.as_str()),
-            ("LEASEHOLD_STREAMS", operator.map_or("any", |operator| operator.stream.name())),
+            ("LEASEHOLD_STREAMS", context.map_or("any", |context| context.stream.name())),
             ("LEASEHOLD_ON_FAILURE", "discard"),
         ];
         let config = Config::from_vars(variables.map(|(name, value)| (name.into(), value.into())));

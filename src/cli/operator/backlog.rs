@@ -5,7 +5,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use super::pages::Visited;
 use super::seek::SOME_RECORDS;
 use super::survey::Survey;
-use super::{Operator, ToolError};
+use super::{StreamContext, ToolError, pages};
 use crate::lease::{Checkpoint, Partial, Row};
 use crate::lineage::Rows;
 use crate::record::Record;
@@ -38,36 +38,34 @@ impl Survey {
     }
 }
 
-impl Operator {
-    /// Passes the stream's records after the shard's position to `visit`, until that returns false or none is left.
-    pub(super) async fn visit_backlog(
-        &self,
-        survey: &Survey,
-        shard: &str,
-        mut visit: impl FnMut(Record) -> bool,
-    ) -> Result<(), ToolError> {
-        let after = match survey.row(shard) {
-            _ if survey.is_finished(shard) => return Ok(()),
-            Some(Row { checkpoint: Some(Checkpoint::At(sequence)), .. }) => Some(sequence),
-            _ => None,
-        };
-        let since = self.kinesis.profile(&self.stream).arrival_at(survey.start_of(shard));
-        let start = match (survey.idle_until(shard), after) {
-            (Some(time), _) => Start::AtTimestamp(time),
-            (None, Some(sequence)) => Start::AfterSequenceNumber(sequence.clone()),
-            (None, None) if since <= survey.horizon() => Start::TrimHorizon,
-            (None, None) => Start::AtTimestamp(since.min(survey.stream_time())),
-        };
-        let is_waiting = |record: &Record| match after {
-            Some(sequence) => record.sequence > *sequence,
-            None => record.arrived_at.is_none_or(|time| time >= since),
-        };
-        let take =
-            |record| if !is_waiting(&record) || visit(record) { Continue(()) } else { Break(()) };
-        match self.visit(shard, ViewStart::Position(start), SOME_RECORDS, take).await? {
-            Visited::Rejected(error) => Err(error.into()),
-            Visited::Stopped(_) | Visited::Exhausted => Ok(()),
-        }
+/// Passes the stream's records after the shard's position to `visit`, until that returns false or none is left.
+pub(super) async fn visit_backlog(
+    context: &StreamContext,
+    survey: &Survey,
+    shard: &str,
+    mut visit: impl FnMut(Record) -> bool,
+) -> Result<(), ToolError> {
+    let after = match survey.row(shard) {
+        _ if survey.is_finished(shard) => return Ok(()),
+        Some(Row { checkpoint: Some(Checkpoint::At(sequence)), .. }) => Some(sequence),
+        _ => None,
+    };
+    let since = context.source.profile(&context.stream).arrival_at(survey.start_of(shard));
+    let start = match (survey.idle_until(shard), after) {
+        (Some(time), _) => Start::AtTimestamp(time),
+        (None, Some(sequence)) => Start::AfterSequenceNumber(sequence.clone()),
+        (None, None) if since <= survey.horizon() => Start::TrimHorizon,
+        (None, None) => Start::AtTimestamp(since.min(survey.stream_time())),
+    };
+    let is_waiting = |record: &Record| match after {
+        Some(sequence) => record.sequence > *sequence,
+        None => record.arrived_at.is_none_or(|time| time >= since),
+    };
+    let take =
+        |record| if !is_waiting(&record) || visit(record) { Continue(()) } else { Break(()) };
+    match pages::visit(context, shard, ViewStart::Position(start), SOME_RECORDS, take).await? {
+        Visited::Rejected(error) => Err(error.into()),
+        Visited::Stopped(_) | Visited::Exhausted => Ok(()),
     }
 }
 

@@ -1,8 +1,8 @@
 //! The records that a shard is blocked on, and the position after them.
 
-use super::backlog::user_records;
+use super::backlog::{user_records, visit_backlog};
 use super::survey::Survey;
-use super::{Exit, Operator, ToolError};
+use super::{Exit, StreamContext, ToolError};
 use crate::lease::Partial;
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::record::{Record, SequenceNumber};
@@ -71,74 +71,74 @@ impl Survey {
     }
 }
 
-impl Operator {
-    /// Reads the blocking records; only the first `limit`, if one is given.
-    pub(crate) async fn blocking_records(
-        &self,
-        (survey, shard): (&Survey, &str),
-        blockage: &Blockage,
-        limit: Option<usize>,
-        deaggregate: bool,
-    ) -> Result<NextRecords, ToolError> {
-        let (limit, range) = match blockage {
-            Blockage::Reported(Blocked { cause: BlockedBy::FinalCall, .. }) => {
-                return Ok(NextRecords { shard: shard.to_owned(), ..NextRecords::default() });
-            }
-            Blockage::Reported(blocked) => (limit.unwrap_or(usize::MAX), Some(blocked)),
-            Blockage::Attempted { records, .. } => (limit.unwrap_or(*records), None),
-        };
-        let next = self.next_records((survey, shard), limit, range, deaggregate).await?;
-        match next.records.first() {
-            Some(first) if range.is_none_or(|range| first.sequence == range.first) => Ok(next),
-            _ => {
-                let text = format!(
-                    "the records that block {shard} of stream {} are no longer in the stream: see the GapsAlarm in \
-                     the operations guide",
-                    survey.key
-                );
-                Err(ToolError::new(Exit::NotFound, text))
-            }
+/// Reads the blocking records; only the first `limit`, if one is given.
+pub(crate) async fn blocking_records(
+    context: &StreamContext,
+    survey: &Survey,
+    shard: &str,
+    blockage: &Blockage,
+    limit: Option<usize>,
+    deaggregate: bool,
+) -> Result<NextRecords, ToolError> {
+    let (limit, range) = match blockage {
+        Blockage::Reported(Blocked { cause: BlockedBy::FinalCall, .. }) => {
+            return Ok(NextRecords { shard: shard.to_owned(), ..NextRecords::default() });
+        }
+        Blockage::Reported(blocked) => (limit.unwrap_or(usize::MAX), Some(blocked)),
+        Blockage::Attempted { records, .. } => (limit.unwrap_or(*records), None),
+    };
+    let next = next_records(context, survey, shard, limit, range, deaggregate).await?;
+    match next.records.first() {
+        Some(first) if range.is_none_or(|range| first.sequence == range.first) => Ok(next),
+        _ => {
+            let text = format!(
+                "the records that block {shard} of stream {} are no longer in the stream: see the GapsAlarm in \
+                 the operations guide",
+                survey.key
+            );
+            Err(ToolError::new(Exit::NotFound, text))
         }
     }
+}
 
-    /// Reads up to `limit` records after the shard's position, and none beyond `range`.
-    pub(crate) async fn next_records(
-        &self,
-        (survey, shard): (&Survey, &str),
-        limit: usize,
-        range: Option<&Blocked>,
-        deaggregate: bool,
-    ) -> Result<NextRecords, ToolError> {
-        let is_complete = |records: &[Record]| {
-            let ends = |range: &Blocked| {
-                records.len() >= range.records as usize
-                    && records.last().is_some_and(|last| last.sequence == range.last)
-            };
-            records.len() >= limit || range.is_some_and(ends)
+/// Reads up to `limit` records after the shard's position, and none beyond `range`.
+pub(crate) async fn next_records(
+    context: &StreamContext,
+    survey: &Survey,
+    shard: &str,
+    limit: usize,
+    range: Option<&Blocked>,
+    deaggregate: bool,
+) -> Result<NextRecords, ToolError> {
+    let is_complete = |records: &[Record]| {
+        let ends = |range: &Blocked| {
+            records.len() >= range.records as usize
+                && records.last().is_some_and(|last| last.sequence == range.last)
         };
-        let done = survey.partial(shard);
-        let mut next = NextRecords { shard: shard.to_owned(), ..NextRecords::default() };
-        let take = |record: Record| {
-            if range.is_some_and(|range| record.sequence > range.last) {
+        records.len() >= limit || range.is_some_and(ends)
+    };
+    let done = survey.partial(shard);
+    let mut next = NextRecords { shard: shard.to_owned(), ..NextRecords::default() };
+    let take = |record: Record| {
+        if range.is_some_and(|range| record.sequence > range.last) {
+            return false;
+        }
+        let checkpoint = (record.sequence.clone(), record.arrived_at);
+        let (users, whole) = match deaggregate {
+            true => (Some(user_records(record, done.as_ref())), None),
+            false => (None, Some(record)),
+        };
+        for user in users.into_iter().flatten().chain(whole) {
+            if is_complete(&next.records) {
+                let sequence = user.sequence;
+                next.partial = user.sub_sequence.map(|done| Partial { sequence, done });
                 return false;
             }
-            let checkpoint = (record.sequence.clone(), record.arrived_at);
-            let (users, whole) = match deaggregate {
-                true => (Some(user_records(record, done.as_ref())), None),
-                false => (None, Some(record)),
-            };
-            for user in users.into_iter().flatten().chain(whole) {
-                if is_complete(&next.records) {
-                    let sequence = user.sequence;
-                    next.partial = user.sub_sequence.map(|done| Partial { sequence, done });
-                    return false;
-                }
-                next.records.push(user);
-            }
-            next.checkpoint = Some(checkpoint);
-            !is_complete(&next.records)
-        };
-        self.visit_backlog(survey, shard, take).await?;
-        Ok(next)
-    }
+            next.records.push(user);
+        }
+        next.checkpoint = Some(checkpoint);
+        !is_complete(&next.records)
+    };
+    visit_backlog(context, survey, shard, take).await?;
+    Ok(next)
 }

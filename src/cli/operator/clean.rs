@@ -9,7 +9,7 @@ use super::check::{Access, Probe};
 use super::receipts::is_receipt_row;
 use super::retry::retry;
 use super::survey::Survey;
-use super::{Operator, ToolError};
+use super::{StreamContext, ToolError};
 use crate::lease::extras::FullRow;
 use crate::lease::tumbling::{RowWindow, STATE_ROW_PREFIX, StateRows};
 use crate::lease::{LeaseKey, Row};
@@ -29,69 +29,66 @@ pub(crate) struct Leftover {
     pub(crate) kept: Option<String>,
 }
 
-impl Operator {
-    /// The leftovers of this stream among these keys of its table.
-    pub(crate) async fn plan_clean(
-        &self,
-        first: &Survey,
-        keys: &[String],
-    ) -> Result<Vec<Leftover>, ToolError> {
-        let prefix = self.shard_key("");
-        let shards = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str()));
-        let shards =
-            shards.filter(|name| !name.starts_with(STATE_ROW_PREFIX) && !is_receipt_row(name));
-        let mut unlisted = shards.filter(|id| !first.shards.contains_key(*id)).peekable();
-        if unlisted.peek().is_none() {
-            return Ok(Vec::new());
-        }
-        sleep(BETWEEN_LISTINGS).await;
-        let second = self.survey().await?;
-        let rows =
-            self.rows(&unlisted.filter(|id| !second.shards.contains_key(*id)).collect()).await?;
-        let leftovers = rows.iter().map(|(shard, row)| {
-            let kept = match row {
-                Ok(row) => why_kept(first, shard, row).or_else(|| why_kept(&second, shard, row)),
-                Err(error) => Some(error.to_string()),
-            };
-            Leftover { key: self.shard_key(shard), kept }
-        });
-        Ok(leftovers.collect())
+/// The leftovers of this stream among these keys of its table.
+pub(crate) async fn plan(
+    context: &StreamContext,
+    first: &Survey,
+    keys: &[String],
+) -> Result<Vec<Leftover>, ToolError> {
+    let prefix = context.shard_key("");
+    let shards = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str()));
+    let shards = shards.filter(|name| !name.starts_with(STATE_ROW_PREFIX) && !is_receipt_row(name));
+    let mut unlisted = shards.filter(|id| !first.shards.contains_key(*id)).peekable();
+    if unlisted.peek().is_none() {
+        return Ok(Vec::new());
     }
+    sleep(BETWEEN_LISTINGS).await;
+    let second = Survey::read(context).await?;
+    let rows =
+        context.rows(&unlisted.filter(|id| !second.shards.contains_key(*id)).collect()).await?;
+    let leftovers = rows.iter().map(|(shard, row)| {
+        let kept = match row {
+            Ok(row) => why_kept(first, shard, row).or_else(|| why_kept(&second, shard, row)),
+            Err(error) => Some(error.to_string()),
+        };
+        Leftover { key: context.shard_key(shard), kept }
+    });
+    Ok(leftovers.collect())
+}
 
-    /// The rows of window states, among these keys of the table, that no run will read. A crash or a reset leaves them.
-    pub(crate) async fn unused_state_rows(
-        &self,
-        keys: &[String],
-    ) -> Result<Vec<LeaseKey>, ToolError> {
-        let prefix = self.shard_key("");
-        let now = self.store.now();
-        let mut by_shard: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
-        for name in keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str())) {
-            let parsed = StateRows::parse_name(name);
-            if let Some(row) = parsed.filter(|row| row.written_at + UNUSED_AFTER < now) {
-                by_shard.entry(row.shard).or_default().push((row.id, name));
-            }
+/// The rows of window states, among these keys of the table, that no run will read. A crash or a reset leaves them.
+pub(crate) async fn unused_state_rows(
+    context: &StreamContext,
+    keys: &[String],
+) -> Result<Vec<LeaseKey>, ToolError> {
+    let prefix = context.shard_key("");
+    let now = context.store.now();
+    let mut by_shard: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
+    for name in keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str())) {
+        let parsed = StateRows::parse_name(name);
+        if let Some(row) = parsed.filter(|row| row.written_at + UNUSED_AFTER < now) {
+            by_shard.entry(row.shard).or_default().push((row.id, name));
         }
-        let mut unused = Vec::new();
-        for (shard, states) in by_shard {
-            let row = self.full_row(shard).await?.ok();
-            let states = states.into_iter().filter(|(id, _)| !may_use(row.as_ref(), id));
-            unused.extend(states.map(|(_, name)| self.shard_key(name)));
-        }
-        Ok(unused)
     }
+    let mut unused = Vec::new();
+    for (shard, states) in by_shard {
+        let row = context.full_row(shard).await?.ok();
+        let states = states.into_iter().filter(|(id, _)| !may_use(row.as_ref(), id));
+        unused.extend(states.map(|(_, name)| context.shard_key(name)));
+    }
+    Ok(unused)
+}
 
-    /// Deletes one of the [unused state rows](Self::unused_state_rows), or of the [spent receipts](Self::spent_receipts).
-    pub(crate) async fn delete_row(&self, key: &LeaseKey) -> Result<(), ToolError> {
-        retry(|| self.store.remove(key)).await
-    }
+/// Deletes one of the [unused state rows](unused_state_rows), or of the [spent receipts](super::receipts::spent).
+pub(crate) async fn delete_row(context: &StreamContext, key: &LeaseKey) -> Result<(), ToolError> {
+    retry(|| context.store.remove(key)).await
+}
 
-    /// Tries the call with which runs delete replaced states, on a key that no state has.
-    pub(crate) async fn check_state_deletion(&self) -> Probe {
-        let key = self.shard_key(&format!("{STATE_ROW_PREFIX}check"));
-        let access = self.delete_row(&key).await.err().map_or(Access::Allowed, Access::Failed);
-        Probe { action: "dynamodb:DeleteItem", resource: self.store.name(), access }
-    }
+/// Tries the call with which runs delete replaced states, on a key that no state has.
+pub(crate) async fn check_state_deletion(context: &StreamContext) -> Probe {
+    let key = context.shard_key(&format!("{STATE_ROW_PREFIX}check"));
+    let access = delete_row(context, &key).await.err().map_or(Access::Allowed, Access::Failed);
+    Probe { action: "dynamodb:DeleteItem", resource: context.store.name(), access }
 }
 
 /// Whether a shard with this row may need the state `id`. A malformed row (`None`) may, once it is corrected.

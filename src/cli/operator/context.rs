@@ -14,17 +14,24 @@ use crate::source::{KinesisApi, StreamName};
 /// The rows that exist, by shard; an error stands for a malformed one.
 pub(super) type RowsByShard = BTreeMap<String, Result<Row, StoreError>>;
 
+/// The stream's own row, decoded and as it is stored.
+pub(super) struct OwnRow {
+    pub(super) row: StreamRow,
+    pub(super) attributes: Attributes,
+}
+
 /// One stream, and its rows in a lease table.
-pub(crate) struct Operator {
+#[derive(Clone)]
+pub(crate) struct StreamContext {
     pub(crate) store: Arc<dyn LeaseStore>,
-    pub(crate) kinesis: Arc<dyn KinesisApi>,
+    pub(crate) source: Arc<dyn KinesisApi>,
     pub(crate) stream: StreamName,
     pub(crate) namespace: Option<String>,
     /// Whether the settings name transaction tables.
     pub(crate) is_transactional: bool,
 }
 
-impl Operator {
+impl StreamContext {
     /// The key of the stream's own row, which also names the stream in texts.
     pub(crate) fn stream_key(&self) -> LeaseKey {
         LeaseKey::stream(self.namespace.as_deref(), self.stream.name())
@@ -34,8 +41,8 @@ impl Operator {
         LeaseKey::shard(self.namespace.as_deref(), self.stream.name(), shard)
     }
 
-    /// The stream's own row, decoded and as it is stored.
-    pub(super) async fn own_row(&self) -> Result<(StreamRow, Attributes), ToolError> {
+    /// Reads the stream's own row, which is empty if it does not exist.
+    pub(super) async fn own_row(&self) -> Result<OwnRow, ToolError> {
         let keys = [self.stream_key()];
         let read = || async { self.store.read(&keys).await?.pop().transpose() };
         let stored = retry(read).await?.flatten();
@@ -47,12 +54,12 @@ impl Operator {
             );
             ToolError::new(Exit::Refused, text)
         })?;
-        Ok((row, stored.unwrap_or_default()))
+        Ok(OwnRow { row, attributes: stored.unwrap_or_default() })
     }
 
     /// How the stream is consumed, if its row says so.
     pub(crate) async fn consumption(&self) -> Result<Option<Consumption>, ToolError> {
-        Ok(Consumption::of(&self.own_row().await?.1))
+        Ok(Consumption::of(&self.own_row().await?.attributes))
     }
 
     /// Reads these shards' rows. Fails if any cannot be read (§unknown-is-not-absent).

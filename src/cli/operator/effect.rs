@@ -2,11 +2,11 @@
 
 use futures_util::{StreamExt, stream};
 
-use super::backlog::user_records;
+use super::backlog::{user_records, visit_backlog};
 use super::edits::Place;
 use super::moves::Move;
 use super::survey::Survey;
-use super::{Operator, SHARDS_AT_ONCE, ToolError};
+use super::{SHARDS_AT_ONCE, StreamContext, ToolError};
 use crate::lease::Partial;
 use crate::lineage::Rows;
 use crate::record::Record;
@@ -127,43 +127,49 @@ impl Survey {
     }
 }
 
-impl Operator {
-    /// Pairs each move with its effect. A shard is read only if its move could skip records.
-    pub(crate) async fn assess(&self, survey: &Survey, moves: Vec<Move>) -> AssessedMoves {
-        let assessed = stream::iter(moves).map(|planned| async move {
-            let effect = self.effect(survey, &planned).await;
-            (planned, effect)
+/// Pairs each move with its effect. A shard is read only if its move could skip records.
+pub(crate) async fn assess(
+    context: &StreamContext,
+    survey: &Survey,
+    moves: Vec<Move>,
+) -> AssessedMoves {
+    let assessed = stream::iter(moves).map(|planned| async move {
+        let effect = effect_of(context, survey, &planned).await;
+        (planned, effect)
+    });
+    assessed.buffered(SHARDS_AT_ONCE).collect().await
+}
+
+async fn effect_of(context: &StreamContext, survey: &Survey, planned: &Move) -> MoveEffect {
+    let is_back = survey.moves_back(planned);
+    let counted = match survey.cannot_skip(planned) {
+        true => Ok(0),
+        false => count_skipped(context, survey, planned).await,
+    };
+    match counted {
+        Ok(0) | Err(_) if is_back => MoveEffect::Replays,
+        Ok(0) => MoveEffect::Keeps,
+        Ok(records) => MoveEffect::Skips { records, is_exact: records < MAX_COUNTED },
+        Err(error) => MoveEffect::Unknown(error),
+    }
+}
+
+async fn count_skipped(
+    context: &StreamContext,
+    survey: &Survey,
+    planned: &Move,
+) -> Result<usize, ToolError> {
+    let partial = survey.partial(&planned.shard);
+    let mut skipped = 0;
+    let count = |record| {
+        let mut users = user_records(record, partial.as_ref());
+        let passes_all = users.all(|user| {
+            let passes = planned.passes(&user);
+            skipped += usize::from(passes);
+            passes
         });
-        assessed.buffered(SHARDS_AT_ONCE).collect().await
-    }
-
-    async fn effect(&self, survey: &Survey, planned: &Move) -> MoveEffect {
-        let is_back = survey.moves_back(planned);
-        let counted = match survey.cannot_skip(planned) {
-            true => Ok(0),
-            false => self.count_skipped(survey, planned).await,
-        };
-        match counted {
-            Ok(0) | Err(_) if is_back => MoveEffect::Replays,
-            Ok(0) => MoveEffect::Keeps,
-            Ok(records) => MoveEffect::Skips { records, is_exact: records < MAX_COUNTED },
-            Err(error) => MoveEffect::Unknown(error),
-        }
-    }
-
-    async fn count_skipped(&self, survey: &Survey, planned: &Move) -> Result<usize, ToolError> {
-        let partial = survey.partial(&planned.shard);
-        let mut skipped = 0;
-        let count = |record| {
-            let mut users = user_records(record, partial.as_ref());
-            let passes_all = users.all(|user| {
-                let passes = planned.passes(&user);
-                skipped += usize::from(passes);
-                passes
-            });
-            passes_all && skipped < MAX_COUNTED
-        };
-        self.visit_backlog(survey, &planned.shard, count).await?;
-        Ok(skipped)
-    }
+        passes_all && skipped < MAX_COUNTED
+    };
+    visit_backlog(context, survey, &planned.shard, count).await?;
+    Ok(skipped)
 }

@@ -1,6 +1,6 @@
 //! Records that the tool itself gives up, as failure documents for a later redrive.
 
-use super::{Exit, Operator, ToolError};
+use super::{Exit, StreamContext, ToolError};
 use crate::destination::{FailedBatch, Fit, GivenUp};
 use crate::lease::OwnerId;
 use crate::lease::receipt::ReceiptId;
@@ -9,24 +9,27 @@ use crate::record::Record;
 /// The size limit of a failure document in bytes. The largest record, of 10 MiB, takes 14 MB.
 pub(super) const LARGEST_DOCUMENT: usize = 16 << 20;
 
-impl Operator {
-    /// These records as a batch that the tool gives up.
-    pub(super) fn failed_batch(&self, arn: &str, shard: &str, records: Vec<Record>) -> FailedBatch {
-        FailedBatch {
-            stream: self.stream.clone(),
-            stream_arn: arn.into(),
-            namespace: self.namespace.as_deref().map(Into::into),
-            shard: shard.into(),
-            records: records.into(),
-            reason: GivenUp::RetryAttemptsExhausted,
-            attempts: 0,
-            error: None,
-            invocation: "operator".into(),
-            owner: OwnerId::unique("operator"),
-            function: None,
-            reply: None,
-            at: self.store.now(),
-        }
+/// These records as a batch that the tool gives up.
+pub(super) fn failed_batch(
+    context: &StreamContext,
+    arn: &str,
+    shard: &str,
+    records: Vec<Record>,
+) -> FailedBatch {
+    FailedBatch {
+        stream: context.stream.clone(),
+        stream_arn: arn.into(),
+        namespace: context.namespace.as_deref().map(Into::into),
+        shard: shard.into(),
+        records: records.into(),
+        reason: GivenUp::RetryAttemptsExhausted,
+        attempts: 0,
+        error: None,
+        invocation: "operator".into(),
+        owner: OwnerId::unique("operator"),
+        function: None,
+        reply: None,
+        at: context.store.now(),
     }
 }
 

@@ -13,7 +13,7 @@ use super::retry::retry;
 use super::seek::Lookup;
 use super::survey::Survey;
 use super::table::TableItem;
-use super::{Exit, Operator, SHARDS_AT_ONCE, ToolError};
+use super::{Exit, SHARDS_AT_ONCE, StreamContext, ToolError, seek};
 use crate::lineage::Rows;
 use crate::record::SequenceNumber;
 use crate::record::position::Position;
@@ -87,146 +87,146 @@ impl ImportPlan {
     }
 }
 
-impl Operator {
-    /// Plans the import of these items of the KCL's table `name`. `start_at` is the application's initial position.
-    pub(crate) async fn plan_import(
-        &self,
-        survey: &Survey,
-        (name, items): (&str, &[TableItem]),
-        start_at: Option<Position>,
-    ) -> Result<ImportPlan, ToolError> {
-        let start = start_at.map(|position| survey.time_of(position)).transpose()?;
-        let table = KclTable::read(items, self.stream.name(), survey);
-        let is_kcl = items.iter().any(|item| item.contains_key("leaseKey"));
-        if !is_kcl || (table.leases.is_empty() && table.malformed.is_empty()) {
-            let text = format!(
-                "table {name} has no KCL leases of stream {}: check --from and --stream",
-                self.stream
-            );
-            return Err(ToolError::new(Exit::NotFound, text));
-        }
-        self.confirm_unlisted(survey, &table).await?;
-        let leased =
-            survey.shards.values().filter_map(|shard| Some((shard, table.leases.get(&shard.id)?)));
-        let lookups = stream::iter(leased).map(|(shard, lease)| async move {
-            let imported = self.of_lease(survey, shard, lease, start).await;
-            imported.map(|imported| (shard.id.as_str(), imported))
-        });
-        let mut all: BTreeMap<_, _> = lookups.buffered(SHARDS_AT_ONCE).try_collect().await?;
-        // A shard whose lease is malformed would be listed again, as one that has none.
-        if table.malformed.is_empty() {
-            add_unleased(survey, &table, start, &mut all);
-        }
-        let mut plan = ImportPlan {
-            notes: notes(survey, &table),
-            malformed: table.malformed,
-            moves: Vec::new(),
-        };
-        for (shard, imported) in all {
-            match imported {
-                Ok(planned) => plan.moves.push(planned),
-                Err(why) => plan.malformed.push(format!("{shard}: {why}")),
-            }
-        }
-        plan.malformed.sort();
-        Ok(plan)
+/// Plans the import of these items of the KCL's table `name`. `start_at` is the application's initial position.
+pub(crate) async fn plan(
+    context: &StreamContext,
+    survey: &Survey,
+    name: &str,
+    items: &[TableItem],
+    start_at: Option<Position>,
+) -> Result<ImportPlan, ToolError> {
+    let start = start_at.map(|position| survey.time_of(position)).transpose()?;
+    let table = KclTable::read(items, context.stream.name(), survey);
+    let is_kcl = items.iter().any(|item| item.contains_key("leaseKey"));
+    if !is_kcl || (table.leases.is_empty() && table.malformed.is_empty()) {
+        let text = format!(
+            "table {name} has no KCL leases of stream {}: check --from and --stream",
+            context.stream
+        );
+        return Err(ToolError::new(Exit::NotFound, text));
     }
+    confirm_unlisted(context, survey, &table).await?;
+    let leased =
+        survey.shards.values().filter_map(|shard| Some((shard, table.leases.get(&shard.id)?)));
+    let lookups = stream::iter(leased).map(|(shard, lease)| async move {
+        let imported = of_lease(context, survey, shard, lease, start).await;
+        imported.map(|imported| (shard.id.as_str(), imported))
+    });
+    let mut all: BTreeMap<_, _> = lookups.buffered(SHARDS_AT_ONCE).try_collect().await?;
+    // A shard whose lease is malformed would be listed again, as one that has none.
+    if table.malformed.is_empty() {
+        add_unleased(survey, &table, start, &mut all);
+    }
+    let mut plan =
+        ImportPlan { notes: notes(survey, &table), malformed: table.malformed, moves: Vec::new() };
+    for (shard, imported) in all {
+        match imported {
+            Ok(planned) => plan.moves.push(planned),
+            Err(why) => plan.malformed.push(format!("{shard}: {why}")),
+        }
+    }
+    plan.malformed.sort();
+    Ok(plan)
+}
 
-    /// A shard that one listing leaves out would get no row, and then start at the tip or count as finished.
-    async fn confirm_unlisted(&self, survey: &Survey, table: &KclTable) -> Result<(), ToolError> {
-        let is_skipped = |id: &String| {
-            let is_unfinished = |lease: &KclLease| lease.checkpoint != KclCheckpoint::ShardEnd;
-            !survey.shards.contains_key(id) && table.leases.get(id).is_some_and(is_unfinished)
-        };
-        if !table.leases.keys().any(is_skipped) {
-            return Ok(());
-        }
-        tokio::time::sleep(BETWEEN_LISTINGS).await;
-        let listed = retry(|| self.kinesis.list_shards(&self.stream)).await?;
-        let Some(shard) = listed.iter().find(|shard| is_skipped(&shard.id)) else { return Ok(()) };
-        let text = format!("a listing of stream {} left out {}: try again", survey.key, shard.id);
-        Err(ToolError::new(Exit::Failed, text))
+/// A shard that one listing leaves out would get no row, and then start at the tip or count as finished.
+async fn confirm_unlisted(
+    context: &StreamContext,
+    survey: &Survey,
+    table: &KclTable,
+) -> Result<(), ToolError> {
+    let is_skipped = |id: &String| {
+        let is_unfinished = |lease: &KclLease| lease.checkpoint != KclCheckpoint::ShardEnd;
+        !survey.shards.contains_key(id) && table.leases.get(id).is_some_and(is_unfinished)
+    };
+    if !table.leases.keys().any(is_skipped) {
+        return Ok(());
     }
+    tokio::time::sleep(BETWEEN_LISTINGS).await;
+    let listed = retry(|| context.source.list_shards(&context.stream)).await?;
+    let Some(shard) = listed.iter().find(|shard| is_skipped(&shard.id)) else { return Ok(()) };
+    let text = format!("a listing of stream {} left out {}: try again", survey.key, shard.id);
+    Err(ToolError::new(Exit::Failed, text))
+}
 
-    async fn of_lease(
-        &self,
-        survey: &Survey,
-        shard: &Shard,
-        lease: &KclLease,
-        start: Option<Timestamp>,
-    ) -> Result<Imported, ToolError> {
-        let to = |place| Move::new(survey, &shard.id, place);
-        let is_wrong_parent = |id: &&String| {
-            survey.shards.contains_key(*id) && shard.parents().all(|parent| parent != *id)
-        };
-        if let Some(wrong_parent) = lease.parents.iter().find(is_wrong_parent) {
-            return Ok(Err(format!(
-                "parentShardId names {wrong_parent}, which is not its parent in this stream"
-            )));
-        }
-        let imported = match (&lease.checkpoint, start) {
-            (KclCheckpoint::Record(sequence, user), _) => self.of_record(survey, &shard.id, sequence, *user).await?,
-            (KclCheckpoint::ShardEnd, _) if shard.closed => Ok(to(Place::End { since: None })),
-            (KclCheckpoint::ShardEnd, _) => Err("checkpoint is SHARD_END, but the shard is open in this stream".to_owned()),
-            (KclCheckpoint::TrimHorizon, _) => Ok(to(Place::HORIZON)),
-            (KclCheckpoint::Latest | KclCheckpoint::AtTimestamp, Some(time)) => Ok(to(Place::From(time)).note("no checkpoint yet: --start-at")),
-            (KclCheckpoint::Latest, None) => Ok(to(Place::From(survey.latest())).note("LATEST: earlier records are skipped, see --start-at")),
-            (KclCheckpoint::AtTimestamp, None) => {
-                Err("checkpoint is AT_TIMESTAMP: give the time from the KCL's configuration with --start-at".to_owned())
-            }
-        };
-        Ok(imported.map(|planned| match lease.owner_switches {
-            0 => planned,
-            switches => planned.note(format!("owner switches since this checkpoint: {switches}")),
-        }))
+async fn of_lease(
+    context: &StreamContext,
+    survey: &Survey,
+    shard: &Shard,
+    lease: &KclLease,
+    start: Option<Timestamp>,
+) -> Result<Imported, ToolError> {
+    let to = |place| Move::new(survey, &shard.id, place);
+    let is_wrong_parent = |id: &&String| {
+        survey.shards.contains_key(*id) && shard.parents().all(|parent| parent != *id)
+    };
+    if let Some(wrong_parent) = lease.parents.iter().find(is_wrong_parent) {
+        return Ok(Err(format!(
+            "parentShardId names {wrong_parent}, which is not its parent in this stream"
+        )));
     }
+    let imported = match (&lease.checkpoint, start) {
+        (KclCheckpoint::Record(sequence, user), _) => of_record(context, survey, &shard.id, sequence, *user).await?,
+        (KclCheckpoint::ShardEnd, _) if shard.closed => Ok(to(Place::End { since: None })),
+        (KclCheckpoint::ShardEnd, _) => Err("checkpoint is SHARD_END, but the shard is open in this stream".to_owned()),
+        (KclCheckpoint::TrimHorizon, _) => Ok(to(Place::HORIZON)),
+        (KclCheckpoint::Latest | KclCheckpoint::AtTimestamp, Some(time)) => Ok(to(Place::From(time)).note("no checkpoint yet: --start-at")),
+        (KclCheckpoint::Latest, None) => Ok(to(Place::From(survey.latest())).note("LATEST: earlier records are skipped, see --start-at")),
+        (KclCheckpoint::AtTimestamp, None) => {
+            Err("checkpoint is AT_TIMESTAMP: give the time from the KCL's configuration with --start-at".to_owned())
+        }
+    };
+    Ok(imported.map(|planned| match lease.owner_switches {
+        0 => planned,
+        switches => planned.note(format!("owner switches since this checkpoint: {switches}")),
+    }))
+}
 
-    /// The row does not say whether the record is an aggregate with more user records: only the stream does.
-    async fn of_record(
-        &self,
-        survey: &Survey,
-        shard: &str,
-        sequence: &SequenceNumber,
-        user: u64,
-    ) -> Result<Imported, ToolError> {
-        let record = match self.look_up(shard, sequence).await? {
-            Lookup::Found(record) => record,
-            Lookup::Absent => {
-                let after = Move::new(survey, shard, Place::After(sequence.clone(), None));
-                return Ok(Ok(after.note("that record is no longer in the stream")));
-            }
-            Lookup::Rejected(error) => {
-                return Ok(Err(format!("checkpoint is not of this shard: {error}")));
-            }
-        };
-        self.move_into((survey, shard), &record, user.saturating_add(1)).await.map(Ok)
-    }
+/// The row does not say whether the record is an aggregate with more user records: only the stream does.
+async fn of_record(
+    context: &StreamContext,
+    survey: &Survey,
+    shard: &str,
+    sequence: &SequenceNumber,
+    user: u64,
+) -> Result<Imported, ToolError> {
+    let record = match seek::look_up(context, shard, sequence).await? {
+        Lookup::Found(record) => record,
+        Lookup::Absent => {
+            let after = Move::new(survey, shard, Place::After(sequence.clone(), None));
+            return Ok(Ok(after.note("that record is no longer in the stream")));
+        }
+        Lookup::Rejected(error) => {
+            return Ok(Err(format!("checkpoint is not of this shard: {error}")));
+        }
+    };
+    seek::move_into(context, survey, shard, &record, user.saturating_add(1)).await.map(Ok)
+}
 
-    /// Whether a KCL worker still renews this stream's leases. A stopped worker's name stays in its rows, so only a
-    /// later `scan` can tell.
-    pub(crate) async fn is_kcl_running(
-        &self,
-        survey: &Survey,
-        items: &[TableItem],
-        scan: impl AsyncFn() -> Result<Vec<TableItem>, ToolError>,
-    ) -> Result<bool, ToolError> {
-        let owned = |items: &[TableItem]| {
-            let leases = KclTable::read(items, self.stream.name(), survey).leases.into_iter();
-            let owned = leases.filter(|(_, lease)| lease.has_owner);
-            owned.map(|(shard, lease)| (shard, lease.counter)).collect::<BTreeMap<_, _>>()
-        };
-        let first = owned(items);
-        if first.is_empty() {
-            return Ok(false);
-        }
-        for _ in 0..KCL_SCANS {
-            tokio::time::sleep(KCL_FAILOVER / KCL_SCANS).await;
-            if owned(&scan().await?) != first {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+/// Whether a KCL worker still renews this stream's leases. A stopped worker's name stays in its rows, so only a
+/// later `scan` can tell.
+pub(crate) async fn is_kcl_running(
+    context: &StreamContext,
+    survey: &Survey,
+    items: &[TableItem],
+    scan: impl AsyncFn() -> Result<Vec<TableItem>, ToolError>,
+) -> Result<bool, ToolError> {
+    let owned = |items: &[TableItem]| {
+        let leases = KclTable::read(items, context.stream.name(), survey).leases.into_iter();
+        let owned = leases.filter(|(_, lease)| lease.has_owner);
+        owned.map(|(shard, lease)| (shard, lease.counter)).collect::<BTreeMap<_, _>>()
+    };
+    let first = owned(items);
+    if first.is_empty() {
+        return Ok(false);
     }
+    for _ in 0..KCL_SCANS {
+        tokio::time::sleep(KCL_FAILOVER / KCL_SCANS).await;
+        if owned(&scan().await?) != first {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The KCL creates a child's lease when its parents end, and deletes theirs once the child has a checkpoint.

@@ -6,7 +6,8 @@ use tokio::time::sleep;
 
 use super::retry::TRIES;
 use super::survey::Survey;
-use super::{Exit, Operator, ToolError, edits};
+use super::write::write_row;
+use super::{Exit, StreamContext, ToolError, edits};
 use crate::lease::{Change, LEASE_DURATION, OwnerId, RENEWAL_INTERVAL, Row, Update};
 use crate::lineage::Rows;
 
@@ -31,100 +32,96 @@ impl Survey {
     }
 }
 
-impl Operator {
-    /// The first half of a release (§forced-release); `None` if the shard has no owner. A live lease is taken only
-    /// with `force`, which says how long a call of its handler may outlast it.
-    ///
-    /// Removing the owner at once would let another run start while the owner still works, which it does until its
-    /// next renewal, or until its lease deadline if it cannot reach the table.
-    pub(crate) async fn seize(
-        &self,
-        survey: &Survey,
-        shard: &str,
-        force: Option<Duration>,
-    ) -> Result<Option<Seized>, ToolError> {
-        survey.shard(shard)?;
-        let seen = survey.editable(shard)?;
-        let Some(from) = seen.owner.clone() else { return Ok(None) };
-        if force.is_none() {
-            survey
-                .require_free(&[shard])
-                .map_err(|held| held.and("add --force to take it away"))?;
-        }
-        let wait = force.map_or(Duration::ZERO, |grace| LEASE_DURATION + grace);
-        let tool = OwnerId::unique("operator");
-        let seize = |row: &Row| {
-            let until = self.store.now() + wait + RENEWAL_INTERVAL;
-            let may = row.is_owned_by(&from) && (force.is_some() || !row.is_live(survey.now));
-            may.then(|| edits::seize(row, tool.clone(), until))
-        };
-        let row = self.edit(shard, seen, seize).await?;
-        match &row.owner {
-            None => Ok(None),
-            Some(owner) if *owner == tool => {
-                Ok(Some(Seized { shard: shard.to_owned(), row, from, wait }))
-            }
-            Some(owner) => {
-                let text = format!(
-                    "{shard} of stream {} was just taken or renewed by {owner}, who keeps it",
-                    survey.key
-                );
-                Err(ToolError::new(Exit::Refused, text))
-            }
-        }
+/// The first half of a release (§forced-release); `None` if the shard has no owner. A live lease is taken only
+/// with `force`, which says how long a call of its handler may outlast it.
+///
+/// Removing the owner at once would let another run start while the owner still works, which it does until its
+/// next renewal, or until its lease deadline if it cannot reach the table.
+pub(crate) async fn seize(
+    context: &StreamContext,
+    survey: &Survey,
+    shard: &str,
+    force: Option<Duration>,
+) -> Result<Option<Seized>, ToolError> {
+    survey.shard(shard)?;
+    let seen = survey.editable(shard)?;
+    let Some(from) = seen.owner.clone() else { return Ok(None) };
+    if force.is_none() {
+        survey.require_free(&[shard]).map_err(|held| held.and("add --force to take it away"))?;
     }
-
-    /// The second half: waits until the former owner has stopped, and frees the shard.
-    pub(crate) async fn free(&self, seized: Seized) -> Result<(), ToolError> {
-        sleep(seized.wait).await;
-        let tool = seized.row.owner.clone();
-        let free = |row: &Row| (row.owner == tool).then(|| edits::free(row));
-        let freed = self.edit(&seized.shard, seized.row, free).await;
-        freed.map(drop).map_err(|error| error.and("the tool's lease expires by itself"))
-    }
-
-    /// Releases a key in all rows that have it, and returns their shards. Parents come first, because a child
-    /// that starts meanwhile would inherit the key.
-    pub(crate) async fn unpark<'a>(
-        &self,
-        survey: &'a Survey,
-        key: &str,
-    ) -> Result<Vec<&'a str>, ToolError> {
-        let mut shards = Vec::new();
-        for shard in survey.rows.keys() {
-            if let Some(row) = survey.row(shard).filter(|row| edits::unpark(row, key).is_some()) {
-                self.edit(shard, row.clone(), |row| edits::unpark(row, key)).await?;
-                shards.push(shard.as_str());
-            }
+    let wait = force.map_or(Duration::ZERO, |grace| LEASE_DURATION + grace);
+    let tool = OwnerId::unique("operator");
+    let seize = |row: &Row| {
+        let until = context.store.now() + wait + RENEWAL_INTERVAL;
+        let may = row.is_owned_by(&from) && (force.is_some() || !row.is_live(survey.now));
+        may.then(|| edits::seize(row, tool.clone(), until))
+    };
+    let row = edit_row(context, shard, seen, seize).await?;
+    match &row.owner {
+        None => Ok(None),
+        Some(owner) if *owner == tool => {
+            Ok(Some(Seized { shard: shard.to_owned(), row, from, wait }))
         }
-        if shards.is_empty() {
+        Some(owner) => {
             let text = format!(
-                "the key {key:?} is not parked in stream {}: `leasehold parked` lists those that are",
+                "{shard} of stream {} was just taken or renewed by {owner}, who keeps it",
                 survey.key
             );
-            return Err(ToolError::new(Exit::NotFound, text));
+            Err(ToolError::new(Exit::Refused, text))
         }
-        Ok(shards)
     }
+}
 
-    /// Edits a row that its owner keeps renewing, until that is applied or there is nothing to do; returns the row.
-    async fn edit(
-        &self,
-        shard: &str,
-        mut row: Row,
-        edit: impl Fn(&Row) -> Option<Change>,
-    ) -> Result<Row, ToolError> {
-        for _ in 0..TRIES {
-            let Some(change) = edit(&row) else { return Ok(row) };
-            match self.write(shard, &row, &change).await? {
-                Update::Applied(row) => return Ok(row),
-                Update::Refused(found) => row = found.unwrap_or_default(),
-            }
+/// The second half: waits until the former owner has stopped, and frees the shard.
+pub(crate) async fn free(context: &StreamContext, seized: Seized) -> Result<(), ToolError> {
+    sleep(seized.wait).await;
+    let tool = seized.row.owner.clone();
+    let free = |row: &Row| (row.owner == tool).then(|| edits::free(row));
+    let freed = edit_row(context, &seized.shard, seized.row, free).await;
+    freed.map(drop).map_err(|error| error.and("the tool's lease expires by itself"))
+}
+
+/// Releases a key in all rows that have it, and returns their shards. Parents come first, because a child
+/// that starts meanwhile would inherit the key.
+pub(crate) async fn unpark<'a>(
+    context: &StreamContext,
+    survey: &'a Survey,
+    key: &str,
+) -> Result<Vec<&'a str>, ToolError> {
+    let mut shards = Vec::new();
+    for shard in survey.rows.keys() {
+        if let Some(row) = survey.row(shard).filter(|row| edits::unpark(row, key).is_some()) {
+            edit_row(context, shard, row.clone(), |row| edits::unpark(row, key)).await?;
+            shards.push(shard.as_str());
         }
-        let text = format!(
-            "row {} changed before each of {TRIES} writes: try again",
-            self.shard_key(shard)
-        );
-        Err(ToolError::new(Exit::Failed, text))
     }
+    if shards.is_empty() {
+        let text = format!(
+            "the key {key:?} is not parked in stream {}: `leasehold parked` lists those that are",
+            survey.key
+        );
+        return Err(ToolError::new(Exit::NotFound, text));
+    }
+    Ok(shards)
+}
+
+/// Edits a row that its owner keeps renewing, until that is applied or there is nothing to do; returns the row.
+async fn edit_row(
+    context: &StreamContext,
+    shard: &str,
+    mut row: Row,
+    edit: impl Fn(&Row) -> Option<Change>,
+) -> Result<Row, ToolError> {
+    for _ in 0..TRIES {
+        let Some(change) = edit(&row) else { return Ok(row) };
+        match write_row(context, shard, &row, &change).await? {
+            Update::Applied(row) => return Ok(row),
+            Update::Refused(found) => row = found.unwrap_or_default(),
+        }
+    }
+    let text = format!(
+        "row {} changed before each of {TRIES} writes: try again",
+        context.shard_key(shard)
+    );
+    Err(ToolError::new(Exit::Failed, text))
 }

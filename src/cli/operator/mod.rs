@@ -4,13 +4,14 @@
 //!   survey ──▶ status                        the listing and the rows, as plain data
 //!      │
 //!      ├─────▶ reset, import, snapshot ─ moves ┐  plan, assess the effect, write during a pause
-//!      ├─────▶ leases: release, unpark ────────┼─▶ edits (pure) ──▶ one conditional write a row
+//!      ├─────▶ leases: release, unpark ────────┼─▶ edits (pure) ──▶ write: one row, conditionally
 //!      ├─────▶ blockage ──▶ skip ──────────────┤
 //!      ├─────▶ pause ──────────────────────────┘
 //!      └─────▶ clean, redrive                    check: the function's calls, without their effects
 //! ```
 //!
-//! Nothing here prints, or knows of arguments: `cli` does.
+//! Each command is a function or a type in its own module. It is given a [`StreamContext`], and most are also given
+//! the [`Survey`](survey::Survey) that they decide by. Nothing here prints, or knows of arguments: `cli` does.
 
 mod backlog;
 pub(crate) mod blockage;
@@ -27,11 +28,11 @@ mod kcl;
 pub(crate) mod leases;
 pub(crate) mod moves;
 mod pages;
-mod pause;
+pub(crate) mod pause;
 pub(crate) mod paused;
 pub(crate) mod put;
-mod receipts;
-mod recreated;
+pub(crate) mod receipts;
+pub(crate) mod recreated;
 pub(crate) mod redrive;
 pub(crate) mod reset;
 mod retry;
@@ -44,12 +45,12 @@ pub(crate) mod survey;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;
-mod tumbling;
+pub(crate) mod tumbling;
 mod write;
 
 use aws_config::{Region, SdkConfig};
 
-pub(crate) use self::context::Operator;
+pub(crate) use self::context::StreamContext;
 pub(crate) use self::error::{Exit, ToolError};
 use crate::lease::LeaseKey;
 

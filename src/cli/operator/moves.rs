@@ -7,10 +7,12 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::sleep;
 
 use super::edits::{Place, reposition};
+use super::pause::Editor;
 use super::paused::PauseState;
 use super::survey::Survey;
-use super::{Exit, Operator, SHARDS_AT_ONCE, ToolError};
-use crate::lease::{OwnerId, Partial, Row, Update};
+use super::write::write_row;
+use super::{Exit, SHARDS_AT_ONCE, StreamContext, ToolError, pause, receipts};
+use crate::lease::{Partial, Row, Update};
 use crate::lineage::Rows;
 use crate::source::Shard;
 use crate::source::timing::CLOCK_RESOLUTION;
@@ -75,80 +77,88 @@ impl Survey {
     }
 }
 
-impl Operator {
-    /// Writes the new positions that were planned by this survey, and returns the state of the pause.
-    pub(crate) async fn apply(
-        &self,
-        survey: &Survey,
-        moves: &[Move],
-    ) -> Result<PauseState, ToolError> {
-        survey.allows(moves)?;
-        if moves.iter().any(|planned| planned.to == Place::From(survey.latest())) {
-            // That time must have passed when the command returns, so every record that is put afterwards is read.
-            sleep(CLOCK_RESOLUTION).await;
-        }
-        if !survey.needs_pause(moves) {
-            return self.write_all(survey, moves).await.map(|()| survey.pause);
-        }
-        let unfinished =
-            |error: ToolError| error.and("the stream stays paused until this command is run again");
-        let editor = OwnerId::unique("");
-        let was_interrupted = self.begin_edit(&editor).await.map_err(|error| {
-            if error.is_transient {
-                error.and("the stream may be paused now: run this command again")
-            } else {
-                error
-            }
-        })?;
-        let fresh = self.quiesce(survey, &shards(moves), RELEASED_WITHIN).await;
-        // Checked after the rows were read, so that any write of a later command fails this one's conditions.
-        self.require_editor(survey, &editor).await.map_err(|error| match error.exit {
-            Exit::Refused => error,
-            _ => unfinished(error),
-        })?;
-        match fresh {
-            Ok(fresh) => self.write_all(&fresh, moves).await.map_err(unfinished)?,
-            Err(error) if was_interrupted => return Err(unfinished(error)),
-            Err(error) => {
-                self.end_edit(&editor, |state| state.editing(false)).await.map_err(unfinished)?;
-                return Err(error.and("no position was changed"));
-            }
-        }
-        // The interrupted edit may have been of other shards too: only the operator knows.
-        let is_in_doubt = was_interrupted && moves.len() < survey.shards.len();
-        let end =
-            |state: PauseState| if is_in_doubt { PauseState::Paused } else { state.editing(false) };
-        self.end_edit(&editor, end).await.map_err(unfinished)
+/// Writes the new positions that were planned by this survey, and returns the state of the pause.
+pub(crate) async fn apply(
+    context: &StreamContext,
+    survey: &Survey,
+    moves: &[Move],
+) -> Result<PauseState, ToolError> {
+    survey.allows(moves)?;
+    if moves.iter().any(|planned| planned.to == Place::From(survey.latest())) {
+        // That time must have passed when the command returns, so every record that is put afterwards is read.
+        sleep(CLOCK_RESOLUTION).await;
     }
+    if !survey.needs_pause(moves) {
+        return write_all(context, survey, moves).await.map(|()| survey.pause);
+    }
+    let unfinished =
+        |error: ToolError| error.and("the stream stays paused until this command is run again");
+    let editor = Editor::new(context);
+    let was_interrupted = editor.begin().await.map_err(|error| {
+        if error.is_transient {
+            error.and("the stream may be paused now: run this command again")
+        } else {
+            error
+        }
+    })?;
+    let fresh = pause::quiesce(context, survey, &shards(moves), RELEASED_WITHIN).await;
+    // Checked after the rows were read, so that any write of a later command fails this one's conditions.
+    editor.require_pause().await.map_err(|error| match error.exit {
+        Exit::Refused => error,
+        _ => unfinished(error),
+    })?;
+    match fresh {
+        Ok(fresh) => write_all(context, &fresh, moves).await.map_err(unfinished)?,
+        Err(error) if was_interrupted => return Err(unfinished(error)),
+        Err(error) => {
+            editor.end(|state| state.editing(false)).await.map_err(unfinished)?;
+            return Err(error.and("no position was changed"));
+        }
+    }
+    // The interrupted edit may have been of other shards too: only the operator knows.
+    let is_in_doubt = was_interrupted && moves.len() < survey.shards.len();
+    let end =
+        |state: PauseState| if is_in_doubt { PauseState::Paused } else { state.editing(false) };
+    editor.end(end).await.map_err(unfinished)
+}
 
-    pub(super) async fn write_all(&self, survey: &Survey, moves: &[Move]) -> Result<(), ToolError> {
-        // Finished shards first: a child's old row may be the only evidence that its parent is finished.
-        let (finished, others): (Vec<_>, Vec<_>) =
-            moves.iter().partition(|planned| survey.is_finished(&planned.shard));
-        for moves in [finished, others] {
-            let writes = stream::iter(moves).map(|planned| self.write_move(survey, planned));
-            writes.buffered(SHARDS_AT_ONCE).try_collect::<()>().await?;
-        }
-        Ok(())
+pub(super) async fn write_all(
+    context: &StreamContext,
+    survey: &Survey,
+    moves: &[Move],
+) -> Result<(), ToolError> {
+    // Finished shards first: a child's old row may be the only evidence that its parent is finished.
+    let (finished, others): (Vec<_>, Vec<_>) =
+        moves.iter().partition(|planned| survey.is_finished(&planned.shard));
+    for moves in [finished, others] {
+        let writes = stream::iter(moves).map(|planned| write_move(context, survey, planned));
+        writes.buffered(SHARDS_AT_ONCE).try_collect::<()>().await?;
     }
+    Ok(())
+}
 
-    async fn write_move(&self, survey: &Survey, planned: &Move) -> Result<(), ToolError> {
-        let Move { shard, to, partial, .. } = planned;
-        let seen = survey.editable(shard)?;
-        if self.has_receipts(survey) {
-            self.log_rewind(planned, &seen).await?;
-        }
-        let change = reposition(&seen, to, partial.clone(), survey.keys_to_inherit(shard));
-        let Update::Refused(row) = self.write(shard, &seen, &change).await? else { return Ok(()) };
-        // Not written again: if a reply was lost and a run has begun at the new position, it would replay twice.
-        let owner = row.and_then(|row| row.owner);
-        let what = owner.map_or("was changed by another command".to_owned(), |owner| {
-            format!("was acquired by {owner}")
-        });
-        let text = format!(
-            "{shard} of stream {} {what} just now, and may not be at the new position: see `leasehold status`",
-            survey.key
-        );
-        Err(ToolError::new(Exit::Refused, text))
+async fn write_move(
+    context: &StreamContext,
+    survey: &Survey,
+    planned: &Move,
+) -> Result<(), ToolError> {
+    let Move { shard, to, partial, .. } = planned;
+    let seen = survey.editable(shard)?;
+    if receipts::has_receipts(context, survey) {
+        receipts::log_rewind(context, planned, &seen).await?;
     }
+    let change = reposition(&seen, to, partial.clone(), survey.keys_to_inherit(shard));
+    let Update::Refused(row) = write_row(context, shard, &seen, &change).await? else {
+        return Ok(());
+    };
+    // Not written again: if a reply was lost and a run has begun at the new position, it would replay twice.
+    let owner = row.and_then(|row| row.owner);
+    let what = owner.map_or("was changed by another command".to_owned(), |owner| {
+        format!("was acquired by {owner}")
+    });
+    let text = format!(
+        "{shard} of stream {} {what} just now, and may not be at the new position: see `leasehold status`",
+        survey.key
+    );
+    Err(ToolError::new(Exit::Refused, text))
 }

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use super::{Exit, Operator, ToolError};
+use super::{Exit, StreamContext, ToolError};
 use crate::record::Record;
 use crate::source::view::{RetryLimits, ViewStart, Viewer};
 use crate::source::{ShardPhase, SourceError, SourceErrorKind, Tip};
@@ -28,38 +28,36 @@ pub(super) enum Visited {
     Rejected(SourceError),
 }
 
-impl Operator {
-    /// Passes a shard's records to `visit`, in order and each once. `expected` is about how many it needs.
-    pub(super) async fn visit(
-        &self,
-        shard: &str,
-        start: ViewStart,
-        expected: u32,
-        mut visit: impl FnMut(Record) -> ControlFlow<()>,
-    ) -> Result<Visited, ToolError> {
-        use SourceErrorKind::{InvalidPosition, Trimmed};
-        let api = self.kinesis.clone();
-        let now = self.store.now();
-        let viewer = Viewer::new(api, &self.stream, READ_SHARE, now, PATIENCE);
-        let mut view = viewer.open(shard, start).expecting(expected);
-        for pages in 1..=MAX_PAGES {
-            let page = match view.next(|_, _| {}).await {
-                Err(error) if matches!(error.kind(), InvalidPosition | Trimmed) => {
-                    return Ok(Visited::Rejected(error));
-                }
-                page => page?,
-            };
-            if page.records.into_iter().try_for_each(&mut visit).is_break() {
-                return Ok(Visited::Stopped(pages));
+/// Passes a shard's records to `visitor`, in order and each once. `expected` is about how many it needs.
+pub(super) async fn visit(
+    context: &StreamContext,
+    shard: &str,
+    start: ViewStart,
+    expected: u32,
+    mut visitor: impl FnMut(Record) -> ControlFlow<()>,
+) -> Result<Visited, ToolError> {
+    use SourceErrorKind::{InvalidPosition, Trimmed};
+    let api = context.source.clone();
+    let now = context.store.now();
+    let viewer = Viewer::new(api, &context.stream, READ_SHARE, now, PATIENCE);
+    let mut view = viewer.open(shard, start).expecting(expected);
+    for pages in 1..=MAX_PAGES {
+        let page = match view.next(|_, _| {}).await {
+            Err(error) if matches!(error.kind(), InvalidPosition | Trimmed) => {
+                return Ok(Visited::Rejected(error));
             }
-            if page.phase == ShardPhase::Ended || page.tip == Tip::Confirmed {
-                return Ok(Visited::Exhausted);
-            }
+            page => page?,
+        };
+        if page.records.into_iter().try_for_each(&mut visitor).is_break() {
+            return Ok(Visited::Stopped(pages));
         }
-        let text = format!(
-            "{MAX_PAGES} reads of {shard} of stream {} did not reach the records that are needed: try again",
-            self.stream
-        );
-        Err(ToolError::new(Exit::Failed, text))
+        if page.phase == ShardPhase::Ended || page.tip == Tip::Confirmed {
+            return Ok(Visited::Exhausted);
+        }
     }
+    let text = format!(
+        "{MAX_PAGES} reads of {shard} of stream {} did not reach the records that are needed: try again",
+        context.stream
+    );
+    Err(ToolError::new(Exit::Failed, text))
 }

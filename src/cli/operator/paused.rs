@@ -1,15 +1,47 @@
 //! The values of the attribute `paused` in a stream's row.
 
-use crate::lease::{OwnerId, StreamRow, Value};
+use super::context::OwnRow;
+use crate::lease::{OwnerId, PAUSED, Value};
 
 /// Separates the state from the id of the editing command.
-pub(super) const BY: &str = " by ";
+const BY: &str = " by ";
 
-/// The state of the pause, and the command that last began an edit during it. That command may have crashed, so a
-/// later one replaces it. Only the named command may write rows and end the pause.
-pub(super) type Pause = (PauseState, Option<OwnerId>);
+/// The attribute `paused`, decoded.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Pause {
+    pub(super) state: PauseState,
+    /// The command that last began an edit during the pause. That command may have crashed, so a later one replaces
+    /// it. Only the named command may write rows and end the pause.
+    pub(super) editor: Option<OwnerId>,
+}
 
-pub(super) fn split(paused: Option<&Value>) -> (Option<&str>, Option<OwnerId>) {
+impl Pause {
+    pub(super) fn of(own: &OwnRow) -> Self {
+        let (text, editor) = split(own.attributes.get(PAUSED));
+        let editing = [PauseState::Editing, PauseState::EditingPaused];
+        let state = match editing.into_iter().find(|state| state.text() == text) {
+            Some(state) => state,
+            None if own.row.is_paused() => PauseState::Paused,
+            None => PauseState::Running,
+        };
+        Self { state, editor }
+    }
+
+    pub(super) fn is_by(&self, editor: &OwnerId) -> bool {
+        self.editor.as_ref() == Some(editor)
+    }
+
+    /// The value to store, or `None` if the stream runs.
+    pub(super) fn text(&self) -> Option<String> {
+        let state = self.state.text()?;
+        Some(match &self.editor {
+            Some(editor) if self.state.is_editing() => format!("{state}{BY}{editor}"),
+            _ => state.to_owned(),
+        })
+    }
+}
+
+fn split(paused: Option<&Value>) -> (Option<&str>, Option<OwnerId>) {
     let Some(Value::Text(text)) = paused else { return (None, None) };
     text.split_once(BY)
         .map_or((Some(text.as_str()), None), |(state, by)| (Some(state), Some(by.into())))
@@ -27,13 +59,7 @@ pub(crate) enum PauseState {
 }
 
 impl PauseState {
-    pub(super) fn of(row: &StreamRow, paused: Option<&Value>) -> Self {
-        let is_stored = |state: &Self| state.text() == split(paused).0;
-        let editing = [Self::Editing, Self::EditingPaused].into_iter().find(is_stored);
-        editing.unwrap_or(if row.is_paused() { Self::Paused } else { Self::Running })
-    }
-
-    pub(super) fn text(self) -> Option<&'static str> {
+    fn text(self) -> Option<&'static str> {
         match self {
             Self::Running => None,
             Self::Paused => Some("paused"),

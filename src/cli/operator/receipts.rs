@@ -7,7 +7,7 @@ use super::edits::Place;
 use super::moves::Move;
 use super::retry::retry;
 use super::survey::Survey;
-use super::{Exit, Operator, ToolError};
+use super::{Exit, StreamContext, ToolError};
 use crate::lease::receipt::rewinds::{REWINDS_PREFIX, ReplayStart, Rewind, Rewinds};
 use crate::lease::receipt::{RECEIPT_PREFIX, Receipt};
 use crate::lease::{Attributes, Change, Condition, LeaseKey, Odd, Partial, Row, Update, rows};
@@ -20,92 +20,102 @@ pub(super) fn is_receipt_row(name: &str) -> bool {
     name.starts_with(RECEIPT_PREFIX) || name.starts_with(REWINDS_PREFIX)
 }
 
-impl Operator {
-    /// Whether the stream is read with transactions, by the tool's settings or by the stream's row.
-    pub(super) fn has_receipts(&self, survey: &Survey) -> bool {
-        let entry = survey.consumption.as_ref();
-        self.is_transactional || entry.is_some_and(|entry| !entry.transaction_tables.is_empty())
-    }
+/// Whether the stream is read with transactions, by the tool's settings or by the stream's row.
+pub(super) fn has_receipts(context: &StreamContext, survey: &Survey) -> bool {
+    let entry = survey.consumption.as_ref();
+    context.is_transactional || entry.is_some_and(|entry| !entry.transaction_tables.is_empty())
+}
 
-    pub(super) async fn receipt(&self, key: &LeaseKey) -> Result<Receipt, ToolError> {
-        self.decoded(key, Receipt::read).await
-    }
+pub(super) async fn receipt(context: &StreamContext, key: &LeaseKey) -> Result<Receipt, ToolError> {
+    decoded(context, key, Receipt::read).await
+}
 
-    pub(super) async fn rewinds(&self, shard: &str) -> Result<Rewinds, ToolError> {
-        self.decoded(&Rewinds::key(&self.stream_key(), shard), Rewinds::read).await
-    }
+pub(super) async fn rewinds(context: &StreamContext, shard: &str) -> Result<Rewinds, ToolError> {
+    decoded(context, &Rewinds::key(&context.stream_key(), shard), Rewinds::read).await
+}
 
-    async fn decoded<T>(
-        &self,
-        key: &LeaseKey,
-        decode: impl Fn(&Attributes) -> Result<T, Odd>,
-    ) -> Result<T, ToolError> {
-        let row = retry(|| rows::read_one(&*self.store, key)).await?;
-        decode(&row.unwrap_or_default()).map_err(|malformed| {
-            let text = format!("the row {key} of {} is malformed: {malformed}", self.store.name());
-            ToolError::new(Exit::Refused, text)
-        })
-    }
+async fn decoded<T>(
+    context: &StreamContext,
+    key: &LeaseKey,
+    decode: impl Fn(&Attributes) -> Result<T, Odd>,
+) -> Result<T, ToolError> {
+    let row = retry(|| rows::read_one(&*context.store, key)).await?;
+    decode(&row.unwrap_or_default()).map_err(|malformed| {
+        let text = format!("the row {key} of {} is malformed: {malformed}", context.store.name());
+        ToolError::new(Exit::Refused, text)
+    })
+}
 
-    /// What runs read from this position on, or `None` at the shard's end.
-    fn reading_from(&self, place: &Place, partial: Option<Partial>) -> Option<Rewind> {
-        let start = match place {
-            Place::From(time) => ReplayStart::Since(*time),
-            Place::After(sequence, _) => ReplayStart::After(sequence.clone()),
-            Place::End { .. } => return None,
-        };
-        Some(Rewind { at: self.store.now(), start, partial })
-    }
+/// What runs read from this position on, or `None` at the shard's end.
+fn reading_from(
+    context: &StreamContext,
+    place: &Place,
+    partial: Option<Partial>,
+) -> Option<Rewind> {
+    let start = match place {
+        Place::From(time) => ReplayStart::Since(*time),
+        Place::After(sequence, _) => ReplayStart::After(sequence.clone()),
+        Place::End { .. } => return None,
+    };
+    Some(Rewind { at: context.store.now(), start, partial })
+}
 
-    /// What runs have yet to read of a shard, or `None` if it is finished or has no row.
-    pub(super) async fn unread(&self, shard: &str) -> Result<Option<Rewind>, ToolError> {
-        let row = self.full_row(shard).await??.row;
-        let place = Place::of(&row).or(row.counter.map(|_| Place::HORIZON));
-        Ok(place.and_then(|place| self.reading_from(&place, row.progress().partial)))
-    }
+/// What runs have yet to read of a shard, or `None` if it is finished or has no row.
+pub(super) async fn unread(
+    context: &StreamContext,
+    shard: &str,
+) -> Result<Option<Rewind>, ToolError> {
+    let row = context.full_row(shard).await??.row;
+    let place = Place::of(&row).or(row.counter.map(|_| Place::HORIZON));
+    Ok(place.and_then(|place| reading_from(context, &place, row.progress().partial)))
+}
 
-    /// Logs a move of the shard whose row was `seen`. It comes before the move: if that fails, a redrive only keeps
-    /// records that it could have applied.
-    pub(super) async fn log_rewind(&self, planned: &Move, seen: &Row) -> Result<(), ToolError> {
-        let Some(rewind) = self.reading_from(&planned.to, planned.partial.clone()) else {
-            return Ok(());
-        };
-        let old = self.rewinds(&planned.shard).await?;
-        let new = old.with(seen.counter, rewind);
-        let (is_unchanged, edit) = old.replacement(new.clone());
-        let key = Rewinds::key(&self.stream_key(), &planned.shard);
-        let condition = Condition::All(vec![is_unchanged]);
-        let change = Change::default();
-        let edits = [edit];
-        match retry(|| rows::update(&*self.store, &key, &condition, &change, &edits)).await? {
-            Update::Applied(_) => Ok(()),
-            // The reply to an earlier attempt was lost.
-            Update::Refused(Some(row)) if Rewinds::read(&row) == Ok(new) => Ok(()),
-            Update::Refused(_) => {
-                let text = format!(
-                    "another command is moving {} too: see `leasehold status`",
-                    planned.shard
-                );
-                Err(ToolError::new(Exit::Refused, text))
-            }
+/// Logs a move of the shard whose row was `seen`. It comes before the move: if that fails, a redrive only keeps
+/// records that it could have applied.
+pub(super) async fn log_rewind(
+    context: &StreamContext,
+    planned: &Move,
+    seen: &Row,
+) -> Result<(), ToolError> {
+    let Some(rewind) = reading_from(context, &planned.to, planned.partial.clone()) else {
+        return Ok(());
+    };
+    let old = rewinds(context, &planned.shard).await?;
+    let new = old.with(seen.counter, rewind);
+    let (is_unchanged, edit) = old.replacement(new.clone());
+    let key = Rewinds::key(&context.stream_key(), &planned.shard);
+    let condition = Condition::All(vec![is_unchanged]);
+    let change = Change::default();
+    let edits = [edit];
+    match retry(|| rows::update(&*context.store, &key, &condition, &change, &edits)).await? {
+        Update::Applied(_) => Ok(()),
+        // The reply to an earlier attempt was lost.
+        Update::Refused(Some(row)) if Rewinds::read(&row) == Ok(new) => Ok(()),
+        Update::Refused(_) => {
+            let text =
+                format!("another command is moving {} too: see `leasehold status`", planned.shard);
+            Err(ToolError::new(Exit::Refused, text))
         }
     }
+}
 
-    /// The receipts, among these keys of the table, whose records were all applied long ago. Without its receipt, a
-    /// document is kept and not applied again.
-    pub(crate) async fn spent_receipts(&self, keys: &[String]) -> Result<Vec<LeaseKey>, ToolError> {
-        let prefix = self.shard_key("");
-        let now = self.store.now();
-        let names = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str()));
-        let names: BTreeSet<_> = names.filter(|name| name.starts_with(RECEIPT_PREFIX)).collect();
-        let keys: Vec<_> = names.into_iter().map(|name| self.shard_key(name)).collect();
-        let mut spent = Vec::new();
-        for keys in keys.chunks(100) {
-            for (key, row) in keys.iter().zip(retry(|| self.store.read(keys)).await?) {
-                let since = row?.and_then(|row| Receipt::read(&row).ok()?.complete_since());
-                spent.extend(since.filter(|at| *at + RECEIPT_LIFETIME < now).map(|_| key.clone()));
-            }
+/// The receipts, among these keys of the table, whose records were all applied long ago. Without its receipt, a
+/// document is kept and not applied again.
+pub(crate) async fn spent(
+    context: &StreamContext,
+    keys: &[String],
+) -> Result<Vec<LeaseKey>, ToolError> {
+    let prefix = context.shard_key("");
+    let now = context.store.now();
+    let names = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str()));
+    let names: BTreeSet<_> = names.filter(|name| name.starts_with(RECEIPT_PREFIX)).collect();
+    let keys: Vec<_> = names.into_iter().map(|name| context.shard_key(name)).collect();
+    let mut spent = Vec::new();
+    for keys in keys.chunks(100) {
+        for (key, row) in keys.iter().zip(retry(|| context.store.read(keys)).await?) {
+            let since = row?.and_then(|row| Receipt::read(&row).ok()?.complete_since());
+            spent.extend(since.filter(|at| *at + RECEIPT_LIFETIME < now).map(|_| key.clone()));
         }
-        Ok(spent)
     }
+    Ok(spent)
 }

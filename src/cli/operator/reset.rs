@@ -6,7 +6,7 @@ use super::edits::Place;
 use super::moves::Move;
 use super::seek::user_count;
 use super::survey::Survey;
-use super::{Exit, Operator, ToolError};
+use super::{Exit, StreamContext, ToolError, seek};
 use crate::lineage::Rows;
 use crate::record::SequenceNumber;
 use crate::record::position::Position;
@@ -69,48 +69,46 @@ impl Survey {
     }
 }
 
-impl Operator {
-    /// Plans a reset of these shards; of all, if none is named.
-    pub(crate) async fn plan_reset(
-        &self,
-        survey: &Survey,
-        shards: &[String],
-        to: &ResetTo,
-    ) -> Result<Vec<Move>, ToolError> {
-        shards.iter().try_for_each(|shard| survey.shard(shard).map(drop))?;
-        let (sequence, user, is_after) = match to {
-            ResetTo::Position(position) => return to_position(survey, shards, *position),
-            ResetTo::At(sequence) => (sequence, None, false),
-            ResetTo::After(sequence) => (sequence, None, true),
-            ResetTo::AtUser(sequence, user) => (sequence, Some(*user), false),
-            ResetTo::AfterUser(sequence, user) => (sequence, Some(*user), true),
-        };
-        let [shard] = shards else {
-            let text = "a sequence number belongs to one shard: give --shard exactly once";
-            return Err(ToolError::new(Exit::Usage, text));
-        };
-        let record = self.record(shard, sequence).await?;
-        let users = user_count(&record).unwrap_or(1);
-        let done = match user {
-            Some(user) if user >= users => {
-                let text = format!(
-                    "record {sequence} of {shard} has no user record {user}: it has {users}, numbered from 0"
-                );
-                return Err(ToolError::new(Exit::NotFound, text));
-            }
-            Some(user) => user + u64::from(is_after),
-            None if is_after => u64::MAX,
-            None => 0,
-        };
-        let mut planned = self.move_into((survey, shard), &record, done).await?;
-        if user.is_none() && is_after && users > 1 {
-            planned = planned.note(format!(
-                "that record is an aggregate of {users} user records: --after SEQUENCE.N continues after its \
-                 user record N, counted from 0"
-            ));
+/// Plans a reset of these shards; of all, if none is named.
+pub(crate) async fn plan(
+    context: &StreamContext,
+    survey: &Survey,
+    shards: &[String],
+    to: &ResetTo,
+) -> Result<Vec<Move>, ToolError> {
+    shards.iter().try_for_each(|shard| survey.shard(shard).map(drop))?;
+    let (sequence, user, is_after) = match to {
+        ResetTo::Position(position) => return to_position(survey, shards, *position),
+        ResetTo::At(sequence) => (sequence, None, false),
+        ResetTo::After(sequence) => (sequence, None, true),
+        ResetTo::AtUser(sequence, user) => (sequence, Some(*user), false),
+        ResetTo::AfterUser(sequence, user) => (sequence, Some(*user), true),
+    };
+    let [shard] = shards else {
+        let text = "a sequence number belongs to one shard: give --shard exactly once";
+        return Err(ToolError::new(Exit::Usage, text));
+    };
+    let record = seek::record(context, shard, sequence).await?;
+    let users = user_count(&record).unwrap_or(1);
+    let done = match user {
+        Some(user) if user >= users => {
+            let text = format!(
+                "record {sequence} of {shard} has no user record {user}: it has {users}, numbered from 0"
+            );
+            return Err(ToolError::new(Exit::NotFound, text));
         }
-        with_ancestors(survey, vec![planned])
+        Some(user) => user + u64::from(is_after),
+        None if is_after => u64::MAX,
+        None => 0,
+    };
+    let mut planned = seek::move_into(context, survey, shard, &record, done).await?;
+    if user.is_none() && is_after && users > 1 {
+        planned = planned.note(format!(
+            "that record is an aggregate of {users} user records: --after SEQUENCE.N continues after its \
+             user record N, counted from 0"
+        ));
     }
+    with_ancestors(survey, vec![planned])
 }
 
 fn to_position(

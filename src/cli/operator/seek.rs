@@ -6,7 +6,7 @@ use super::edits::Place;
 use super::moves::Move;
 use super::pages::Visited;
 use super::survey::Survey;
-use super::{Exit, Operator, ToolError};
+use super::{Exit, StreamContext, ToolError, pages};
 use crate::lease::Partial;
 use crate::record::kpl::{self, Unpacked};
 use crate::record::{Record, SequenceNumber};
@@ -29,153 +29,155 @@ pub(super) enum Lookup {
     Rejected(SourceError),
 }
 
-impl Operator {
-    pub(super) async fn look_up(
-        &self,
-        shard: &str,
-        sequence: &SequenceNumber,
-    ) -> Result<Lookup, ToolError> {
-        let mut first = None;
-        let take = |record: Record| {
-            if record.sequence < *sequence {
-                return Continue(());
-            }
-            first = Some(record);
-            Break(())
-        };
-        Ok(match self.visit(shard, ViewStart::Record(sequence.clone()), 1, take).await? {
-            Visited::Rejected(error) if error.kind() == SourceErrorKind::InvalidPosition => {
-                Lookup::Rejected(error)
-            }
-            _ => first
-                .filter(|first| first.sequence == *sequence)
-                .map_or(Lookup::Absent, Lookup::Found),
-        })
-    }
+pub(super) async fn look_up(
+    context: &StreamContext,
+    shard: &str,
+    sequence: &SequenceNumber,
+) -> Result<Lookup, ToolError> {
+    let mut first = None;
+    let take = |record: Record| {
+        if record.sequence < *sequence {
+            return Continue(());
+        }
+        first = Some(record);
+        Break(())
+    };
+    Ok(match pages::visit(context, shard, ViewStart::Record(sequence.clone()), 1, take).await? {
+        Visited::Rejected(error) if error.kind() == SourceErrorKind::InvalidPosition => {
+            Lookup::Rejected(error)
+        }
+        _ => {
+            first.filter(|first| first.sequence == *sequence).map_or(Lookup::Absent, Lookup::Found)
+        }
+    })
+}
 
-    /// The stream's records from `first` to `last`, both included. Aggregates are not unpacked.
-    ///
-    /// # Errors
-    /// [`Exit::NotFound`] unless the shard still has all of them.
-    pub(crate) async fn records_between(
-        &self,
-        shard: &str,
-        first: &SequenceNumber,
-        last: &SequenceNumber,
-    ) -> Result<Vec<Record>, ToolError> {
-        let range = format!("the records {first} to {last} of {shard} of stream {}", self.stream);
-        let mut records = Vec::new();
-        let mut bytes = 0;
-        let take = |record: Record| {
-            if record.sequence < *first {
-                return Continue(());
+/// The stream's records from `first` to `last`, both included. Aggregates are not unpacked.
+///
+/// # Errors
+/// [`Exit::NotFound`] unless the shard still has all of them.
+pub(crate) async fn records_between(
+    context: &StreamContext,
+    shard: &str,
+    first: &SequenceNumber,
+    last: &SequenceNumber,
+) -> Result<Vec<Record>, ToolError> {
+    let range = format!("the records {first} to {last} of {shard} of stream {}", context.stream);
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    let take = |record: Record| {
+        if record.sequence < *first {
+            return Continue(());
+        }
+        let is_over = record.sequence >= *last || (records.is_empty() && record.sequence != *first);
+        bytes += record.size();
+        records.push(record);
+        if is_over || bytes > LARGEST_RANGE { Break(()) } else { Continue(()) }
+    };
+    let visited =
+        pages::visit(context, shard, ViewStart::Record(first.clone()), SOME_RECORDS, take).await?;
+    if bytes > LARGEST_RANGE {
+        let text =
+            format!("{range} take more than {} MiB, which no batch does", LARGEST_RANGE >> 20);
+        return Err(ToolError::new(Exit::Usage, text));
+    }
+    let ends = records.first().zip(records.last());
+    let has_ends =
+        ends.is_some_and(|(one, other)| (&one.sequence, &other.sequence) == (first, last));
+    let is_complete = has_ends
+        && match visited {
+            Visited::Stopped(1) => true,
+            // An iterator silently skips the records that expire between two pages, and the first expires first.
+            _ => matches!(look_up(context, shard, first).await?, Lookup::Found(_)),
+        };
+    if !is_complete {
+        let text = format!(
+            "{range} are not all in the stream: they are past its retention, or of another shard"
+        );
+        return Err(ToolError::new(Exit::NotFound, text));
+    }
+    Ok(records)
+}
+
+/// A record that must be there.
+pub(super) async fn record(
+    context: &StreamContext,
+    shard: &str,
+    sequence: &SequenceNumber,
+) -> Result<Record, ToolError> {
+    if let Lookup::Found(record) = look_up(context, shard, sequence).await? {
+        return Ok(record);
+    }
+    let text = format!(
+        "{shard} of stream {} has no record {sequence}: it is of another shard, or past retention",
+        context.stream
+    );
+    Err(ToolError::new(Exit::NotFound, text))
+}
+
+/// The move to the position after the first `done` user records of `record`. A plain record counts as one.
+pub(super) async fn move_into(
+    context: &StreamContext,
+    survey: &Survey,
+    shard: &str,
+    record: &Record,
+    done: u64,
+) -> Result<Move, ToolError> {
+    let users = user_count(record).unwrap_or(1);
+    if done > 0 && done >= users {
+        let after = Place::After(record.sequence.clone(), record.arrived_at);
+        return Ok(Move::new(survey, shard, after));
+    }
+    let before = Move::new(survey, shard, place_before(context, shard, record).await?);
+    if done == 0 {
+        return Ok(before);
+    }
+    let partial = Some(Partial { sequence: record.sequence.clone(), done });
+    Ok(Move { partial, ..before }
+        .note(format!("and after {done} of the next {users} user records")))
+}
+
+/// The position at which this record comes first.
+///
+/// A checkpoint names the record before, and sequence numbers are not consecutive, so that one is searched for.
+/// If none arrived for as long as arrival times may step back, a time is as exact.
+async fn place_before(
+    context: &StreamContext,
+    shard: &str,
+    record: &Record,
+) -> Result<Place, ToolError> {
+    let not_found = || search_failed(context, shard, &record.sequence);
+    let arrived_at = record.arrived_at.ok_or_else(not_found)?;
+    for back in [CLOCK_RESOLUTION, ARRIVAL_SKEW] {
+        let start = Start::AtTimestamp(arrived_at - back);
+        let mut before = None;
+        let mut is_found = false;
+        let search = |other: Record| {
+            if other.sequence >= record.sequence {
+                is_found = other.sequence == record.sequence;
+                return Break(());
             }
-            let is_over =
-                record.sequence >= *last || (records.is_empty() && record.sequence != *first);
-            bytes += record.size();
-            records.push(record);
-            if is_over || bytes > LARGEST_RANGE { Break(()) } else { Continue(()) }
+            before = Some(Place::After(other.sequence, other.arrived_at));
+            Continue(())
         };
         let visited =
-            self.visit(shard, ViewStart::Record(first.clone()), SOME_RECORDS, take).await?;
-        if bytes > LARGEST_RANGE {
-            let text =
-                format!("{range} take more than {} MiB, which no batch does", LARGEST_RANGE >> 20);
-            return Err(ToolError::new(Exit::Usage, text));
+            pages::visit(context, shard, ViewStart::Position(start), SOME_RECORDS, search).await?;
+        match (visited, before) {
+            (Visited::Rejected(error), _) => return Err(error.into()),
+            (_, Some(before)) if is_found => return Ok(before),
+            _ if is_found && back == ARRIVAL_SKEW => return Ok(Place::From(arrived_at - back)),
+            _ => {}
         }
-        let ends = records.first().zip(records.last());
-        let has_ends =
-            ends.is_some_and(|(one, other)| (&one.sequence, &other.sequence) == (first, last));
-        let is_complete = has_ends
-            && match visited {
-                Visited::Stopped(1) => true,
-                // An iterator silently skips the records that expire between two pages, and the first expires first.
-                _ => matches!(self.look_up(shard, first).await?, Lookup::Found(_)),
-            };
-        if !is_complete {
-            let text = format!(
-                "{range} are not all in the stream: they are past its retention, or of another shard"
-            );
-            return Err(ToolError::new(Exit::NotFound, text));
-        }
-        Ok(records)
     }
+    Err(not_found())
+}
 
-    /// A record that must be there.
-    pub(super) async fn record(
-        &self,
-        shard: &str,
-        sequence: &SequenceNumber,
-    ) -> Result<Record, ToolError> {
-        if let Lookup::Found(record) = self.look_up(shard, sequence).await? {
-            return Ok(record);
-        }
-        let text = format!(
-            "{shard} of stream {} has no record {sequence}: it is of another shard, or past retention",
-            self.stream
-        );
-        Err(ToolError::new(Exit::NotFound, text))
-    }
-
-    /// The move to the position after the first `done` user records of `record`. A plain record counts as one.
-    pub(super) async fn move_into(
-        &self,
-        (survey, shard): (&Survey, &str),
-        record: &Record,
-        done: u64,
-    ) -> Result<Move, ToolError> {
-        let users = user_count(record).unwrap_or(1);
-        if done > 0 && done >= users {
-            let after = Place::After(record.sequence.clone(), record.arrived_at);
-            return Ok(Move::new(survey, shard, after));
-        }
-        let before = Move::new(survey, shard, self.before(shard, record).await?);
-        if done == 0 {
-            return Ok(before);
-        }
-        let partial = Some(Partial { sequence: record.sequence.clone(), done });
-        Ok(Move { partial, ..before }
-            .note(format!("and after {done} of the next {users} user records")))
-    }
-
-    /// The position at which this record comes first.
-    ///
-    /// A checkpoint names the record before, and sequence numbers are not consecutive, so that one is searched for.
-    /// If none arrived for as long as arrival times may step back, a time is as exact.
-    async fn before(&self, shard: &str, record: &Record) -> Result<Place, ToolError> {
-        let not_found = || self.search_failed(shard, &record.sequence);
-        let arrived_at = record.arrived_at.ok_or_else(not_found)?;
-        for back in [CLOCK_RESOLUTION, ARRIVAL_SKEW] {
-            let start = Start::AtTimestamp(arrived_at - back);
-            let mut before = None;
-            let mut is_found = false;
-            let search = |other: Record| {
-                if other.sequence >= record.sequence {
-                    is_found = other.sequence == record.sequence;
-                    return Break(());
-                }
-                before = Some(Place::After(other.sequence, other.arrived_at));
-                Continue(())
-            };
-            let visited =
-                self.visit(shard, ViewStart::Position(start), SOME_RECORDS, search).await?;
-            match (visited, before) {
-                (Visited::Rejected(error), _) => return Err(error.into()),
-                (_, Some(before)) if is_found => return Ok(before),
-                _ if is_found && back == ARRIVAL_SKEW => return Ok(Place::From(arrived_at - back)),
-                _ => {}
-            }
-        }
-        Err(not_found())
-    }
-
-    fn search_failed(&self, shard: &str, sequence: &SequenceNumber) -> ToolError {
-        let text = format!(
-            "reading {shard} of stream {} did not lead to record {sequence}: try again",
-            self.stream
-        );
-        ToolError::new(Exit::Failed, text)
-    }
+fn search_failed(context: &StreamContext, shard: &str, sequence: &SequenceNumber) -> ToolError {
+    let text = format!(
+        "reading {shard} of stream {} did not lead to record {sequence}: try again",
+        context.stream
+    );
+    ToolError::new(Exit::Failed, text)
 }
 
 /// The number of user records, if the record is a KPL aggregate.

@@ -9,11 +9,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::blockage::{Blockage, NextRecords};
-use super::failures::documents;
+use super::failures::{documents, failed_batch};
 use super::files::NewFile;
 use super::retry::retry;
 use super::survey::Survey;
-use super::{Exit, Operator, ToolError, edits};
+use super::write::write_row_and_window;
+use super::{Exit, StreamContext, ToolError, edits, receipts};
 use crate::destination::{AnyDestination, FailedBatch, put_batch};
 use crate::lease::attribute::RowPosition;
 use crate::lease::extras::{ExtraChange, FullRow};
@@ -54,121 +55,127 @@ impl SkipStore {
 
 /// One skip's claim on a shard.
 struct OperatorClaim<'a> {
-    operator: &'a Operator,
+    context: &'a StreamContext,
     shard: &'a str,
     id: OwnerId,
 }
 
-impl Operator {
-    /// Saves these records, which were read by `survey`, and moves their shard past them.
-    pub(crate) async fn skip(
-        &self,
-        survey: &Survey,
-        (blockage, next): (&Blockage, &NextRecords),
-        store: SkipStore,
-        timeout: Duration,
-    ) -> Result<(), ToolError> {
-        let shard = next.shard.as_str();
-        let claim = OperatorClaim { operator: self, shard, id: OwnerId::unique(OPERATOR_PREFIX) };
-        let batch = self.skipped_batch(survey, blockage, next);
-        let receipt = self.has_receipts(survey).then(ReceiptId::unique);
-        let save = async {
-            let row = claim.wait_for_release(&survey.editable(shard)?, timeout).await?;
-            tokio::select! {
-                biased;
-                saved = store.save(&batch, receipt.as_ref()) => saved.map(|()| row),
-                never = claim.keep() => match never {},
-            }
-        };
-        let result = match save.await {
-            Ok(released) => match &receipt {
-                Some(receipt) => self.pass_with_receipt(next, &released.row, receipt).await,
-                None => self.pass(next, &released).await,
-            }
-            .map_err(|error| {
-                error.and(
-                    "the records were saved, but may still block the shard: see `leasehold status`",
-                )
-            }),
-            Err(error) => Err(error.and("nothing was skipped")),
-        };
-        if result.is_err() {
-            claim.withdraw().await;
+/// Saves these records, which were read by `survey`, and moves their shard past them.
+pub(crate) async fn skip(
+    context: &StreamContext,
+    survey: &Survey,
+    blockage: &Blockage,
+    next: &NextRecords,
+    store: SkipStore,
+    timeout: Duration,
+) -> Result<(), ToolError> {
+    let shard = next.shard.as_str();
+    let claim = OperatorClaim { context, shard, id: OwnerId::unique(OPERATOR_PREFIX) };
+    let batch = skipped_batch(context, survey, blockage, next);
+    let receipt = receipts::has_receipts(context, survey).then(ReceiptId::unique);
+    let save = async {
+        let row = claim.wait_for_release(&survey.editable(shard)?, timeout).await?;
+        tokio::select! {
+            biased;
+            saved = store.save(&batch, receipt.as_ref()) => saved.map(|()| row),
+            never = claim.keep() => match never {},
         }
-        result
-    }
-
-    fn skipped_batch(&self, survey: &Survey, why: &Blockage, next: &NextRecords) -> FailedBatch {
-        let error = match why {
-            Blockage::Reported(blocked) => format!("skipped by an operator: {}", blocked.error),
-            Blockage::Attempted { .. } => "skipped by an operator".to_owned(),
-        };
-        let attempts = survey.editable(&next.shard).ok().and_then(|row| row.progress().attempts);
-        FailedBatch {
-            error: Some(error.into()),
-            attempts: attempts.map_or(0, |attempts| attempts.all()),
-            ..self.failed_batch(&survey.description.arn, &next.shard, next.records.clone())
+    };
+    let result = match save.await {
+        Ok(released) => match &receipt {
+            Some(receipt) => pass_with_receipt(context, next, &released.row, receipt).await,
+            None => pass(context, next, &released).await,
         }
-    }
-
-    async fn pass(&self, next: &NextRecords, released: &FullRow) -> Result<(), ToolError> {
-        let FullRow { row, extras } = released;
-        let change = edits::pass(row, next.checkpoint.clone(), next.partial.clone());
-        let checkpoint =
-            next.checkpoint.as_ref().map(|(sequence, _)| Checkpoint::At(sequence.clone()));
-        let target = RowPosition {
-            checkpoint: checkpoint.or(row.checkpoint.clone()),
-            done: next.partial.as_ref().map(|partial| partial.done),
-        };
-        // The state includes none of the skipped records, so it is as valid after them (§state-with-checkpoint).
-        let window = target.bind(extras.window.current().cloned());
-        match self.write_with_window(&next.shard, row, &change, window).await? {
-            Update::Applied(_) => Ok(()),
-            // The reply was lost, and a run has already continued from the new position.
-            Update::Refused(Some(found))
-                if found.owner.is_some() && RowPosition::of(&found) >= target =>
-            {
-                Ok(())
-            }
-            Update::Refused(_) => Err(changed(&next.shard)),
-        }
-    }
-
-    /// Moves the shard and issues the receipt of the saved records, in one transaction (§redrive-once).
-    async fn pass_with_receipt(
-        &self,
-        next: &NextRecords,
-        row: &Row,
-        id: &ReceiptId,
-    ) -> Result<(), ToolError> {
-        let change = edits::pass(row, next.checkpoint.clone(), next.partial.clone());
-        let key = id.key(&self.stream_key(), &next.shard);
-        let transaction = Transaction {
-            annotations: ExtraChange { blocked: Edit::Remove, ..ExtraChange::default() }
-                .annotations(),
-            receipt: Some(
-                Issue::new(self.store.now(), row.counter, &next.records).write(key.clone()),
-            ),
-            ..Transaction::new(
-                self.shard_key(&next.shard),
-                Condition::unchanged(row),
-                change,
-                Writes::new(),
+        .map_err(|error| {
+            error.and(
+                "the records were saved, but may still block the shard: see `leasehold status`",
             )
-        };
-        let send = || async {
-            match self.store.transact(&transaction).await? {
-                Transacted::Cancelled(cancellation) => Err(cancellation.to_store_error()),
-                answer => Ok(answer),
-            }
-        };
-        // A refusal may follow an attempt whose reply was lost.
-        match retry(send).await? {
-            Transacted::Refused if self.receipt(&key).await?.counter().is_none() => {
-                Err(changed(&next.shard))
-            }
-            _ => Ok(()),
+        }),
+        Err(error) => Err(error.and("nothing was skipped")),
+    };
+    if result.is_err() {
+        claim.withdraw().await;
+    }
+    result
+}
+
+fn skipped_batch(
+    context: &StreamContext,
+    survey: &Survey,
+    why: &Blockage,
+    next: &NextRecords,
+) -> FailedBatch {
+    let error = match why {
+        Blockage::Reported(blocked) => format!("skipped by an operator: {}", blocked.error),
+        Blockage::Attempted { .. } => "skipped by an operator".to_owned(),
+    };
+    let attempts = survey.editable(&next.shard).ok().and_then(|row| row.progress().attempts);
+    FailedBatch {
+        error: Some(error.into()),
+        attempts: attempts.map_or(0, |attempts| attempts.all()),
+        ..failed_batch(context, &survey.description.arn, &next.shard, next.records.clone())
+    }
+}
+
+async fn pass(
+    context: &StreamContext,
+    next: &NextRecords,
+    released: &FullRow,
+) -> Result<(), ToolError> {
+    let FullRow { row, extras } = released;
+    let change = edits::pass(row, next.checkpoint.clone(), next.partial.clone());
+    let checkpoint = next.checkpoint.as_ref().map(|(sequence, _)| Checkpoint::At(sequence.clone()));
+    let target = RowPosition {
+        checkpoint: checkpoint.or(row.checkpoint.clone()),
+        done: next.partial.as_ref().map(|partial| partial.done),
+    };
+    // The state includes none of the skipped records, so it is as valid after them (§state-with-checkpoint).
+    let window = target.bind(extras.window.current().cloned());
+    match write_row_and_window(context, &next.shard, row, &change, window).await? {
+        Update::Applied(_) => Ok(()),
+        // The reply was lost, and a run has already continued from the new position.
+        Update::Refused(Some(found))
+            if found.owner.is_some() && RowPosition::of(&found) >= target =>
+        {
+            Ok(())
         }
+        Update::Refused(_) => Err(changed(&next.shard)),
+    }
+}
+
+/// Moves the shard and issues the receipt of the saved records, in one transaction (§redrive-once).
+async fn pass_with_receipt(
+    context: &StreamContext,
+    next: &NextRecords,
+    row: &Row,
+    id: &ReceiptId,
+) -> Result<(), ToolError> {
+    let change = edits::pass(row, next.checkpoint.clone(), next.partial.clone());
+    let key = id.key(&context.stream_key(), &next.shard);
+    let transaction = Transaction {
+        annotations: ExtraChange { blocked: Edit::Remove, ..ExtraChange::default() }.annotations(),
+        receipt: Some(
+            Issue::new(context.store.now(), row.counter, &next.records).write(key.clone()),
+        ),
+        ..Transaction::new(
+            context.shard_key(&next.shard),
+            Condition::unchanged(row),
+            change,
+            Writes::new(),
+        )
+    };
+    let send = || async {
+        match context.store.transact(&transaction).await? {
+            Transacted::Cancelled(cancellation) => Err(cancellation.to_store_error()),
+            answer => Ok(answer),
+        }
+    };
+    // A refusal may follow an attempt whose reply was lost.
+    match retry(send).await? {
+        Transacted::Refused if receipts::receipt(context, &key).await?.counter().is_none() => {
+            Err(changed(&next.shard))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -190,7 +197,7 @@ impl OperatorClaim<'_> {
         let mut was_placed = false;
         let mut denials = 0;
         loop {
-            let now = self.operator.store.now();
+            let now = self.context.store.now();
             let FullRow { row, extras } = self.read().await?;
             if position(&row) != position(planned) {
                 return refused(format!("{shard} has moved on meanwhile: see `leasehold status`"));
@@ -227,8 +234,8 @@ impl OperatorClaim<'_> {
 
     /// Writes or renews the claim, in place of any run's. Returns whether the row has it.
     async fn place(&self, row: &Row) -> Result<bool, ToolError> {
-        let until = self.operator.store.now() + CLAIM_DURATION;
-        match row.live_claim(self.operator.store.now()) {
+        let until = self.context.store.now() + CLAIM_DURATION;
+        match row.live_claim(self.context.store.now()) {
             Some(claim) if claim.by == self.id && claim.until > until - RENEWAL_INTERVAL => {
                 return Ok(true);
             }
@@ -247,9 +254,9 @@ impl OperatorClaim<'_> {
             Change { claim: Edit::Set(Claim { by: self.id.clone(), until }), ..Change::default() };
         let previous = Claim::is_unchanged(row.claim.as_ref());
         let tests = Condition::unchanged(row).tests().into_iter().flatten().chain([previous]);
-        let key = self.operator.shard_key(self.shard);
+        let key = self.context.shard_key(self.shard);
         let condition = Condition::All(tests.collect());
-        Ok(match retry(|| self.operator.store.write(&key, &condition, &change)).await? {
+        Ok(match retry(|| self.context.store.write(&key, &condition, &change)).await? {
             Update::Applied(row) | Update::Refused(Some(row)) => self.is_in(&row),
             Update::Refused(None) => false,
         })
@@ -259,15 +266,15 @@ impl OperatorClaim<'_> {
     async fn withdraw(&self) {
         let is_ours = Condition::All(vec![Claim::is_by(&self.id)]);
         let change = Change { claim: Edit::Remove, ..Change::default() };
-        let key = self.operator.shard_key(self.shard);
-        let _ = self.operator.store.update(&key, &is_ours, &change).await;
+        let key = self.context.shard_key(self.shard);
+        let _ = self.context.store.update(&key, &is_ours, &change).await;
     }
 
     fn is_in(&self, row: &Row) -> bool {
-        row.live_claim(self.operator.store.now()).is_some_and(|claim| claim.by == self.id)
+        row.live_claim(self.context.store.now()).is_some_and(|claim| claim.by == self.id)
     }
 
     async fn read(&self) -> Result<FullRow, ToolError> {
-        Ok(self.operator.full_row(self.shard).await??)
+        Ok(self.context.full_row(self.shard).await??)
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Serialize, Serializer};
 
-use super::Operator;
+use super::StreamContext;
 use super::paused::PauseState;
 use super::survey::Survey;
 use crate::lease::Row;
@@ -118,11 +118,11 @@ fn cause_name<S: Serializer>(cause: &BlockedBy, serializer: S) -> Result<S::Ok, 
     })
 }
 
-impl Operator {
-    pub(crate) fn status(&self, survey: &Survey) -> StreamStatus {
-        StreamStatus {
-            stream: self.stream.name().to_owned(),
-            namespace: self.namespace.clone(),
+impl StreamStatus {
+    pub(crate) fn of(context: &StreamContext, survey: &Survey) -> Self {
+        Self {
+            stream: context.stream.name().to_owned(),
+            namespace: context.namespace.clone(),
             at: survey.now,
             opened_at: survey.opened_at,
             paused: survey.pause != PauseState::Running,

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 use super::context::RowsByShard;
-use super::paused::PauseState;
+use super::paused::{Pause, PauseState};
 use super::retry::retry;
-use super::{Exit, Operator, ToolError};
+use super::{Exit, StreamContext, ToolError};
 use crate::engine::coordinator::opening::{known, same_stream};
 use crate::lease::consumption::Consumption;
 use crate::lease::extras::Extras;
-use crate::lease::{LeaseKey, PAUSED, Row, StreamRow};
+use crate::lease::{LeaseKey, Row, StreamRow};
 use crate::lineage::{LEAST_RETENTION, Lineage, Marks, Rows};
 use crate::source::{Shard, StreamDescription};
 use crate::time::Timestamp;
@@ -42,91 +42,93 @@ pub(crate) struct Survey {
     pub(super) now: Timestamp,
 }
 
-impl Operator {
+impl Survey {
     /// Lists the shards and reads their rows.
-    pub(crate) async fn survey(&self) -> Result<Survey, ToolError> {
-        self.require_same_stream(self.survey_allowing_recreation().await?)
+    pub(crate) async fn read(context: &StreamContext) -> Result<Self, ToolError> {
+        require_same_stream(context, Self::read_allowing_recreation(context).await?)
     }
 
-    /// Like [`Self::survey`], but also succeeds if the stream was recreated.
-    pub(crate) async fn survey_allowing_recreation(&self) -> Result<Survey, ToolError> {
-        let description = retry(|| self.kinesis.describe(&self.stream)).await?;
-        let shards = retry(|| self.kinesis.list_shards(&self.stream)).await?;
-        self.survey_of(description, shards).await
+    /// Like [`Self::read`], but also succeeds if the stream was recreated.
+    pub(crate) async fn read_allowing_recreation(
+        context: &StreamContext,
+    ) -> Result<Self, ToolError> {
+        let description = retry(|| context.source.describe(&context.stream)).await?;
+        let shards = retry(|| context.source.list_shards(&context.stream)).await?;
+        survey_of(context, description, shards).await
     }
 
     /// Reads the rows again, without a call to Kinesis.
-    pub(crate) async fn refresh(&self, survey: &Survey) -> Result<Survey, ToolError> {
-        let listed = survey.shards.values().cloned().collect();
-        let fresh = self.survey_of(survey.description.clone(), listed).await?;
-        if fresh.recreated == survey.recreated {
+    pub(crate) async fn reread(&self, context: &StreamContext) -> Result<Self, ToolError> {
+        let listed = self.shards.values().cloned().collect();
+        let fresh = survey_of(context, self.description.clone(), listed).await?;
+        if fresh.recreated == self.recreated {
             Ok(fresh)
         } else {
-            self.require_same_stream(fresh)
+            require_same_stream(context, fresh)
         }
-    }
-
-    fn require_same_stream(&self, survey: Survey) -> Result<Survey, ToolError> {
-        match survey.recreated {
-            Some(created) => Err(recreation_refusal(self, created)),
-            None => Ok(survey),
-        }
-    }
-
-    async fn survey_of(
-        &self,
-        description: StreamDescription,
-        listed: Vec<Shard>,
-    ) -> Result<Survey, ToolError> {
-        let key = self.stream_key();
-        let (own, own_attributes) = self.own_row().await?;
-        let arn = Some(description.arn.clone());
-        let stored = known(own.clone());
-        let found =
-            known(StreamRow { arn, created_at: description.created_at, ..StreamRow::default() });
-        let recreated = stored.created_at.zip(found.created_at).filter(|(old, new)| old != new);
-        // Unlike a recreated Kinesis stream, a table's new stream has another ARN.
-        let is_successor = |arn: &String| {
-            recreated
-                .and(stored.arn.as_ref())
-                .is_some_and(|old| self.stream.predecessor(old, arn).is_some())
-        };
-        let arn = found.arn.filter(|arn| !is_successor(arn));
-        same_stream(&self.stream, &key, &stored, &StreamRow { arn, ..StreamRow::default() })
-            .map_err(|other| ToolError::new(Exit::Refused, other.text()))?;
-        let now = self.store.now();
-        let ids = || listed.iter().flat_map(|shard| shard.parents().chain([shard.id.as_str()]));
-        let (rows, extras) = match recreated {
-            Some(_) => Default::default(),
-            None => self.rows_and_extras(&ids().collect()).await?,
-        };
-        let mut survey = Survey {
-            key,
-            description,
-            rows,
-            extras,
-            recreated,
-            shards: listed.iter().map(|shard| (shard.id.clone(), shard.clone())).collect(),
-            presumed_done: BTreeSet::new(),
-            opened_at: own.opened_at,
-            consumption: Consumption::of(&own_attributes),
-            pause: PauseState::of(&own, own_attributes.get(PAUSED)),
-            now,
-        };
-        let lineage = Lineage::default().renewed(listed, Instant::now(), Instant::now(), &survey);
-        let marks = Marks::new(&lineage, &survey, None);
-        survey.presumed_done = marks.presumed_done().map(ToString::to_string).collect();
-        Ok(survey)
     }
 }
 
+fn require_same_stream(context: &StreamContext, survey: Survey) -> Result<Survey, ToolError> {
+    match survey.recreated {
+        Some(created) => Err(recreation_refusal(context, created)),
+        None => Ok(survey),
+    }
+}
+
+async fn survey_of(
+    context: &StreamContext,
+    description: StreamDescription,
+    listed: Vec<Shard>,
+) -> Result<Survey, ToolError> {
+    let key = context.stream_key();
+    let own = context.own_row().await?;
+    let arn = Some(description.arn.clone());
+    let stored = known(own.row.clone());
+    let found =
+        known(StreamRow { arn, created_at: description.created_at, ..StreamRow::default() });
+    let recreated = stored.created_at.zip(found.created_at).filter(|(old, new)| old != new);
+    // Unlike a recreated Kinesis stream, a table's new stream has another ARN.
+    let is_successor = |arn: &String| {
+        recreated
+            .and(stored.arn.as_ref())
+            .is_some_and(|old| context.stream.predecessor(old, arn).is_some())
+    };
+    let arn = found.arn.filter(|arn| !is_successor(arn));
+    same_stream(&context.stream, &key, &stored, &StreamRow { arn, ..StreamRow::default() })
+        .map_err(|other| ToolError::new(Exit::Refused, other.text()))?;
+    let now = context.store.now();
+    let ids = || listed.iter().flat_map(|shard| shard.parents().chain([shard.id.as_str()]));
+    let (rows, extras) = match recreated {
+        Some(_) => Default::default(),
+        None => context.rows_and_extras(&ids().collect()).await?,
+    };
+    let mut survey = Survey {
+        key,
+        description,
+        rows,
+        extras,
+        recreated,
+        shards: listed.iter().map(|shard| (shard.id.clone(), shard.clone())).collect(),
+        presumed_done: BTreeSet::new(),
+        opened_at: own.row.opened_at,
+        consumption: Consumption::of(&own.attributes),
+        pause: Pause::of(&own).state,
+        now,
+    };
+    let lineage = Lineage::default().renewed(listed, Instant::now(), Instant::now(), &survey);
+    let marks = Marks::new(&lineage, &survey, None);
+    survey.presumed_done = marks.presumed_done().map(ToString::to_string).collect();
+    Ok(survey)
+}
+
 /// The error of every command but the recovery.
-fn recreation_refusal(operator: &Operator, (old, new): (Timestamp, Timestamp)) -> ToolError {
+fn recreation_refusal(context: &StreamContext, (old, new): (Timestamp, Timestamp)) -> ToolError {
     let text = format!(
         "stream {} was deleted and recreated at {new}, but its rows in {} belong to the stream created at {old}: run \
          `leasehold reset --to trim_horizon --apply` to read the new stream from its first record",
-        operator.stream_key(),
-        operator.store.name()
+        context.stream_key(),
+        context.store.name()
     );
     ToolError::new(Exit::Refused, text)
 }

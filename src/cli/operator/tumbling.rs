@@ -6,7 +6,7 @@ use super::edits::Place;
 use super::moves::Move;
 use super::retry::{TRIES, retry};
 use super::survey::Survey;
-use super::{Operator, ToolError};
+use super::{StreamContext, ToolError};
 use crate::lease::extras::{ExtraChange, FullRow};
 use crate::lease::tumbling::{RowWindow, StoredWindow};
 use crate::lease::{Change, Condition, Edit, Update, rows};
@@ -96,24 +96,25 @@ impl Survey {
     }
 }
 
-impl Operator {
-    /// Removes a shard's window if it is void. Returns `false` if the row changed during every attempt. The counter
-    /// is not raised, so the shard's owner keeps its lease.
-    pub(crate) async fn remove_void_window(&self, shard: &str) -> Result<bool, ToolError> {
-        let key = self.shard_key(shard);
-        let change = Change::default();
-        let removal = ExtraChange { window: Edit::Remove, ..ExtraChange::default() };
-        for _ in 0..TRIES {
-            let is_void = |full: &FullRow| matches!(full.extras.window, RowWindow::Void(_));
-            let Some(FullRow { row, .. }) = self.full_row(shard).await?.ok().filter(is_void) else {
-                return Ok(true);
-            };
-            let condition = Condition::unchanged(&row);
-            let write = || rows::write(&*self.store, &key, &condition, &change, &removal);
-            if let Update::Applied(_) = retry(write).await? {
-                return Ok(true);
-            }
+/// Removes a shard's window if it is void. Returns `false` if the row changed during every attempt. The counter
+/// is not raised, so the shard's owner keeps its lease.
+pub(crate) async fn remove_void_window(
+    context: &StreamContext,
+    shard: &str,
+) -> Result<bool, ToolError> {
+    let key = context.shard_key(shard);
+    let change = Change::default();
+    let removal = ExtraChange { window: Edit::Remove, ..ExtraChange::default() };
+    for _ in 0..TRIES {
+        let is_void = |full: &FullRow| matches!(full.extras.window, RowWindow::Void(_));
+        let Some(FullRow { row, .. }) = context.full_row(shard).await?.ok().filter(is_void) else {
+            return Ok(true);
+        };
+        let condition = Condition::unchanged(&row);
+        let write = || rows::write(&*context.store, &key, &condition, &change, &removal);
+        if let Update::Applied(_) = retry(write).await? {
+            return Ok(true);
         }
-        Ok(false)
     }
+    Ok(false)
 }

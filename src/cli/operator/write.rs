@@ -1,51 +1,49 @@
 //! The conditional write of a shard's row, with which every edit ends.
 
 use super::retry::retry;
-use super::{Operator, ToolError};
+use super::{StreamContext, ToolError};
 use crate::lease::attribute::Positioned;
 use crate::lease::extras::{ExtraChange, row_expiry};
 use crate::lease::tumbling::StoredWindow;
 use crate::lease::{Change, Condition, Edit, Row, Update, rows};
 
-impl Operator {
-    /// Changes a row if it is still as it was `seen`. Every try is the same write, so it is applied at most once,
-    /// and a refusal that shows it was caused by a lost reply (§lost-reply-is-no-lost-lease).
-    pub(super) async fn write(
-        &self,
-        shard: &str,
-        seen: &Row,
-        change: &Change,
-    ) -> Result<Update<Row>, ToolError> {
-        self.write_with_window(shard, seen, change, Edit::Remove).await
-    }
+/// Changes a row if it is still as it was `seen`. Every try is the same write, so it is applied at most once,
+/// and a refusal that shows it was caused by a lost reply (§lost-reply-is-no-lost-lease).
+pub(super) async fn write_row(
+    context: &StreamContext,
+    shard: &str,
+    seen: &Row,
+    change: &Change,
+) -> Result<Update<Row>, ToolError> {
+    write_row_and_window(context, shard, seen, change, Edit::Remove).await
+}
 
-    /// Like [`Self::write`], with the edit of the tumbling window that goes with a new position.
-    pub(super) async fn write_with_window(
-        &self,
-        shard: &str,
-        seen: &Row,
-        change: &Change,
-        window: Edit<Positioned<StoredWindow>>,
-    ) -> Result<Update<Row>, ToolError> {
-        let key = self.shard_key(shard);
-        let condition = Condition::unchanged(seen);
-        // An edit that ends the attempts sets a position. That also ends a block, and replaces the window.
-        let extras = match change.attempts {
-            Edit::Remove => {
-                let life = self.kinesis.profile(&self.stream).finished_row_life;
-                let checkpoint = match &change.checkpoint {
-                    Edit::Set(checkpoint) => Some(checkpoint),
-                    _ => None,
-                };
-                let expires = row_expiry(life, checkpoint, self.store.now());
-                ExtraChange { blocked: Edit::Remove, window, expires, ..ExtraChange::default() }
-            }
-            _ => ExtraChange::default(),
-        };
-        let write = || rows::write(&*self.store, &key, &condition, change, &extras);
-        Ok(match retry(write).await? {
-            Update::Refused(Some(row)) if change.shown_by(&row) => Update::Applied(row),
-            update => update,
-        })
-    }
+/// Like [`write_row`], with the edit of the tumbling window that goes with a new position.
+pub(super) async fn write_row_and_window(
+    context: &StreamContext,
+    shard: &str,
+    seen: &Row,
+    change: &Change,
+    window: Edit<Positioned<StoredWindow>>,
+) -> Result<Update<Row>, ToolError> {
+    let key = context.shard_key(shard);
+    let condition = Condition::unchanged(seen);
+    // An edit that ends the attempts sets a position. That also ends a block, and replaces the window.
+    let extras = match change.attempts {
+        Edit::Remove => {
+            let life = context.source.profile(&context.stream).finished_row_life;
+            let checkpoint = match &change.checkpoint {
+                Edit::Set(checkpoint) => Some(checkpoint),
+                _ => None,
+            };
+            let expires = row_expiry(life, checkpoint, context.store.now());
+            ExtraChange { blocked: Edit::Remove, window, expires, ..ExtraChange::default() }
+        }
+        _ => ExtraChange::default(),
+    };
+    let write = || rows::write(&*context.store, &key, &condition, change, &extras);
+    Ok(match retry(write).await? {
+        Update::Refused(Some(row)) if change.shown_by(&row) => Update::Applied(row),
+        update => update,
+    })
 }

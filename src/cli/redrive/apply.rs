@@ -7,7 +7,7 @@ use crate::cli::operator::redrive::{
     Handling, HandlingSettings, KeepGoing, Redrive, Unconfirmed, Worklist,
 };
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::cli::session::Session;
 use crate::cli::text::{ProgressDisplay, progress, warn};
 use crate::config::HandlerSetting;
@@ -21,15 +21,15 @@ pub(super) async fn settings(
     arguments: &RedriveArguments,
     target: &RedriveTarget,
 ) -> Result<HandlingSettings, ToolError> {
-    let operator = session.operator()?;
+    let context = session.context()?;
     // A file target has no writes to commit, and may intentionally treat aggregates differently from the function.
     let (transactions, entry) = match target.file() {
-        Some(_) => (TransactionSettings::default(), operator.consumption().await?),
-        None => (session.transactions(), session.consumption(operator).await?),
+        Some(_) => (TransactionSettings::default(), context.consumption().await?),
+        None => (session.transactions(), session.consumption(context).await?),
     };
     let unconfirmed = arguments.unconfirmed.into();
     if target.file().is_none() {
-        check_transactions(operator, &transactions, list, unconfirmed)?;
+        check_transactions(context, &transactions, list, unconfirmed)?;
     }
     if target.file().is_none() && !session.known_window_length(entry.as_ref()).is_zero() {
         warn(
@@ -64,13 +64,13 @@ pub(super) async fn settings(
 }
 
 fn check_transactions(
-    operator: &Operator,
+    context: &StreamContext,
     transactions: &TransactionSettings,
     list: &Worklist,
     unconfirmed: Unconfirmed,
 ) -> Result<(), ToolError> {
     if let Some(wrong) =
-        transactions.tables.iter().flatten().find_map(|table| check_table(&*operator.store, table))
+        transactions.tables.iter().flatten().find_map(|table| check_table(&*context.store, table))
     {
         return Err(ToolError::new(
             Exit::Usage,

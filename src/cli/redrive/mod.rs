@@ -23,7 +23,8 @@ use crate::cli::operator::files::{NewFile, is_dash};
 use crate::cli::operator::redrive::{
     Redrive, RedriveSource, Selection, StoreAccess, StoredBatch, Worklist,
 };
-use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::util::signals::Signals;
 
 pub(super) async fn run(
@@ -31,7 +32,7 @@ pub(super) async fn run(
     global: &GlobalArguments,
     arguments: RedriveArguments,
 ) -> Result<(), ToolError> {
-    let operator = session.operator()?;
+    let context = session.context()?;
     let from = arguments
         .from
         .clone()
@@ -47,19 +48,19 @@ pub(super) async fn run(
     if arguments.json {
         reserve_stdout();
     }
-    let kept = kept_file(operator, &arguments, &from)?;
-    let survey = operator.survey().await?;
+    let kept = kept_file(context, &arguments, &from)?;
+    let survey = Survey::read(context).await?;
     let bucket_owner = session.bucket_owner(arguments.bucket_owner.clone());
     let access = StoreAccess { aws: &session.aws, from: &from, bucket_owner, kept: kept.clone() };
     let shards = arguments.shard.clone();
     let skip = arguments.skip.iter().cloned().collect();
     let selection = Selection { shards, skip, includes_mapping: arguments.include_mapping };
-    let mut redrive = operator.redrive(&survey, access, selection)?;
+    let mut redrive = Redrive::open(context, &survey, access, selection)?;
     redrive.list.stop = target.stop();
     stop_on_signal(&target, redrive.list.stop.clone())?;
     let to = arguments.export.as_ref().map_or_else(|| target.name(), |to| format!("{to:?}"));
-    progress(format!("Redrive of {}: from {from} to {to}", operator.stream_key()));
-    let mut report = Report::new(operator, &from, kept, &arguments);
+    progress(format!("Redrive of {}: from {from} to {to}", context.stream_key()));
+    let mut report = Report::new(context, &from, kept, &arguments);
     let work = async {
         with_progress("Collecting the batches", redrive.collect()).await?;
         warn_of_batches(session, &redrive.list);
@@ -85,7 +86,7 @@ pub(super) async fn run(
 
 /// The file that receives the failed records when redriving from a file.
 fn kept_file(
-    operator: &Operator,
+    context: &StreamContext,
     arguments: &RedriveArguments,
     from: &RedriveSource,
 ) -> Result<Option<PathBuf>, ToolError> {
@@ -94,7 +95,7 @@ fn kept_file(
         return Err(ToolError::new(Exit::Usage, text));
     }
     let default = || {
-        format!("kept-{}-{}.jsonl", operator.stream.name(), operator.store.now().as_millis()).into()
+        format!("kept-{}-{}.jsonl", context.stream.name(), context.store.now().as_millis()).into()
     };
     let is_needed =
         arguments.apply && arguments.keep_going && matches!(from, RedriveSource::File(_));

@@ -10,7 +10,7 @@ use crate::cli::commands::records::record_id;
 use crate::cli::operator::redrive::{
     BatchOutcome, Kept, KeptBecause, RedriveSource, StoredBatch, Uncertainty, Worklist,
 };
-use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::cli::text::{count, progress, warn};
 
 /// The result of a redrive. Its JSON is the output of `--json`.
@@ -94,13 +94,13 @@ impl KeptReport {
 
 impl Report {
     pub(super) fn new(
-        operator: &Operator,
+        context: &StreamContext,
         from: &RedriveSource,
         kept_path: Option<PathBuf>,
         arguments: &RedriveArguments,
     ) -> Self {
         Self {
-            stream: operator.stream_key().to_string(),
+            stream: context.stream_key().to_string(),
             applied: arguments.apply,
             is_file: matches!(from, RedriveSource::File(_)),
             kept_path,

@@ -16,7 +16,9 @@ use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::reset::ResetTo;
 use crate::cli::operator::snapshot::PositionSnapshot;
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::cli::operator::{
+    Exit, StreamContext, ToolError, effect, import, moves, recreated, reset,
+};
 use crate::cli::session::Session;
 use crate::cli::text::{
     confirm, count, dry_run, plan, report, reserve_stdout, say, say_json, warn, with_progress,
@@ -29,10 +31,10 @@ pub(in crate::cli) async fn reset(
     if arguments.json {
         reserve_stdout();
     }
-    let operator = session.operator()?;
+    let context = session.context()?;
     let snapshot = arguments.restore.as_deref().map(PositionSnapshot::load).transpose()?;
-    let (survey, moves) = plan_reset(operator, &arguments, snapshot.as_ref()).await?;
-    let assessment = operator.assess(&survey, moves);
+    let (survey, moves) = find_moves(context, &arguments, snapshot.as_ref()).await?;
+    let assessment = effect::assess(context, &survey, moves);
     let assessed = with_progress("Looking for records that would be skipped", assessment).await;
     let (assessed, unmoved) = match arguments.rewind_only {
         true => survey.rewind_only(assessed)?,
@@ -48,7 +50,7 @@ pub(in crate::cli) async fn reset(
         report("Nothing to rewind; nothing was changed.");
         None
     } else {
-        let consumer = ConsumerSettings::of(session, operator).await?;
+        let consumer = ConsumerSettings::of(session, context).await?;
         plan(planned.total(consumer.repeated_writes(&survey, &planned.moves)))?;
         if planned.moves.iter().any(|it| it.partial.is_some()) && !consumer.deaggregates {
             warn(
@@ -64,22 +66,22 @@ pub(in crate::cli) async fn reset(
     if !arguments.json {
         return Ok(());
     }
-    let printed = say_json(&planned.json(operator, &survey, &warnings, applied));
+    let printed = say_json(&planned.json(context, &survey, &warnings, applied));
     // An exit code other than 0 would make a script repeat the reset.
     if applied.is_some() { Ok(()) } else { printed }
 }
 
-async fn plan_reset(
-    operator: &Operator,
+async fn find_moves(
+    context: &StreamContext,
     arguments: &ResetArguments,
     snapshot: Option<&PositionSnapshot>,
 ) -> Result<(Survey, Vec<Move>), ToolError> {
     let ResetArguments { to, at, after, shard, .. } = arguments;
     let survey = match to.is_some() && shard.is_empty() {
-        true => operator.survey_allowing_recreation().await?,
-        false => operator.survey().await?,
+        true => Survey::read_allowing_recreation(context).await?,
+        false => Survey::read(context).await?,
     };
-    note_if_unread(operator, &survey)?;
+    note_if_unread(context, &survey)?;
     if let Some((old, new)) = survey.recreated {
         plan(format!(
             "The stream was recreated at {new}. All rows of the stream created at {old} are replaced."
@@ -106,7 +108,7 @@ async fn plan_reset(
         (.., Some((sequence, Some(user)))) => ResetTo::AfterUser(sequence, user),
         _ => return Err(ToolError::new(Exit::Usage, "give --to, --at, --after or --restore")),
     };
-    let search = operator.plan_reset(&survey, shard, &to);
+    let search = reset::plan(context, &survey, shard, &to);
     let moves = with_progress("Finding the position", search).await?;
     Ok((survey, moves))
 }
@@ -116,23 +118,23 @@ pub(in crate::cli) async fn import(
     arguments: ImportArguments,
 ) -> Result<(), ToolError> {
     let ImportArguments { from, start_at, overwrite, apply, yes, .. } = arguments;
-    let operator = session.operator()?;
+    let context = session.context()?;
     let table = session.table(&from);
     let items = table.scan(None).await?;
-    let survey = operator.survey().await?;
-    let planning = operator.plan_import(&survey, (&from, &items), start_at);
+    let survey = Survey::read(context).await?;
+    let planning = import::plan(context, &survey, &from, &items, start_at);
     let import = with_progress("Looking up the KCL's checkpoints", planning).await?;
     import.notes.iter().try_for_each(plan)?;
     import.malformed.iter().try_for_each(|row| plan(format!("cannot import {row}")))?;
     let mut warnings = Vec::from_iter(import.latest_warning(&survey));
     let moves = import.moves(&survey, overwrite)?;
     moves.iter().flat_map(plan::move_lines).try_for_each(plan)?;
-    let consumer = ConsumerSettings::of(session, operator).await?;
+    let consumer = ConsumerSettings::of(session, context).await?;
     if let Some(writes) = consumer.repeated_writes(&survey, &moves) {
         let shards = count(survey.rewinds(&moves).len(), "shard");
         plan(format!("Total: replays {shards}, {writes}."))?;
     }
-    let watch = operator.is_kcl_running(&survey, &items, async || table.scan(None).await);
+    let watch = import::is_kcl_running(context, &survey, &items, async || table.scan(None).await);
     if with_progress("Checking whether the KCL still renews its leases", watch).await? {
         warnings.push(format!(
             "the KCL application is RUNNING: its leases in {from} are being renewed; stop it first, or both consumers \
@@ -155,11 +157,11 @@ async fn finish(
     warnings: &[String],
     (apply, yes): (bool, bool),
 ) -> Result<Option<PauseState>, ToolError> {
-    let operator = session.operator()?;
+    let context = session.context()?;
     warnings.iter().for_each(warn);
     survey.allows(moves)?;
     let shards = count(moves.len(), "shard");
-    let key = operator.stream_key();
+    let key = context.stream_key();
     if !apply {
         return dry_run(format!("move {shards} of {key}")).map(|()| None);
     }
@@ -174,8 +176,8 @@ async fn finish(
     let table = session.table(&session.lease_table);
     let write = async {
         match survey.recreated {
-            Some(created) => operator.adopt_recreated((survey, &table), moves, created).await,
-            None => operator.apply(survey, moves).await,
+            Some(created) => recreated::adopt(context, survey, &table, moves, created).await,
+            None => moves::apply(context, survey, moves).await,
         }
     };
     let state = with_progress(format!("Moving {shards}"), write).await?;
@@ -190,10 +192,10 @@ pub(in crate::cli) async fn positions(
     session: &Session,
     output: Option<PathBuf>,
 ) -> Result<(), ToolError> {
-    let operator = session.operator()?;
-    let survey = operator.survey().await?;
+    let context = session.context()?;
+    let survey = Survey::read(context).await?;
     if survey.opened_at.is_none() {
-        warn(super::unread(operator));
+        warn(super::unread(context));
     }
     let json = serde_json::to_string_pretty(&PositionSnapshot::of(&survey)?);
     let json = json.map_err(|error| ToolError::new(Exit::Failed, error.to_string()))?;
@@ -204,6 +206,6 @@ pub(in crate::cli) async fn positions(
     file.write_line(&json)?;
     file.finish()?;
     let restore = Hint::new("reset").option("--restore", path.display());
-    report(format!("Saved the positions of {}; {restore} returns to them.", operator.stream_key()));
+    report(format!("Saved the positions of {}; {restore} returns to them.", context.stream_key()));
     Ok(())
 }

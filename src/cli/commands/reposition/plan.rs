@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cli::hint::with_typed_options;
-use crate::cli::operator::Operator;
+use crate::cli::operator::StreamContext;
 use crate::cli::operator::edits::Place;
 use crate::cli::operator::effect::MoveEffect;
 use crate::cli::operator::moves::Move;
@@ -109,15 +109,15 @@ impl RepositionPlan {
     /// `applied` is the stream's state after the moves, if they were made.
     pub(super) fn json(
         &self,
-        operator: &Operator,
+        context: &StreamContext,
         survey: &Survey,
         warnings: &[String],
         applied: Option<PauseState>,
     ) -> Value {
         let shards = self.moves.iter().zip(&self.effects).map(|it| self.move_json(it));
         json!({
-            "stream": operator.stream.name(),
-            "namespace": operator.namespace,
+            "stream": context.stream.name(),
+            "namespace": context.namespace,
             "applied": applied.is_some(),
             "paused": !matches!(applied.unwrap_or(survey.pause), PauseState::Running),
             "shards": Vec::from_iter(shards),

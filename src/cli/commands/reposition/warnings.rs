@@ -6,7 +6,7 @@ use crate::cli::operator::edits::Place;
 use crate::cli::operator::moves::Move;
 use crate::cli::operator::snapshot::PositionSnapshot;
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{Operator, ToolError};
+use crate::cli::operator::{StreamContext, ToolError};
 use crate::cli::session::Session;
 use crate::cli::text::{count, short_shard, span};
 use crate::destination::DestinationArn;
@@ -25,8 +25,8 @@ pub(super) struct ConsumerSettings {
 }
 
 impl ConsumerSettings {
-    pub(super) async fn of(session: &Session, operator: &Operator) -> Result<Self, ToolError> {
-        let entry = session.consumption(operator).await?;
+    pub(super) async fn of(session: &Session, context: &StreamContext) -> Result<Self, ToolError> {
+        let entry = session.consumption(context).await?;
         let tables = TransactionSettings::of_variables(&session.variables).tables;
         let stored_tables = || Some(entry.as_ref()?.transaction_tables.iter().cloned().collect());
         Ok(Self {

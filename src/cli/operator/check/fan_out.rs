@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::{Access, Probe};
 use crate::aws::Meaning;
 use crate::cli::operator::retry::retry;
-use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::source::fan_out::api::{Interruption, RegisteredConsumer};
 use crate::source::fan_out::choice::ConsumerChoice;
 use crate::source::{SourceError, Start};
@@ -15,17 +15,17 @@ const NO_SHARD: &str = "shardId-999999999999";
 
 /// `variables` are the function's.
 pub(crate) async fn probes(
-    operators: &[Operator],
+    contexts: &[StreamContext],
     variables: &HashMap<String, String>,
 ) -> Vec<Probe> {
     let setting = variables.get("LEASEHOLD_CONSUMER").filter(|text| !text.trim().is_empty());
     let Some(setting) = setting else { return Vec::new() };
     let mut probes = Vec::new();
-    for operator in operators {
-        let resource = format!("the consumer of stream {}", operator.stream);
-        let consumer = operator.find_consumer(setting).await;
+    for context in contexts {
+        let resource = format!("the consumer of stream {}", context.stream);
+        let consumer = find_consumer(context, setting).await;
         let access = match &consumer {
-            Ok(consumer) => operator.try_subscription(consumer).await,
+            Ok(consumer) => try_subscription(context, consumer).await,
             Err(_) => Access::Untried,
         };
         probes.push(Probe::of("kinesis:DescribeStreamConsumer", &resource, &consumer));
@@ -34,40 +34,39 @@ pub(crate) async fn probes(
     probes
 }
 
-impl Operator {
-    async fn find_consumer(&self, setting: &str) -> Result<RegisteredConsumer, ToolError> {
-        let kinesis = &self.kinesis;
-        let stream = &self.stream;
-        // A failure of this call has its own line.
-        let stream_arn = retry(|| kinesis.describe(stream)).await.unwrap_or_default().arn;
-        let id = ConsumerChoice::select(setting, stream, &stream_arn)
-            .map_err(|error| ToolError::new(Exit::Usage, error.to_string()))?;
-        let found = retry(|| kinesis.describe_consumer(stream, &id)).await?;
-        found.ok_or_else(|| ToolError::new(Exit::NotFound, id.missing(stream).to_string()))
-    }
+async fn find_consumer(
+    context: &StreamContext,
+    setting: &str,
+) -> Result<RegisteredConsumer, ToolError> {
+    let source = &context.source;
+    let stream = &context.stream;
+    // A failure of this call has its own line.
+    let stream_arn = retry(|| source.describe(stream)).await.unwrap_or_default().arn;
+    let id = ConsumerChoice::select(setting, stream, &stream_arn)
+        .map_err(|error| ToolError::new(Exit::Usage, error.to_string()))?;
+    let found = retry(|| source.describe_consumer(stream, &id)).await?;
+    found.ok_or_else(|| ToolError::new(Exit::NotFound, id.missing(stream).to_string()))
+}
 
-    async fn try_subscription(&self, consumer: &RegisteredConsumer) -> Access {
-        let RegisteredConsumer { arn, status } = consumer;
-        let subscribe = || async {
-            match self
-                .kinesis
-                .subscribe_to_shard(&self.stream, arn, NO_SHARD, &Start::TrimHorizon)
-                .await
-            {
-                Err(Interruption::Failed(error)) if !is_rejection(&error) => Err(error),
-                _ => Ok(()),
-            }
-        };
-        match retry(subscribe).await {
-            Err(error) => Access::Failed(error),
-            Ok(()) if consumer.is_active() => Access::Likely,
-            Ok(()) => Access::Failed(ToolError::new(
-                Exit::Failed,
-                format!(
-                    "the consumer {arn} is {status}, so runs poll: check again when it is ACTIVE"
-                ),
-            )),
+async fn try_subscription(context: &StreamContext, consumer: &RegisteredConsumer) -> Access {
+    let RegisteredConsumer { arn, status } = consumer;
+    let subscribe = || async {
+        match context
+            .source
+            .subscribe_to_shard(&context.stream, arn, NO_SHARD, &Start::TrimHorizon)
+            .await
+        {
+            Err(Interruption::Failed(error)) if !is_rejection(&error) => Err(error),
+            _ => Ok(()),
         }
+    };
+    match retry(subscribe).await {
+        Err(error) => Access::Failed(error),
+        Ok(()) if consumer.is_active() => Access::Likely,
+        Ok(()) => Access::Failed(ToolError::new(
+            Exit::Failed,
+            format!("the consumer {arn} is {status}, so runs poll: check again when it is ACTIVE"),
+        )),
     }
 }
 

@@ -14,7 +14,7 @@ use aws_smithy_runtime_api::client::result::SdkError;
 use aws_smithy_types::error::metadata::ProvideErrorMetadata;
 
 use super::retry::retry;
-use super::{Exit, Operator, ToolError, in_region, object_prefix};
+use super::{Exit, StreamContext, ToolError, in_region, object_prefix};
 use crate::aws::SdkFailure;
 use crate::destination::{DestinationArn, Service, url_of};
 use crate::handler::FunctionName;
@@ -72,49 +72,47 @@ impl Probe {
     }
 }
 
-impl Operator {
-    pub(crate) async fn check_stream(&self) -> Vec<Probe> {
-        let kinesis = &self.kinesis;
-        let stream = &self.stream;
-        let resource = format!("stream {stream}");
-        let described = retry(|| kinesis.describe(stream)).await;
-        let listed = retry(|| kinesis.list_shards(stream)).await;
-        let shard = listed.iter().flatten().next_back().map_or(FIRST_SHARD, |shard| &shard.id);
-        let opened = retry(|| kinesis.iterator(stream, shard, &Start::TrimHorizon)).await;
-        let action = "kinesis:GetRecords";
-        let read = match &opened {
-            Ok(iterator) => {
-                Probe::of(action, &resource, &retry(|| kinesis.records(stream, iterator, 1)).await)
-            }
-            Err(_) => Probe { action, resource: resource.clone(), access: Access::Untried },
-        };
-        vec![
-            Probe::of("kinesis:DescribeStreamSummary", &resource, &described),
-            Probe::of("kinesis:ListShards", &resource, &listed),
-            Probe::of("kinesis:GetShardIterator", &resource, &opened),
-            read,
-        ]
-    }
+pub(crate) async fn stream(context: &StreamContext) -> Vec<Probe> {
+    let source = &context.source;
+    let stream = &context.stream;
+    let resource = format!("stream {stream}");
+    let described = retry(|| source.describe(stream)).await;
+    let listed = retry(|| source.list_shards(stream)).await;
+    let shard = listed.iter().flatten().next_back().map_or(FIRST_SHARD, |shard| &shard.id);
+    let opened = retry(|| source.iterator(stream, shard, &Start::TrimHorizon)).await;
+    let action = "kinesis:GetRecords";
+    let read = match &opened {
+        Ok(iterator) => {
+            Probe::of(action, &resource, &retry(|| source.records(stream, iterator, 1)).await)
+        }
+        Err(_) => Probe { action, resource: resource.clone(), access: Access::Untried },
+    };
+    vec![
+        Probe::of("kinesis:DescribeStreamSummary", &resource, &described),
+        Probe::of("kinesis:ListShards", &resource, &listed),
+        Probe::of("kinesis:GetShardIterator", &resource, &opened),
+        read,
+    ]
+}
 
-    /// With the keys that runs use, as a policy may be limited to them.
-    pub(crate) async fn check_table(&self) -> Vec<Probe> {
-        let store = &self.store;
-        let resource = self.store.name();
-        let own = [self.stream_key()];
-        let shard = [self.shard_key(FIRST_SHARD)];
-        let never =
-            Condition::All(vec![Test::Absent("lease_counter"), Test::Above("lease_counter", 0)]);
-        let change = Change { claim: Edit::Remove, ..Change::default() };
-        vec![
-            Probe::of("dynamodb:GetItem", &resource, &retry(|| store.read(&own)).await),
-            Probe::of("dynamodb:BatchGetItem", &resource, &retry(|| store.read(&shard)).await),
-            Probe::of(
-                "dynamodb:UpdateItem",
-                &resource,
-                &retry(|| store.update(&shard[0], &never, &change)).await,
-            ),
-        ]
-    }
+/// With the keys that runs use, as a policy may be limited to them.
+pub(crate) async fn table(context: &StreamContext) -> Vec<Probe> {
+    let store = &context.store;
+    let resource = context.store.name();
+    let own = [context.stream_key()];
+    let shard = [context.shard_key(FIRST_SHARD)];
+    let never =
+        Condition::All(vec![Test::Absent("lease_counter"), Test::Above("lease_counter", 0)]);
+    let change = Change { claim: Edit::Remove, ..Change::default() };
+    vec![
+        Probe::of("dynamodb:GetItem", &resource, &retry(|| store.read(&own)).await),
+        Probe::of("dynamodb:BatchGetItem", &resource, &retry(|| store.read(&shard)).await),
+        Probe::of(
+            "dynamodb:UpdateItem",
+            &resource,
+            &retry(|| store.update(&shard[0], &never, &change)).await,
+        ),
+    ]
 }
 
 pub(crate) async fn target(aws: &SdkConfig, function: &str) -> Probe {

@@ -13,28 +13,28 @@ use aws_sdk_dynamodb::types::{
 use super::{Access, FIRST_SHARD, Probe};
 use crate::aws::Meaning;
 use crate::cli::operator::retry::retry;
-use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::lease::{CancelReason, Change, Condition, Edit, Test, Transacted, Transaction};
 use crate::subscription::transactions::{TransactionSettings, check_table};
 
 /// `variables` are the function's.
 pub(crate) async fn probes(
-    operators: &[Operator],
+    contexts: &[StreamContext],
     variables: &HashMap<String, String>,
 ) -> Vec<Probe> {
-    let Some(operator) = operators.first() else { return Vec::new() };
+    let Some(context) = contexts.first() else { return Vec::new() };
     let settings = TransactionSettings::of_variables(variables);
     let mut probes = Vec::new();
     for table in settings.tables.iter().flatten() {
         let resource = format!("table {table}");
-        let actions = match check_table(&*operator.store, table) {
+        let actions = match check_table(&*context.store, table) {
             Some(wrong) => Err(format!("LEASEHOLD_TRANSACTION_TABLES: {}", wrong.allowed)),
             None => actions(table).map_err(|error| error.to_string()),
         };
         match actions {
             Ok(actions) => {
                 for (action, item) in actions {
-                    let access = access(operator, item).await;
+                    let access = access(context, item).await;
                     probes.push(Probe { action, resource: resource.clone(), access });
                 }
             }
@@ -66,13 +66,13 @@ fn actions(table: &str) -> Result<[(&'static str, TransactWriteItem); 4], BuildE
     ])
 }
 
-async fn access(operator: &Operator, action: TransactWriteItem) -> Access {
+async fn access(context: &StreamContext, action: TransactWriteItem) -> Access {
     let never =
         Condition::All(vec![Test::Absent("lease_counter"), Test::Above("lease_counter", 0)]);
     let change = Change { claim: Edit::Remove, ..Change::default() };
-    let key = operator.shard_key(FIRST_SHARD);
+    let key = context.shard_key(FIRST_SHARD);
     let transaction = Transaction::new(key, never, change, vec![action].into());
-    let cancellation = match retry(|| operator.store.transact(&transaction)).await {
+    let cancellation = match retry(|| context.store.transact(&transaction)).await {
         Ok(Transacted::Cancelled(cancellation)) => cancellation,
         // Conditions are evaluated only for a request that is authorized.
         Ok(Transacted::Refused | Transacted::Committed) => return Access::Allowed,

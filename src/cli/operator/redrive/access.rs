@@ -9,7 +9,7 @@ use super::bucket::FailureBucket;
 use super::file::FailureFile;
 use super::queue::FailureQueue;
 use super::store::FailureStore;
-use crate::cli::operator::{Exit, Operator, ToolError, in_region};
+use crate::cli::operator::{Exit, StreamContext, ToolError, in_region};
 use crate::destination::{DestinationArn, Service};
 
 /// Where given-up batches are read from.
@@ -40,7 +40,7 @@ pub(crate) struct StoreAccess<'a> {
 impl StoreAccess<'_> {
     pub(super) fn open(
         self,
-        operator: &Operator,
+        context: &StreamContext,
         skips: bool,
     ) -> Result<Box<dyn FailureStore>, ToolError> {
         let Self { aws, from, bucket_owner, kept } = self;
@@ -59,9 +59,9 @@ impl StoreAccess<'_> {
             Service::Sqs if arn.is_fifo() && skips => wrong(
                 "a FIFO queue, in which nothing can be skipped: select the other shards with --shard",
             ),
-            Service::Sqs => Ok(Box::new(FailureQueue::new(&aws, arn, operator.store.now())?)),
+            Service::Sqs => Ok(Box::new(FailureQueue::new(&aws, arn, context.store.now())?)),
             Service::S3 => {
-                Ok(Box::new(FailureBucket::new(&aws, arn, bucket_owner, &operator.stream_key())))
+                Ok(Box::new(FailureBucket::new(&aws, arn, bucket_owner, &context.stream_key())))
             }
         }
     }

@@ -12,7 +12,7 @@ use super::outcome::{BatchOutcome, KeptBecause, RecordOutcome, StoredRecord};
 use super::settings::HandlingSettings;
 use super::worklist::Worklist;
 use crate::cli::operator::files::sync;
-use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::destination::{Discard, GivenUp};
 use crate::engine::processor::delivery::{Delivery, Host, Rules, Work};
 use crate::engine::processor::item::{Disposition, Items};
@@ -54,7 +54,7 @@ impl Handling {
     /// Delivers the `records` of a stored batch. If it fails, none was delivered durably.
     pub(super) async fn deliver(
         &mut self,
-        operator: &Operator,
+        context: &StreamContext,
         list: &Worklist,
         (stored, document): (StoredBatch, &FailureDocument),
         records: Vec<Record>,
@@ -63,7 +63,7 @@ impl Handling {
         shard.take_if(|shard| shard.id != stored.shard);
         let shard = shard.get_or_insert_with(|| ShardHandling::new(settings, &stored.shard, list));
         let ledger = match settings.transactions.is_on() {
-            true => Some(Ledger::open(operator, (&stored, document), settings.unconfirmed).await?),
+            true => Some(Ledger::open(context, (&stored, document), settings.unconfirmed).await?),
             false => None,
         };
         // Receipts tell copies apart better: one may be void, and the other not.
@@ -75,7 +75,7 @@ impl Handling {
             .collect();
         let id = &stored.shard;
         let mut host = StoredHost {
-            operator,
+            context,
             list,
             shard: id,
             settings,

@@ -11,7 +11,7 @@ use super::ledger::{Entered, Ledger};
 use super::outcome::{KeptBecause, RecordOutcome, StoredRecord};
 use super::settings::HandlingSettings;
 use super::worklist::{Worklist, interrupted};
-use crate::cli::operator::{Exit, Operator, ToolError};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::destination::GivenUp;
 use crate::engine::processor::call::{BatchFailure, Called, call};
 use crate::engine::processor::delivery::{Failed, Host, Work};
@@ -43,7 +43,7 @@ pub(super) struct Failures {
 }
 
 pub(super) struct StoredHost<'a> {
-    pub(super) operator: &'a Operator,
+    pub(super) context: &'a StreamContext,
     pub(super) list: &'a Worklist,
     pub(super) shard: &'a str,
     pub(super) settings: &'a HandlingSettings,
@@ -86,7 +86,7 @@ impl Host for StoredHost<'_> {
 
     fn batch_of(&self, records: Vec<Record>) -> Batch {
         let batch =
-            Batch::of_records(records).stream(self.operator.stream.clone(), &self.list.stream_arn);
+            Batch::of_records(records).stream(self.context.stream.clone(), &self.list.stream_arn);
         let is_transactional = self.ledger.is_some();
         let context = BatchContext { fencing_token: None, is_transactional, is_redrive: true };
         batch.shard(self.shard).invocation("redrive").build().with_context(context)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::document::{FailureDocument, StoredBatch};
-use crate::cli::operator::{Operator, ToolError};
+use crate::cli::operator::{StreamContext, ToolError, receipts};
 use crate::handler::Writes;
 use crate::lease::receipt::rewinds::{GivenUpAt, Rewind, Rewinds};
 use crate::lease::receipt::{Receipt, ReceiptId, RecordStatus};
@@ -51,7 +51,7 @@ pub(super) enum Entered {
 
 /// A stored batch's receipt and its shard's rewinds, as last read.
 pub(super) struct Ledger<'a> {
-    operator: &'a Operator,
+    context: &'a StreamContext,
     shard: String,
     key: LeaseKey,
     /// The document's time, if it names no receipt. Its records then have one that this redrive creates.
@@ -67,21 +67,21 @@ pub(super) struct Ledger<'a> {
 
 impl<'a> Ledger<'a> {
     pub(super) async fn open(
-        operator: &'a Operator,
+        context: &'a StreamContext,
         (stored, document): (&StoredBatch, &FailureDocument),
         unconfirmed: Unconfirmed,
     ) -> Result<Self, ToolError> {
         let (invocation, at) = document.given_up();
         let id = stored.receipt.clone().unwrap_or_else(|| ReceiptId::derived(invocation, at));
         let mut ledger = Self {
-            operator,
+            context,
             shard: stored.shard.clone(),
-            key: id.key(&operator.stream_key(), &stored.shard),
+            key: id.key(&context.stream_key(), &stored.shard),
             unreceipted_at: stored.receipt.is_none().then_some(at),
             applies_unconfirmed: unconfirmed == Unconfirmed::Apply,
             receipt: Receipt::default(),
             rewinds: Rewinds::default(),
-            unread: operator.unread(&stored.shard).await?,
+            unread: receipts::unread(context, &stored.shard).await?,
             unpacked: BTreeMap::new(),
         };
         ledger.refresh().await?;
@@ -89,7 +89,10 @@ impl<'a> Ledger<'a> {
     }
 
     async fn refresh(&mut self) -> Result<(), ToolError> {
-        let reads = (self.operator.receipt(&self.key), self.operator.rewinds(&self.shard));
+        let reads = (
+            receipts::receipt(self.context, &self.key),
+            receipts::rewinds(self.context, &self.shard),
+        );
         (self.receipt, self.rewinds) = tokio::try_join!(biased; reads.0, reads.1)?;
         Ok(())
     }
@@ -131,7 +134,7 @@ impl<'a> Ledger<'a> {
         }
         let transaction =
             self.receipt.apply(self.key.clone(), records, &self.unpacked, writes.clone());
-        Ok(Entered::Cancelled(match self.operator.store.transact(&transaction).await {
+        Ok(Entered::Cancelled(match self.context.store.transact(&transaction).await {
             Ok(Transacted::Committed) => return Ok(Entered::Committed),
             Ok(Transacted::Cancelled(cancellation)) => cancellation,
             Ok(Transacted::Refused) => {

@@ -28,16 +28,16 @@ pub(crate) use self::outcome::{BatchOutcome, Kept, KeptBecause};
 pub(crate) use self::settings::{HandlingSettings, KeepGoing};
 use self::store::{FailureStore, Remainder};
 pub(crate) use self::worklist::{Selection, Worklist};
-use super::failures::documents;
+use super::failures::{documents, failed_batch};
 use super::survey::Survey;
-use super::{Exit, Operator, ToolError};
+use super::{Exit, StreamContext, ToolError, seek};
 use crate::destination::FailedBatch;
 use crate::record::Record;
 use crate::record::kpl::{self, Unpacked};
 
 /// One redrive. Whatever becomes of it, it must be [closed](Self::close).
 pub(crate) struct Redrive<'a> {
-    operator: &'a Operator,
+    context: &'a StreamContext,
     store: Box<dyn FailureStore>,
     pub(crate) list: Worklist,
     /// The shard of the last batch.
@@ -47,22 +47,20 @@ pub(crate) struct Redrive<'a> {
     overlapped: Vec<String>,
 }
 
-impl Operator {
-    pub(crate) fn redrive(
-        &self,
+impl<'a> Redrive<'a> {
+    pub(crate) fn open(
+        context: &'a StreamContext,
         survey: &Survey,
         access: StoreAccess<'_>,
         selection: Selection,
-    ) -> Result<Redrive<'_>, ToolError> {
-        let store = access.open(self, !selection.skip.is_empty())?;
+    ) -> Result<Self, ToolError> {
+        let store = access.open(context, !selection.skip.is_empty())?;
         let stream_arn = survey.description.arn.clone();
-        let namespace = self.namespace.clone();
+        let namespace = context.namespace.clone();
         let list = Worklist { stream_arn, namespace, selection, ..Worklist::default() };
-        Ok(Redrive { operator: self, store, list, shard: None, overlapped: Vec::new() })
+        Ok(Self { context, store, list, shard: None, overlapped: Vec::new() })
     }
-}
 
-impl Redrive<'_> {
     pub(crate) async fn collect(&mut self) -> Result<(), ToolError> {
         self.store.collect(&mut self.list).await?;
         // After a typo, the batch that was meant would be handled and deleted.
@@ -100,7 +98,7 @@ impl Redrive<'_> {
             Err(error) => return Err(error.and(all_kept)),
         };
         let delivered =
-            handling.deliver(self.operator, &self.list, (batch, &document), records).await;
+            handling.deliver(self.context, &self.list, (batch, &document), records).await;
         let mut outcome = delivered.map_err(|error| error.and(&all_kept))?;
         outcome.error = match outcome.error.take() {
             // The batch stays whole, so that a redrive needs no permission to write.
@@ -164,7 +162,7 @@ impl Redrive<'_> {
     /// Records of a document as a batch of their own. It keeps the run and the time, which identify it for a receipt.
     fn copy(&self, document: &FailureDocument, records: Vec<Record>) -> FailedBatch {
         let (invocation, at) = document.given_up();
-        let batch = self.operator.failed_batch(&self.list.stream_arn, document.shard(), records);
+        let batch = failed_batch(self.context, &self.list.stream_arn, document.shard(), records);
         let reason = document.reason();
         let error = document.error().map(Into::into);
         FailedBatch { invocation: invocation.into(), at, reason, error, ..batch }
@@ -205,9 +203,9 @@ impl Redrive<'_> {
         } else if stored.is_of_mapping {
             // It names only a range, which may also hold records that its filter or its other lanes took.
             let last = document.last().ok_or_else(|| damaged(stored))?;
-            return Ok((document, self.operator.records_between(shard, first, &last).await?));
+            return Ok((document, seek::records_between(self.context, shard, first, &last).await?));
         } else {
-            let record = self.operator.record(shard, first).await?;
+            let record = seek::record(self.context, shard, first).await?;
             user_record(record, stored.sub_sequence).map(|record| vec![record])
         };
         let records = records.filter(|records| records.len() == stored.records);

@@ -18,10 +18,10 @@ use futures_util::FutureExt;
 use self::explore::{Model, Step, explore};
 use super::document::FailureDocument;
 use super::ledger::{Ledger, Unconfirmed, Verdict};
-use crate::cli::operator::Operator;
 use crate::cli::operator::edits::Place;
-use crate::cli::operator::failures::documents;
+use crate::cli::operator::failures::{documents, failed_batch};
 use crate::cli::operator::moves::Move;
+use crate::cli::operator::{StreamContext, receipts};
 use crate::handler::testing::{SHARD, plain};
 use crate::lease::receipt::{Issue, Receipt, ReceiptId};
 use crate::lease::{
@@ -154,7 +154,7 @@ fn receipt_id(document: usize) -> ReceiptId {
 struct Repairs {
     without: Option<Without>,
     wire: Arc<Wire>,
-    operator: Operator,
+    context: StreamContext,
     /// One document for each receipt. The ledger does not look at its records.
     documents: Vec<FailureDocument>,
     sights: BTreeSet<&'static str>,
@@ -164,26 +164,26 @@ impl Repairs {
     fn new(without: Option<Without>) -> Self {
         let wire = Arc::new(Wire::default());
         let stream = "orders".parse().unwrap();
-        let kinesis =
+        let source =
             Arc::new(MemoryStream::new("orders".parse().unwrap(), 1, Arc::new(SystemClock)));
-        let operator = Operator {
+        let context = StreamContext {
             store: wire.clone(),
-            kinesis,
+            source,
             stream,
             namespace: None,
             is_transactional: true,
         };
-        let batch = operator.failed_batch("arn", SHARD, records(0..1));
+        let batch = failed_batch(&context, "arn", SHARD, records(0..1));
         let document = |number| {
             let json = documents(&batch, Some(&receipt_id(number))).next().unwrap().unwrap();
             FailureDocument::parse(json.as_bytes()).unwrap()
         };
         let documents = (0..DOCUMENTS).map(document).collect();
-        Self { without, wire, operator, documents, sights: BTreeSet::new() }
+        Self { without, wire, context, documents, sights: BTreeSet::new() }
     }
 
     fn key(&self, document: usize) -> LeaseKey {
-        receipt_id(document).key(&self.operator.stream_key(), SHARD)
+        receipt_id(document).key(&self.context.stream_key(), SHARD)
     }
 
     fn ledger(&self, state: &State, document: usize) -> Ledger<'_> {
@@ -192,7 +192,7 @@ impl Repairs {
             || state.rows.contains_key(&self.key(document));
         let unconfirmed = if checks { Unconfirmed::Keep } else { Unconfirmed::Apply };
         let document = &self.documents[document];
-        Ledger::open(&self.operator, (&document.summary(""), document), unconfirmed)
+        Ledger::open(&self.context, (&document.summary(""), document), unconfirmed)
             .now_or_never()
             .unwrap()
             .unwrap()
@@ -263,7 +263,7 @@ impl Repairs {
             let planned =
                 Move { shard: SHARD.to_owned(), from: None, to, partial: None, notes: Vec::new() };
             let seen = Row { counter: Some(state.counter), ..Row::default() };
-            self.operator.log_rewind(&planned, &seen).now_or_never().unwrap().unwrap();
+            receipts::log_rewind(&self.context, &planned, &seen).now_or_never().unwrap().unwrap();
             state.rows = self.wire.rows.lock().unwrap().clone();
         }
         state.counts[done..].fill(0);

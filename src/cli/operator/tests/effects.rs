@@ -5,6 +5,8 @@ use crate::cli::operator::effect::MoveEffect::{self, Keeps, Replays, Skips};
 use crate::cli::operator::files::NewFile;
 use crate::cli::operator::moves::Move;
 use crate::cli::operator::snapshot::PositionSnapshot;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{effect, moves, reset};
 use crate::record::Aggregate;
 
 fn at(time: Timestamp) -> ResetTo {
@@ -18,8 +20,8 @@ fn skips(records: usize) -> MoveEffect {
 impl Site {
     async fn assessed(&self, shards: &[String], to: &ResetTo) -> Vec<(Move, MoveEffect)> {
         let survey = self.survey().await;
-        let moves = self.operator.plan_reset(&survey, shards, to).await.unwrap();
-        self.operator.assess(&survey, moves).await
+        let moves = reset::plan(&self.context, &survey, shards, to).await.unwrap();
+        effect::assess(&self.context, &survey, moves).await
     }
 
     async fn effects(&self, shards: &[String], to: ResetTo) -> Vec<MoveEffect> {
@@ -31,7 +33,7 @@ impl Site {
         let survey = self.survey().await;
         let (planned, unmoved) = survey.rewind_only(self.assessed(&[], &to).await).unwrap();
         let moves: Vec<_> = planned.into_iter().map(|(planned, _)| planned).collect();
-        self.operator.apply(&survey, &moves).await.unwrap();
+        moves::apply(&self.context, &survey, &moves).await.unwrap();
         unmoved
     }
 }
@@ -129,11 +131,15 @@ async fn saved_positions_undo_a_reset_even_after_a_split() {
     assert_eq!(site.run(Position::Latest).await, "");
     let snapshot = PositionSnapshot::load(&path).unwrap();
     let survey = site.survey().await;
-    site.operator.apply(&survey, &snapshot.moves(&survey).unwrap()).await.unwrap();
+    moves::apply(&site.context, &survey, &snapshot.moves(&survey).unwrap()).await.unwrap();
     assert_eq!(sorted(site.run(Position::Latest).await), "cde");
 
-    let other = Operator { namespace: Some("other".into()), ..site.operator };
-    assert_fails(snapshot.moves(&other.survey().await.unwrap()), Exit::Refused, "--namespace");
+    let other = StreamContext { namespace: Some("other".into()), ..site.context };
+    assert_fails(
+        snapshot.moves(&Survey::read(&other).await.unwrap()),
+        Exit::Refused,
+        "--namespace",
+    );
     std::fs::write(&path, "").unwrap();
     assert_fails(PositionSnapshot::load(&path), Exit::Usage, "positions.json");
 }

@@ -5,6 +5,7 @@ use aws_sdk_dynamodb::types::AttributeValue::{self, N, S, Ss};
 use super::*;
 use crate::cli::operator::import::ImportPlan;
 use crate::cli::operator::table::TableItem;
+use crate::cli::operator::{import, moves, pause};
 use crate::record::Aggregate;
 
 fn lease(key: &str, checkpoint: &str, more: &[(&str, AttributeValue)]) -> TableItem {
@@ -22,13 +23,13 @@ impl Site {
         items: &[TableItem],
         start: Option<Position>,
     ) -> Result<ImportPlan, ToolError> {
-        self.operator.plan_import(&self.survey().await, ("kcl", items), start).await
+        import::plan(&self.context, &self.survey().await, "kcl", items, start).await
     }
 
     async fn import(&self, items: &[TableItem], start: Option<Position>) -> Result<(), ToolError> {
         let survey = self.survey().await;
         let moves = self.plan(items, start).await?.moves(&survey, false)?;
-        self.operator.apply(&survey, &moves).await.map(drop)
+        moves::apply(&self.context, &survey, &moves).await.map(drop)
     }
 }
 
@@ -164,7 +165,7 @@ async fn interrupted_edit_still_needs_overwrite() {
     let site = Site::new(1);
     site.put(0, "a");
     site.run(Position::TrimHorizon).await;
-    site.operator.set_pause(|state| state.editing(true)).await.unwrap();
+    pause::set_pause(&site.context, |state| state.editing(true)).await.unwrap();
     let items = [lease(&id(0), "LATEST", &[])];
     assert_fails(site.import(&items, None).await, Exit::Refused, "--overwrite");
 }
@@ -188,7 +189,7 @@ async fn one_listing_does_not_prove_that_an_unfinished_shard_is_gone() {
     let items = [0, 1].map(|shard| lease(&id(shard), "TRIM_HORIZON", &[]));
     let mut survey = site.survey().await;
     survey.shards.remove(&id(1));
-    let plan = site.operator.plan_import(&survey, ("kcl", &items), None).await;
+    let plan = import::plan(&site.context, &survey, "kcl", &items, None).await;
     assert_fails(plan, Exit::Failed, "try again");
     site.stream.forget(&id(1));
     assert!(site.plan(&items, None).await.unwrap().notes[0].contains("UNFINISHED"));
@@ -216,6 +217,9 @@ async fn a_kcl_counts_as_running_only_while_it_renews() {
     for (renewal, expected) in [(secs(9), true), (DAY, false)] {
         let start = tokio::time::Instant::now();
         let scan = async || Ok(table(start.elapsed().as_secs() / renewal.as_secs()));
-        assert_eq!(site.operator.is_kcl_running(&survey, &table(0), scan).await, Ok(expected));
+        assert_eq!(
+            import::is_kcl_running(&site.context, &survey, &table(0), scan).await,
+            Ok(expected)
+        );
     }
 }

@@ -19,7 +19,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::sleep;
 
+use super::moves;
 use super::reset::ResetTo;
+use super::survey::Survey;
 use super::*;
 use crate::broker::Broker;
 use crate::handler::{Batch, Handler};
@@ -129,7 +131,7 @@ struct Site {
     table: Arc<MemoryLeaseStore>,
     /// The operator's.
     link: TableLink,
-    operator: Operator,
+    context: StreamContext,
 }
 
 impl Site {
@@ -143,15 +145,15 @@ impl Site {
         let link = TableLink::to(&table);
         link.loses_replies.store(true, Ordering::SeqCst);
         let store = Arc::new(link.clone());
-        let kinesis = Arc::new(stream.clone());
+        let source = Arc::new(stream.clone());
         Self {
             clock,
             stream,
             table,
             link,
-            operator: Operator {
+            context: StreamContext {
                 store,
-                kinesis,
+                source,
                 stream: name,
                 namespace: None,
                 is_transactional: false,
@@ -192,18 +194,18 @@ impl Site {
     }
 
     async fn survey(&self) -> survey::Survey {
-        self.operator.survey().await.unwrap()
+        Survey::read(&self.context).await.unwrap()
     }
 
     async fn reset(&self, shards: &[usize], to: ResetTo) -> Result<(), ToolError> {
         let survey = self.survey().await;
         let shards = shards.iter().copied().map(id).collect::<Vec<_>>();
-        let moves = self.operator.plan_reset(&survey, &shards, &to).await?;
-        self.operator.apply(&survey, &moves).await.map(drop)
+        let moves = super::reset::plan(&self.context, &survey, &shards, &to).await?;
+        moves::apply(&self.context, &survey, &moves).await.map(drop)
     }
 
     fn key(&self, shard: usize) -> LeaseKey {
-        self.operator.shard_key(&id(shard))
+        self.context.shard_key(&id(shard))
     }
 
     async fn take(&self, shard: usize, owner: &str) {

@@ -1,17 +1,20 @@
 //! The reads behind `inspect`, `skip`, `reset` and `redrive`.
 
 use super::*;
+use crate::cli::operator::backlog::visit_backlog;
 use crate::cli::operator::effect::MoveEffect;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{effect, reset, seek};
 use crate::record::Record;
 use crate::source::SourceErrorKind;
 use crate::source::testing::TestSource;
 
-fn operator(source: &TestSource) -> Operator {
+fn context(source: &TestSource) -> StreamContext {
     let store = Arc::new(MemoryLeaseStore::with_clock(source.clock.clone()));
-    let kinesis = Arc::new(source.clone());
-    Operator {
+    let source = Arc::new(source.clone());
+    StreamContext {
         store,
-        kinesis,
+        source,
         stream: TestSource::name(),
         namespace: None,
         is_transactional: false,
@@ -22,8 +25,8 @@ fn letters(records: &[Record]) -> String {
     records.iter().map(|record| char::from(record.data[0])).collect()
 }
 
-async fn between(operator: &Operator, first: u64, last: u64) -> Result<String, ToolError> {
-    Ok(letters(&operator.records_between(&id(0), &first.into(), &last.into()).await?))
+async fn between(context: &StreamContext, first: u64, last: u64) -> Result<String, ToolError> {
+    Ok(letters(&seek::records_between(context, &id(0), &first.into(), &last.into()).await?))
 }
 
 /// §distrust-one-reply
@@ -38,26 +41,26 @@ async fn empty_pages_hide_no_record_from_any_command() {
         source.start_with_empty_pages(pages, lag);
         source.put("abc");
         sleep(secs(10)).await;
-        let operator = operator(&source);
+        let context = context(&source);
         let shard = id(0);
-        let survey = operator.survey().await.unwrap();
+        let survey = Survey::read(&context).await.unwrap();
 
         let mut backlog = Vec::new();
         let keep = |record| {
             backlog.push(record);
             true
         };
-        operator.visit_backlog(&survey, &shard, keep).await.unwrap();
+        visit_backlog(&context, &survey, &shard, keep).await.unwrap();
         assert_eq!(letters(&backlog), "abc", "inspect and skip, lag {lag:?}");
 
-        let moves = operator.plan_reset(&survey, &[id(0)], &LATEST).await.unwrap();
-        let effect = operator.assess(&survey, moves).await.remove(0).1;
+        let moves = reset::plan(&context, &survey, &[id(0)], &LATEST).await.unwrap();
+        let effect = effect::assess(&context, &survey, moves).await.remove(0).1;
         assert!(matches!(effect, MoveEffect::Skips { records: 3, .. }), "{effect:?}");
-        let before = operator.move_into((&survey, &shard), &backlog[2], 0).await.unwrap();
+        let before = seek::move_into(&context, &survey, &shard, &backlog[2], 0).await.unwrap();
         assert_eq!(before.to, edits::Place::After(2.into(), backlog[1].arrived_at));
 
-        assert_eq!(operator.record(&shard, &2.into()).await.unwrap(), backlog[1]);
-        assert_eq!(between(&operator, 1, 3).await.unwrap(), "abc", "redrive, lag {lag:?}");
+        assert_eq!(seek::record(&context, &shard, &2.into()).await.unwrap(), backlog[1]);
+        assert_eq!(between(&context, 1, 3).await.unwrap(), "abc", "redrive, lag {lag:?}");
     }
 }
 
@@ -65,12 +68,12 @@ async fn empty_pages_hide_no_record_from_any_command() {
 async fn a_range_includes_both_ends_over_any_number_of_pages() {
     let source = TestSource::kinesis();
     source.put(&"abcdefghij".repeat(30));
-    let operator = operator(&source);
-    assert_eq!(between(&operator, 2, 4).await.unwrap(), "bcd");
-    assert_eq!(between(&operator, 10, 10).await.unwrap(), "j");
-    assert_eq!(between(&operator, 11, 300).await.unwrap(), "abcdefghij".repeat(29));
-    assert_fails(between(&operator, 299, 301).await, Exit::NotFound, "299 to 301");
-    assert_fails(between(&operator, 4, 2).await, Exit::NotFound, "4 to 2");
+    let context = context(&source);
+    assert_eq!(between(&context, 2, 4).await.unwrap(), "bcd");
+    assert_eq!(between(&context, 10, 10).await.unwrap(), "j");
+    assert_eq!(between(&context, 11, 300).await.unwrap(), "abcdefghij".repeat(29));
+    assert_fails(between(&context, 299, 301).await, Exit::NotFound, "299 to 301");
+    assert_fails(between(&context, 4, 2).await, Exit::NotFound, "4 to 2");
 }
 
 #[seeded::test]
@@ -81,9 +84,9 @@ async fn a_range_that_has_partly_expired_is_an_error() {
         source.put("ab");
         sleep(DAY + secs(1)).await;
         source.put("cd");
-        let operator = operator(&source);
-        assert_fails(between(&operator, 2, 4).await, Exit::NotFound, "past its retention");
-        assert_eq!(between(&operator, 3, 4).await.unwrap(), "cd");
+        let context = context(&source);
+        assert_fails(between(&context, 2, 4).await, Exit::NotFound, "past its retention");
+        assert_eq!(between(&context, 3, 4).await.unwrap(), "cd");
     }
 }
 
@@ -94,19 +97,19 @@ async fn records_that_expire_between_two_pages_of_a_range_are_noticed() {
     source.put(&"a".repeat(150));
     sleep(DAY - Duration::from_millis(100)).await;
     source.put("b");
-    assert_fails(between(&operator(&source), 1, 151).await, Exit::NotFound, "past its retention");
+    assert_fails(between(&context(&source), 1, 151).await, Exit::NotFound, "past its retention");
 }
 
 #[seeded::test]
 async fn a_read_outlasts_a_short_outage_and_fails_on_a_long_one() {
     let source = TestSource::kinesis();
     source.put("ab");
-    let operator = operator(&source);
+    let context = context(&source);
     source.fail(Some(SourceErrorKind::Unavailable));
-    assert_fails(between(&operator, 1, 2).await, Exit::Failed, "injected");
+    assert_fails(between(&context, 1, 2).await, Exit::Failed, "injected");
     let recovery = async {
         sleep(secs(5)).await;
         source.fail(None);
     };
-    assert_eq!(tokio::join!(between(&operator, 1, 2), recovery).0.unwrap(), "ab");
+    assert_eq!(tokio::join!(between(&context, 1, 2), recovery).0.unwrap(), "ab");
 }

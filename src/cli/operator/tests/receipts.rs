@@ -7,10 +7,12 @@ use tokio::time::timeout;
 use super::bank::{Bank, COUNTS, Fault, increments, text};
 use super::redrive::{settings, totals};
 use super::*;
+use crate::cli::operator::blockage::next_records;
 use crate::cli::operator::redrive::{
     BatchOutcome, HandlingSettings, KeepGoing, KeptBecause, Uncertainty, Unconfirmed,
 };
 use crate::cli::operator::skip::SkipStore;
+use crate::cli::operator::{clean, receipts, skip};
 use crate::destination::{AnyDestination, Destination};
 use crate::handler::{HandlerError, Writes};
 use crate::lease::{LEASE_DURATION, Transaction};
@@ -21,7 +23,7 @@ use crate::subscription::transactions::TransactionSettings;
 fn payments(count: usize) -> (Site, Bank) {
     let mut site = Site::new(1);
     let bank = Bank::over(&site.table);
-    site.operator.store = Arc::new(bank.clone());
+    site.context.store = Arc::new(bank.clone());
     (0..count).for_each(|n| drop(site.stream.put(&id(0), "key", n.to_string()).unwrap()));
     (site, bank)
 }
@@ -222,10 +224,10 @@ async fn a_skip_issues_a_receipt_even_if_its_reply_is_lost() {
     site.pay(&bank, subscription(), failing_on("3")).await;
     let survey = site.survey().await;
     let blockage = survey.blockage(&id(0)).unwrap().unwrap();
-    let next = site.operator.next_records((&survey, &id(0)), 10, None, true).await.unwrap();
+    let next = next_records(&site.context, &survey, &id(0), 10, None, true).await.unwrap();
     bank.inject(|_| Fault::LostReply);
     let store = SkipStore::Destination(AnyDestination::new(bank.clone()));
-    site.operator.skip(&survey, (&blockage, &next), store, secs(60)).await.unwrap();
+    skip::skip(&site.context, &survey, &blockage, &next, store, secs(60)).await.unwrap();
     assert!(site.survey().await.blockage(&id(0)).unwrap().is_none());
     site.pay(&bank, subscription(), fixed()).await;
     assert_eq!((site.receipts().len(), bank.histogram()), (1, vec![]));
@@ -293,19 +295,18 @@ async fn a_redrive_calls_a_handler_that_returns_no_writes_only_once() {
 #[seeded::test]
 async fn clean_deletes_only_receipts_that_were_spent_long_ago() {
     let (site, bank) = given_up(true).await;
-    let spent = async || site.operator.spent_receipts(&site.table.keys()).await.unwrap();
+    let spent = async || receipts::spent(&site.context, &site.table.keys()).await.unwrap();
     sleep(15 * DAY).await;
     assert_eq!(spent().await, []);
     assert!(
-        site.operator
-            .plan_clean(&site.survey().await, &site.table.keys())
+        clean::plan(&site.context, &site.survey().await, &site.table.keys())
             .await
             .unwrap()
             .is_empty()
     );
     // A batch without writes is marked too.
     site.repay(bank.documents(), paying(|_: Batch| async { Writes::new() })).await;
-    site.operator.delete_row(&spent().await[0]).await.unwrap();
+    clean::delete_row(&site.context, &spent().await[0]).await.unwrap();
     assert_eq!(
         (site.repay(bank.documents(), paying(fixed())).await, bank.histogram()),
         ([0, 0, 100], vec![])

@@ -5,9 +5,10 @@ use std::path::Path;
 use aws_config::SdkConfig;
 
 use super::*;
+use crate::cli::operator::failures::{documents, failed_batch};
 use crate::cli::operator::redrive::{
-    BatchOutcome, Handling, HandlingSettings, KeepGoing, KeptBecause, RedriveSource, Selection,
-    StoreAccess, documents,
+    BatchOutcome, Handling, HandlingSettings, KeepGoing, KeptBecause, Redrive, RedriveSource,
+    Selection, StoreAccess,
 };
 use crate::handler::reply::ReplyReader;
 use crate::handler::{AnyHandler, Handled, HandlerError};
@@ -68,7 +69,7 @@ impl Site {
         };
         let lines = texts.iter().map(|text| {
             let batch =
-                self.operator.failed_batch(&arn, &id(0), text.chars().map(&mut record).collect());
+                failed_batch(&self.context, &arn, &id(0), text.chars().map(&mut record).collect());
             documents(&batch, None).next().unwrap().unwrap()
         });
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -96,7 +97,7 @@ impl Site {
         let aws = &SdkConfig::builder().build();
         let from = &RedriveSource::File(path.into());
         let access = StoreAccess { aws, from, bucket_owner: None, kept: kept.map(Into::into) };
-        let mut redrive = self.operator.redrive(&self.survey().await, access, selection)?;
+        let mut redrive = Redrive::open(&self.context, &self.survey().await, access, selection)?;
         redrive.collect().await?;
         let mut handling = Handling::new(settings);
         let mut outcomes = Vec::new();
@@ -122,7 +123,7 @@ impl Site {
         };
         let arn = self.survey().await.description.arn;
         let records = records.iter().map(record);
-        let batch = self.operator.failed_batch(&arn, &id(0), records.collect());
+        let batch = failed_batch(&self.context, &arn, &id(0), records.collect());
         documents(&batch, None).next().unwrap().unwrap()
     }
 
@@ -285,7 +286,7 @@ async fn a_reported_failure_in_an_unpacked_aggregate_keeps_only_that_user_record
         "abCd".chars().fold(Aggregate::default(), |all, it| all.user("key", it.to_string()));
     let record = Record { data: aggregate.seal(), ..crate::handler::testing::plain(1) };
     let batch =
-        site.operator.failed_batch(&site.survey().await.description.arn, &id(0), vec![record]);
+        failed_batch(&site.context, &site.survey().await.description.arn, &id(0), vec![record]);
     std::fs::write(&file, documents(&batch, None).next().unwrap().unwrap()).unwrap();
     let handler = |batch: Batch| {
         let failed = batch.iter().filter(|it| it.data[0] == b'C').map(|it| it.sequence.clone());

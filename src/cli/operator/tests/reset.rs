@@ -1,6 +1,7 @@
 //! §reset-is-exact, §edit-while-paused
 
 use super::*;
+use crate::cli::operator::{moves, pause, reset};
 
 #[seeded::test]
 async fn a_run_starts_exactly_at_each_kind_of_position() {
@@ -78,7 +79,7 @@ async fn interrupted_reset_blocks_runs_and_can_be_repeated() {
         site.link.cut_after(writes);
         assert_fails(site.reset(&[], HORIZON).await, Exit::Failed, "stays paused");
         site.link.cut_after(usize::MAX);
-        assert_fails(site.operator.resume(false).await, Exit::Refused, "interrupted");
+        assert_fails(pause::resume(&site.context, false).await, Exit::Refused, "interrupted");
         assert_eq!(site.run(Position::Latest).await, "");
         site.reset(&[], HORIZON).await.unwrap();
         let replay = site.run(Position::Latest).await;
@@ -89,10 +90,10 @@ async fn interrupted_reset_blocks_runs_and_can_be_repeated() {
 #[seeded::test]
 async fn requested_pause_outlasts_an_edit() {
     let site = split();
-    site.operator.pause().await.unwrap();
+    pause::pause(&site.context).await.unwrap();
     site.reset(&[], HORIZON).await.unwrap();
     assert_eq!(site.survey().await.pause, paused::PauseState::Paused);
-    site.operator.set_pause(|_| paused::PauseState::Editing).await.unwrap();
+    pause::set_pause(&site.context, |_| paused::PauseState::Editing).await.unwrap();
     site.reset(&[1], HORIZON).await.unwrap();
     assert_eq!(site.survey().await.pause, paused::PauseState::Paused);
 }
@@ -102,10 +103,10 @@ async fn replay_survives_a_run_between_plan_and_write() {
     let site = split();
     site.run(Position::TrimHorizon).await;
     let survey = site.survey().await;
-    let moves = site.operator.plan_reset(&survey, &[], &HORIZON).await.unwrap();
+    let moves = reset::plan(&site.context, &survey, &[], &HORIZON).await.unwrap();
     let apply = async {
         sleep(secs(1)).await;
-        site.operator.apply(&survey, &moves).await.unwrap();
+        moves::apply(&site.context, &survey, &moves).await.unwrap();
     };
     assert_eq!(tokio::join!(site.run(Position::Latest), apply).0, "");
     let replay = site.run(Position::Latest).await;
@@ -116,10 +117,14 @@ async fn replay_survives_a_run_between_plan_and_write() {
 async fn reset_refuses_a_live_lease_but_not_an_expired_one() {
     let site = Site::new(2);
     let survey = site.survey().await;
-    let moves = site.operator.plan_reset(&survey, &[id(1)], &HORIZON).await.unwrap();
+    let moves = reset::plan(&site.context, &survey, &[id(1)], &HORIZON).await.unwrap();
     site.take(1, "run-7").await;
     let before = site.survey().await.rows;
-    assert_fails(site.operator.apply(&survey, &moves).await, Exit::Refused, "acquired by run-7");
+    assert_fails(
+        moves::apply(&site.context, &survey, &moves).await,
+        Exit::Refused,
+        "acquired by run-7",
+    );
     assert_fails(site.reset(&[], HORIZON).await, Exit::Refused, "held by run-7");
     assert_eq!(site.survey().await.rows, before);
     sleep(secs(11)).await;
@@ -224,10 +229,13 @@ async fn waiting_command_notices_a_resume() {
     site.run(Position::TrimHorizon).await;
     let resume = async {
         sleep(secs(3)).await;
-        site.operator.resume(true).await.unwrap();
+        pause::resume(&site.context, true).await.unwrap();
     };
-    let (reset, wait, ()) =
-        tokio::join!(site.reset(&[], HORIZON), site.operator.wait_for_release(secs(30)), resume);
+    let (reset, wait, ()) = tokio::join!(
+        site.reset(&[], HORIZON),
+        pause::wait_for_release(&site.context, secs(30)),
+        resume
+    );
     assert_fails(reset, Exit::Refused, "no position was changed");
     assert_fails(wait, Exit::Refused, "resumed");
     assert_eq!(site.run(Position::Latest).await, "");
@@ -237,9 +245,9 @@ async fn waiting_command_notices_a_resume() {
 async fn an_edit_that_was_interrupted_after_this_plan_keeps_the_stream_paused() {
     let site = split();
     let survey = site.survey().await;
-    let moves = site.operator.plan_reset(&survey, &[id(1), id(2)], &HORIZON).await.unwrap();
-    site.operator.set_pause(|state| state.editing(true)).await.unwrap();
-    assert_eq!(site.operator.apply(&survey, &moves).await, Ok(paused::PauseState::Paused));
+    let moves = reset::plan(&site.context, &survey, &[id(1), id(2)], &HORIZON).await.unwrap();
+    pause::set_pause(&site.context, |state| state.editing(true)).await.unwrap();
+    assert_eq!(moves::apply(&site.context, &survey, &moves).await, Ok(paused::PauseState::Paused));
 }
 
 #[seeded::test]

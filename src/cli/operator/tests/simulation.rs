@@ -11,8 +11,10 @@ use tokio::time::timeout;
 use super::bank::{Bank, COUNTS, Fault, increments, text};
 use super::redrive::{settings, totals};
 use super::*;
+use crate::cli::operator::blockage::blocking_records;
 use crate::cli::operator::redrive::{HandlingSettings, KeepGoing};
 use crate::cli::operator::skip::SkipStore;
+use crate::cli::operator::{clean, leases, pause, receipts, skip};
 use crate::destination::AnyDestination;
 use crate::handler::HandlerError;
 use crate::lease::Checkpoint;
@@ -63,7 +65,7 @@ impl History {
         let mut random = Rng::with_seed(seed);
         let bank = Bank::over(&site.table);
         let mut faults = random.fork();
-        site.operator.store = Arc::new(bank.clone());
+        site.context.store = Arc::new(bank.clone());
         bank.inject(move |_| match faults.u8(0..40) {
             0..4 => Fault::LostReply,
             4 => Fault::Hang,
@@ -147,14 +149,14 @@ impl History {
     }
 
     async fn skip(&self, shard: &str) -> Result<(), ToolError> {
-        let operator = &self.site.operator;
+        let context = &self.site.context;
         let survey = self.site.survey().await;
         let Some(blockage) = survey.blockage(shard)? else { return Ok(()) };
         blockage.require_bad_records(shard)?;
         let limit = (self.below(2) == 0).then(|| 1 + self.below(5) as usize);
-        let next = operator.blocking_records((&survey, shard), &blockage, limit, true).await?;
+        let next = blocking_records(context, &survey, shard, &blockage, limit, true).await?;
         let store = SkipStore::Destination(AnyDestination::new(self.bank.clone()));
-        operator.skip(&survey, (&blockage, &next), store, secs(30)).await?;
+        skip::skip(context, &survey, &blockage, &next, store, secs(30)).await?;
         self.see("skipped", true);
         Ok(())
     }
@@ -177,27 +179,28 @@ impl History {
     }
 
     async fn release(&self, shard: &str) -> Result<(), ToolError> {
-        let operator = &self.site.operator;
+        let context = &self.site.context;
         let Some(seized) =
-            operator.seize(&self.site.survey().await, shard, Some(Duration::ZERO)).await?
+            leases::seize(context, &self.site.survey().await, shard, Some(Duration::ZERO)).await?
         else {
             return Ok(());
         };
         self.see("released", true);
-        operator.free(seized).await
+        leases::free(context, seized).await
     }
 
     /// Cleans as it would a month later.
     async fn clean(&self) -> Result<(), ToolError> {
         let mut later = self.bank.clone();
         later.ahead = 30 * DAY;
-        let Operator { kinesis, stream, .. } = &self.site.operator;
+        let StreamContext { source, stream, .. } = &self.site.context;
         let store = Arc::new(later);
-        let kinesis = kinesis.clone();
+        let source = source.clone();
         let stream = stream.clone();
-        let operator = Operator { store, kinesis, stream, namespace: None, is_transactional: true };
-        for key in operator.spent_receipts(&self.site.table.keys()).await? {
-            operator.delete_row(&key).await?;
+        let context =
+            StreamContext { store, source, stream, namespace: None, is_transactional: true };
+        for key in receipts::spent(&context, &self.site.table.keys()).await? {
+            clean::delete_row(&context, &key).await?;
             self.see("cleaned", true);
         }
         Ok(())
@@ -205,8 +208,8 @@ impl History {
 
     /// Pauses, restores the table to an earlier record of the shard, and rewinds to that record.
     async fn rewind(&self, shard: usize) -> Result<(), ToolError> {
-        self.site.operator.pause().await?;
-        self.site.operator.wait_for_release(secs(60)).await?;
+        pause::pause(&self.site.context).await?;
+        pause::wait_for_release(&self.site.context, secs(60)).await?;
         sleep(SETTLED).await;
         self.assert_none_twice();
         let checkpoint =
@@ -236,7 +239,7 @@ impl History {
         );
         self.site.reset(&[shard], after.map_or(HORIZON, ResetTo::After)).await.unwrap();
         self.see("rewound", true);
-        self.site.operator.resume(false).await
+        pause::resume(&self.site.context, false).await
     }
 
     /// A command may be refused, or fail. The operator then goes on to the next.
@@ -255,9 +258,9 @@ impl History {
             9 => self.clean().await,
             10 => self.rewind(shard).await,
             _ => {
-                self.site.operator.pause().await?;
+                pause::pause(&self.site.context).await?;
                 sleep(secs(self.below(10))).await;
-                self.site.operator.resume(false).await
+                pause::resume(&self.site.context, false).await
             }
         }
     }
@@ -285,7 +288,7 @@ impl History {
         }
         self.is_fixed.store(true, Ordering::SeqCst);
         self.bank.inject(|_| Fault::None);
-        self.site.operator.resume(false).await.unwrap();
+        pause::resume(&self.site.context, false).await.unwrap();
         // Long enough for every lease to expire and every delay after a crash to end.
         let payments = self.puts.lock().unwrap().iter().map(|put| put.payments.len()).sum();
         for _ in 0..10 {

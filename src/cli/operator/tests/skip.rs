@@ -3,8 +3,11 @@
 use std::path::Path;
 
 use super::*;
+use crate::cli::operator::blockage::blocking_records;
 use crate::cli::operator::files::NewFile;
+use crate::cli::operator::skip;
 use crate::cli::operator::skip::SkipStore;
+use crate::cli::operator::status::StreamStatus;
 use crate::destination::{
     AnyDestination, Destination, DestinationError, DestinationErrorKind, FailedBatch,
 };
@@ -41,9 +44,8 @@ impl Site {
         let shard = id(0);
         let blockage = survey.blockage(&shard)?.expect("the shard is blocked");
         blockage.require_bad_records(&shard)?;
-        let next =
-            self.operator.blocking_records((&survey, &shard), &blockage, limit, true).await?;
-        self.operator.skip(&survey, (&blockage, &next), store, secs(60)).await?;
+        let next = blocking_records(&self.context, &survey, &shard, &blockage, limit, true).await?;
+        skip::skip(&self.context, &survey, &blockage, &next, store, secs(60)).await?;
         Ok(next.records.len())
     }
 
@@ -77,7 +79,7 @@ async fn a_held_shard_is_unblocked_and_every_record_is_handled_or_saved() {
     site.put(0, "cd");
     let operate = async {
         sleep(secs(90)).await;
-        let status = site.operator.status(&site.survey().await);
+        let status = StreamStatus::of(&site.context, &site.survey().await);
         let blocked = status.shards[0].blocked.clone().unwrap();
         assert_eq!(
             (blocked.cause, blocked.first, blocked.records),
@@ -85,7 +87,7 @@ async fn a_held_shard_is_unblocked_and_every_record_is_handled_or_saved() {
         );
         let other_owner = status.shards[1].owner.clone();
         assert_eq!(site.skip(file(&path), None).await, Ok(1));
-        let status = site.operator.status(&site.survey().await);
+        let status = StreamStatus::of(&site.context, &site.survey().await);
         assert!(status.shards[0].blocked.is_none() && status.shards[0].attempts == 0);
         assert!(other_owner.is_some() && status.shards[1].owner == other_owner);
     };

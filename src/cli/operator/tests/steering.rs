@@ -1,7 +1,8 @@
 //! Release, pause, parked keys, clean and status.
 
 use super::*;
-use crate::cli::operator::status::LeaseState;
+use crate::cli::operator::status::{LeaseState, StreamStatus};
+use crate::cli::operator::{clean, leases, pause};
 
 /// §forced-release: whether or not the owner reaches the table, and whether or not the tool is killed.
 #[seeded::test]
@@ -25,7 +26,7 @@ async fn released_shard_stays_unavailable_while_its_handler_runs() {
             let survey = site.survey().await;
             let shard = id(0);
             assert_fails(
-                site.operator.seize(&survey, &shard, None).await,
+                leases::seize(&site.context, &survey, &shard, None).await,
                 Exit::Refused,
                 "--force",
             );
@@ -33,9 +34,10 @@ async fn released_shard_stays_unavailable_while_its_handler_runs() {
             sleep(secs(3)).await;
             assert!(at_work.try_lock().is_err());
             link.cut_after(usize::from(!is_cut_off));
-            let seized = site.operator.seize(&survey, &shard, Some(Duration::ZERO)).await.unwrap();
+            let seized =
+                leases::seize(&site.context, &survey, &shard, Some(Duration::ZERO)).await.unwrap();
             if !is_killed {
-                site.operator.free(seized.unwrap()).await.unwrap();
+                leases::free(&site.context, seized.unwrap()).await.unwrap();
             }
         };
         let rival = async {
@@ -62,7 +64,7 @@ async fn release_does_not_affect_a_new_owner() {
     sleep(secs(11)).await;
     site.take(0, "successor").await;
     assert_fails(
-        site.operator.seize(&survey, &id(0), Some(secs(0))).await,
+        leases::seize(&site.context, &survey, &id(0), Some(secs(0))).await,
         Exit::Refused,
         "successor",
     );
@@ -78,21 +80,29 @@ async fn running_consumer_notices_a_released_key_and_a_pause() {
     let steer = async {
         let survey = site.survey().await;
         sleep(secs(5)).await;
-        site.operator.unpark(&survey, "x").await.unwrap();
-        assert_fails(site.operator.unpark(&survey, "z").await, Exit::NotFound, "not parked");
+        leases::unpark(&site.context, &survey, "x").await.unwrap();
+        assert_fails(
+            leases::unpark(&site.context, &survey, "z").await,
+            Exit::NotFound,
+            "not parked",
+        );
         sleep(secs(4)).await;
         site.put(0, "bxy");
-        site.operator.pause().await.unwrap();
-        site.operator.wait_for_release(secs(30)).await.unwrap();
+        pause::pause(&site.context).await.unwrap();
+        pause::wait_for_release(&site.context, secs(30)).await.unwrap();
         site.put(0, "c");
     };
     assert_eq!(tokio::join!(site.run(Position::TrimHorizon), steer).0, "abx");
     assert_eq!(site.survey().await.parked(), [(id(0).as_str(), "y")]);
-    site.operator.resume(false).await.unwrap();
+    pause::resume(&site.context, false).await.unwrap();
     assert_eq!(site.run(Position::TrimHorizon).await, "c");
 
     site.take(0, "deaf").await;
-    assert_fails(site.operator.wait_for_release(secs(7)).await, Exit::Refused, "held by deaf");
+    assert_fails(
+        pause::wait_for_release(&site.context, secs(7)).await,
+        Exit::Refused,
+        "held by deaf",
+    );
 }
 
 /// §clean-changes-no-position
@@ -106,7 +116,7 @@ async fn clean_keeps_rows_that_are_still_needed() {
     let kept = async |shard| {
         let keys =
             [site.key(shard).to_string(), format!("other/{}", site.key(0)), "orders".to_owned()];
-        let plan = site.operator.plan_clean(&site.survey().await, &keys).await.unwrap();
+        let plan = clean::plan(&site.context, &site.survey().await, &keys).await.unwrap();
         plan.into_iter().map(|leftover| leftover.kept.unwrap_or_default()).collect::<Vec<_>>()
     };
     assert!(kept(0).await.is_empty(), "it is listed");
@@ -140,7 +150,7 @@ async fn status_reports_each_state_and_the_awaited_parents() {
     site.take(0, "alive").await;
     let no_expiry = Change { owner: Edit::Set("x".into()), ..Change::default() };
     site.table.update(&site.key(3), &Condition::Always, &no_expiry).await.unwrap();
-    let shards = site.operator.status(&site.survey().await).shards;
+    let shards = StreamStatus::of(&site.context, &site.survey().await).shards;
     let states: Vec<_> = shards.iter().map(|shard| shard.state).collect();
     assert_eq!(states, [Held, Expired, Finished, Invalid, Free, Waiting]);
     assert_eq!(shards[5].waits_for, [id(0), id(1)]);

@@ -1,8 +1,12 @@
 //! §state-with-checkpoint: `reset`, `skip` and `clean` with tumbling windows.
 
 use super::*;
+use crate::cli::operator::blockage::blocking_records;
 use crate::cli::operator::clean::UNUSED_AFTER;
 use crate::cli::operator::skip::SkipStore;
+use crate::cli::operator::status::StreamStatus;
+use crate::cli::operator::tumbling::remove_void_window;
+use crate::cli::operator::{clean, reset, skip};
 use crate::destination::AnyDestination;
 use crate::handler::HandlerError;
 use crate::lease::blocked::BlockedBy;
@@ -42,21 +46,21 @@ impl Site {
         let shard = id(0);
         let blockage = survey.blockage(&shard).unwrap().unwrap();
         let next =
-            self.operator.blocking_records((&survey, &shard), &blockage, None, true).await.unwrap();
+            blocking_records(&self.context, &survey, &shard, &blockage, None, true).await.unwrap();
         let store = SkipStore::Destination(AnyDestination::new(crate::Discard));
-        self.operator.skip(&survey, (&blockage, &next), store, secs(60)).await.unwrap();
+        skip::skip(&self.context, &survey, &blockage, &next, store, secs(60)).await.unwrap();
     }
 
     /// The warning that a reset of the first shard begins a window of this length in its middle.
     async fn split_warning(&self, to: ResetTo, length: Duration) -> Option<String> {
         let survey = self.survey().await;
-        let moves = self.operator.plan_reset(&survey, &[id(0)], &to).await.unwrap();
+        let moves = reset::plan(&self.context, &survey, &[id(0)], &to).await.unwrap();
         survey.split_window_warning(&moves, length)
     }
 
     async fn state_keys(&self) -> Vec<String> {
         let window = self.survey().await.window(&id(0)).unwrap().clone();
-        let stream = self.operator.stream_key();
+        let stream = self.context.stream_key();
         let shard = id(0);
         window.rows().unwrap().keys(&stream, &shard).map(|key| key.to_string()).collect()
     }
@@ -92,7 +96,7 @@ async fn a_failing_final_call_is_shown_and_only_a_reset_discards_its_window() {
     let last = site.put(0, "f");
     site.run_windows(secs(1_100)).await;
     let survey = site.survey().await;
-    let blocked = site.operator.status(&survey).shards[0].blocked.clone().unwrap();
+    let blocked = StreamStatus::of(&site.context, &survey).shards[0].blocked.clone().unwrap();
     assert_eq!(blocked.cause, BlockedBy::FinalCall);
     let blockage = survey.blockage(&id(0)).unwrap().unwrap();
     assert_fails(blockage.require_bad_records(&id(0)), Exit::Refused, "leasehold reset");
@@ -112,13 +116,16 @@ async fn clean_deletes_only_old_states_that_no_row_refers_to() {
     site.reset(&[0], HORIZON).await.unwrap();
     site.run_windows(secs(10)).await;
     let keys = [voided.clone(), site.state_keys().await].concat();
-    assert!(site.operator.unused_state_rows(&keys).await.unwrap().is_empty(), "they are too new");
+    assert!(
+        clean::unused_state_rows(&site.context, &keys).await.unwrap().is_empty(),
+        "they are too new"
+    );
 
     sleep(UNUSED_AFTER + secs(1)).await;
-    assert!(site.operator.plan_clean(&site.survey().await, &keys).await.unwrap().is_empty());
-    let unused = site.operator.unused_state_rows(&keys).await.unwrap();
+    assert!(clean::plan(&site.context, &site.survey().await, &keys).await.unwrap().is_empty());
+    let unused = clean::unused_state_rows(&site.context, &keys).await.unwrap();
     assert_eq!(unused.iter().map(ToString::to_string).collect::<Vec<_>>(), voided);
-    site.operator.delete_row(&unused[0]).await.unwrap();
+    clean::delete_row(&site.context, &unused[0]).await.unwrap();
     assert_eq!(site.table.read(&unused).await.unwrap(), [Ok(None)]);
     assert_eq!(site.run_windows(secs(10)).await, ["a"]);
 }
@@ -173,7 +180,7 @@ async fn clean_removes_only_a_void_window_and_leaves_the_lease() {
     site.put(0, "a");
     site.run_windows(secs(10)).await;
     assert!(site.survey().await.void_windows().is_empty());
-    site.operator.remove_void_window(&id(0)).await.unwrap();
+    remove_void_window(&site.context, &id(0)).await.unwrap();
     assert!(site.survey().await.open_window(&id(0)).is_some());
 
     site.put(0, "b");
@@ -181,7 +188,7 @@ async fn clean_removes_only_a_void_window_and_leaves_the_lease() {
         sleep(secs(20)).await;
         let before = site.survey().await;
         assert_eq!(before.void_windows(), [id(0)]);
-        assert!(site.operator.remove_void_window(&id(0)).await.unwrap());
+        assert!(remove_void_window(&site.context, &id(0)).await.unwrap());
         site.put(0, "c");
         sleep(secs(20)).await;
         let after = site.survey().await;
