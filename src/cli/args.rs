@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 
-use super::parse::{account, position, record, records, seconds, shard, trimmed};
+use super::parse::{NamedRecord, account, position, record, records, seconds, shard, trimmed};
 use super::redrive::RedriveArguments;
 use crate::destination::DestinationArn;
-use crate::record::SequenceNumber;
 use crate::record::position::Position;
 
 // The commands that call AWS.
@@ -162,10 +161,10 @@ pub(super) struct ResetArguments {
     pub(super) to: Option<Position>,
     /// Start with this record, or with user record SUB of a KPL aggregate, counted from 0
     #[arg(long, group = "position", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
-    pub(super) at: Option<(SequenceNumber, Option<u64>)>,
+    pub(super) at: Option<NamedRecord>,
     /// Start after this record
     #[arg(long, group = "position", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
-    pub(super) after: Option<(SequenceNumber, Option<u64>)>,
+    pub(super) after: Option<NamedRecord>,
     /// Return to the positions that `leasehold positions` saved; - is standard input
     #[arg(long, group = "position", value_name = "FILE")]
     pub(super) restore: Option<PathBuf>,

@@ -42,8 +42,7 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
         let streams = if arn.service() == Service::S3 { usize::MAX } else { 1 };
         for context in session.contexts.iter().take(streams) {
             let owner = session.bucket_owner(bucket_owner.clone());
-            probes
-                .push(check::destination(&session.aws, (arn, owner), &context.stream_key()).await);
+            probes.push(check::destination(&session.aws, arn, owner, &context.stream_key()).await);
         }
     }
     if json {

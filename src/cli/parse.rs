@@ -38,14 +38,22 @@ pub(super) fn shard(text: &str) -> Result<String, &'static str> {
         .map_err(|_| "give a shard's id or its number")
 }
 
+/// A record, or one user record of an aggregate.
+#[derive(Clone, Debug)]
+pub(super) struct NamedRecord {
+    pub(super) sequence: SequenceNumber,
+    /// Counted from 0.
+    pub(super) user: Option<u64>,
+}
+
 /// Parses `SEQUENCE` or `SEQUENCE.SUB`.
-pub(super) fn record(text: &str) -> Result<(SequenceNumber, Option<u64>), String> {
+pub(super) fn record(text: &str) -> Result<NamedRecord, String> {
     let mut parts = text.trim().splitn(2, '.');
     let sequence = SequenceNumber::parse(parts.next().unwrap_or_default());
     let user = parts.next().map(str::parse).transpose();
     let user =
         user.map_err(|_| "after the dot, give the number of a user record, counted from 0")?;
-    Ok((sequence.map_err(|error| error.to_string())?, user))
+    Ok(NamedRecord { sequence: sequence.map_err(|error| error.to_string())?, user })
 }
 
 /// Parses an AWS account id.

@@ -11,7 +11,7 @@ use aws_smithy_types::timeout::TimeoutConfig;
 use super::deployed::variables_of;
 use super::global::GlobalArguments;
 use super::text::progress;
-use super::variables::{drop_unused_invalid, naming_flags};
+use super::variables::{Flag, drop_unused_invalid, naming_flags};
 use crate::cli::operator::table::RawTable;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::config::{Config, FunctionConfig, HandlerSetting};
@@ -116,13 +116,13 @@ impl Session {
 }
 
 /// The AWS configuration and the `LEASEHOLD_` variables, for the commands that need no lease table.
-pub(super) struct ToolAccount {
+pub(super) struct Account {
     pub(super) aws: SdkConfig,
     /// The variables of the deployed function, or else of this process.
     pub(super) variables: HashMap<String, String>,
 }
 
-impl ToolAccount {
+impl Account {
     pub(super) async fn open(global: &GlobalArguments) -> Result<Self, ToolError> {
         let aws = connect(global).await?;
         let mut variables = match &global.function {
@@ -206,10 +206,14 @@ fn settings(
     };
     let table = required("LEASEHOLD_TABLE", &global.table, "table")?;
     let flags = [
-        ("LEASEHOLD_STREAMS", "--stream", &global.stream),
-        ("LEASEHOLD_TABLE", "--table", &global.table),
-        ("LEASEHOLD_NAMESPACE", "--namespace", &global.namespace),
-        ("LEASEHOLD_HANDLER", "--handler", handler),
+        Flag { name: "--stream", variable: "LEASEHOLD_STREAMS", is_given: global.stream.is_some() },
+        Flag { name: "--table", variable: "LEASEHOLD_TABLE", is_given: global.table.is_some() },
+        Flag {
+            name: "--namespace",
+            variable: "LEASEHOLD_NAMESPACE",
+            is_given: global.namespace.is_some(),
+        },
+        Flag { name: "--handler", variable: "LEASEHOLD_HANDLER", is_given: handler.is_some() },
     ];
     let handler = value("LEASEHOLD_HANDLER", handler).unwrap_or_else(|| "count".to_owned());
     let is_function = ["lambda:", "arn:"].iter().any(|start| handler.trim().starts_with(start));

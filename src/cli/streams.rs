@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::interval;
 
 use super::global::GlobalArguments;
-use super::session::ToolAccount;
+use super::session::Account;
 use super::text::{ProgressDisplay, progress, say_json, say_table, warn};
 use crate::cli::operator::streams::{describe, list};
 use crate::cli::operator::{Exit, ToolError};
@@ -64,7 +64,7 @@ pub(super) async fn run(
     global: &GlobalArguments,
     options: StreamsArguments,
 ) -> Result<(), ToolError> {
-    let account = ToolAccount::open(global).await?;
+    let account = Account::open(global).await?;
     let kinesis = account.kinesis().await?;
     let mut streams = Vec::new();
     if let Some(names) = &global.stream {

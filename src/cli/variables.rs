@@ -23,15 +23,19 @@ fn is_valid(name: &str, value: &str) -> bool {
     FunctionConfig::from_vars(all.map(|(name, value)| (name.to_owned(), value.to_owned()))).is_ok()
 }
 
-/// The error, with the flag in place of each variable that it stood for. `flags` holds variable, flag and typed value.
-pub(super) fn naming_flags(
-    error: &ConfigError,
-    flags: &[(&str, &str, &Option<String>)],
-) -> ToolError {
-    let typed = flags.iter().filter(|(.., value)| value.is_some());
-    let text = typed.fold(error.to_string(), |text, (name, flag, _)| {
-        text.replace(&format!("{name}=\""), &format!("{flag} \""))
-            .replace(&format!("{name} is missing"), &format!("{flag} is empty"))
+/// A flag that overrides a variable.
+pub(super) struct Flag {
+    pub(super) name: &'static str,
+    pub(super) variable: &'static str,
+    pub(super) is_given: bool,
+}
+
+/// The error, with the flag in place of each variable that it stood for.
+pub(super) fn naming_flags(error: &ConfigError, flags: &[Flag]) -> ToolError {
+    let typed = flags.iter().filter(|flag| flag.is_given);
+    let text = typed.fold(error.to_string(), |text, Flag { name, variable, .. }| {
+        text.replace(&format!("{variable}=\""), &format!("{name} \""))
+            .replace(&format!("{variable} is missing"), &format!("{name} is empty"))
     });
     ToolError::new(Exit::Usage, text)
 }

@@ -33,7 +33,7 @@ pub(super) async fn status(
     }
     let reads_keys = redraws && stdin().is_terminal();
     let quit = if reads_keys { quit_on_key() } else { CancellationToken::new() };
-    let frames = show(session, arguments, surveys, (redraws, reads_keys));
+    let frames = show(session, arguments, surveys, redraws, reads_keys);
     quit.run_until_cancelled(frames).await.unwrap_or(Ok(()))
 }
 
@@ -58,7 +58,8 @@ async fn show(
     session: &Session,
     arguments: &StatusArguments,
     mut surveys: Vec<Survey>,
-    (redraws, reads_keys): (bool, bool),
+    redraws: bool,
+    reads_keys: bool,
 ) -> Result<(), ToolError> {
     let terminal = Term::stdout();
     let mut listed = Instant::now();
@@ -78,7 +79,10 @@ async fn show(
         sleep(arguments.interval).await;
         let lists = listed.elapsed() >= LISTING;
         match survey_all(session, if lists { &[] } else { &surveys }).await {
-            Ok(fresh) if lists => (surveys, listed) = (fresh, Instant::now()),
+            Ok(fresh) if lists => {
+                surveys = fresh;
+                listed = Instant::now();
+            }
             Ok(fresh) => surveys = fresh,
             Err(error) if error.is_transient || reads_keys => failure = Some(error),
             Err(error) => return Err(error),

@@ -116,9 +116,10 @@ pub(crate) async fn apply(
         }
     }
     // The interrupted edit may have been of other shards too: only the operator knows.
-    let is_in_doubt = was_interrupted && moves.len() < survey.shards.len();
-    let end =
-        |state: PauseState| if is_in_doubt { PauseState::Paused } else { state.editing(false) };
+    let may_be_incomplete = was_interrupted && moves.len() < survey.shards.len();
+    let end = |state: PauseState| {
+        if may_be_incomplete { PauseState::Paused } else { state.editing(false) }
+    };
     editor.end(end).await.map_err(unfinished)
 }
 

@@ -14,7 +14,7 @@ const READ_SHARE: f64 = 0.4;
 /// A read gives up after so many pages. Kinesis may answer hours without records with hundreds of empty ones.
 const MAX_PAGES: usize = 2_000;
 
-const PATIENCE: RetryLimits =
+const RETRY_LIMITS: RetryLimits =
     RetryLimits { unavailable: Duration::from_secs(10), throttled: Duration::from_secs(30) };
 
 /// How a read ended.
@@ -39,7 +39,7 @@ pub(super) async fn visit(
     use SourceErrorKind::{InvalidPosition, Trimmed};
     let api = context.source.clone();
     let now = context.store.now();
-    let viewer = Viewer::new(api, &context.stream, READ_SHARE, now, PATIENCE);
+    let viewer = Viewer::new(api, &context.stream, READ_SHARE, now, RETRY_LIMITS);
     let mut view = viewer.open(shard, start).expecting(expected);
     for pages in 1..=MAX_PAGES {
         let page = match view.next(|_, _| {}).await {

@@ -9,11 +9,10 @@ use aws_sdk_kinesis::types::{PutRecordsRequestEntry, PutRecordsResultEntry};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::retry::RETRY;
+use super::retry::backoff;
 use super::streams::client_for;
 use super::{Exit, ToolError};
 use crate::source::StreamName;
-use crate::util::backoff::Backoff;
 
 /// The most records that Kinesis accepts in a request.
 const REQUEST_RECORDS: usize = 500;
@@ -22,7 +21,7 @@ const REQUEST_RECORDS: usize = 500;
 const REQUEST_BYTES: usize = 2 << 20;
 
 /// Retries end when Kinesis has accepted no record for this long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MAX_STALL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NewRecord {
@@ -61,13 +60,19 @@ impl PutBatch {
     }
 }
 
+/// Where Kinesis has stored a record.
+pub(crate) struct WrittenRecord {
+    pub(crate) shard: String,
+    pub(crate) sequence: String,
+}
+
 /// Sends batches one at a time, and counts what was written.
 pub(crate) struct Producer {
     kinesis: Client,
     stream: StreamName,
     pub(crate) written: usize,
-    /// The shard and sequence number of the last record that was written.
-    pub(crate) last: Option<(String, String)>,
+    /// The last record that was written.
+    pub(crate) last: Option<WrittenRecord>,
     /// Whether a record was written before an earlier one with its key.
     pub(crate) has_reordered: bool,
 }
@@ -85,7 +90,7 @@ impl Producer {
         stop: &CancellationToken,
     ) -> Result<(), ToolError> {
         let mut pending = batch.records;
-        let mut backoff = Backoff::between(RETRY);
+        let mut backoff = backoff();
         let mut progressed = Instant::now();
         loop {
             let before = self.written;
@@ -96,7 +101,7 @@ impl Producer {
             if self.written > before {
                 progressed = Instant::now();
             }
-            let can_retry = error.is_transient && progressed.elapsed() < PATIENCE;
+            let can_retry = error.is_transient && progressed.elapsed() < MAX_STALL;
             if !can_retry || stop.run_until_cancelled(sleep(backoff.next())).await.is_none() {
                 let first = pending.first().map_or("", |record| &record.origin);
                 return Err(error.and(format!("the first unconfirmed record is {first}")));
@@ -118,8 +123,8 @@ impl Producer {
                 ..
             }) => {
                 self.has_reordered |= rejected_keys.contains(&record.key);
-                self.written = self.written + 1;
-                self.last = Some((shard, sequence));
+                self.written += 1;
+                self.last = Some(WrittenRecord { shard, sequence });
                 false
             }
             rejection => {

@@ -9,11 +9,10 @@ use super::moves::Move;
 use super::pause::Editor;
 use super::paused::PauseState;
 use super::retry::retry;
-use super::survey::Survey;
+use super::survey::{Recreation, Survey};
 use super::table::RawTable;
 use super::{Exit, SHARDS_AT_ONCE, StreamContext, ToolError, moves, pause};
 use crate::source::StreamName;
-use crate::time::Timestamp;
 
 /// The stream that the rows belong to, if the table has a newer one and still retains it.
 pub(crate) async fn predecessor(context: &StreamContext) -> Result<Option<StreamName>, ToolError> {
@@ -36,7 +35,7 @@ pub(crate) async fn undrained_predecessor(
     Ok(survey.shards.keys().any(|shard| !survey.is_finished(shard)).then_some(previous.stream))
 }
 
-/// Replaces all rows of the deleted stream by these positions. `created` holds both streams' creation times.
+/// Replaces all rows of the deleted stream by these positions.
 ///
 /// Rows of shards that the new stream lacks are deleted too, because a later split would reuse their ids.
 pub(crate) async fn adopt(
@@ -44,7 +43,7 @@ pub(crate) async fn adopt(
     survey: &Survey,
     table: &RawTable,
     moves: &[Move],
-    created: (Timestamp, Timestamp),
+    recreation: Recreation,
 ) -> Result<PauseState, ToolError> {
     // Before the pause, so that a missing permission changes nothing.
     let keys = table.lease_keys().await?;
@@ -59,7 +58,7 @@ pub(crate) async fn adopt(
         let deletions = stream::iter(rows).map(|key| table.delete_free(key, context.store.now()));
         deletions.buffered(SHARDS_AT_ONCE).try_collect::<()>().await?;
         moves::write_all(context, survey, moves).await?;
-        table.replace_stream(&survey.key, created, &survey.description.arn).await?;
+        table.replace_stream(&survey.key, recreation, &survey.description.arn).await?;
         editor.end(|state| state.editing(false)).await
     };
     replace.await.map_err(|error| error.and("run this command again to finish the recovery"))

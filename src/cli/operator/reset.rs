@@ -52,7 +52,7 @@ impl Survey {
         let key = &self.key;
         let latest = self.latest();
         let horizon = self.horizon();
-        let wrong = match position {
+        let text = match position {
             Position::AtTimestamp(time) if time > latest => {
                 format!(
                     "{time} is ahead of the clock of stream {key} ({latest}): give an earlier time, or latest"
@@ -65,7 +65,7 @@ impl Survey {
             }
             _ => return Ok(position.time().unwrap_or(latest)),
         };
-        Err(ToolError::new(Exit::Usage, wrong))
+        Err(ToolError::new(Exit::Usage, text))
     }
 }
 

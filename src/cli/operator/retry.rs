@@ -5,10 +5,13 @@ use std::time::Duration;
 use super::ToolError;
 use crate::util::backoff::Backoff;
 
-/// How often a call is made that is throttled or not answered, and the first and longest wait in between.
+/// How often a call is made that is throttled or not answered.
 pub(super) const TRIES: u32 = 8;
 
-pub(super) const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The waits between the attempts of a call.
+pub(super) fn backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(2))
+}
 
 /// Makes a call, and repeats it for some seconds while it fails for a passing reason.
 pub(super) async fn retry<T, E, F>(call: impl Fn() -> F) -> Result<T, ToolError>
@@ -16,7 +19,7 @@ where
     E: Into<ToolError>,
     F: Future<Output = Result<T, E>>,
 {
-    let mut backoff = Backoff::new(RETRY.0, RETRY.1);
+    let mut backoff = backoff();
     for _ in 1..TRIES {
         match call().await.map_err(Into::into) {
             Err(error) if error.is_transient => tokio::time::sleep(backoff.next()).await,

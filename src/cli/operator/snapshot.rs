@@ -23,7 +23,7 @@ const LARGEST_MIB: u64 = 16;
 
 /// The positions of all listed shards. Times are epoch milliseconds.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PositionSnapshot {
+pub(crate) struct Snapshot {
     version: u32,
     /// The key of the stream's row, which includes the namespace.
     stream: String,
@@ -49,7 +49,13 @@ struct SavedPosition {
     unknown: BTreeMap<String, IgnoredAny>,
 }
 
-impl PositionSnapshot {
+/// A field in a shard's saved position that this release does not know.
+pub(crate) struct UnknownField<'a> {
+    pub(crate) shard: &'a str,
+    pub(crate) field: &'a str,
+}
+
+impl Snapshot {
     /// # Errors
     /// If a row is malformed, so that its position is unknown.
     pub(crate) fn of(survey: &Survey) -> Result<Self, ToolError> {
@@ -100,9 +106,11 @@ impl PositionSnapshot {
         self.shards.contains_key(shard)
     }
 
-    /// The first field that this release does not know, and its shard.
-    pub(crate) fn unknown_field(&self) -> Option<(&String, &String)> {
-        self.shards.iter().find_map(|(shard, saved)| Some((shard, saved.unknown.keys().next()?)))
+    /// The first field that this release does not know.
+    pub(crate) fn unknown_field(&self) -> Option<UnknownField<'_>> {
+        self.shards.iter().find_map(|(shard, saved)| {
+            Some(UnknownField { shard, field: saved.unknown.keys().next()? })
+        })
     }
 
     /// The unfinished shards of the file that the stream no longer lists.

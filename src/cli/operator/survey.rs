@@ -19,6 +19,13 @@ use crate::time::Timestamp;
 /// How many holders an error names.
 const HOLDERS_NAMED: usize = 3;
 
+/// The creation times of a deleted stream, and of the one that has taken its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Recreation {
+    pub(crate) old: Timestamp,
+    pub(crate) new: Timestamp,
+}
+
 /// A stream's shards and their rows.
 #[derive(Clone, Debug)]
 pub(crate) struct Survey {
@@ -36,8 +43,8 @@ pub(crate) struct Survey {
     pub(crate) pause: PauseState,
     /// How the stream is consumed, if its row says so.
     pub(crate) consumption: Option<Consumption>,
-    /// The creation times of the old and the new stream, if the rows belong to a deleted one. They count as absent.
-    pub(crate) recreated: Option<(Timestamp, Timestamp)>,
+    /// Set if the rows belong to a deleted stream. They count as absent.
+    pub(crate) recreated: Option<Recreation>,
     /// The table's clock before the rows were read: a lease that had expired by then was not renewed in time.
     pub(super) now: Timestamp,
 }
@@ -71,7 +78,7 @@ impl Survey {
 
 fn require_same_stream(context: &StreamContext, survey: Survey) -> Result<Survey, ToolError> {
     match survey.recreated {
-        Some(created) => Err(recreation_refusal(context, created)),
+        Some(recreation) => Err(recreation_refusal(context, recreation)),
         None => Ok(survey),
     }
 }
@@ -87,7 +94,10 @@ async fn survey_of(
     let stored = known(own.row.clone());
     let found =
         known(StreamRow { arn, created_at: description.created_at, ..StreamRow::default() });
-    let recreated = stored.created_at.zip(found.created_at).filter(|(old, new)| old != new);
+    let recreated = match (stored.created_at, found.created_at) {
+        (Some(old), Some(new)) if old != new => Some(Recreation { old, new }),
+        _ => None,
+    };
     // Unlike a recreated Kinesis stream, a table's new stream has another ARN.
     let is_successor = |arn: &String| {
         recreated
@@ -123,7 +133,8 @@ async fn survey_of(
 }
 
 /// The error of every command but the recovery.
-fn recreation_refusal(context: &StreamContext, (old, new): (Timestamp, Timestamp)) -> ToolError {
+fn recreation_refusal(context: &StreamContext, recreation: Recreation) -> ToolError {
+    let Recreation { old, new } = recreation;
     let text = format!(
         "stream {} was deleted and recreated at {new}, but its rows in {} belong to the stream created at {old}: run \
          `leasehold reset --to trim_horizon --apply` to read the new stream from its first record",

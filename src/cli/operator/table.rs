@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use aws_sdk_dynamodb::Client;
 use aws_sdk_dynamodb::types::AttributeValue;
 
+use super::survey::Recreation;
 use super::{Exit, ToolError};
 use crate::lease::{Checkpoint, LeaseKey};
 use crate::time::Timestamp;
@@ -52,12 +53,12 @@ impl RawTable {
         })
     }
 
-    /// Makes a stream's own row name the stream that was created at `new` instead of `old`. It counts as opened at its
+    /// Makes a stream's own row name the new stream instead of the deleted one. It counts as opened at its
     /// creation, so that `latest` skips none of its records.
     pub(super) async fn replace_stream(
         &self,
         key: &LeaseKey,
-        (old, new): (Timestamp, Timestamp),
+        recreation: Recreation,
         arn: &str,
     ) -> Result<(), ToolError> {
         let request = self
@@ -70,8 +71,8 @@ impl RawTable {
             .update_expression("SET stream_created_at = :new, opened_at = :new, stream_arn = :arn REMOVE #retention")
             .expression_attribute_names("#retention", "retention")
             .expression_attribute_values(":arn", AttributeValue::S(arn.to_owned()))
-            .expression_attribute_values(":old", millis(old))
-            .expression_attribute_values(":new", millis(new));
+            .expression_attribute_values(":old", millis(recreation.old))
+            .expression_attribute_values(":new", millis(recreation.new));
         request.send().await.map(drop).map_err(|error| {
             ToolError::of_call("dynamodb:UpdateItem", format!("table {}", self.name), &error)
         })

@@ -112,9 +112,9 @@ impl RecordReader {
             let origin = format!("line {number} of {name}");
             if self.format.is_none()
                 && data.len() <= self.largest
-                && let Some(doubt) = doubt(data, is_first)
+                && let Some(reason) = why_not_a_record(data, is_first)
             {
-                let text = format!("{origin} {doubt}; --format lines puts the lines as they are");
+                let text = format!("{origin} {reason}; --format lines puts the lines as they are");
                 return Err(ToolError::new(Exit::Usage, text));
             }
             is_first = false;
@@ -168,7 +168,7 @@ impl RecordReader {
 }
 
 /// Returns why a line is probably not meant as a record. This is checked because a put cannot be undone.
-fn doubt(line: &[u8], is_first: bool) -> Option<&'static str> {
+fn why_not_a_record(line: &[u8], is_first: bool) -> Option<&'static str> {
     let begins_document = || {
         let is_open = matches!(line.trim_ascii_end(), [.., b'{' | b'[' | b',']);
         let is_json = matches!(line.trim_ascii_start(), [b'{' | b'[', ..]);

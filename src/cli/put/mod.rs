@@ -15,10 +15,10 @@ use self::feed::Feed;
 use self::input::{Format, Input, RecordReader};
 use self::key::KeySource;
 use super::global::GlobalArguments;
-use super::session::ToolAccount;
+use super::session::Account;
 use super::text::{ProgressDisplay, count, progress, report, say, short_shard, warn};
 use crate::cli::operator::files::is_dash;
-use crate::cli::operator::put::Producer;
+use crate::cli::operator::put::{Producer, WrittenRecord};
 use crate::cli::operator::streams::describe;
 use crate::cli::operator::{Exit, ToolError};
 use crate::source::StreamName;
@@ -67,7 +67,7 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
     if ordered && keys == KeySource::Random {
         return Err(ToolError::new(Exit::Usage, "--ordered needs --key or --key-field"));
     }
-    let account = ToolAccount::open(global).await?;
+    let account = Account::open(global).await?;
     let file_as_stream = |error: ToolError| match name.as_deref().is_some_and(Path::is_file) {
         true => error.and("name the stream before the files: put STREAM FILE"),
         false => error,
@@ -141,7 +141,7 @@ async fn put(mut producer: Producer, mut feed: Feed, stream: &StreamName) -> Res
     let records = count(producer.written, "record");
     result.map_err(|error| error.and(format!("stopped after putting {records}")))?;
     report(match producer.last.filter(|_| producer.written == 1) {
-        Some((shard, sequence)) => {
+        Some(WrittenRecord { shard, sequence }) => {
             format!("Put 1 record into {stream}: shard {}, {sequence}.", short_shard(&shard))
         }
         None => format!("Put {records} into {stream}."),

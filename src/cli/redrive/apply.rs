@@ -58,8 +58,9 @@ pub(super) async fn settings(
             || configured.or(by_row.map(|it| it.deaggregates)).unwrap_or(false),
         transactions,
         unconfirmed,
-        keep_going: (arguments.keep_going)
-            .then(|| KeepGoing { most_failures: arguments.max_failures, holds_keys: holds_keys() }),
+        keep_going: arguments
+            .keep_going
+            .then(|| KeepGoing { max_failures: arguments.max_failures, holds_keys: holds_keys() }),
     })
 }
 
@@ -69,12 +70,12 @@ fn check_transactions(
     list: &Worklist,
     unconfirmed: Unconfirmed,
 ) -> Result<(), ToolError> {
-    if let Some(wrong) =
+    if let Some(invalid) =
         transactions.tables.iter().flatten().find_map(|table| check_table(&*context.store, table))
     {
         return Err(ToolError::new(
             Exit::Usage,
-            format!("LEASEHOLD_TRANSACTION_TABLES: {}", wrong.allowed),
+            format!("LEASEHOLD_TRANSACTION_TABLES: {}", invalid.allowed),
         ));
     }
     let has_receipts = list.batches.iter().any(|batch| batch.receipt.is_some());

@@ -26,7 +26,8 @@ pub(super) enum FailureTarget {
 
 impl FailureTarget {
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
-        let (text, path) = (text.trim(), Path::new(text.trim()));
+        let text = text.trim();
+        let path = Path::new(text);
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         match text {
             "-" => Ok(Self::Stdout),

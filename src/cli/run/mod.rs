@@ -21,7 +21,7 @@ use self::settings::{Overrides, Settings};
 use super::global::GlobalArguments;
 use super::hint::Hint;
 use super::program::{Program, ProgramSettings};
-use super::session::ToolAccount;
+use super::session::Account;
 use super::text::progress;
 use crate::broker::Broker;
 use crate::cli::operator::{Exit, ToolError};
@@ -47,7 +47,7 @@ pub(super) async fn run(global: &GlobalArguments, options: RunArguments) -> Resu
     if options.dry_run {
         return Err(ToolError::new(Exit::Usage, NO_DRY_RUN));
     }
-    let account = ToolAccount::open(global).await?;
+    let account = Account::open(global).await?;
     let overrides = Overrides::new(global, &options, account.streams(global.stream.as_ref())?);
     let result = run_with(global, &options, account, &overrides).await;
     result.map_err(|error| overrides.name_flags(error))
@@ -56,7 +56,7 @@ pub(super) async fn run(global: &GlobalArguments, options: RunArguments) -> Resu
 async fn run_with(
     global: &GlobalArguments,
     options: &RunArguments,
-    account: ToolAccount,
+    account: Account,
     overrides: &Overrides,
 ) -> Result<(), ToolError> {
     let settings =

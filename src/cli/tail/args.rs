@@ -3,9 +3,8 @@
 use clap::ArgGroup;
 
 use super::start::RecordPlace;
-use crate::cli::parse::{position, record, shard, time};
+use crate::cli::parse::{NamedRecord, position, record, shard, time};
 use crate::filter::Filter;
-use crate::record::SequenceNumber;
 use crate::record::position::Position;
 use crate::time::Timestamp;
 
@@ -23,10 +22,10 @@ pub(in crate::cli) struct TailArguments {
     pub(super) last: Option<usize>,
     /// Start with this record of --shard, or with user record SUB of a KPL aggregate
     #[arg(long, group = "start", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
-    pub(super) at: Option<(SequenceNumber, Option<u64>)>,
+    pub(super) at: Option<NamedRecord>,
     /// Start after this record of --shard
     #[arg(long, group = "start", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
-    pub(super) after: Option<(SequenceNumber, Option<u64>)>,
+    pub(super) after: Option<NamedRecord>,
     /// Stop before records that arrived at this time or age
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
     pub(super) until: Option<Timestamp>,

@@ -80,9 +80,9 @@ pub(super) async fn follow(
     }
 }
 
-async fn list(source: &ShardSource<'_>, patience: RetryLimits) -> Result<Vec<Shard>, ToolError> {
+async fn list(source: &ShardSource<'_>, limits: RetryLimits) -> Result<Vec<Shard>, ToolError> {
     let list = || source.kinesis.list_shards(source.stream);
-    Ok(patience.retry(list, |error, lasted| source.waits.retrying(error, lasted)).await?)
+    Ok(limits.retry(list, |error, lasted| source.waits.retrying(error, lasted)).await?)
 }
 
 /// Presents `tail`'s progress to the lineage as lease rows. A shard that is not selected counts as finished.

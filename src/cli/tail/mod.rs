@@ -20,7 +20,7 @@ use self::last::{FIRST_PERIOD, Newest, period_starts};
 use self::printer::Printer;
 use self::start::SkippedPrefixes;
 use super::global::GlobalArguments;
-use super::session::ToolAccount;
+use super::session::Account;
 use super::text::{count, progress, warn, with_progress};
 use crate::cli::operator::{Exit, ToolError};
 use crate::environment;
@@ -32,7 +32,7 @@ use crate::time::{Clock, SystemClock, Timestamp};
 
 pub(super) async fn run(global: &GlobalArguments, options: TailArguments) -> Result<(), ToolError> {
     let options = TailArguments { is_terminal: stdout().is_terminal(), ..options };
-    let account = ToolAccount::open(global).await?;
+    let account = Account::open(global).await?;
     let stream = account.only_stream(options.name.as_ref().or(global.stream.as_ref()))?;
     let kinesis = environment::source(&account.aws_for_streams().await?);
     tail(Arc::new(kinesis), &stream, &options, &SystemClock, BufWriter::new(stdout())).await
@@ -107,9 +107,9 @@ impl StreamReader<'_> {
         let range = shard::ArrivalRange::new(options, *now).ok_or_else(|| {
             ToolError::new(Exit::Usage, "--until must be later than --since, which defaults to now")
         })?;
-        let patience = waiting::while_reading(options);
+        let limits = waiting::while_reading(options);
         let waits = Default::default();
-        let viewer = Viewer::new(kinesis.clone(), stream, options.read_share, *now, patience);
+        let viewer = Viewer::new(kinesis.clone(), stream, options.read_share, *now, limits);
         let source =
             shard::ShardSource { kinesis: &**kinesis, viewer, stream, options, range, waits };
         follow::follow(source, printer).await

@@ -23,7 +23,7 @@ use crate::time::Timestamp;
 
 /// A line of `--json`. The payload is in `text` if it is UTF-8, and otherwise in `data`.
 #[derive(Serialize)]
-struct TailLine<'a> {
+struct Line<'a> {
     stream: &'a str,
     shard: &'a str,
     sequence: &'a SequenceNumber,
@@ -42,7 +42,7 @@ struct TailLine<'a> {
 
 /// The kinds of notes on standard error. Each is printed once.
 #[derive(PartialEq, Eq, Hash)]
-enum TailNote {
+enum Note {
     Aggregate,
     MalformedAggregate,
     Decompressed(Compression),
@@ -57,7 +57,7 @@ pub(super) struct Printer<'a, W> {
     options: &'a TailArguments,
     output: W,
     printed: u64,
-    noted: HashSet<TailNote>,
+    noted: HashSet<Note>,
     skipped: SkippedPrefixes,
     /// During the search for `--last`, this takes the selected records instead of the output.
     newest: Option<&'a mut Newest>,
@@ -94,7 +94,7 @@ impl<'a, W: Write> Printer<'a, W> {
 
     pub(super) fn note_lag(&mut self, shard: &str) {
         if self.options.read_share < 1.0 && self.stream.table().is_none() {
-            self.note(TailNote::Lag, || {
+            self.note(Note::Lag, || {
                 format!(
                     "{shard} has a backlog, which is read with {:.0} % of the shard's quota; --read-share reads \
                      faster, at the expense of other consumers",
@@ -105,12 +105,12 @@ impl<'a, W: Write> Printer<'a, W> {
     }
 
     pub(super) fn note_expired(&mut self, shard: &str) {
-        self.note(TailNote::Expired(shard.to_owned()), || {
+        self.note(Note::Expired(shard.to_owned()), || {
             format!("records of {shard} are past the stream's retention; continuing at the oldest that remains")
         });
     }
 
-    fn note(&mut self, kind: TailNote, text: impl FnOnce() -> String) {
+    fn note(&mut self, kind: Note, text: impl FnOnce() -> String) {
         if self.newest.is_none() && self.noted.insert(kind) {
             progress(format!("note: {}", text()));
         }
@@ -130,13 +130,13 @@ impl<'a, W: Write> Printer<'a, W> {
         match user_records(record) {
             Ok(None) => self.select(shard, record),
             Ok(Some(mut users)) => {
-                self.note(TailNote::Aggregate, || {
+                self.note(Note::Aggregate, || {
                     "KPL aggregates are unpacked; their user records are numbered SEQUENCE.N".into()
                 });
                 users.try_for_each(|user| self.select(shard, &user))
             }
             Err(problem) => {
-                self.note(TailNote::MalformedAggregate, || as_stored(shard, record, &problem));
+                self.note(Note::MalformedAggregate, || as_stored(shard, record, &problem));
                 self.select(shard, record)
             }
         }
@@ -152,16 +152,16 @@ impl<'a, W: Write> Printer<'a, W> {
         let record = &decoded.record;
         match &decoded.compression {
             Ok(None) => {}
-            Ok(Some(compression)) => self.note(TailNote::Decompressed(*compression), || {
+            Ok(Some(compression)) => self.note(Note::Decompressed(*compression), || {
                 format!("{compression} payloads are decompressed")
             }),
-            Err(why) => self.note(TailNote::NotDecompressed, || as_stored(shard, record, why)),
+            Err(why) => self.note(Note::NotDecompressed, || as_stored(shard, record, why)),
         }
         match self.options.filter.as_ref().map(|filter| filter.verdict(record)) {
             None | Some(Verdict::Matched) => {}
             Some(Verdict::NotMatched) => return Ok(()),
             Some(Verdict::Unreadable) => {
-                self.note(TailNote::Unreadable, || {
+                self.note(Note::Unreadable, || {
                     format!(
                         "record {} of {shard} is not a single JSON value; --filter skips it and others like it",
                         record.sequence
@@ -204,7 +204,7 @@ impl<'a, W: Write> Printer<'a, W> {
         let is_zlib = decoded.undone() == Some(Compression::Zlib);
         let record = if is_zlib { stored } else { &decoded.record };
         let text = std::str::from_utf8(&record.data).ok();
-        let line = TailLine {
+        let line = Line {
             stream: self.stream.name(),
             shard,
             sequence: &record.sequence,

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use crate::cli::parse::NamedRecord;
 use crate::record::{Record, SequenceNumber};
 
 /// A user record's place in its shard. A plain record counts as user record 0.
@@ -10,16 +11,16 @@ pub(super) struct RecordPlace(pub(super) SequenceNumber, u64);
 
 impl RecordPlace {
     pub(super) fn of(record: &Record) -> Self {
-        Self::at(&(record.sequence.clone(), record.sub_sequence))
+        Self(record.sequence.clone(), record.sub_sequence.unwrap_or(0))
     }
 
-    pub(super) fn at((sequence, user): &(SequenceNumber, Option<u64>)) -> Self {
-        Self(sequence.clone(), user.unwrap_or(0))
+    pub(super) fn at(record: &NamedRecord) -> Self {
+        Self(record.sequence.clone(), record.user.unwrap_or(0))
     }
 
     /// Without the number of a user record, this is after the whole aggregate.
-    pub(super) fn after((sequence, user): &(SequenceNumber, Option<u64>)) -> Self {
-        Self(sequence.clone(), user.unwrap_or(u64::MAX)).next()
+    pub(super) fn after(record: &NamedRecord) -> Self {
+        Self(record.sequence.clone(), record.user.unwrap_or(u64::MAX)).next()
     }
 
     pub(super) fn next(self) -> Self {

@@ -17,7 +17,7 @@ pub(super) fn ticks(period: Period) -> impl Iterator<Item = (i64, String)> {
     let step = STEPS.into_iter().find(|step| *step >= least).unwrap_or((least / DAY + 1) * DAY);
     let times = (period.from / 1000 / step..=period.to / 1000 / step).map(move |n| n * step * 1000);
     times.filter(move |at| period.contains(*at)).map(move |at| {
-        let (date, time) = date_and_time(at);
+        let DateAndTime { date, time } = date_and_time(at);
         match step {
             ..60 => (at, time),
             _ if at / 1000 % DAY == 0 => (at, date),
@@ -26,15 +26,20 @@ pub(super) fn ticks(period: Period) -> impl Iterator<Item = (i64, String)> {
     })
 }
 
-fn date_and_time(at: i64) -> (String, String) {
+struct DateAndTime {
+    date: String,
+    time: String,
+}
+
+fn date_and_time(at: i64) -> DateAndTime {
     let text = Timestamp::from_secs(at / 1000).to_string();
     let (date, time) = text.trim_end_matches('Z').split_once('T').unwrap_or_default();
-    (date.to_owned(), time.to_owned())
+    DateAndTime { date: date.to_owned(), time: time.to_owned() }
 }
 
 pub(super) fn period(period: Period) -> String {
-    let (date, from) = date_and_time(period.from);
-    let (last_date, to) = date_and_time(period.to);
+    let DateAndTime { date, time: from } = date_and_time(period.from);
+    let DateAndTime { date: last_date, time: to } = date_and_time(period.to);
     let to = if date == last_date { to } else { format!("{last_date} {to}") };
     format!("{date} {from} to {to} UTC ({})", duration(period.millis()))
 }
@@ -50,10 +55,10 @@ pub(super) fn duration(millis: i64) -> String {
     }
 }
 
-/// At most `most` characters.
-pub(super) fn shortened(text: &str, most: usize) -> String {
-    match text.chars().count() > most {
-        true => text.chars().take(most - 1).chain(['…']).collect(),
+/// At most `max_chars` characters.
+pub(super) fn shortened(text: &str, max_chars: usize) -> String {
+    match text.chars().count() > max_chars {
+        true => text.chars().take(max_chars - 1).chain(['…']).collect(),
         false => text.to_owned(),
     }
 }
@@ -106,7 +111,7 @@ pub(super) fn blockage(blockage: &BlockedInterval) -> Vec<String> {
         "destination" => "the on-failure destination fails",
         other => other,
     };
-    let (date, time) = date_and_time(blockage.since);
+    let DateAndTime { date, time } = date_and_time(blockage.since);
     let waiting = blockage.records.map(|n| format!(" ({})", count(n as usize, "record")));
     let first = format!("blocked since {date} {time} UTC: {cause}{}", waiting.unwrap_or_default());
     let range = blockage.range.iter().flat_map(|[first, last]| match first == last {

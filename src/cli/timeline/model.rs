@@ -33,17 +33,24 @@ pub(super) struct Timeline {
     pub(super) runs: Vec<LoggedRun>,
     /// The holdings of each shard, in the order of their starts.
     pub(super) lanes: BTreeMap<LaneKey, Vec<Holding>>,
-    /// Times at which a shard's lag was logged, and that lag in milliseconds.
-    pub(super) lags: Vec<(i64, i64)>,
+    /// The lags that runs have logged.
+    pub(super) lags: Vec<Lag>,
     /// The same from the metric, which reports the lag of up to 90 s earlier.
-    pub(super) lag_metrics: Vec<(i64, i64)>,
+    pub(super) lag_metrics: Vec<Lag>,
+}
+
+/// A shard's lag, and the time at which it was logged.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lag {
+    pub(super) at: i64,
+    pub(super) millis: i64,
 }
 
 impl Timeline {
     /// The lags to draw. In a short picture the metric would show one peak several times, in the wrong places.
-    pub(super) fn shown_lags(&self) -> Vec<(i64, i64)> {
+    pub(super) fn shown_lags(&self) -> Vec<Lag> {
         const SHORT_MS: i64 = 5 * 60_000;
-        let is_within = |(at, _): &&(i64, i64)| self.period.contains(*at);
+        let is_within = |lag: &&Lag| self.period.contains(lag.at);
         let mut lags: Vec<_> = self.lags.iter().filter(is_within).copied().collect();
         if lags.is_empty() || self.period.millis() > SHORT_MS {
             lags.extend(self.lag_metrics.iter().filter(is_within));

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::event::{BlockedInterval, EventKind, HoldingEnd, LaneKey, LogEvent, ShardResult};
-use super::model::{Holding, LaneFilter, LoggedRun, Period, RunEnd, Timeline, merge};
+use super::model::{Holding, Lag, LaneFilter, LoggedRun, Period, RunEnd, Timeline, merge};
 use crate::lease::LEASE_DURATION;
 
 /// Lambda retries an event under the same request id: an event this long after a run's end belongs to a new run.
@@ -18,7 +18,7 @@ pub(super) fn replay(mut events: Vec<LogEvent>, filter: &LaneFilter) -> Option<T
     // A start may be calculated back to before the log's first line.
     let from = events.iter().find(|event| event.kind != EventKind::Began)?.at;
     let period = Period { from: events.first()?.at, to: events.last()?.at };
-    let mut replay = LogReplay {
+    let mut replay = Replay {
         timeline: Timeline { period, ..Timeline::default() },
         filter,
         first_line: from,
@@ -35,7 +35,7 @@ pub(super) fn replay(mut events: Vec<LogEvent>, filter: &LaneFilter) -> Option<T
     (!timeline.runs.is_empty()).then_some(timeline)
 }
 
-struct LogReplay<'a> {
+struct Replay<'a> {
     timeline: Timeline,
     filter: &'a LaneFilter,
     first_line: i64,
@@ -46,11 +46,14 @@ struct LogReplay<'a> {
     summaries: Vec<(usize, Vec<ShardResult>)>,
 }
 
-impl LogReplay<'_> {
+impl Replay<'_> {
     fn apply(&mut self, LogEvent { at, kind, run }: LogEvent) {
         if let EventKind::Lag { stream, lag_ms } = &kind {
             let is_wanted = self.filter.has_stream(stream) && self.filter.shards.is_empty();
-            return self.timeline.lag_metrics.extend(is_wanted.then_some((at, *lag_ms)));
+            return self
+                .timeline
+                .lag_metrics
+                .extend(is_wanted.then_some(Lag { at, millis: *lag_ms }));
         }
         let run = self.run(run, at, matches!(kind, EventKind::Began | EventKind::Taken { .. }));
         let end = &mut self.timeline.runs[run].end;
@@ -96,7 +99,9 @@ impl LogReplay<'_> {
     }
 
     fn lag(&mut self, lane: &LaneKey, at: i64, lag_ms: Option<i64>) {
-        self.timeline.lags.extend(lag_ms.filter(|_| self.filter.has(lane)).map(|ms| (at, ms)));
+        self.timeline
+            .lags
+            .extend(lag_ms.filter(|_| self.filter.has(lane)).map(|millis| Lag { at, millis }));
     }
 
     fn taken(&mut self, run: usize, at: i64, lane: LaneKey, expired_ms: Option<i64>) {

@@ -65,7 +65,7 @@ impl Scanner {
         let mut done = 0;
         let mut skipped = BTreeSet::new();
         while done + keep < text.len() && depth <= DEEPEST {
-            let next = |most: usize| &text[done..text.len().min(done + most)];
+            let next = |limit: usize| &text[done..text.len().min(done + limit)];
             done += if text[done] != b'{' {
                 self.plain(next(ENTRY))
             } else if skipped.remove(&done) {

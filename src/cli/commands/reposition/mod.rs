@@ -5,7 +5,7 @@ mod warnings;
 
 use std::path::PathBuf;
 
-use self::plan::{ForwardMove, RepositionPlan};
+use self::plan::{ForwardMove, Plan};
 use self::warnings::ConsumerSettings;
 use super::note_if_unread;
 use crate::cli::args::{ImportArguments, ResetArguments};
@@ -14,11 +14,12 @@ use crate::cli::operator::files::{NewFile, is_dash};
 use crate::cli::operator::moves::Move;
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::reset::ResetTo;
-use crate::cli::operator::snapshot::PositionSnapshot;
-use crate::cli::operator::survey::Survey;
+use crate::cli::operator::snapshot::{Snapshot, UnknownField};
+use crate::cli::operator::survey::{Recreation, Survey};
 use crate::cli::operator::{
     Exit, StreamContext, ToolError, effect, import, moves, recreated, reset,
 };
+use crate::cli::parse::NamedRecord;
 use crate::cli::session::Session;
 use crate::cli::text::{
     confirm, count, dry_run, plan, report, reserve_stdout, say, say_json, warn, with_progress,
@@ -32,7 +33,7 @@ pub(in crate::cli) async fn reset(
         reserve_stdout();
     }
     let context = session.context()?;
-    let snapshot = arguments.restore.as_deref().map(PositionSnapshot::load).transpose()?;
+    let snapshot = arguments.restore.as_deref().map(Snapshot::load).transpose()?;
     let (survey, moves) = find_moves(context, &arguments, snapshot.as_ref()).await?;
     let assessment = effect::assess(context, &survey, moves);
     let assessed = with_progress("Looking for records that would be skipped", assessment).await;
@@ -42,7 +43,7 @@ pub(in crate::cli) async fn reset(
     };
     let (moves, effects) = assessed.into_iter().unzip();
     let forward = if snapshot.is_some() { ForwardMove::CancelsReplay } else { ForwardMove::Skips };
-    let planned = RepositionPlan { moves, effects, unmoved, forward };
+    let planned = Plan { moves, effects, unmoved, forward };
     planned.lines().iter().try_for_each(plan)?;
 
     let mut warnings = Vec::new();
@@ -60,8 +61,8 @@ pub(in crate::cli) async fn reset(
         warnings.extend(planned.forward_warning());
         warnings.extend(snapshot.and_then(|it| warnings::unsaved(&it, &survey, &planned.moves)));
         warnings.extend(consumer.warnings(&survey, &planned.moves));
-        let flags = (arguments.apply, arguments.yes);
-        finish(session, &survey, &planned.moves, &warnings, flags).await?
+        let consent = Consent { apply: arguments.apply, yes: arguments.yes };
+        finish(session, &survey, &planned.moves, &warnings, consent).await?
     };
     if !arguments.json {
         return Ok(());
@@ -74,7 +75,7 @@ pub(in crate::cli) async fn reset(
 async fn find_moves(
     context: &StreamContext,
     arguments: &ResetArguments,
-    snapshot: Option<&PositionSnapshot>,
+    snapshot: Option<&Snapshot>,
 ) -> Result<(Survey, Vec<Move>), ToolError> {
     let ResetArguments { to, at, after, shard, .. } = arguments;
     let survey = match to.is_some() && shard.is_empty() {
@@ -82,7 +83,7 @@ async fn find_moves(
         false => Survey::read(context).await?,
     };
     note_if_unread(context, &survey)?;
-    if let Some((old, new)) = survey.recreated {
+    if let Some(Recreation { old, new }) = survey.recreated {
         plan(format!(
             "The stream was recreated at {new}. All rows of the stream created at {old} are replaced."
         ))?;
@@ -95,17 +96,19 @@ async fn find_moves(
         for expired in snapshot.expired(&survey).filter(|_| shard.is_empty()) {
             warn(format!("{expired} cannot be restored: it is no longer in the stream"));
         }
-        if let Some((shard, field)) = snapshot.unknown_field() {
+        if let Some(UnknownField { shard, field }) = snapshot.unknown_field() {
             warn(format!("the file's field {field:?} of {shard} is unknown, and is ignored"));
         }
         return Ok((survey, moves));
     }
     let to = match (*to, at.clone(), after.clone()) {
         (Some(position), ..) => ResetTo::Position(position),
-        (_, Some((sequence, None)), _) => ResetTo::At(sequence),
-        (_, Some((sequence, Some(user))), _) => ResetTo::AtUser(sequence, user),
-        (.., Some((sequence, None))) => ResetTo::After(sequence),
-        (.., Some((sequence, Some(user)))) => ResetTo::AfterUser(sequence, user),
+        (_, Some(NamedRecord { sequence, user: None }), _) => ResetTo::At(sequence),
+        (_, Some(NamedRecord { sequence, user: Some(user) }), _) => ResetTo::AtUser(sequence, user),
+        (.., Some(NamedRecord { sequence, user: None })) => ResetTo::After(sequence),
+        (.., Some(NamedRecord { sequence, user: Some(user) })) => {
+            ResetTo::AfterUser(sequence, user)
+        }
         _ => return Err(ToolError::new(Exit::Usage, "give --to, --at, --after or --restore")),
     };
     let search = reset::plan(context, &survey, shard, &to);
@@ -144,7 +147,14 @@ pub(in crate::cli) async fn import(
         plan("The KCL application is stopped: no lease is being renewed.")?;
     }
     warnings.extend(consumer.warnings(&survey, &moves));
-    finish(session, &survey, &moves, &warnings, (apply, yes)).await.map(drop)
+    finish(session, &survey, &moves, &warnings, Consent { apply, yes }).await.map(drop)
+}
+
+/// The options `--apply` and `--yes`.
+#[derive(Clone, Copy)]
+struct Consent {
+    apply: bool,
+    yes: bool,
 }
 
 /// Prints the warnings and applies the moves. On a terminal, any warning needs a confirmation.
@@ -155,17 +165,17 @@ async fn finish(
     survey: &Survey,
     moves: &[Move],
     warnings: &[String],
-    (apply, yes): (bool, bool),
+    consent: Consent,
 ) -> Result<Option<PauseState>, ToolError> {
     let context = session.context()?;
     warnings.iter().for_each(warn);
     survey.allows(moves)?;
     let shards = count(moves.len(), "shard");
     let key = context.stream_key();
-    if !apply {
+    if !consent.apply {
         return dry_run(format!("move {shards} of {key}")).map(|()| None);
     }
-    if !(warnings.is_empty() || yes) {
+    if !(warnings.is_empty() || consent.yes) {
         confirm(&format!("Move {shards} of {key} anyway?"))?;
     }
     if survey.needs_pause(moves) {
@@ -176,7 +186,7 @@ async fn finish(
     let table = session.table(&session.lease_table);
     let write = async {
         match survey.recreated {
-            Some(created) => recreated::adopt(context, survey, &table, moves, created).await,
+            Some(recreation) => recreated::adopt(context, survey, &table, moves, recreation).await,
             None => moves::apply(context, survey, moves).await,
         }
     };
@@ -197,7 +207,7 @@ pub(in crate::cli) async fn positions(
     if survey.opened_at.is_none() {
         warn(super::unread(context));
     }
-    let json = serde_json::to_string_pretty(&PositionSnapshot::of(&survey)?);
+    let json = serde_json::to_string_pretty(&Snapshot::of(&survey)?);
     let json = json.map_err(|error| ToolError::new(Exit::Failed, error.to_string()))?;
     let Some(path) = output.filter(|path| !is_dash(path)) else {
         return json.lines().try_for_each(say);

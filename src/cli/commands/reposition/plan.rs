@@ -34,7 +34,7 @@ impl ForwardMove {
     }
 }
 
-pub(super) struct RepositionPlan {
+pub(super) struct Plan {
     pub(super) moves: Vec<Move>,
     /// One for each move.
     pub(super) effects: Vec<MoveEffect>,
@@ -43,7 +43,7 @@ pub(super) struct RepositionPlan {
     pub(super) forward: ForwardMove,
 }
 
-impl RepositionPlan {
+impl Plan {
     pub(super) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (planned, effect) in self.moves.iter().zip(&self.effects) {
@@ -98,9 +98,9 @@ impl RepositionPlan {
                 MoveEffect::Unknown(_) => (0, false),
                 MoveEffect::Replays | MoveEffect::Keeps => continue,
             };
-            shards = shards + 1;
-            total = total + records;
-            is_all = is_all && is_exact;
+            shards += 1;
+            total += records;
+            is_all &= is_exact;
         }
         let records = self.forward.describe(total, is_all);
         (shards > 0).then(|| format!("{records} in {}", count(shards, "shard")))
@@ -114,7 +114,11 @@ impl RepositionPlan {
         warnings: &[String],
         applied: Option<PauseState>,
     ) -> Value {
-        let shards = self.moves.iter().zip(&self.effects).map(|it| self.move_json(it));
+        let shards = self
+            .moves
+            .iter()
+            .zip(&self.effects)
+            .map(|(planned, effect)| self.move_json(planned, effect));
         json!({
             "stream": context.stream.name(),
             "namespace": context.namespace,
@@ -126,7 +130,7 @@ impl RepositionPlan {
         })
     }
 
-    fn move_json(&self, (planned, effect): (&Move, &MoveEffect)) -> Value {
+    fn move_json(&self, planned: &Move, effect: &MoveEffect) -> Value {
         let forward = match self.forward {
             ForwardMove::Skips => "skips",
             ForwardMove::CancelsReplay => "cancels_replay",

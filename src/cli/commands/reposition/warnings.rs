@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::cli::operator::edits::Place;
 use crate::cli::operator::moves::Move;
-use crate::cli::operator::snapshot::PositionSnapshot;
+use crate::cli::operator::snapshot::Snapshot;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{StreamContext, ToolError};
 use crate::cli::session::Session;
@@ -71,11 +71,11 @@ impl ConsumerSettings {
     fn too_old(&self, survey: &Survey, moves: &[Move]) -> Option<String> {
         let limit = self.maximum_age?;
         let age = survey.stream_time().since(survey.oldest_replayed(moves)?);
-        let fate =
+        let outcome =
             self.destination.as_ref().map_or("DISCARDED".into(), |to| format!("sent to {to}"));
         (age > limit).then(|| {
             format!(
-                "the replay reaches back {}, but {MAXIMUM_AGE} is {}: older records will be {fate} unhandled; raise \
+                "the replay reaches back {}, but {MAXIMUM_AGE} is {}: older records will be {outcome} unhandled; raise \
                  that setting first (the stack's MaximumRecordAgeInSeconds)",
                 span(age.as_millis().try_into().unwrap_or(i64::MAX)),
                 limit.as_secs()
@@ -101,11 +101,7 @@ impl ConsumerSettings {
 }
 
 /// Warns that a restore replays shards for which the file has no position.
-pub(super) fn unsaved(
-    snapshot: &PositionSnapshot,
-    survey: &Survey,
-    moves: &[Move],
-) -> Option<String> {
+pub(super) fn unsaved(snapshot: &Snapshot, survey: &Survey, moves: &[Move]) -> Option<String> {
     let rewinds = survey.rewinds(moves);
     let lacking = rewinds.iter().filter(|planned| !snapshot.has(&planned.shard));
     let shards: Vec<_> = lacking.map(|planned| short_shard(&planned.shard)).collect();

@@ -139,7 +139,8 @@ pub(crate) async fn target_timeout(aws: &SdkConfig, function: &str) -> Result<Du
 /// None of the three services has a dry run, so each gets a request that it cannot carry out.
 pub(crate) async fn destination(
     aws: &SdkConfig,
-    (arn, bucket_owner): (&DestinationArn, Option<String>),
+    arn: &DestinationArn,
+    bucket_owner: Option<String>,
     stream: &LeaseKey,
 ) -> Probe {
     let aws = in_region(aws, arn.region());

@@ -28,7 +28,7 @@ pub(crate) async fn probes(
     for table in settings.tables.iter().flatten() {
         let resource = format!("table {table}");
         let actions = match check_table(&*context.store, table) {
-            Some(wrong) => Err(format!("LEASEHOLD_TRANSACTION_TABLES: {}", wrong.allowed)),
+            Some(invalid) => Err(format!("LEASEHOLD_TRANSACTION_TABLES: {}", invalid.allowed)),
             None => actions(table).map_err(|error| error.to_string()),
         };
         match actions {

@@ -44,7 +44,7 @@ impl StoreAccess<'_> {
         skips: bool,
     ) -> Result<Box<dyn FailureStore>, ToolError> {
         let Self { aws, from, bucket_owner, kept } = self;
-        let wrong = |why| Err(ToolError::new(Exit::Usage, format!("{from} is {why}")));
+        let unusable = |why| Err(ToolError::new(Exit::Usage, format!("{from} is {why}")));
         let arn = match from {
             RedriveSource::File(path) => {
                 return Ok(Box::new(FailureFile::new(path.clone(), kept)?));
@@ -53,10 +53,10 @@ impl StoreAccess<'_> {
         };
         let aws = in_region(aws, arn.region());
         match arn.service() {
-            Service::Sns => wrong(
+            Service::Sns => unusable(
                 "a topic, which keeps nothing: give a queue that subscribes to it with --from",
             ),
-            Service::Sqs if arn.is_fifo() && skips => wrong(
+            Service::Sqs if arn.is_fifo() && skips => unusable(
                 "a FIFO queue, in which nothing can be skipped: select the other shards with --shard",
             ),
             Service::Sqs => Ok(Box::new(FailureQueue::new(&aws, arn, context.store.now())?)),

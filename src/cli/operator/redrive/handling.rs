@@ -21,8 +21,6 @@ use crate::handler::Handler;
 use crate::record::{Record, SequenceNumber};
 use crate::subscription::failure::FailurePolicy;
 
-type RecordIdentity = (SequenceNumber, Option<u64>, Option<String>, [u8; 32]);
-
 /// The deliveries of one redrive.
 pub(crate) struct Handling {
     settings: HandlingSettings,
@@ -33,7 +31,7 @@ pub(crate) struct Handling {
 struct ShardHandling {
     id: String,
     delivery: Delivery,
-    /// The fates of the shard's earlier records. A run that crashes before its checkpoint leaves a batch that the next
+    /// The outcomes of the shard's earlier records. A run that crashes before its checkpoint leaves a batch that the next
     /// run gives up again.
     seen: HashMap<RecordIdentity, RecordOutcome>,
 }
@@ -56,14 +54,15 @@ impl Handling {
         &mut self,
         context: &StreamContext,
         list: &Worklist,
-        (stored, document): (StoredBatch, &FailureDocument),
+        stored: StoredBatch,
+        document: &FailureDocument,
         records: Vec<Record>,
     ) -> Result<BatchOutcome, ToolError> {
         let Self { settings, failures, shard } = self;
         shard.take_if(|shard| shard.id != stored.shard);
         let shard = shard.get_or_insert_with(|| ShardHandling::new(settings, &stored.shard, list));
         let ledger = match settings.transactions.is_on() {
-            true => Some(Ledger::open(context, (&stored, document), settings.unconfirmed).await?),
+            true => Some(Ledger::open(context, &stored, document, settings.unconfirmed).await?),
             false => None,
         };
         // Receipts tell copies apart better: one may be void, and the other not.
@@ -94,24 +93,23 @@ impl Handling {
             }
         };
         let entries = host.entries;
-        let has_delivered = entries.iter().any(|entry| entry.fate == RecordOutcome::Delivered);
+        let has_delivered = entries.iter().any(|entry| entry.outcome == RecordOutcome::Delivered);
         settings.output.as_deref().filter(|_| has_delivered).map_or(Ok(()), sync)?;
         let all = entries.len();
-        let mut outcome = BatchOutcome::of(stored);
-        for StoredRecord { item, fate } in entries {
+        let mut batch = BatchOutcome::of(stored);
+        for StoredRecord { item, outcome } in entries {
             if drops_copies
                 && !matches!(
-                    fate,
+                    outcome,
                     RecordOutcome::Open | RecordOutcome::Kept(KeptBecause::Unconfirmed(_))
                 )
             {
-                shard.seen.insert(identity(&item.record), fate.clone());
+                shard.seen.insert(RecordIdentity::of(&item.record), outcome.clone());
             }
-            outcome.add(item.record, fate);
+            batch.add(item.record, outcome);
         }
-        outcome.error =
-            halt.and_then(|halt| error_of(halt, outcome.delivered + outcome.repeated, all));
-        Ok(outcome)
+        batch.error = halt.and_then(|halt| error_of(halt, batch.delivered + batch.repeated, all));
+        Ok(batch)
     }
 }
 
@@ -149,7 +147,7 @@ fn choose(
         let record = &entry.item.record;
         let is_begun =
             host.ledger.as_ref().is_some_and(|ledger| ledger.verdict(record) == Verdict::Unpack);
-        if entry.fate != RecordOutcome::Open
+        if entry.outcome != RecordOutcome::Open
             || record.sub_sequence.is_some()
             || !(deaggregates || is_begun)
         {
@@ -163,31 +161,31 @@ fn choose(
         }
         entries.extend(items.into_iter().map(StoredRecord::open));
     }
-    for (index, StoredRecord { item, fate }) in
-        entries.iter_mut().enumerate().filter(|(_, it)| it.fate == RecordOutcome::Open)
+    for (index, StoredRecord { item, outcome }) in
+        entries.iter_mut().enumerate().filter(|(_, it)| it.outcome == RecordOutcome::Open)
     {
         item.mark.index = index as u64;
-        let earlier = seen.and_then(|seen| seen.get(&identity(&item.record)));
-        *fate = match (host.ledger.as_ref().map(|ledger| ledger.verdict(&item.record)), earlier) {
-            (Some(Verdict::Applied), _)
-            | (_, Some(RecordOutcome::Delivered | RecordOutcome::Repeated)) => {
-                RecordOutcome::Repeated
-            }
-            (Some(Verdict::Unconfirmed(Uncertainty::NoReceipt | Uncertainty::Rewound(_))), _)
-                if host.settings.unconfirmed == Unconfirmed::Delete =>
-            {
-                RecordOutcome::Repeated
-            }
-            (Some(Verdict::Unconfirmed(doubt)), _) => {
-                RecordOutcome::Kept(KeptBecause::Unconfirmed(doubt))
-            }
-            (Some(Verdict::Unpack), _) => RecordOutcome::Kept(KeptBecause::Failed(
-                "it was partly applied as an aggregate, and is none now".into(),
-            )),
-            (_, Some(kept)) => kept.clone(),
-            _ if item.what == Disposition::Pass => RecordOutcome::Delivered,
-            _ => RecordOutcome::Open,
-        };
+        let earlier = seen.and_then(|seen| seen.get(&RecordIdentity::of(&item.record)));
+        *outcome =
+            match (host.ledger.as_ref().map(|ledger| ledger.verdict(&item.record)), earlier) {
+                (Some(Verdict::Applied), _)
+                | (_, Some(RecordOutcome::Delivered | RecordOutcome::Repeated)) => {
+                    RecordOutcome::Repeated
+                }
+                (
+                    Some(Verdict::Unconfirmed(Uncertainty::NoReceipt | Uncertainty::Rewound(_))),
+                    _,
+                ) if host.settings.unconfirmed == Unconfirmed::Delete => RecordOutcome::Repeated,
+                (Some(Verdict::Unconfirmed(uncertainty)), _) => {
+                    RecordOutcome::Kept(KeptBecause::Unconfirmed(uncertainty))
+                }
+                (Some(Verdict::Unpack), _) => RecordOutcome::Kept(KeptBecause::Failed(
+                    "it was partly applied as an aggregate, and is none now".into(),
+                )),
+                (_, Some(kept)) => kept.clone(),
+                _ if item.what == Disposition::Pass => RecordOutcome::Delivered,
+                _ => RecordOutcome::Open,
+            };
     }
     host.entries = entries;
 }
@@ -199,7 +197,7 @@ async fn deliver_open(delivery: &mut Delivery, host: &mut StoredHost<'_>) -> Res
         let mut items = Items::default();
         let size = delivery.batch_size(host.settings.batch_size);
         while let Some(entry) = host.entries.get(next).filter(|_| items.len() < size) {
-            if entry.fate == RecordOutcome::Open && items.push(entry.item.clone()).is_some() {
+            if entry.outcome == RecordOutcome::Open && items.push(entry.item.clone()).is_some() {
                 break;
             }
             next += 1;
@@ -227,7 +225,21 @@ fn error_of(halt: Halt, done: usize, all: usize) -> Option<ToolError> {
 }
 
 /// What makes two records the same. The numbers alone do not: a document may have been edited or forged.
-fn identity(record: &Record) -> RecordIdentity {
-    let digest = Sha256::digest(&record.data).into();
-    (record.sequence.clone(), record.sub_sequence, record.partition_key.clone(), digest)
+#[derive(PartialEq, Eq, Hash)]
+struct RecordIdentity {
+    sequence: SequenceNumber,
+    sub_sequence: Option<u64>,
+    partition_key: Option<String>,
+    digest: [u8; 32],
+}
+
+impl RecordIdentity {
+    fn of(record: &Record) -> Self {
+        Self {
+            sequence: record.sequence.clone(),
+            sub_sequence: record.sub_sequence,
+            partition_key: record.partition_key.clone(),
+            digest: Sha256::digest(&record.data).into(),
+        }
+    }
 }

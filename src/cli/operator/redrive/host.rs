@@ -22,7 +22,7 @@ use crate::record::Record;
 use crate::report::problem::{Cause, Problem};
 
 /// How long a handler or a table that rejects calls is retried. Someone is waiting, and can repeat the command.
-const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_REJECTION: Duration = Duration::from_secs(5);
 
 /// Why a delivery ends early.
 pub(super) enum Halt {
@@ -57,10 +57,10 @@ pub(super) struct StoredHost<'a> {
 }
 
 impl StoredHost<'_> {
-    /// Sets the fate of the first `count` records of the current part.
-    fn decide(&mut self, work: &mut Work, count: usize, fate: &RecordOutcome) {
+    /// Sets the outcome of the first `count` records of the current part.
+    fn decide(&mut self, work: &mut Work, count: usize, outcome: &RecordOutcome) {
         for mark in &work.marks()[..count] {
-            self.entries[mark.index as usize].fate = fate.clone();
+            self.entries[mark.index as usize].outcome = outcome.clone();
         }
         work.done(count);
     }
@@ -160,7 +160,9 @@ impl Host for StoredHost<'_> {
             if !matches!(error.kind(), FailureKind::NotTried | FailureKind::Throttled));
         if is_attempt {
             self.rejected_since = None;
-        } else if self.rejected_since.get_or_insert_with(Instant::now).elapsed() + wait > PATIENCE {
+        } else if self.rejected_since.get_or_insert_with(Instant::now).elapsed() + wait
+            > MAX_REJECTION
+        {
             return Err(match problem.cause() {
                 Cause::Handler(_) => ended_by(problem),
                 _ => Halt::Error(ToolError::new(Exit::Failed, problem.text())),
@@ -188,7 +190,7 @@ impl Host for StoredHost<'_> {
             work.records().len(),
             &RecordOutcome::Kept(KeptBecause::Failed(Arc::from(error))),
         );
-        if self.failures.in_a_row < keep_going.most_failures {
+        if self.failures.in_a_row < keep_going.max_failures {
             return Ok(());
         }
         let text = format!(

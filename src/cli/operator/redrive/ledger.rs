@@ -68,7 +68,8 @@ pub(super) struct Ledger<'a> {
 impl<'a> Ledger<'a> {
     pub(super) async fn open(
         context: &'a StreamContext,
-        (stored, document): (&StoredBatch, &FailureDocument),
+        stored: &StoredBatch,
+        document: &FailureDocument,
         unconfirmed: Unconfirmed,
     ) -> Result<Self, ToolError> {
         let (invocation, at) = document.given_up();
@@ -89,30 +90,28 @@ impl<'a> Ledger<'a> {
     }
 
     async fn refresh(&mut self) -> Result<(), ToolError> {
-        let reads = (
-            receipts::receipt(self.context, &self.key),
-            receipts::rewinds(self.context, &self.shard),
-        );
-        (self.receipt, self.rewinds) = tokio::try_join!(biased; reads.0, reads.1)?;
+        let receipt = receipts::receipt(self.context, &self.key);
+        let rewinds = receipts::rewinds(self.context, &self.shard);
+        (self.receipt, self.rewinds) = tokio::try_join!(biased; receipt, rewinds)?;
         Ok(())
     }
 
     pub(super) fn verdict(&self, record: &Record) -> Verdict {
         let given_up = self.receipt.counter().map(GivenUpAt::Counter);
-        let doubt = match given_up.or(self.unreceipted_at.map(GivenUpAt::Time)) {
+        let uncertainty = match given_up.or(self.unreceipted_at.map(GivenUpAt::Time)) {
             Some(given_up) => self.rewinds.replayed_at(record, given_up).map(Uncertainty::Rewound),
             None => Some(Uncertainty::NoReceipt),
         };
-        let doubt = match doubt {
+        let uncertainty = match uncertainty {
             Some(_) if self.unread.as_ref().is_some_and(|unread| unread.replays(record)) => {
                 Some(Uncertainty::Unread)
             }
-            doubt => doubt.filter(|_| !self.applies_unconfirmed),
+            uncertainty => uncertainty.filter(|_| !self.applies_unconfirmed),
         };
-        match (self.receipt.status(record), doubt) {
+        match (self.receipt.status(record), uncertainty) {
             (RecordStatus::Applied, _) => Verdict::Applied,
             (RecordStatus::Partly, _) => Verdict::Unpack,
-            (RecordStatus::Pending, Some(doubt)) => Verdict::Unconfirmed(doubt),
+            (RecordStatus::Pending, Some(uncertainty)) => Verdict::Unconfirmed(uncertainty),
             (RecordStatus::Pending, None) => Verdict::Pending,
         }
     }

@@ -97,8 +97,7 @@ impl<'a> Redrive<'a> {
             }
             Err(error) => return Err(error.and(all_kept)),
         };
-        let delivered =
-            handling.deliver(self.context, &self.list, (batch, &document), records).await;
+        let delivered = handling.deliver(self.context, &self.list, batch, &document, records).await;
         let mut outcome = delivered.map_err(|error| error.and(&all_kept))?;
         outcome.error = match outcome.error.take() {
             // The batch stays whole, so that a redrive needs no permission to write.

@@ -192,7 +192,7 @@ impl Repairs {
             || state.rows.contains_key(&self.key(document));
         let unconfirmed = if checks { Unconfirmed::Keep } else { Unconfirmed::Apply };
         let document = &self.documents[document];
-        Ledger::open(&self.context, (&document.summary(""), document), unconfirmed)
+        Ledger::open(&self.context, &document.summary(""), document, unconfirmed)
             .now_or_never()
             .unwrap()
             .unwrap()

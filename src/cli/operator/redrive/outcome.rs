@@ -60,8 +60,8 @@ impl BatchOutcome {
         unreadable + self.kept.iter().map(|kept| kept.records.len()).sum::<usize>()
     }
 
-    pub(super) fn add(&mut self, record: Record, fate: RecordOutcome) {
-        let because = match fate {
+    pub(super) fn add(&mut self, record: Record, outcome: RecordOutcome) {
+        let because = match outcome {
             RecordOutcome::Delivered => return self.delivered += 1,
             RecordOutcome::Repeated => return self.repeated += 1,
             RecordOutcome::Open => KeptBecause::NotReached,
@@ -85,11 +85,11 @@ pub(super) enum RecordOutcome {
 
 pub(super) struct StoredRecord {
     pub(super) item: Item,
-    pub(super) fate: RecordOutcome,
+    pub(super) outcome: RecordOutcome,
 }
 
 impl StoredRecord {
     pub(super) fn open(item: Item) -> Self {
-        Self { item, fate: RecordOutcome::Open }
+        Self { item, outcome: RecordOutcome::Open }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct HandlingSettings {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeepGoing {
     /// It ends early after so many failed records in a row.
-    pub(crate) most_failures: usize,
+    pub(crate) max_failures: usize,
     /// Whether later records with the partition key of a failed one are kept too.
     pub(crate) holds_keys: bool,
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::cli::operator::effect::MoveEffect::{self, Keeps, Replays, Skips};
 use crate::cli::operator::files::NewFile;
 use crate::cli::operator::moves::Move;
-use crate::cli::operator::snapshot::PositionSnapshot;
+use crate::cli::operator::snapshot::Snapshot;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{effect, moves, reset};
 use crate::record::Aggregate;
@@ -120,7 +120,7 @@ async fn saved_positions_undo_a_reset_even_after_a_split() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("positions.json");
     let mut file = NewFile::create(&path).unwrap();
-    let snapshot = PositionSnapshot::of(&site.survey().await).unwrap();
+    let snapshot = Snapshot::of(&site.survey().await).unwrap();
     file.write_line(&serde_json::to_string(&snapshot).unwrap()).unwrap();
     file.finish().unwrap();
     assert_fails(NewFile::create(&path).map(drop), Exit::Usage, "already exists");
@@ -129,7 +129,7 @@ async fn saved_positions_undo_a_reset_even_after_a_split() {
     site.put(2, "e");
     site.reset(&[], LATEST).await.unwrap();
     assert_eq!(site.run(Position::Latest).await, "");
-    let snapshot = PositionSnapshot::load(&path).unwrap();
+    let snapshot = Snapshot::load(&path).unwrap();
     let survey = site.survey().await;
     moves::apply(&site.context, &survey, &snapshot.moves(&survey).unwrap()).await.unwrap();
     assert_eq!(sorted(site.run(Position::Latest).await), "cde");
@@ -141,5 +141,5 @@ async fn saved_positions_undo_a_reset_even_after_a_split() {
         "--namespace",
     );
     std::fs::write(&path, "").unwrap();
-    assert_fails(PositionSnapshot::load(&path), Exit::Usage, "positions.json");
+    assert_fails(Snapshot::load(&path), Exit::Usage, "positions.json");
 }

@@ -57,7 +57,7 @@ fn giving_up_to(destination: impl Destination) -> Subscription {
     subscription().maximum_retry_attempts(0).on_failure(destination)
 }
 
-fn doubts(outcomes: &[BatchOutcome]) -> Vec<KeptBecause> {
+fn kept_reasons(outcomes: &[BatchOutcome]) -> Vec<KeptBecause> {
     outcomes.iter().flat_map(|it| &it.kept).map(|kept| kept.because.clone()).collect()
 }
 
@@ -178,7 +178,7 @@ async fn a_document_without_its_receipt_is_kept_unless_the_operator_decides() {
     sleep(LEASE_DURATION).await;
     site.pay(&bank, giving_up_to(bank.clone()), fixed()).await;
     let outcomes = site.outcomes(bank.documents().path(), paying(fixed()), None).await.unwrap();
-    assert_eq!(doubts(&outcomes), [KeptBecause::Unconfirmed(Uncertainty::NoReceipt)]);
+    assert_eq!(kept_reasons(&outcomes), [KeptBecause::Unconfirmed(Uncertainty::NoReceipt)]);
     assert_eq!((totals(&outcomes), bank.histogram()), ([0, 0, 10], vec![(1, 10)]));
 
     let decided = |unconfirmed| {
@@ -197,14 +197,16 @@ async fn a_redrive_leaves_the_records_that_a_rewind_replays() {
         let outcomes = site.outcomes(bank.documents().path(), paying(fixed()), None).await.unwrap();
         assert_eq!(totals(&outcomes), [40, 0, 60]);
         assert!(
-            doubts(&outcomes).iter().all(|it| *it == KeptBecause::Unconfirmed(Uncertainty::Unread))
+            kept_reasons(&outcomes)
+                .iter()
+                .all(|it| *it == KeptBecause::Unconfirmed(Uncertainty::Unread))
         );
         site.pay(&bank, subscription(), fixed()).await;
         let outcomes = site.outcomes(bank.documents().path(), paying(fixed()), None).await.unwrap();
         assert_eq!(totals(&outcomes), [0, 40, 60]);
         let is_rewound =
             |it: &KeptBecause| matches!(it, KeptBecause::Unconfirmed(Uncertainty::Rewound(_)));
-        assert!(doubts(&outcomes).iter().all(is_rewound));
+        assert!(kept_reasons(&outcomes).iter().all(is_rewound));
         assert_eq!(bank.histogram(), [(1, 100)]);
     }
 }
@@ -232,7 +234,7 @@ async fn a_skip_issues_a_receipt_even_if_its_reply_is_lost() {
     site.pay(&bank, subscription(), fixed()).await;
     assert_eq!((site.receipts().len(), bank.histogram()), (1, vec![]));
 
-    let keep_going = Some(KeepGoing { most_failures: 20, holds_keys: false });
+    let keep_going = Some(KeepGoing { max_failures: 20, holds_keys: false });
     let isolating = HandlingSettings { keep_going, ..paying(failing_on("3")) };
     assert_eq!(site.repay(bank.documents(), isolating).await, [9, 0, 1]);
     assert_eq!(site.repay(bank.documents(), paying(fixed())).await, [1, 9, 0]);
@@ -284,7 +286,7 @@ async fn a_redrive_calls_a_handler_that_returns_no_writes_only_once() {
         *counted.lock().unwrap() += 1;
         std::future::ready(())
     };
-    let keep_going = Some(KeepGoing { most_failures: 20, holds_keys: false });
+    let keep_going = Some(KeepGoing { max_failures: 20, holds_keys: false });
     let result = site
         .outcomes(bank.documents().path(), HandlingSettings { keep_going, ..paying(handler) }, None)
         .await;

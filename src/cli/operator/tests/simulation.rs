@@ -166,7 +166,7 @@ impl History {
             batch_size: 1 + self.below(6) as usize,
             transactions: TransactionSettings { tables: Some(vec![COUNTS.to_owned()]) },
             keep_going: (self.below(2) == 0)
-                .then_some(KeepGoing { most_failures: 20, holds_keys: false }),
+                .then_some(KeepGoing { max_failures: 20, holds_keys: false }),
             ..settings(self.handler())
         };
         let outcomes = self.site.outcomes(self.bank.documents().path(), settings, None).await?;

@@ -11,7 +11,7 @@ use crate::source::view::RetryLimits;
 use crate::source::{SourceError, SourceErrorKind};
 
 /// The first calls fail soon, since the cause is usually a wrong endpoint or profile.
-pub(super) const AT_START: RetryLimits = patience(Duration::from_secs(20));
+pub(super) const AT_START: RetryLimits = outlasting(Duration::from_secs(20));
 
 /// Failures are noted once they have lasted this long, and empty pages once there are so many in a row.
 const NOTICEABLE_OUTAGE: Duration = Duration::from_secs(3);
@@ -20,14 +20,14 @@ const NOTICEABLE_PAGES: u64 = 5;
 /// The least time between two notes of one kind, however many shards wait.
 const NOTE_INTERVAL: Duration = Duration::from_secs(30);
 
-const fn patience(unavailable: Duration) -> RetryLimits {
+const fn outlasting(unavailable: Duration) -> RetryLimits {
     RetryLimits { unavailable, throttled: Duration::MAX }
 }
 
 /// A follower outlasts any outage. A read with an end may be part of a script, which must not hang.
 pub(super) fn while_reading(options: &TailArguments) -> RetryLimits {
     let has_end = options.no_follow || options.until.is_some();
-    patience(if has_end { Duration::from_secs(120) } else { Duration::MAX })
+    outlasting(if has_end { Duration::from_secs(120) } else { Duration::MAX })
 }
 
 /// Prints the notes to standard error. Each field holds when its kind was last printed.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::event::{HoldingEnd, LaneKey};
 use super::labels::{self, duration, names, shortened};
-use super::model::{Holding, Period, RunEnd, Timeline, hand_overs, unread};
+use super::model::{Holding, Lag, Period, RunEnd, Timeline, hand_overs, unread};
 use super::svg::{COLOURS, Canvas, Marker, Rect, WIDTH, text_width};
 
 const MARGIN: f64 = 20.0;
@@ -38,7 +38,7 @@ struct Drawing<'a> {
     /// Where the next row begins.
     y: f64,
     /// For each run that is drawn: its row among the runs, and its colour.
-    places: BTreeMap<usize, (usize, usize)>,
+    places: BTreeMap<usize, Place>,
     rows: usize,
     legend: BTreeSet<LegendEntry>,
 }
@@ -46,7 +46,7 @@ struct Drawing<'a> {
 /// The SVG document.
 pub(super) fn draw(timeline: &Timeline) -> String {
     let places = places(timeline);
-    let rows = places.values().map(|(row, _)| row + 1).max().unwrap_or(1);
+    let rows = places.values().map(|place| place.row + 1).max().unwrap_or(1);
     let mut canvas = Canvas::default();
     let headline = labels::headline(timeline);
     canvas.text("title", MARGIN, 28.0, "Which run read which shard");
@@ -62,8 +62,15 @@ pub(super) fn draw(timeline: &Timeline) -> String {
     drawing.canvas.finish(drawing.y.ceil(), &headline)
 }
 
+/// Where a run is drawn, and in which colour.
+#[derive(Clone, Copy)]
+struct Place {
+    row: usize,
+    colour: usize,
+}
+
 /// Puts each run into the first row that is free, and gives it the colour that has been unused for longest.
-fn places(timeline: &Timeline) -> BTreeMap<usize, (usize, usize)> {
+fn places(timeline: &Timeline) -> BTreeMap<usize, Place> {
     let mut rows = Vec::new();
     let mut colours = [i64::MIN; COLOURS];
     let shown =
@@ -77,15 +84,22 @@ fn places(timeline: &Timeline) -> BTreeMap<usize, (usize, usize)> {
         if !run.busy.is_empty() {
             colours[colour] = run.period.to;
         }
-        places.insert(index, (row, colour));
+        places.insert(index, Place { row, colour });
     }
     places
 }
 
-/// The height of each of `rows` in whole pixels, and that of a bar in it.
-fn heights(rows: usize, room: f64, most: f64) -> (f64, f64) {
-    let row = (room / rows as f64).floor().clamp(1.0, most);
-    (row, row - (row / 6.0).floor())
+/// The size of a row in whole pixels.
+struct RowSize {
+    /// The distance to the next row.
+    pitch: f64,
+    /// The height of a bar in the row.
+    height: f64,
+}
+
+fn row_size(rows: usize, room: f64, max_pitch: f64) -> RowSize {
+    let pitch = (room / rows as f64).floor().clamp(1.0, max_pitch);
+    RowSize { pitch, height: pitch - (pitch / 6.0).floor() }
 }
 
 impl Drawing<'_> {
@@ -104,7 +118,7 @@ impl Drawing<'_> {
 
     /// The class of a run's bars.
     fn colour(&mut self, run: usize, is_idle: bool) -> String {
-        let colour = self.places.get(&run).map_or(0, |(_, colour)| *colour);
+        let colour = self.places.get(&run).map_or(0, |place| place.colour);
         let (entry, class) = match is_idle {
             _ if self.timeline.runs[run].busy.is_empty() => {
                 (LegendEntry::NoShard, "grey pale".to_owned())
@@ -139,9 +153,9 @@ impl Drawing<'_> {
     }
 
     fn runs(&mut self) {
-        let (pitch, height) = heights(self.rows, 240.0, 20.0);
+        let RowSize { pitch, height } = row_size(self.rows, 240.0, 20.0);
         self.panel("Runs", "Each bar is one invocation of the function.", pitch * self.rows as f64);
-        for (index, (row, _)) in self.places.clone() {
+        for (index, Place { row, .. }) in self.places.clone() {
             let run = &self.timeline.runs[index];
             let y = self.y + pitch * row as f64;
             let Some(whole) = self.bar(run.period, y, height) else { continue };
@@ -167,7 +181,7 @@ impl Drawing<'_> {
 
     fn shards(&mut self) {
         let Timeline { lanes, period, .. } = self.timeline;
-        let (pitch, height) = heights(lanes.len(), 640.0, 30.0);
+        let RowSize { pitch, height } = row_size(lanes.len(), 640.0, 30.0);
         let holdings = lanes.values().flatten().filter(|held| held.period.meets(*period)).count();
         let lanes: Vec<(&LaneKey, _)> = lanes.iter().collect();
         for stream in lanes.chunk_by(|one, next| one.0.stream == next.0.stream) {
@@ -198,7 +212,8 @@ impl Drawing<'_> {
             if held.is_approximate {
                 // Approximate holdings may overlap, so each is drawn in the strip that matches its run's row.
                 bar.height /= self.rows as f64;
-                bar.y += bar.height * self.places.get(&held.run).map_or(0, |(row, _)| *row) as f64;
+                bar.y +=
+                    bar.height * self.places.get(&held.run).map_or(0, |place| place.row) as f64;
                 self.legend.insert(LegendEntry::Approximate);
             }
             let is_idle = held.records == Some(0) && held.blocked.is_empty();
@@ -280,9 +295,9 @@ impl Drawing<'_> {
         const HEIGHT: f64 = 56.0;
         const COLUMN: f64 = 4.0;
         let mut columns = BTreeMap::new();
-        for (at, lag) in self.timeline.shown_lags() {
+        for Lag { at, millis } in self.timeline.shown_lags() {
             let worst = columns.entry((self.x(at) / COLUMN).round() as i64).or_insert(0);
-            *worst = lag.max(*worst);
+            *worst = millis.max(*worst);
         }
         let Some(top) = columns.values().max().map(|worst| 1000.max(*worst)) else { return };
         self.panel(
@@ -337,7 +352,7 @@ impl Drawing<'_> {
             let width = 26.0 + text_width(text);
             if x + width > WIDTH {
                 x = LEFT;
-                y = y + 22.0;
+                y += 22.0;
             }
             let swatch = Rect { x, y: y - 6.0, width: 20.0, height: 12.0 };
             match entry {
@@ -357,6 +372,6 @@ impl Drawing<'_> {
             self.canvas.text("", x + 26.0, y, text);
             x += width + 16.0;
         }
-        self.y = y + 22.0;
+        self.y += 22.0;
     }
 }
