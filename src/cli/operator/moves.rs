@@ -146,7 +146,7 @@ async fn write_move(
     let Move { shard, to, partial, .. } = planned;
     let seen = survey.editable(shard)?;
     if receipts::has_receipts(context, survey) {
-        receipts::log_rewind(context, planned, &seen).await?;
+        receipts::log_rewind(context, shard, to, partial.clone(), &seen).await?;
     }
     let change = reposition(&seen, to, partial.clone(), survey.keys_to_inherit(shard));
     let Update::Refused(row) = write_row(context, shard, &seen, &change).await? else {

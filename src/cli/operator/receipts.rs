@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::edits::Place;
-use super::moves::Move;
 use super::retry::retry;
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError};
@@ -74,16 +73,18 @@ pub(super) async fn unread(
 /// records that it could have applied.
 pub(super) async fn log_rewind(
     context: &StreamContext,
-    planned: &Move,
+    shard: &str,
+    to: &Place,
+    partial: Option<Partial>,
     seen: &Row,
 ) -> Result<(), ToolError> {
-    let Some(rewind) = reading_from(context, &planned.to, planned.partial.clone()) else {
+    let Some(rewind) = reading_from(context, to, partial) else {
         return Ok(());
     };
-    let old = rewinds(context, &planned.shard).await?;
+    let old = rewinds(context, shard).await?;
     let new = old.with(seen.counter, rewind);
     let (is_unchanged, edit) = old.replacement(new.clone());
-    let key = Rewinds::key(&context.stream_key(), &planned.shard);
+    let key = Rewinds::key(&context.stream_key(), shard);
     let condition = Condition::All(vec![is_unchanged]);
     let change = Change::default();
     let edits = [edit];
@@ -92,8 +93,7 @@ pub(super) async fn log_rewind(
         // The reply to an earlier attempt was lost.
         Update::Refused(Some(row)) if Rewinds::read(&row) == Ok(new) => Ok(()),
         Update::Refused(_) => {
-            let text =
-                format!("another command is moving {} too: see `leasehold status`", planned.shard);
+            let text = format!("another command is moving {shard} too: see `leasehold status`");
             Err(ToolError::new(Exit::Refused, text))
         }
     }

@@ -20,7 +20,6 @@ use super::document::FailureDocument;
 use super::ledger::{Ledger, Unconfirmed, Verdict};
 use crate::cli::operator::edits::Place;
 use crate::cli::operator::failures::{documents, failed_batch};
-use crate::cli::operator::moves::Move;
 use crate::cli::operator::{StreamContext, receipts};
 use crate::handler::testing::{SHARD, plain};
 use crate::lease::receipt::{Issue, Receipt, ReceiptId};
@@ -260,15 +259,17 @@ impl Repairs {
             *self.wire.rows.lock().unwrap() = state.rows.clone();
             let to =
                 if done == 0 { Place::HORIZON } else { Place::After((done as u64).into(), None) };
-            let planned =
-                Move { shard: SHARD.to_owned(), from: None, to, partial: None, notes: Vec::new() };
+
             let seen = Row { counter: Some(state.counter), ..Row::default() };
-            receipts::log_rewind(&self.context, &planned, &seen).now_or_never().unwrap().unwrap();
+            receipts::log_rewind(&self.context, SHARD, &to, None, &seen)
+                .now_or_never()
+                .unwrap()
+                .unwrap();
             state.rows = self.wire.rows.lock().unwrap().clone();
         }
         state.counts[done..].fill(0);
         state.done = done;
-        state.counter = state.counter + 1;
+        state.counter += 1;
         state.has_rewound = true;
     }
 
