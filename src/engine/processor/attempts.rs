@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::ProcessEnd;
 use super::blockage::LaneFailures;
 use super::call::place;
 use super::delivery::Work;
+use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::recovery::{CallPlan, CallSlot, CrashTracker};
 use crate::engine::target::CallTurn;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::ProcessEnd;
 use super::delivery::Work;
+use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::failure::{FailureTracker, Operation};
 use crate::handler::FailureKind;

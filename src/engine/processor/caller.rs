@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::ProcessEnd;
 use super::call::{Called, begun, call, place, warn_while_pending};
+use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::call_time::CallTime;
+use crate::engine::held_shard::HeldShard;
 use crate::engine::target::CallTurn;
 use crate::engine::timing::{CLOCK_RESOLUTION, LIMIT_LIFETIME, LONGEST_RUN};
-use crate::engine::worker::HeldShard;
 use crate::handler::{Batch, FailureKind, HandlerError};
 use crate::lease::Attempts;
 use crate::report::problem::{Cause, Problem};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::time::{Instant, timeout_at};
 
-use super::ProcessEnd;
+use super::end::ProcessEnd;
 use crate::engine::call_time::CallTime;
 use crate::engine::context::Context;
 use crate::engine::processor::batcher::{Batcher, Ready};

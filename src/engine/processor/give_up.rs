@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::ProcessEnd;
 use super::attempts::AttemptLog;
 use super::blockage::LaneFailures;
 use super::call::{place, warn_while_pending};
 use super::delivery::{COMMIT_BACKOFF, Failed, Work, table_problem};
+use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use super::parked::cut_at_parked;
 use crate::destination::{
     DestinationError, DestinationErrorKind, ErasedDestination, FailedBatch, GivenUp,
 };
-use crate::engine::renewal::commit::Committed;
+use crate::engine::held_shard::HeldShard;
+use crate::engine::renewal::commit_slot::Committed;
 use crate::engine::timing::{LONGEST_RUN, REJECTION_BACKOFF};
-use crate::engine::worker::HeldShard;
 use crate::lease::Attempts;
 use crate::lease::receipt::{Issue, ReceiptId};
 use crate::record::Record;

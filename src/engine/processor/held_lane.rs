@@ -5,10 +5,10 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::ProcessEnd;
 use super::delivery::Work;
-use crate::engine::renewal::commit::{CommitRequest, Committed};
-use crate::engine::worker::HeldShard;
+use super::end::ProcessEnd;
+use crate::engine::held_shard::HeldShard;
+use crate::engine::renewal::commit_slot::{CommitRequest, Committed};
 use crate::handler::{Batch, BatchContext, BatchParts};
 use crate::lease::Cancellation;
 use crate::record::Record;

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use super::ProcessEnd;
 use super::attempts::{AttemptLog, PreparedCall};
 use super::blockage::LaneFailures;
 use super::call::{BatchFailure, Called, place};
 use super::caller::Caller;
 use super::delivery::{Failed, Host, Work};
+use super::end::ProcessEnd;
 use super::give_up::GiveUp;
 use super::held_lane::HeldLane;
 use super::tumbling::{self, FinalCalls};
 use crate::destination::GivenUp;
-use crate::engine::renewal::commit::Committed;
+use crate::engine::renewal::commit_slot::Committed;
 use crate::handler::{Batch, TumblingWindow, Writes};
 use crate::lease::{Attempts, Cancellation};
 use crate::record::Record;

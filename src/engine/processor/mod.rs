@@ -11,6 +11,7 @@ pub(crate) mod call;
 mod caller;
 pub(crate) mod delivery;
 mod drain;
+pub(super) mod end;
 pub(super) mod gate;
 mod give_up;
 mod held_lane;
@@ -33,49 +34,14 @@ use self::caller::Caller;
 use self::delivery::{Delivery, Rules, Work};
 use self::drain::Drain;
 pub(super) use self::drain::Front;
+use self::end::ProcessEnd;
 use self::held_lane::HeldLane;
 use self::host::LaneHost;
 use self::item::{Item, Items};
 use self::lanes::Lane;
+use super::held_shard::HeldShard;
 use super::recovery::CrashTracker;
-use super::worker::HeldShard;
-use crate::report::problem::Problem;
 use crate::time::{Timestamp, at};
-
-/// Why a processor ended, from best to worst. The worst of a shard's lanes counts.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ProcessEnd {
-    /// The reader has ended, and all its records are done.
-    Drained,
-    /// The run stops. The remaining records are left to the next one.
-    Stopped,
-    /// The deadline cut a call off, or was too near for another. This is no failure.
-    CutShort(Problem),
-    /// The run ended while a batch was failing, or the previous run had no time for it either.
-    NoTime(Problem),
-    /// The shard has failed, for example because a call took most of a run without finishing.
-    Failed(Problem),
-    /// The lease is lost.
-    Lost,
-}
-
-impl ProcessEnd {
-    /// The worse of two ends. Ties are broken by text, so that the result does not depend on timing.
-    pub(super) fn or_worse(self, other: Self) -> Self {
-        if other.rank() > self.rank() { other } else { self }
-    }
-
-    fn rank(&self) -> (u8, &str) {
-        match self {
-            Self::Drained => (0, ""),
-            Self::Stopped => (1, ""),
-            Self::CutShort(problem) => (2, problem.text()),
-            Self::NoTime(problem) => (3, problem.text()),
-            Self::Failed(problem) => (4, problem.text()),
-            Self::Lost => (5, ""),
-        }
-    }
-}
 
 /// What only the first lane of a shard gets.
 #[derive(Default)]

@@ -5,12 +5,12 @@ use std::future::ready;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::ProcessEnd;
 use super::attempts::AttemptLog;
 use super::blockage::LaneFailures;
 use super::call::{BatchFailure, Called};
 use super::caller::{Caller, no_time};
 use super::delivery::Work;
+use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::timing::{HANDLER_BACKOFF, IDLE_WINDOW_CHECK};
 use crate::engine::tumbling::schedule::WindowProgress;

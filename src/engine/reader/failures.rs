@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::engine::failure::{FailureTracker, Operation};
+use crate::engine::held_shard::HeldShard;
 use crate::engine::timing::LONGEST_RUN;
-use crate::engine::worker::HeldShard;
 use crate::report::problem::{Cause, Problem, Signature};
 use crate::source::{Retrieved, ShardPhase, SourceError, SourceErrorKind};
 

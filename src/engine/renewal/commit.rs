@@ -1,61 +1,17 @@
 //! The renewal task's part of a transaction: sends it between renewals, and advances the watermark (§exactly-once).
 
-use std::collections::BTreeSet;
-use std::sync::Mutex;
-
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::watermark::{Mark, Watermark};
+use super::commit_slot::{CommitRequest, CommitSlot, Committed};
 use super::{ReleaseOrder, Renewer};
 use crate::engine::timing::{WRITE_BACKOFF, WRITE_TIMEOUT};
-use crate::handler::Batch;
 use crate::lease::protocol::{self, Commit, CommitState};
-use crate::lease::{
-    CancelReason, Cancellation, RENEWAL_INTERVAL, ReceiptWrite, StoreErrorKind, Writes,
-};
+use crate::lease::{CancelReason, Cancellation, RENEWAL_INTERVAL, StoreErrorKind, Writes};
 use crate::util::backoff::Backoff;
 use crate::util::sync::lock;
 
-/// What a transaction stores beside the checkpoint.
-pub(crate) enum Committed {
-    Writes(Writes),
-    /// The receipt of records that are given up, and their keys that are parked.
-    Receipt(ReceiptWrite, BTreeSet<String>),
-}
-
-/// A request to commit something together with the checkpoint after a batch.
-pub(crate) struct CommitRequest {
-    pub(crate) marks: Vec<Mark>,
-    pub(crate) batch: Batch,
-    pub(crate) what: Committed,
-    /// Receives the outcome. It is dropped if the lease ends while that is unknown.
-    pub(crate) reply: oneshot::Sender<Result<(), Cancellation>>,
-}
-
-impl CommitRequest {
-    fn complete(&self, watermark: &mut Watermark) {
-        if let Committed::Receipt(_, keys) = &self.what {
-            // The shard's only processor has checked that there is room.
-            watermark.park(keys.clone(), usize::MAX);
-        }
-        watermark.done(self.marks.iter().copied().zip(&self.batch));
-    }
-}
-
-/// Passes the requests of a shard's only processor to its renewal task.
-#[derive(Default)]
-pub(crate) struct CommitSlot {
-    request: Mutex<Option<CommitRequest>>,
-    filled: Notify,
-}
-
 impl CommitSlot {
-    pub(crate) fn submit(&self, request: CommitRequest) {
-        *lock(&self.request) = Some(request);
-        self.filled.notify_one();
-    }
-
     /// Completes when there is a transaction to send: the `pending` one, or else a new one.
     pub(super) async fn due(&self, pending: Option<&PendingCommit>) {
         match pending {

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
-use super::commit::CommitSlot;
+use super::commit_slot::CommitSlot;
 use super::watermark::Watermark;
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::lease::{FENCE_AFTER, ShardFailure, Standing};

@@ -3,7 +3,8 @@
 //! It runs as its own task, so that no handler can starve a renewal. It sends one write at a time. A write that it
 //! abandons may still land, which the counter in every condition makes harmless.
 
-pub(super) mod commit;
+mod commit;
+pub(super) mod commit_slot;
 pub(super) mod held;
 pub(super) mod watermark;
 
@@ -15,8 +16,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::commit::{AfterCommit, PendingCommit};
+use super::control::Control;
+use super::held_shard::HeldShard;
 use super::timing::{CLAIM_POLL, FENCE_CHECK, RENEWAL_TICK, WRITE_BACKOFF, WRITE_TIMEOUT};
-use super::worker::{Control, HeldShard};
 use crate::lease::attribute::RowPosition;
 use crate::lease::extras::{ExtraChange, row_expiry};
 use crate::lease::{

@@ -8,9 +8,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::keeper::WindowKeeper;
 use super::schedule::{OpenWindow, WindowProgress};
-use crate::engine::processor::ProcessEnd;
+use crate::engine::held_shard::HeldShard;
+use crate::engine::processor::end::ProcessEnd;
 use crate::engine::timing::{ROW_READ_BACKOFF, STATE_CALL_TIMEOUT, STATE_RELEASE_TIMEOUT};
-use crate::engine::worker::HeldShard;
 use crate::lease::tumbling::{self, RowWindow, StateRows, StoredState, StoredWindow};
 use crate::lease::{Checkpoint, LeaseKey, StoreError, StoreErrorKind, Taken};
 use crate::report::problem::{Cause, Problem};

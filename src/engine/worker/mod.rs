@@ -3,12 +3,11 @@
 mod report;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::FutureExt;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -18,10 +17,13 @@ use tracing::Instrument;
 pub(super) use self::report::ShardReport;
 use self::report::{WorkEnd, report};
 use super::context::{Context, Phases};
+use super::control::Control;
+use super::held_shard::{HeldShard, ShardActivity};
 use super::open_stream::OpenStream;
+use super::processor::end::ProcessEnd;
 use super::processor::gate::Gate;
 use super::processor::lanes::Lanes;
-use super::processor::{FirstLane, Front, ProcessEnd, Processor};
+use super::processor::{FirstLane, Front, Processor};
 use super::reader::start::StartPosition;
 use super::reader::{Read, ReadEnd, Reader};
 use super::recovery::CrashTracker;
@@ -31,7 +33,6 @@ use super::renewal::{ClaimSeen, LeaseEnd, LeaseOutcome, Renewer};
 use super::timing::JOIN_TIMEOUT;
 use super::tumbling::keeper::WindowKeeper;
 use super::tumbling::storage::WindowStorage;
-use crate::handler::TumblingWindow;
 use crate::lease::{FAILED_AGAIN, ShardFailure, Taken};
 use crate::record::HashRange;
 use crate::report::counters::Counter;
@@ -39,103 +40,10 @@ use crate::report::problem::{Cause, Problem};
 use crate::source::CursorFactory;
 use crate::time::{Moment, Timestamp, at};
 use crate::util::panics::{Panicked, catch_panic};
-use crate::util::sync::lock;
 use crate::util::truncate::{ONE_NAME, cut};
 
 const NO_THREAD: &str = "the handlers of other shards block all handler threads, so this shard's never ran; \
      its records are left for the next run";
-
-/// A shard that this run holds. Its reader, processors and renewal task share this.
-pub(super) struct HeldShard {
-    pub(super) context: Arc<Context>,
-    pub(super) stream: Arc<OpenStream>,
-    pub(super) id: Arc<str>,
-    pub(super) lease: HeldLease,
-    /// Set if the subscription has tumbling windows.
-    pub(super) window: Option<WindowKeeper>,
-    /// The row's counter after the acquisition.
-    pub(super) fencing_token: Option<u64>,
-    /// What the listing showed when the shard was acquired.
-    pub(super) hash_range: Option<HashRange>,
-    pub(super) is_closed: bool,
-    /// The records handled under this lease.
-    pub(super) records: Counter,
-    /// Whether an earlier owner has failed on, or crashed during, the first records.
-    pub(super) has_failed_before: bool,
-    pub(super) activity: Mutex<ShardActivity>,
-}
-
-/// What the reader has seen, for the idle exit.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ShardActivity {
-    /// When the newest record arrived, or the stream was first opened.
-    pub(super) last_arrival: Timestamp,
-    /// The index of the next item, if the shard was last seen to have no more records.
-    pub(super) tip: Option<u64>,
-    /// The time up to which empty pages have confirmed that every record was read.
-    pub(super) confirmed_to: Option<Timestamp>,
-}
-
-impl HeldShard {
-    /// Whether the handler's calls run in another function.
-    pub(super) fn has_remote_handler(&self) -> bool {
-        self.context.handler.function_arn(&self.stream.arn).is_some()
-    }
-
-    /// Since when no record has arrived, if the shard is at its tip, all its records are done and no call is due.
-    pub(super) fn idle_since(&self) -> Option<Timestamp> {
-        let ShardActivity { last_arrival, tip, .. } = *lock(&self.activity);
-        let is_done = tip == Some(self.lease.watermark().next_index());
-        (is_done && self.due_final_call().is_none()).then_some(last_arrival)
-    }
-
-    /// The final call of the open window, if it is due although no later record waits for the handler.
-    pub(super) fn due_final_call(&self) -> Option<TumblingWindow> {
-        let progress = self.window.as_ref()?.progress();
-        let ShardActivity { tip, confirmed_to, .. } = *lock(&self.activity);
-        let watermark = self.lease.watermark();
-        let confirmed_to = confirmed_to.filter(|_| tip == Some(watermark.next_index()));
-        progress.final_call_when_idle(watermark.done_to(tip).max(confirmed_to))
-    }
-}
-
-impl fmt::Display for HeldShard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "shard {} of stream {}", self.id, self.context.stream)
-    }
-}
-
-/// How the coordinator answers a claim on a worker's shard.
-#[derive(Clone, Debug)]
-pub(super) struct Control {
-    release: CancellationToken,
-    deny: Arc<Notify>,
-}
-
-impl Control {
-    /// The shard is also released when `stop` is cancelled.
-    pub(super) fn new(stop: &CancellationToken) -> Self {
-        Self { release: stop.child_token(), deny: Arc::default() }
-    }
-
-    /// Has the worker finish its batch and release the shard.
-    pub(super) fn grant(&self) {
-        self.release.cancel();
-    }
-
-    /// Has the worker remove the claim at once.
-    pub(super) fn deny(&self) {
-        self.deny.notify_one();
-    }
-
-    pub(super) fn is_releasing(&self) -> bool {
-        self.release.is_cancelled()
-    }
-
-    pub(super) async fn denied(&self) {
-        self.deny.notified().await;
-    }
-}
 
 /// An acquired shard, ready to be worked on.
 pub(super) struct Worker {

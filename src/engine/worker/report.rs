@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::engine::processor::ProcessEnd;
+use crate::engine::processor::end::ProcessEnd;
 use crate::engine::reader::{Read, ReadEnd};
 use crate::engine::renewal::{LeaseEnd, LeaseOutcome};
 use crate::lease::Row;

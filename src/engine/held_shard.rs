@@ -1,0 +1,74 @@
+//! The state that a shard's reader, processors and renewal task share.
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use super::context::Context;
+use super::open_stream::OpenStream;
+use super::renewal::held::HeldLease;
+use super::tumbling::keeper::WindowKeeper;
+use crate::handler::TumblingWindow;
+use crate::record::HashRange;
+use crate::report::counters::Counter;
+use crate::time::Timestamp;
+use crate::util::sync::lock;
+
+/// A shard that this run holds. Its reader, processors and renewal task share this.
+pub(super) struct HeldShard {
+    pub(super) context: Arc<Context>,
+    pub(super) stream: Arc<OpenStream>,
+    pub(super) id: Arc<str>,
+    pub(super) lease: HeldLease,
+    /// Set if the subscription has tumbling windows.
+    pub(super) window: Option<WindowKeeper>,
+    /// The row's counter after the acquisition.
+    pub(super) fencing_token: Option<u64>,
+    /// What the listing showed when the shard was acquired.
+    pub(super) hash_range: Option<HashRange>,
+    pub(super) is_closed: bool,
+    /// The records handled under this lease.
+    pub(super) records: Counter,
+    /// Whether an earlier owner has failed on, or crashed during, the first records.
+    pub(super) has_failed_before: bool,
+    pub(super) activity: Mutex<ShardActivity>,
+}
+
+/// What the reader has seen, for the idle exit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ShardActivity {
+    /// When the newest record arrived, or the stream was first opened.
+    pub(super) last_arrival: Timestamp,
+    /// The index of the next item, if the shard was last seen to have no more records.
+    pub(super) tip: Option<u64>,
+    /// The time up to which empty pages have confirmed that every record was read.
+    pub(super) confirmed_to: Option<Timestamp>,
+}
+
+impl HeldShard {
+    /// Whether the handler's calls run in another function.
+    pub(super) fn has_remote_handler(&self) -> bool {
+        self.context.handler.function_arn(&self.stream.arn).is_some()
+    }
+
+    /// Since when no record has arrived, if the shard is at its tip, all its records are done and no call is due.
+    pub(super) fn idle_since(&self) -> Option<Timestamp> {
+        let ShardActivity { last_arrival, tip, .. } = *lock(&self.activity);
+        let is_done = tip == Some(self.lease.watermark().next_index());
+        (is_done && self.due_final_call().is_none()).then_some(last_arrival)
+    }
+
+    /// The final call of the open window, if it is due although no later record waits for the handler.
+    pub(super) fn due_final_call(&self) -> Option<TumblingWindow> {
+        let progress = self.window.as_ref()?.progress();
+        let ShardActivity { tip, confirmed_to, .. } = *lock(&self.activity);
+        let watermark = self.lease.watermark();
+        let confirmed_to = confirmed_to.filter(|_| tip == Some(watermark.next_index()));
+        progress.final_call_when_idle(watermark.done_to(tip).max(confirmed_to))
+    }
+}
+
+impl fmt::Display for HeldShard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "shard {} of stream {}", self.id, self.context.stream)
+    }
+}

@@ -1,0 +1,38 @@
+//! How a processor ends.
+
+use crate::report::problem::Problem;
+
+/// Why a processor ended, from best to worst. The worst of a shard's lanes counts.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ProcessEnd {
+    /// The reader has ended, and all its records are done.
+    Drained,
+    /// The run stops. The remaining records are left to the next one.
+    Stopped,
+    /// The deadline cut a call off, or was too near for another. This is no failure.
+    CutShort(Problem),
+    /// The run ended while a batch was failing, or the previous run had no time for it either.
+    NoTime(Problem),
+    /// The shard has failed, for example because a call took most of a run without finishing.
+    Failed(Problem),
+    /// The lease is lost.
+    Lost,
+}
+
+impl ProcessEnd {
+    /// The worse of two ends. Ties are broken by text, so that the result does not depend on timing.
+    pub(crate) fn or_worse(self, other: Self) -> Self {
+        if other.rank() > self.rank() { other } else { self }
+    }
+
+    fn rank(&self) -> (u8, &str) {
+        match self {
+            Self::Drained => (0, ""),
+            Self::Stopped => (1, ""),
+            Self::CutShort(problem) => (2, problem.text()),
+            Self::NoTime(problem) => (3, problem.text()),
+            Self::Failed(problem) => (4, problem.text()),
+            Self::Lost => (5, ""),
+        }
+    }
+}

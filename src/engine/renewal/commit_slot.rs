@@ -1,0 +1,51 @@
+//! How a processor asks the renewal task for a transaction.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use tokio::sync::{Notify, oneshot};
+
+use super::watermark::{Mark, Watermark};
+use crate::handler::Batch;
+use crate::lease::{Cancellation, ReceiptWrite, Writes};
+use crate::util::sync::lock;
+
+/// What a transaction stores beside the checkpoint.
+pub(crate) enum Committed {
+    Writes(Writes),
+    /// The receipt of records that are given up, and their keys that are parked.
+    Receipt(ReceiptWrite, BTreeSet<String>),
+}
+
+/// A request to commit something together with the checkpoint after a batch.
+pub(crate) struct CommitRequest {
+    pub(crate) marks: Vec<Mark>,
+    pub(crate) batch: Batch,
+    pub(crate) what: Committed,
+    /// Receives the outcome. It is dropped if the lease ends while that is unknown.
+    pub(crate) reply: oneshot::Sender<Result<(), Cancellation>>,
+}
+
+impl CommitRequest {
+    pub(super) fn complete(&self, watermark: &mut Watermark) {
+        if let Committed::Receipt(_, keys) = &self.what {
+            // The shard's only processor has checked that there is room.
+            watermark.park(keys.clone(), usize::MAX);
+        }
+        watermark.done(self.marks.iter().copied().zip(&self.batch));
+    }
+}
+
+/// Passes the requests of a shard's only processor to its renewal task.
+#[derive(Default)]
+pub(crate) struct CommitSlot {
+    pub(super) request: Mutex<Option<CommitRequest>>,
+    pub(super) filled: Notify,
+}
+
+impl CommitSlot {
+    pub(crate) fn submit(&self, request: CommitRequest) {
+        *lock(&self.request) = Some(request);
+        self.filled.notify_one();
+    }
+}
