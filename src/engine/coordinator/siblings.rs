@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::watch;
 
-use super::plan::Succession;
+use super::plan::{Elsewhere, Succession};
 use super::scaling::Peers;
 use crate::util::sync::lock;
 
@@ -36,19 +36,6 @@ struct StreamSlot {
 pub(crate) struct Membership {
     siblings: SiblingStreams,
     index: usize,
-}
-
-/// A summary of the run's other streams.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Elsewhere {
-    /// The run is working on one of them.
-    pub(crate) works: bool,
-    /// One of them is being read and is not idle.
-    pub(crate) stays: bool,
-    /// Another stream decides which run gets this one: an earlier stream is not idle, or other runs work on one.
-    pub(crate) decides: bool,
-    /// The first of those two reasons.
-    pub(crate) follows: bool,
 }
 
 impl Elsewhere {

@@ -17,7 +17,6 @@ pub(crate) use self::scale_out::{ROOM_PERCENT, Scale};
 pub(crate) use self::take_over::Succession;
 use self::tally::PlanTally;
 use super::shard::{Eligibility, Ownership, ShardState};
-use super::siblings::Elsewhere;
 use crate::engine::timing::{
     AFTER_EXPIRY, CLAIM_POLL, FAST_SCAN, FAST_SCAN_PERIOD, FREE_POLL, RELEASE_POLL,
     SCAN_COALESCING, SLOW_SCAN, USEFUL_TIME,
@@ -114,6 +113,19 @@ pub(crate) enum Step {
     Wait,
     /// Exit, because there is nothing to acquire or wait for.
     Leave,
+}
+
+/// A summary of the run's other streams.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Elsewhere {
+    /// The run is working on one of them.
+    pub(crate) works: bool,
+    /// One of them is being read and is not idle.
+    pub(crate) stays: bool,
+    /// Another stream decides which run gets this one: an earlier stream is not idle, or other runs work on one.
+    pub(crate) decides: bool,
+    /// The first of those two reasons.
+    pub(crate) follows: bool,
 }
 
 /// The result of one round of planning.
