@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::blockage::LaneFailures;
 use super::call::place;
-use super::delivery::Work;
+use super::delivery::{CallEnd, Work};
 use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::recovery::{CallPlan, CallSlot, CrashTracker};
@@ -19,14 +19,20 @@ use crate::lease::Attempts;
 use crate::report::problem::{Cause, Problem, Signature};
 use crate::time::with_reminders;
 
-/// A call that may start.
-pub(super) struct PreparedCall {
-    /// If the call is recorded in the row: the attempts and the end of the part, to restore if it is rejected.
-    undo: Option<(Attempts, usize)>,
-    is_undone: bool,
-    /// Held until the result is noted. A broken aggregate needs none.
+/// What a call holds from its preparation until its result is noted.
+pub(super) struct CallPermit {
+    /// Set if the call is recorded in the row.
+    undo: Option<Undo>,
+    /// A broken aggregate needs none.
     slot: Option<CallSlot>,
     pub(super) turn: Option<CallTurn>,
+}
+
+/// A part as it was before its call was recorded, to restore if the call is rejected.
+#[derive(Clone, Copy)]
+struct Undo {
+    attempts: Attempts,
+    end: usize,
 }
 
 /// The attempts of a lane's batches.
@@ -76,10 +82,11 @@ impl AttemptLog {
         lane: &HeldLane,
         work: &mut Work,
         attempts: &mut Attempts,
-        (blockage, was_throttled): (&mut LaneFailures, bool),
-    ) -> Result<PreparedCall, ProcessEnd> {
+        blockage: &mut LaneFailures,
+        was_throttled: bool,
+    ) -> Result<CallPermit, ProcessEnd> {
         let before = *attempts;
-        let mut call = PreparedCall { undo: None, is_undone: false, slot: None, turn: None };
+        let mut call = CallPermit { undo: None, slot: None, turn: None };
         if work.broken().is_some() {
             return Ok(call);
         }
@@ -95,7 +102,7 @@ impl AttemptLog {
         call.slot = Some(slot);
         call.turn = Some(lane.unless_stopped(lane.shard.context.target.turn(was_throttled)).await?);
         if let Some(record) = record {
-            call.undo = Some((before, work.end()));
+            call.undo = Some(Undo { attempts: before, end: work.end() });
             work.cut(record.size);
             self.set(lane, work, record);
             let stored = lane.unless_stopped(lane.shard.lease.flush()).await;
@@ -177,10 +184,10 @@ impl AttemptLog {
         &self,
         lane: &HeldLane,
         work: &Work,
-        call: &PreparedCall,
+        call: &CallPermit,
     ) -> impl Future<Output = ()> + use<> {
         let undo = call.undo.filter(|_| call.slot.as_ref().is_some_and(CallSlot::is_alone));
-        let before = undo.map(|(before, _)| self.storable(lane, before, work.is_apart));
+        let before = undo.map(|undo| self.storable(lane, undo.attempts, work.is_apart));
         let shard = lane.shard.clone();
         let recorded = work.index().zip(before);
         async move {
@@ -191,19 +198,29 @@ impl AttemptLog {
         }
     }
 
-    /// Takes back the record of a call that was rejected. Returns the attempts from before it, if there was one.
-    pub(super) fn undo(&mut self, work: &mut Work, call: &mut PreparedCall) -> Option<Attempts> {
-        let (attempts, end) = call.undo?;
-        call.is_undone = true;
-        work.join(end);
-        self.recovery.iter_mut().for_each(CrashTracker::record_next);
-        Some(attempts)
-    }
-
-    /// Frees the slot of a call whose result is noted. The result is stored first if a suspect call comes next, or if
-    /// the row still records a call that was rejected.
-    pub(super) async fn finish_call(&mut self, lane: &HeldLane, call: PreparedCall) {
-        if call.is_undone || (call.slot.is_some() && lane.shard.context.isolation.is_exclusive()) {
+    /// Notes a call's result, and frees its slot. The result is stored first if a suspect call comes next, or if the
+    /// row still records a call that was rejected.
+    pub(super) async fn finish_call(
+        &mut self,
+        lane: &HeldLane,
+        work: &mut Work,
+        call: CallPermit,
+        end: CallEnd,
+    ) {
+        let mut is_undone = false;
+        match (end, call.undo) {
+            (CallEnd::Done, _) => {}
+            (CallEnd::Rejected { attempts, done }, Some(undo)) => {
+                is_undone = true;
+                work.join(undo.end);
+                self.recovery.iter_mut().for_each(CrashTracker::record_next);
+                self.set(lane, work, if done == 0 { undo.attempts } else { attempts });
+            }
+            (CallEnd::Rejected { attempts, .. }, None) | (CallEnd::Failed(attempts), _) => {
+                self.set(lane, work, attempts);
+            }
+        }
+        if is_undone || (call.slot.is_some() && lane.shard.context.isolation.is_exclusive()) {
             // If the lane ends instead, the release stores it.
             let _ = lane.unless_stopped(lane.shard.lease.flush()).await;
         }

@@ -101,12 +101,12 @@ impl LaneFailures {
         lease.set_blocked(index, blocked);
     }
 
-    /// The size of the next attempt at `len` records. If a blocked batch's records are not consecutive, the row can name
+    /// Whether the next attempt takes half the records. If a blocked batch's records are not consecutive, the row can name
     /// only the first, so the batch is halved until that is the one that fails.
-    pub(super) fn narrowed(&self, lane: &HeldLane, work: &Work, len: usize) -> usize {
+    pub(super) fn needs_halving(&self, lane: &HeldLane, work: &Work) -> bool {
         let is_blocked =
             self.reported == Some(BlockedBy::Records) && lane.policy().retries.is_none();
-        if is_blocked && lane.is_interleaved(work) { len.div_ceil(2) } else { len }
+        is_blocked && lane.is_interleaved(work)
     }
 
     /// Whether anything has failed since the lane last made progress.

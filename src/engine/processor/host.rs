@@ -2,20 +2,21 @@
 
 use std::time::Duration;
 
-use super::attempts::{AttemptLog, PreparedCall};
+use super::attempts::{AttemptLog, CallPermit};
 use super::blockage::LaneFailures;
 use super::call::{BatchFailure, Called, place};
 use super::caller::Caller;
-use super::delivery::{Failed, Host, Work};
+use super::delivery::{
+    CallEnd, CommitOutcome, Failed, Host, Prepared, RetryHints, Unfinished, Work,
+};
 use super::end::ProcessEnd;
 use super::give_up::GiveUp;
 use super::held_lane::HeldLane;
 use super::tumbling::{self, FinalCalls};
 use crate::destination::GivenUp;
 use crate::engine::renewal::commit_slot::Committed;
-use crate::handler::{Batch, TumblingWindow, Writes};
-use crate::lease::{Attempts, Cancellation};
-use crate::record::Record;
+use crate::handler::{Batch, Writes};
+use crate::lease::Attempts;
 use crate::report::problem::Problem;
 
 /// The parts of a lane's processor that a delivery uses.
@@ -35,15 +36,16 @@ impl LaneHost {
     fn giving_up(&mut self) -> GiveUp<'_> {
         GiveUp { lane: &self.lane, attempts: &mut self.attempts, blockage: &mut self.blockage }
     }
+
+    /// Whether the batch is past the age limit, so that its commit is not retried.
+    fn is_too_old(&self, batch: &Batch) -> bool {
+        self.lane.policy().too_old(batch, self.lane.shard.context.store.now()) > 0
+    }
 }
 
 impl Host for LaneHost {
     type End = ProcessEnd;
-    type Call = (PreparedCall, Option<TumblingWindow>);
-
-    fn batch_of(&self, records: Vec<Record>) -> Batch {
-        self.lane.batch_of(records)
-    }
+    type Call = CallPermit;
 
     async fn next_part(
         &mut self,
@@ -67,33 +69,40 @@ impl Host for LaneHost {
     async fn prepare(
         &mut self,
         work: &mut Work,
-        before: &mut Attempts,
-    ) -> Result<Option<Self::Call>, ProcessEnd> {
-        match tumbling::next_window(&self.lane, work) {
+        mut before: Attempts,
+    ) -> Result<Option<Prepared<CallPermit>>, ProcessEnd> {
+        let window = match tumbling::next_window(&self.lane, work) {
             Some(window) if window.is_final() => {
-                self.final_calls().close(window).await.map(|()| None)
+                return self.final_calls().close(window).await.map(|()| None);
             }
-            window => {
-                let waits = (&mut self.blockage, self.caller.was_throttled());
-                let call = self.attempts.prepare_call(&self.lane, work, before, waits).await?;
-                Ok(Some((call, window)))
-            }
+            window => window,
+        };
+        let Self { lane, attempts, blockage, caller } = self;
+        let call = attempts
+            .prepare_call(lane, work, &mut before, blockage, caller.was_throttled())
+            .await?;
+        let mut batch = work.batch(|records| lane.batch_of(records));
+        // A broken aggregate never reaches the handler.
+        if let Some(window) = window.filter(|_| work.broken().is_none()) {
+            batch = batch.with_window(window);
         }
+        Ok(Some(Prepared { batch, before, call }))
     }
 
     async fn call(
         &mut self,
-        work: &Work,
-        batch: &mut Batch,
-        (call, window): &mut Self::Call,
+        work: &mut Work,
+        prepared: &mut Prepared<CallPermit>,
     ) -> (Called, usize) {
-        if let Some(window) = window.take() {
-            *batch = batch.clone().with_window(window);
-        }
+        let Prepared { batch, before, call } = prepared;
         let beside = self.attempts.unrecord_after_timeout(&self.lane, work, call);
-        let called = self.caller.call(&self.lane, batch, beside).await;
-        self.caller.end_turn(call.turn.take(), &called.0);
-        called
+        let (called, done) = self.caller.call(&self.lane, batch, beside).await;
+        self.caller.end_turn(call.turn.take(), &called);
+        if let Called::Commit(_) = called {
+            // The call has returned, so a crash during its commit must not count against it.
+            self.attempts.set(&self.lane, work, *before);
+        }
+        (called, done)
     }
 
     async fn commit(
@@ -101,11 +110,17 @@ impl Host for LaneHost {
         work: &Work,
         batch: &Batch,
         writes: &Writes,
-    ) -> Result<Result<(), Cancellation>, ProcessEnd> {
+    ) -> Result<CommitOutcome, ProcessEnd> {
         if writes.is_empty() {
-            return Ok(Ok(()));
+            return Ok(CommitOutcome::Committed);
         }
-        self.lane.commit(work, batch, Committed::Writes(writes.clone())).await
+        Ok(match self.lane.commit(work, batch, Committed::Writes(writes.clone())).await? {
+            Ok(()) => CommitOutcome::Committed,
+            Err(cancellation) if cancellation.is_transient() && !self.is_too_old(batch) => {
+                CommitOutcome::Resend(cancellation)
+            }
+            Err(cancellation) => CommitOutcome::Failed(cancellation),
+        })
     }
 
     fn complete(
@@ -121,50 +136,32 @@ impl Host for LaneHost {
         Ok(())
     }
 
-    fn set_attempts(&self, work: &mut Work, attempts: Attempts) {
-        self.attempts.set(&self.lane, work, attempts);
-    }
-
-    fn undo(&mut self, work: &mut Work, (call, _): &mut Self::Call) -> Option<Attempts> {
-        self.attempts.undo(work, call)
-    }
-
-    async fn finish(&mut self, (call, _): Self::Call) {
-        self.attempts.finish_call(&self.lane, call).await;
+    async fn finish(&mut self, work: &mut Work, call: CallPermit, end: CallEnd) -> RetryHints {
+        self.attempts.finish_call(&self.lane, work, call, end).await;
+        RetryHints {
+            is_queued: self.caller.is_queued(),
+            is_halved: self.blockage.needs_halving(&self.lane, work),
+        }
     }
 
     async fn abandon(
         &mut self,
         work: &mut Work,
-        (called, batch, done): (Called, &Batch, usize),
-        call: Self::Call,
-        before: Attempts,
+        call: CallPermit,
+        Unfinished { outcome, batch, done, before }: Unfinished<'_>,
     ) -> ProcessEnd {
-        if let Called::Unwanted = called {
+        if let Called::Unwanted = outcome {
             let (end, attempts) = Caller::cut_off(&self.lane, batch, done, before);
-            self.set_attempts(work, attempts);
+            self.attempts.set(&self.lane, work, attempts);
             return end;
         }
-        self.set_attempts(work, before);
-        self.finish(call).await;
+        self.attempts.finish_call(&self.lane, work, call, CallEnd::Failed(before)).await;
         // An earlier failure of these records is the more useful error.
         if self.blockage.is_failing() {
             return ProcessEnd::Stopped;
         }
         let which = format!("{} of {}", place(&batch[done..]), self.lane.shard.id);
         self.caller.not_started(&self.lane, batch, &which)
-    }
-
-    fn narrowed(&self, work: &Work, len: usize) -> usize {
-        self.blockage.narrowed(&self.lane, work, len)
-    }
-
-    fn is_queued(&self) -> bool {
-        self.caller.is_queued()
-    }
-
-    fn is_too_old(&self, batch: &Batch) -> bool {
-        self.lane.policy().too_old(batch, self.lane.shard.context.store.now()) > 0
     }
 
     async fn back_off(

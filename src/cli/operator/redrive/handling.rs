@@ -14,7 +14,7 @@ use super::worklist::Worklist;
 use crate::cli::operator::files::sync;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::destination::{Discard, GivenUp};
-use crate::engine::processor::delivery::{Delivery, Host, Rules, Work};
+use crate::engine::processor::delivery::{Delivery, Rules, Work};
 use crate::engine::processor::item::{Disposition, Items};
 use crate::engine::unpack;
 use crate::handler::Handler;

@@ -14,10 +14,12 @@ use super::worklist::{Worklist, interrupted};
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::destination::GivenUp;
 use crate::engine::processor::call::{BatchFailure, Called, call};
-use crate::engine::processor::delivery::{Failed, Host, Work};
+use crate::engine::processor::delivery::{
+    CallEnd, CommitOutcome, Failed, Host, Prepared, RetryHints, Unfinished, Work,
+};
 use crate::engine::processor::parked::cut_at_parked;
 use crate::handler::{Batch, BatchContext, FailureKind, Writes, WritesFault};
-use crate::lease::{Attempts, Cancellation};
+use crate::lease::Attempts;
 use crate::record::Record;
 use crate::report::problem::{Cause, Problem};
 
@@ -57,6 +59,14 @@ pub(super) struct StoredHost<'a> {
 }
 
 impl StoredHost<'_> {
+    pub(super) fn batch_of(&self, records: Vec<Record>) -> Batch {
+        let batch =
+            Batch::of_records(records).stream(self.context.stream.clone(), &self.list.stream_arn);
+        let is_transactional = self.ledger.is_some();
+        let context = BatchContext { fencing_token: None, is_transactional, is_redrive: true };
+        batch.shard(self.shard).invocation("redrive").build().with_context(context)
+    }
+
     /// Sets the outcome of the first `count` records of the current part.
     fn decide(&mut self, work: &mut Work, count: usize, outcome: &RecordOutcome) {
         for mark in &work.marks()[..count] {
@@ -84,14 +94,6 @@ impl Host for StoredHost<'_> {
     type End = Halt;
     type Call = ();
 
-    fn batch_of(&self, records: Vec<Record>) -> Batch {
-        let batch =
-            Batch::of_records(records).stream(self.context.stream.clone(), &self.list.stream_arn);
-        let is_transactional = self.ledger.is_some();
-        let context = BatchContext { fencing_token: None, is_transactional, is_redrive: true };
-        batch.shard(self.shard).invocation("redrive").build().with_context(context)
-    }
-
     async fn next_part(&mut self, work: &mut Work, _: bool) -> Result<Option<Attempts>, Halt> {
         if cut_at_parked(&self.failures.held_keys, work) {
             self.decide(work, work.records().len(), &RecordOutcome::Kept(KeptBecause::HeldBack));
@@ -102,13 +104,18 @@ impl Host for StoredHost<'_> {
         Ok(Some(before))
     }
 
-    async fn prepare(&mut self, _: &mut Work, _: &mut Attempts) -> Result<Option<()>, Halt> {
-        Ok(Some(()))
+    async fn prepare(
+        &mut self,
+        work: &mut Work,
+        before: Attempts,
+    ) -> Result<Option<Prepared<()>>, Halt> {
+        let batch = work.batch(|records| self.batch_of(records));
+        Ok(Some(Prepared { batch, before, call: () }))
     }
 
     /// A call is never dropped, because it would go on in the target.
-    async fn call(&mut self, _: &Work, batch: &mut Batch, (): &mut ()) -> (Called, usize) {
-        call(&self.settings.handler, batch, &CancellationToken::new()).await
+    async fn call(&mut self, _: &mut Work, prepared: &mut Prepared<()>) -> (Called, usize) {
+        call(&self.settings.handler, &prepared.batch, &CancellationToken::new()).await
     }
 
     async fn commit(
@@ -116,12 +123,15 @@ impl Host for StoredHost<'_> {
         _: &Work,
         batch: &Batch,
         writes: &Writes,
-    ) -> Result<Result<(), Cancellation>, Halt> {
+    ) -> Result<CommitOutcome, Halt> {
         // Without a ledger, the call has already failed for returning writes.
         let ledger = self.ledger.as_mut().ok_or(Halt::Failed("transactions are off".to_owned()))?;
         match ledger.commit(batch, writes).await.map_err(Halt::Error)? {
-            Entered::Committed => Ok(Ok(())),
-            Entered::Cancelled(cancellation) => Ok(Err(cancellation)),
+            Entered::Committed => Ok(CommitOutcome::Committed),
+            Entered::Cancelled(cancellation) if cancellation.is_transient() => {
+                Ok(CommitOutcome::Resend(cancellation))
+            }
+            Entered::Cancelled(cancellation) => Ok(CommitOutcome::Failed(cancellation)),
             Entered::Outdated => Err(Halt::Outdated),
         }
     }
@@ -135,13 +145,14 @@ impl Host for StoredHost<'_> {
         Ok(())
     }
 
-    async fn abandon(
-        &mut self,
-        _: &mut Work,
-        _: (Called, &Batch, usize),
-        (): (),
-        _: Attempts,
-    ) -> Halt {
+    async fn finish(&mut self, work: &mut Work, (): (), end: CallEnd) -> RetryHints {
+        if let CallEnd::Failed(attempts) | CallEnd::Rejected { attempts, .. } = end {
+            work.set_attempts(attempts);
+        }
+        RetryHints::default()
+    }
+
+    async fn abandon(&mut self, _: &mut Work, (): (), _: Unfinished<'_>) -> Halt {
         let error = self.list.check_interrupt().err();
         Halt::Error(
             error.unwrap_or_else(|| ToolError::new(Exit::Failed, "the handler did not start")),

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Host, Rules, Work};
+use super::{CommitOutcome, Host, Rules, Work};
 use crate::engine::processor::call::BatchFailure;
 use crate::handler::{Batch, FailureKind, HandlerError, Writes, WritesFault};
 use crate::lease::{Cancellation, MAX_ACTIONS};
@@ -119,7 +119,8 @@ impl Committer {
         rules: &Rules,
         host: &mut H,
         work: &Work,
-        (batch, writes): (&Batch, &Writes),
+        batch: &Batch,
+        writes: &Writes,
     ) -> Result<Result<(), Uncommitted>, H::End> {
         let failed = |error: HandlerError, cancellation| {
             let failure = BatchFailure::of_all(error.kind(), error, batch.len());
@@ -129,10 +130,14 @@ impl Committer {
             return failed(error, None);
         }
         let mut backoff = Backoff::between(COMMIT_BACKOFF);
-        while let Err(cancellation) = host.commit(work, batch, writes).await? {
-            if !cancellation.is_transient() || host.is_too_old(batch) {
-                return failed(HandlerError::cancelled(&cancellation), Some(cancellation));
-            }
+        loop {
+            let cancellation = match host.commit(work, batch, writes).await? {
+                CommitOutcome::Committed => break,
+                CommitOutcome::Resend(cancellation) => cancellation,
+                CommitOutcome::Failed(cancellation) => {
+                    return failed(HandlerError::cancelled(&cancellation), Some(cancellation));
+                }
+            };
             tracing::debug!(%cancellation, "retrying a transaction");
             rules.counters.retries.add(1);
             host.back_off(work, Some(backoff.next()), &table_problem(&cancellation)).await?;

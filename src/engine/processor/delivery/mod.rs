@@ -4,24 +4,22 @@
 //! where the records come from is left to a [`Host`]. A held shard's lane is one host, and a redrive is the other.
 
 mod commit;
+mod host;
 mod retry;
 mod work;
 
 use std::mem::replace;
 use std::sync::Arc;
-use std::time::Duration;
 
 pub(super) use self::commit::{COMMIT_BACKOFF, table_problem};
 use self::commit::{Committer, Uncommitted};
+pub(crate) use self::host::{CallEnd, CommitOutcome, Host, Prepared, RetryHints, Unfinished};
 use self::retry::Backoffs;
 pub(crate) use self::work::{Failed, Work};
 use super::call::{BatchFailure, Called};
-use crate::destination::GivenUp;
-use crate::handler::{Batch, ErasedHandler, Writes};
+use crate::handler::{Batch, ErasedHandler};
 use crate::lease::{Attempts, CancelReason, Cancellation};
-use crate::record::Record;
 use crate::report::counters::Counters;
-use crate::report::problem::Problem;
 use crate::subscription::failure::FailurePolicy;
 use crate::subscription::transactions::TransactionSettings;
 
@@ -35,108 +33,6 @@ pub(crate) struct Rules {
     pub(crate) transactions: TransactionSettings,
     pub(crate) redacts_errors: bool,
     pub(crate) counters: Arc<Counters>,
-}
-
-/// The origin of a batch, which makes its calls and records its progress. A method that takes a [`Work`] acts on its
-/// current part.
-pub(crate) trait Host {
-    /// Why a batch is left unfinished.
-    type End;
-    /// What a call holds from its preparation until its result is recorded.
-    type Call;
-
-    fn batch_of(&self, records: Vec<Record>) -> Batch;
-
-    /// Returns the attempts that the next part has had, or `None` if it was given up without a call.
-    async fn next_part(
-        &mut self,
-        work: &mut Work,
-        is_first: bool,
-    ) -> Result<Option<Attempts>, Self::End>;
-
-    /// Waits until a call may start. It may shorten the part, and update the attempts `before` the call. Returns `None`
-    /// if something else had to be done first.
-    async fn prepare(
-        &mut self,
-        work: &mut Work,
-        before: &mut Attempts,
-    ) -> Result<Option<Self::Call>, Self::End>;
-
-    /// Calls the handler. Returns the outcome, and the number of leading records that are done.
-    async fn call(
-        &mut self,
-        work: &Work,
-        batch: &mut Batch,
-        call: &mut Self::Call,
-    ) -> (Called, usize);
-
-    /// Commits `writes` together with the record that `batch` is done, and waits until the outcome is known.
-    async fn commit(
-        &mut self,
-        work: &Work,
-        batch: &Batch,
-        writes: &Writes,
-    ) -> Result<Result<(), Cancellation>, Self::End>;
-
-    /// Records that the first `done` records of `batch` are done.
-    ///
-    /// # Errors
-    /// If the call's result cannot be used. None of the records is done then.
-    fn complete(&mut self, work: &mut Work, batch: &Batch, done: usize)
-    -> Result<(), BatchFailure>;
-
-    fn set_attempts(&self, work: &mut Work, attempts: Attempts) {
-        work.set_attempts(attempts);
-    }
-
-    /// Undoes what [`Self::prepare`] did for a call that was then rejected. Returns the attempts from before that.
-    fn undo(&mut self, _work: &mut Work, _call: &mut Self::Call) -> Option<Attempts> {
-        None
-    }
-
-    /// Ends a call whose result is recorded.
-    async fn finish(&mut self, _call: Self::Call) {}
-
-    /// Judges a call that was cancelled or not started, after `done` records.
-    async fn abandon(
-        &mut self,
-        work: &mut Work,
-        unfinished: (Called, &Batch, usize),
-        call: Self::Call,
-        before: Attempts,
-    ) -> Self::End;
-
-    /// The size of the next attempt at `len` records.
-    fn narrowed(&self, _work: &Work, len: usize) -> usize {
-        len
-    }
-
-    /// Whether the last call's retry waits for a turn at the handler, instead of backing off.
-    fn is_queued(&self) -> bool {
-        false
-    }
-
-    /// Whether the batch is past the age limit, so that its commit is not retried.
-    fn is_too_old(&self, _batch: &Batch) -> bool {
-        false
-    }
-
-    /// Records a failure, and waits before the retry.
-    async fn back_off(
-        &mut self,
-        work: &Work,
-        wait: Option<Duration>,
-        problem: &Problem,
-    ) -> Result<(), Self::End>;
-
-    /// Gives the part up.
-    async fn give_up(
-        &mut self,
-        work: &mut Work,
-        reason: GivenUp,
-        attempts: Attempts,
-        last_call: Option<Failed>,
-    ) -> Result<(), Self::End>;
 }
 
 /// Delivers one shard's batches, one after another.
@@ -153,6 +49,8 @@ struct FailedCall<'a> {
     failure: BatchFailure,
     /// Set if the call succeeded, and its transaction did not.
     cancellation: Option<Cancellation>,
+    /// The attempts of the records that are left, without this call.
+    before: Attempts,
 }
 
 impl Delivery {
@@ -174,13 +72,12 @@ impl Delivery {
         self.backoffs.reset();
         let mut is_first = true;
         while work.next().is_some() {
-            let Some(mut before) = host.next_part(work, replace(&mut is_first, false)).await?
-            else {
+            let Some(before) = host.next_part(work, replace(&mut is_first, false)).await? else {
                 continue;
             };
             self.committer.fit(&self.rules, work);
-            if let Some(call) = host.prepare(work, &mut before).await? {
-                self.attempt(host, work, call, before).await?;
+            if let Some(prepared) = host.prepare(work, before).await? {
+                self.attempt(host, work, prepared).await?;
             }
         }
         Ok(())
@@ -191,21 +88,21 @@ impl Delivery {
         &mut self,
         host: &mut H,
         work: &mut Work,
-        mut call: H::Call,
-        mut before: Attempts,
+        mut prepared: Prepared<H::Call>,
     ) -> Result<(), H::End> {
-        let mut batch = work.batch(|records| host.batch_of(records));
         let (mut called, mut done) = match work.broken() {
             Some(reason) => (Called::Failed(BatchFailure::broken(reason)), 0),
-            None => host.call(work, &mut batch, &mut call).await,
+            None => host.call(work, &mut prepared).await,
         };
+        let Prepared { call, mut before, batch } = prepared;
         self.backoffs.note_call(&called);
         let mut cancellation = None;
         if let Called::Commit(writes) = &called {
-            // The call has returned, so it must not be taken for a crash.
-            host.set_attempts(work, before);
-            match self.committer.commit(&self.rules, host, work, (&batch, writes)).await? {
-                Ok(()) => (called, done) = (Called::Done, batch.len()),
+            match self.committer.commit(&self.rules, host, work, &batch, writes).await? {
+                Ok(()) => {
+                    called = Called::Done;
+                    done = batch.len();
+                }
                 Err(Uncommitted { failure, cancellation: cause }) => {
                     called = Called::Failed(failure);
                     cancellation = cause;
@@ -213,11 +110,10 @@ impl Delivery {
             }
         }
         if let Called::Failed(failure) = &called
-            && let Some(len) = self.free_retry(work, (&batch, done), failure, cancellation.as_ref())
+            && let Some(len) = self.free_retry(work, &batch, done, failure, cancellation.as_ref())
         {
-            host.set_attempts(work, before);
             work.cut(u32::try_from(len).ok());
-            host.finish(call).await;
+            host.finish(work, call, CallEnd::Failed(before)).await;
             return Ok(());
         }
         if let Err(failure) = host.complete(work, &batch, done) {
@@ -228,17 +124,18 @@ impl Delivery {
             self.backoffs.note_progress();
             before = Attempts::default();
         }
+        let unfinished = |outcome| Unfinished { outcome, batch: &batch, done, before };
         match called {
             Called::Failed(failure) if done < batch.len() => {
-                let failed = FailedCall { batch: &batch, done, failure, cancellation };
-                self.retry_or_give_up(host, work, failed, call, before).await
+                let failed = FailedCall { batch: &batch, done, failure, cancellation, before };
+                self.retry_or_give_up(host, work, call, failed).await
             }
             Called::NotStarted if done < batch.len() => {
-                Err(host.abandon(work, (called, &batch, done), call, before).await)
+                Err(host.abandon(work, call, unfinished(called)).await)
             }
-            Called::Unwanted => Err(host.abandon(work, (called, &batch, done), call, before).await),
+            Called::Unwanted => Err(host.abandon(work, call, unfinished(called)).await),
             Called::Done | Called::Commit(_) | Called::Failed(_) | Called::NotStarted => {
-                host.finish(call).await;
+                host.finish(work, call, CallEnd::Done).await;
                 Ok(())
             }
         }
@@ -248,7 +145,8 @@ impl Delivery {
     fn free_retry(
         &mut self,
         work: &mut Work,
-        (batch, done): (&Batch, usize),
+        batch: &Batch,
+        done: usize,
         failure: &BatchFailure,
         cancellation: Option<&Cancellation>,
     ) -> Option<usize> {

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use super::commit::table_problem;
-use super::{Delivery, Failed, FailedCall, Host, Work};
+use super::{CallEnd, Delivery, Failed, FailedCall, Host, Work};
 use crate::engine::processor::call::{BatchFailure, Called, place};
 use crate::engine::timing::{HANDLER_BACKOFF, REJECTION_BACKOFF};
 use crate::handler::{FailureKind, HandlerError, WritesFault};
-use crate::lease::Attempts;
 use crate::record::{Record, kpl};
 use crate::report::problem::{Cause, Problem};
 use crate::subscription::failure::Remedy;
@@ -29,8 +28,11 @@ pub(super) struct Backoffs {
 
 impl Default for Backoffs {
     fn default() -> Self {
-        let [failed, rejected] = [HANDLER_BACKOFF, REJECTION_BACKOFF].map(Backoff::between);
-        Self { failed, rejected, without_writes: 0 }
+        Self {
+            failed: Backoff::between(HANDLER_BACKOFF),
+            rejected: Backoff::between(REJECTION_BACKOFF),
+            without_writes: 0,
+        }
     }
 }
 
@@ -72,26 +74,27 @@ impl Delivery {
         &mut self,
         host: &mut H,
         work: &mut Work,
+        call: H::Call,
         failed_call: FailedCall<'_>,
-        mut call: H::Call,
-        mut before: Attempts,
     ) -> Result<(), H::End> {
-        let FailedCall { batch, done, ref failure, .. } = failed_call;
-        if failure.is_rejection()
-            && let Some(attempts) = host.undo(work, &mut call).filter(|_| done == 0)
-        {
-            before = attempts;
-        }
-        let len = if failure.is_rejection() { work.records().len() } else { failure.begun };
-        let (attempts, remedy) = self.rules.policy.failed(failure.kind, before, len);
-        host.set_attempts(work, attempts);
-        host.finish(call).await;
+        let FailedCall { batch, done, ref failure, before, .. } = failed_call;
+        let hints;
+        let (attempts, remedy) = if failure.is_rejection() {
+            hints = host.finish(work, call, CallEnd::Rejected { attempts: before, done }).await;
+            // The host may have restored an earlier part, with its attempts.
+            (work.attempts().unwrap_or(before), Remedy::Again(work.records().len()))
+        } else {
+            let (attempts, remedy) = self.rules.policy.failed(failure.kind, before, failure.begun);
+            hints = host.finish(work, call, CallEnd::Failed(attempts)).await;
+            (attempts, remedy)
+        };
         self.rules.counters.failed_records.add(failure.records as u64);
         let failed = Failed { error: self.problem(&failed_call), reply: batch.reply() };
         let least = self.backoffs.handler_writes_by_itself().then_some(WAIT_FOR_WRITES);
         let backoff = self.backoffs.after(failure);
         let len = match remedy {
-            Remedy::Again(len) => host.narrowed(work, len),
+            Remedy::Again(len) if hints.is_halved => len.div_ceil(2),
+            Remedy::Again(len) => len,
             Remedy::GiveUp(reason) => {
                 work.cut(attempts.size);
                 backoff.reset();
@@ -103,7 +106,7 @@ impl Delivery {
         }
         work.cut(u32::try_from(len).ok());
         self.rules.counters.retries.add(1);
-        let wait = (!host.is_queued()).then(|| {
+        let wait = (!hints.is_queued).then(|| {
             let tries = attempts.tries;
             let problem = failed.error.text();
             tracing::warn!(event = "batch_failed", tries, problem, "a batch failed; retrying");
@@ -116,7 +119,7 @@ impl Delivery {
 
     fn problem(
         &self,
-        FailedCall { batch, done, failure, cancellation }: &FailedCall<'_>,
+        FailedCall { batch, done, failure, cancellation, .. }: &FailedCall<'_>,
     ) -> Problem {
         let error = failure.error.clone();
         let error = if self.rules.redacts_errors { error.type_only() } else { error };
