@@ -3,24 +3,12 @@
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::commit_slot::{CommitRequest, CommitSlot, Committed};
+use super::commit_slot::{CommitRequest, Committed};
 use super::{ReleaseOrder, Renewer};
 use crate::engine::timing::{WRITE_BACKOFF, WRITE_TIMEOUT};
 use crate::lease::protocol::{self, Commit, CommitState};
 use crate::lease::{CancelReason, Cancellation, RENEWAL_INTERVAL, StoreErrorKind, Writes};
 use crate::util::backoff::Backoff;
-use crate::util::sync::lock;
-
-impl CommitSlot {
-    /// Completes when there is a transaction to send: the `pending` one, or else a new one.
-    pub(super) async fn due(&self, pending: Option<&PendingCommit>) {
-        match pending {
-            Some(PendingCommit { resend_at: Some(at), .. }) => sleep_until(*at).await,
-            Some(_) => {}
-            None => self.filled.notified().await,
-        }
-    }
-}
 
 /// A transaction whose outcome is unknown.
 pub(crate) struct PendingCommit {
@@ -39,6 +27,15 @@ pub(super) enum AfterCommit {
 }
 
 impl Renewer {
+    /// Completes when there is a transaction to send: the pending one, or else a new one.
+    pub(super) async fn commit_due(&self) {
+        match &self.pending {
+            Some(PendingCommit { resend_at: Some(at), .. }) => sleep_until(*at).await,
+            Some(_) => {}
+            None => self.shard.lease.commits.filled().await,
+        }
+    }
+
     /// Makes one request for the pending or the next transaction, and replies to the processor if that settles it.
     pub(super) async fn commit(&mut self, order: &mut ReleaseOrder) -> AfterCommit {
         let Some(mut pending) = self.pending.take().or_else(|| self.begin_commit()) else {
@@ -85,7 +82,7 @@ impl Renewer {
 
     /// Builds the transaction for the processor's request, unless that was withdrawn or cannot be committed safely.
     fn begin_commit(&self) -> Option<PendingCommit> {
-        let request = lock(&self.shard.lease.commits.request).take();
+        let request = self.shard.lease.commits.take();
         let request = request.filter(|request| !request.reply.is_closed())?;
         let mut after = self.shard.lease.watermark().clone();
         request.complete(&mut after);

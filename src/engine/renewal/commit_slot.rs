@@ -39,13 +39,22 @@ impl CommitRequest {
 /// Passes the requests of a shard's only processor to its renewal task.
 #[derive(Default)]
 pub(crate) struct CommitSlot {
-    pub(super) request: Mutex<Option<CommitRequest>>,
-    pub(super) filled: Notify,
+    request: Mutex<Option<CommitRequest>>,
+    filled: Notify,
 }
 
 impl CommitSlot {
     pub(crate) fn submit(&self, request: CommitRequest) {
         *lock(&self.request) = Some(request);
         self.filled.notify_one();
+    }
+
+    /// Completes when a request has been submitted.
+    pub(super) async fn filled(&self) {
+        self.filled.notified().await;
+    }
+
+    pub(super) fn take(&self) -> Option<CommitRequest> {
+        lock(&self.request).take()
     }
 }

@@ -40,6 +40,15 @@ struct HeldState {
     flushed: u64,
 }
 
+/// The values for a lease write.
+pub(crate) struct Snapshot {
+    pub(crate) standing: Standing,
+    /// What blocks the shard at that position.
+    pub(crate) blocked: Option<Blocked>,
+    /// The number of flushes that it covers.
+    pub(crate) flushes: u64,
+}
+
 impl HeldLease {
     /// A lease whose acquisition was `sent` at that moment. Work on it ends with `cancel`, or when it is lost.
     pub(crate) fn new(
@@ -133,17 +142,14 @@ impl HeldLease {
         lock(&self.state).blocked.retain(|_, blocked| blocked.cause != BlockedBy::FinalCall);
     }
 
-    /// The values for the next write, what blocks the shard there, and the number of flushes that it covers.
-    pub(crate) fn snapshot(&self) -> (Standing, Option<Blocked>, u64) {
+    /// The values for the next write.
+    pub(crate) fn snapshot(&self) -> Snapshot {
         let mut state = lock(&self.state);
         let watermark = self.watermark();
         state.blocked = state.blocked.split_off(&watermark.next_index());
         let blocked = state.blocked.get(&watermark.next_index()).cloned();
-        (
-            Standing { failure: state.failure.clone(), ..watermark.standing() },
-            blocked,
-            state.requested,
-        )
+        let standing = Standing { failure: state.failure.clone(), ..watermark.standing() };
+        Snapshot { standing, blocked, flushes: state.requested }
     }
 
     /// Records an applied renewal that was `sent` at that moment and covers so many flushes.

@@ -16,9 +16,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::commit::{AfterCommit, PendingCommit};
+use self::held::Snapshot;
 use super::control::Control;
 use super::held_shard::HeldShard;
 use super::timing::{CLAIM_POLL, FENCE_CHECK, RENEWAL_TICK, WRITE_BACKOFF, WRITE_TIMEOUT};
+use super::tumbling::keeper::WindowSnapshot;
 use crate::lease::attribute::RowPosition;
 use crate::lease::extras::{ExtraChange, row_expiry};
 use crate::lease::{
@@ -91,6 +93,35 @@ enum WriteKind {
     Vacate,
 }
 
+/// The values that every attempt at a write sends.
+#[derive(Default)]
+struct WriteValues {
+    standing: Standing,
+    /// The number of flushes that the write covers.
+    flushes: u64,
+}
+
+/// The outcome of one attempt at a write.
+enum Reply<T> {
+    Applied(Box<Row>),
+    /// The condition failed on this row.
+    Rejected(Option<Box<Row>>),
+    Failed(StoreError),
+    /// No reply came within the write's timeout, or before the fence.
+    TimedOut,
+    Interrupted(T),
+}
+
+impl<T> Reply<T> {
+    fn of(answer: Result<Hold, StoreError>) -> Self {
+        match answer {
+            Ok(Hold::Kept(row)) => Self::Applied(row),
+            Ok(Hold::Lost(row)) => Self::Rejected(row),
+            Err(error) => Self::Failed(error),
+        }
+    }
+}
+
 /// The result of a write and its retries. The errors are those of the last attempt.
 enum WriteResult<T> {
     Applied(Row),
@@ -123,7 +154,7 @@ impl Renewer {
                     }
                     self.extend_claim();
                 }
-                () = shard.lease.commits.due(self.pending.as_ref()), if Instant::now() < due => {
+                () = self.commit_due(), if Instant::now() < due => {
                     match self.commit(&mut order).await {
                         AfterCommit::Wait => continue,
                         AfterCommit::Renew => self.extend_claim(),
@@ -224,37 +255,38 @@ impl Renewer {
         };
         // An attempt whose reply is lost may have been applied, so the lease counts from the first.
         let sent = Moment::now(&*context.clock);
-        let (standing, flushes) = self.prepare(kind);
+        let values = self.prepare(kind);
         let mut backoff = Backoff::between(WRITE_BACKOFF);
         let mut last_error = None;
         let mut was_unanswered = false;
         while !held.until_fence().is_zero() && (kind == WriteKind::Vacate || !held.is_lost()) {
             let write = match kind {
-                WriteKind::Renew => context.store.renew(&mut self.lease, &standing),
+                WriteKind::Renew => context.store.renew(&mut self.lease, &values.standing),
                 WriteKind::Release | WriteKind::Vacate => {
-                    context.store.release(&mut self.lease, &standing)
+                    context.store.release(&mut self.lease, &values.standing)
                 }
             };
-            let answer = tokio::select! {
+            let limit = held.until_fence().min(WRITE_TIMEOUT);
+            let reply = tokio::select! {
                 biased;
-                answer = timeout(held.until_fence().min(WRITE_TIMEOUT), write) => Ok(answer),
-                value = &mut interrupt => Err(value),
+                answer = timeout(limit, write) => answer.map_or(Reply::TimedOut, Reply::of),
+                value = &mut interrupt => Reply::Interrupted(value),
             };
-            let error = match answer {
-                Ok(Ok(Ok(Hold::Kept(row)))) => {
-                    self.confirm_write(kind, sent, (&standing, flushes), &row);
+            let error = match reply {
+                Reply::Applied(row) => {
+                    self.confirm_write(kind, sent, &values, &row);
                     context.counters.lags.saw(&shard.id, Some(&row), context.store.now());
                     return WriteResult::Applied(*row);
                 }
-                Ok(Ok(Ok(Hold::Lost(row)))) => {
+                Reply::Rejected(row) => {
                     return WriteResult::Rejected { row: row.map(|row| *row), was_unanswered };
                 }
-                Ok(Ok(Err(error))) if !may_retry(kind, &error) => {
-                    return WriteResult::Failed(error);
+                Reply::Failed(error) if may_retry(kind, &error) => error,
+                Reply::Failed(error) => return WriteResult::Failed(error),
+                Reply::TimedOut => self.unanswered(),
+                Reply::Interrupted(value) => {
+                    return WriteResult::Interrupted(value, self.unanswered());
                 }
-                Ok(Ok(Err(error))) => error,
-                Ok(Err(_)) => self.unanswered(),
-                Err(value) => return WriteResult::Interrupted(value, self.unanswered()),
             };
             was_unanswered |= error.kind() != StoreErrorKind::Throttled;
             tokio::select! {
@@ -266,20 +298,19 @@ impl Renewer {
         WriteResult::Fenced(last_error)
     }
 
-    /// Returns what a write stores and the flushes that it covers, and sets its extra attributes.
-    fn prepare(&mut self, kind: WriteKind) -> (Standing, u64) {
+    /// Returns what a write stores, and sets its extra attributes.
+    fn prepare(&mut self, kind: WriteKind) -> WriteValues {
         if kind == WriteKind::Vacate {
             self.lease.extras = ExtraChange::default();
-            return Default::default();
+            return WriteValues::default();
         }
         let HeldShard { context, lease: held, window, .. } = &*self.shard;
         let paired = window.as_ref().and_then(|window| window.next_write(held));
-        let (standing, blocked, flushes, window) = match paired {
-            Some(it) => (it.standing, it.blocked, it.flushes, Some(it.window)),
-            None => {
-                let (standing, blocked, flushes) = held.snapshot();
-                (standing, blocked, flushes, None)
+        let (Snapshot { standing, blocked, flushes }, window) = match paired {
+            Some(WindowSnapshot { standing, blocked, flushes, window, .. }) => {
+                (Snapshot { standing, blocked, flushes }, Some(window))
             }
+            None => (held.snapshot(), None),
         };
         let position = RowPosition::after(&standing, self.lease.checkpoint());
         let profile = context.source.catalog.profile(&context.stream);
@@ -294,10 +325,10 @@ impl Renewer {
             // A run that has not loaded the window must not overwrite it.
             window: window.map_or(Edit::Leave, |window| window.edit_at(&position)),
         };
-        (standing, flushes)
+        WriteValues { standing, flushes }
     }
 
-    fn confirm_write(&self, kind: WriteKind, sent: Moment, values: (&Standing, u64), row: &Row) {
+    fn confirm_write(&self, kind: WriteKind, sent: Moment, values: &WriteValues, row: &Row) {
         if let Some(window) = self.shard.window.as_ref().filter(|_| kind != WriteKind::Vacate) {
             window.confirm_write();
         }
@@ -306,9 +337,9 @@ impl Renewer {
         }
     }
 
-    fn confirm_renewal(&self, sent: Moment, (standing, flushes): (&Standing, u64), row: &Row) {
-        self.shard.lease.confirm(sent, flushes);
-        if let Some(written) = &standing.parked {
+    fn confirm_renewal(&self, sent: Moment, values: &WriteValues, row: &Row) {
+        self.shard.lease.confirm(sent, values.flushes);
+        if let Some(written) = &values.standing.parked {
             let stored = row.parked.as_ref();
             self.shard.lease.watermark().sync_parked(written, stored.unwrap_or(&BTreeSet::new()));
         }
@@ -341,7 +372,7 @@ impl Renewer {
     }
 
     fn edited(&self, row: Row) -> LeaseEnd {
-        let done = self.shard.lease.snapshot().0.checkpoint;
+        let done = self.shard.lease.snapshot().standing.checkpoint;
         let [done, found] =
             [&done, &row.checkpoint].map(|at| at.as_ref().map_or("none", Checkpoint::as_str));
         tracing::warn!(

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::schedule::WindowProgress;
-use crate::engine::renewal::held::HeldLease;
+use crate::engine::renewal::held::{HeldLease, Snapshot};
 use crate::engine::timing::STATE_SAVE_INTERVAL;
 use crate::lease::Standing;
 use crate::lease::blocked::Blocked;
@@ -77,7 +77,7 @@ impl KeptWindow {
 
     /// The current position, with the open window's state at `location`.
     fn snapshot(&mut self, lease: &HeldLease, location: Option<StoredState>) -> WindowSnapshot {
-        let (standing, blocked, flushes) = lease.snapshot();
+        let Snapshot { standing, blocked, flushes } = lease.snapshot();
         let open = self.progress.open.as_ref().map(|open| open.end).zip(location);
         let window = StoredWindow { start: self.progress.start, open };
         self.snapshots += 1;
@@ -141,7 +141,7 @@ impl WindowKeeper {
         let is_current = kept.storable.is_some() && kept.refresh(lease);
         let (mut snapshot, since) = kept.storable.clone()?;
         if !is_current {
-            let (current, _, flushes) = lease.snapshot();
+            let Snapshot { standing: current, flushes, .. } = lease.snapshot();
             snapshot.standing.failure = current.failure;
             // A key that an operator has unparked since must not be parked again.
             if let (Some(parked), Some(still)) = (&mut snapshot.standing.parked, current.parked) {
