@@ -165,7 +165,7 @@ pub(crate) const LISTING_RETRY: Duration = millis(200);
 
 // Handling
 
-/// How long a batch without a window waits for a page that is on its way.
+/// How long a batch without a batching window waits for a page that is on its way.
 pub(crate) const BATCH_LINGER: Duration = secs(1);
 /// When a shard is released, slow lanes get this long to catch up with the others.
 pub(crate) const LANE_DRAIN: Duration = secs(3);

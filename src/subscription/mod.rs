@@ -115,7 +115,7 @@ impl Default for ReadSettings {
 
 impl ReadSettings {
     /// The range of the bounded read, if this is one.
-    pub(crate) fn window(&self) -> Option<BoundedRead> {
+    pub(crate) fn bounded_read(&self) -> Option<BoundedRead> {
         self.until.map(|until| BoundedRead { start_at: self.start_at, until })
     }
 

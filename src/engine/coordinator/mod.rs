@@ -128,7 +128,7 @@ impl Coordinator<'_> {
                 continue;
             }
             let list_at = self.list_if_due(stream);
-            if self.workers.is_idle() && self.shards.is_window_done() {
+            if self.workers.is_idle() && self.shards.is_bounded_read_done() {
                 let until = self.context.read.until.unwrap_or_default();
                 tracing::info!(event = "window_finished", %until, "all records that arrived before this time are done");
                 return Ok(Reason::Finished);

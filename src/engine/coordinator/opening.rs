@@ -43,7 +43,7 @@ pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenS
     same_stream(stream, &key, &known(stored.clone()), &found)?;
     let opened_at = stored.opened_at.or(found.opened_at).unwrap_or_default();
     if let Some(text) =
-        why_window_is_empty(context, opened_at, now, description.server_time.is_some())
+        why_range_is_empty(context, opened_at, now, description.server_time.is_some())
     {
         return Err(Problem::new(Cause::Window, text));
     }
@@ -63,7 +63,7 @@ pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenS
 }
 
 /// Explains settings with which every run would succeed and read nothing (§no-start-ahead).
-fn why_window_is_empty(
+fn why_range_is_empty(
     context: &Context,
     opened_at: Timestamp,
     now: Timestamp,

@@ -75,7 +75,7 @@ impl Caller {
         {
             return (Called::NotStarted, 0);
         }
-        // A batch that has waited for its window is not started only to be cut off.
+        // A batch that has waited for its batching window is not started only to be cut off.
         if !context.read.batching_window.is_zero() && !self.time.may_fit(batch.time_left()) {
             return (Called::NotStarted, 0);
         }

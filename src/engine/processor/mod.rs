@@ -99,7 +99,7 @@ impl Processor {
             }
             let LaneHost { lane, attempts, caller, .. } = &mut self.host;
             let window_check = tumbling::next_window_check(lane);
-            // Other shards wait for a suspect batch, so it does not wait for its window.
+            // Other shards wait for a suspect batch, so it does not wait for its batching window.
             let is_awaited = attempts.recovery.as_ref().is_some_and(CrashTracker::has_priority);
             self.batcher.flush_at(is_awaited.then(Instant::now).or(caller.time.flush_at()));
             let ready = tokio::select! {

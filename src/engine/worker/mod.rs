@@ -198,9 +198,9 @@ impl Worker {
         if work.finished() && !lease.is_lost() {
             lease.watermark().finish();
         }
-        if let Some(window) = self.context.read.window().filter(|_| work.read_until()) {
+        if let Some(bounds) = self.context.read.bounded_read().filter(|_| work.read_until()) {
             let goes_on = matches!(work.read_end(), Some(ReadEnd::Until { goes_on: true }));
-            lease.watermark().complete_window(window, goes_on);
+            lease.watermark().complete_bounded_read(bounds, goes_on);
         }
         // After a stop, a hand-over or a lack of time, the next owner should continue at once.
         let is_passed_on = self.control.is_releasing() || work.had_no_time();

@@ -34,8 +34,8 @@ pub(super) struct ShardTable {
     changed: BTreeSet<Arc<str>>,
     /// Parents that were seen finished before a child was seen reset, and so may have been reset too.
     maybe_reopened: BTreeSet<Arc<str>>,
-    /// The window of a bounded read.
-    window: Option<BoundedRead>,
+    /// Set if the read is bounded.
+    bounds: Option<BoundedRead>,
 }
 
 /// The rows as last seen, judged at a time.
@@ -71,7 +71,7 @@ impl ShardTable {
     pub(super) fn new(context: &Context) -> Self {
         let profile = context.source.catalog.profile(&context.stream);
         let lineage = Lineage::new(profile, ExpiryEvidence::of_a_run(context.run.total));
-        Self { window: context.read.window(), lineage, ..Self::default() }
+        Self { bounds: context.read.bounded_read(), lineage, ..Self::default() }
     }
 
     /// Takes over what still matters of the previous session's states.
@@ -104,7 +104,7 @@ impl ShardTable {
                 false => self.ours.remove(shard),
             };
         }
-        self.marks.renew(&self.lineage, &SeenRows(&self.states, now), self.window, changed.iter());
+        self.marks.renew(&self.lineage, &SeenRows(&self.states, now), self.bounds, changed.iter());
     }
 
     /// Applies a listing that was `sent` at that instant, and has just returned.
@@ -129,7 +129,7 @@ impl ShardTable {
         self.states.retain(|shard, state| exists(shard) || state.ownership != Ownership::None);
         self.maybe_reopened.retain(exists);
         context.counters.lags.keep(|shard| lineage.is_listed(shard));
-        self.marks = Marks::new(lineage, &SeenRows(&self.states, now), self.window);
+        self.marks = Marks::new(lineage, &SeenRows(&self.states, now), self.bounds);
         self.log_warnings(context);
     }
 
@@ -172,7 +172,7 @@ impl ShardTable {
 
     fn apply_row(&mut self, context: &Context, shard: &Arc<str>, at: Timestamp, row: Option<Row>) {
         if self.lineage.is_listed(shard)
-            && !row.as_ref().is_some_and(|row| self.is_window_read(row))
+            && !row.as_ref().is_some_and(|row| self.is_read_to_bound(row))
         {
             context.counters.lags.saw(shard, row.as_ref(), at);
         }
@@ -276,17 +276,17 @@ impl ShardTable {
     }
 
     fn is_done(&self, shard: &str) -> bool {
-        self.row(shard).is_some_and(|row| row.is_finished() || self.is_window_read(row))
+        self.row(shard).is_some_and(|row| row.is_finished() || self.is_read_to_bound(row))
     }
 
-    fn is_window_read(&self, row: &Row) -> bool {
-        self.window.is_some_and(|window| row.is_read(window))
+    fn is_read_to_bound(&self, row: &Row) -> bool {
+        self.bounds.is_some_and(|bounds| row.is_read(bounds))
     }
 
     /// Whether this is a bounded read, and all of it is done.
-    pub(super) fn is_window_done(&self) -> bool {
+    pub(super) fn is_bounded_read_done(&self) -> bool {
         let is_valid = |shard: &Arc<str>| self.get(shard).and_then(ShardState::invalid).is_none();
-        self.window.is_some() && self.marks.is_all_read() && self.lineage.listed().all(is_valid)
+        self.bounds.is_some() && self.marks.is_all_read() && self.lineage.listed().all(is_valid)
     }
 
     /// Whether the shard was last seen done, or held by another owner.

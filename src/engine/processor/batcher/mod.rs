@@ -8,7 +8,7 @@
 //! With a batching window, a batch waits until one of these holds:
 //!
 //! - it has reached its record or byte limit;
-//! - its oldest record has waited for the whole window;
+//! - its oldest record has waited for the whole batching window;
 //! - it holds memory that the next page needs;
 //! - a later handler call might not finish within this run.
 
@@ -51,7 +51,7 @@ pub(crate) struct Batcher {
     since: Option<Since>,
     behind_ms: Option<u64>,
     size: usize,
-    window: Duration,
+    batching_window: Duration,
     flush_at: Option<Instant>,
     filter: Option<Arc<Filter>>,
     handler: Arc<dyn ErasedHandler>,
@@ -117,8 +117,8 @@ enum BatchWait {
 }
 
 impl Batcher {
-    /// Creates a batcher for `lane`. Its size and window correspond to the event source mapping's `BatchSize` and
-    /// `MaximumBatchingWindowInSeconds`.
+    /// Creates a batcher for `lane`. Its size and batching window correspond to the event source mapping's `BatchSize`
+    /// and `MaximumBatchingWindowInSeconds`.
     pub(crate) fn new(lane: Lane, context: &Context) -> Self {
         Self {
             lane,
@@ -129,7 +129,7 @@ impl Batcher {
             since: None,
             behind_ms: None,
             size: context.read.batch_size,
-            window: context.read.batching_window,
+            batching_window: context.read.batching_window,
             flush_at: None,
             filter: context.read.filter.clone(),
             handler: context.handler.clone(),
@@ -220,7 +220,7 @@ impl Batcher {
     }
 
     fn patience(&self, ahead: Ahead) -> BatchWait {
-        let waits = match self.window.is_zero() {
+        let waits = match self.batching_window.is_zero() {
             true => ahead.coming,
             // Wait only while the batch holds less than the available room, so that it does not shrink the next page.
             false => self.memory.bytes() < ahead.room,
@@ -234,11 +234,11 @@ impl Batcher {
 
     /// The deadline for dispatching a waiting batch, full or not.
     fn due(&self, Since { read, begun }: Since) -> Option<Instant> {
-        let window = match self.window.is_zero() {
+        let due = match self.batching_window.is_zero() {
             true => begun.checked_add(BATCH_LINGER),
-            false => read.checked_add(self.window),
+            false => read.checked_add(self.batching_window),
         };
-        window.into_iter().chain(self.flush_at).min()
+        due.into_iter().chain(self.flush_at).min()
     }
 
     /// Whether the batch is due, and has had time to collect the records that were already read.
@@ -301,7 +301,7 @@ impl Batcher {
             return false;
         };
         let mut count = records.len().min(self.size - taken.len());
-        if !self.window.is_zero() {
+        if !self.batching_window.is_zero() {
             let fitting = records.as_slice()[..count].iter();
             count = fitting.take_while(|record| self.payload.takes(record)).count();
         }
@@ -341,7 +341,7 @@ impl Batcher {
 
     /// Adds `item` to the batch, or returns it if it does not fit.
     fn put(&mut self, mut item: Item) -> Option<Item> {
-        if !self.window.is_zero() && !self.payload.takes(&item.record) {
+        if !self.batching_window.is_zero() && !self.payload.takes(&item.record) {
             return Some(item);
         }
         if let Some(part) = self.waiting.front() {

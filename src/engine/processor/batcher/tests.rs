@@ -77,7 +77,7 @@ fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
         since: None,
         behind_ms: None,
         size,
-        window: Duration::from_secs(window),
+        batching_window: Duration::from_secs(window),
         flush_at: None,
         filter: None,
         handler: Arc::new(Count),

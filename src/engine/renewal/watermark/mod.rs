@@ -374,11 +374,11 @@ impl Watermark {
         self.attempts.clear();
     }
 
-    /// Marks a bounded read of this shard as complete. `goes_on`: its child shards may hold more of the window.
-    pub(crate) fn complete_window(&mut self, window: BoundedRead, goes_on: bool) {
+    /// Marks a bounded read of this shard as complete. `goes_on`: its child shards may hold more records within its bounds.
+    pub(crate) fn complete_bounded_read(&mut self, bounds: BoundedRead, goes_on: bool) {
         let resume = self.resume.get_or_insert_default();
-        resume.read_from = window.start_at.time();
-        resume.read_until = Some(window.until);
+        resume.read_from = bounds.start_at.time();
+        resume.read_until = Some(bounds.until);
         resume.goes_on = goes_on;
     }
 
