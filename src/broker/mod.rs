@@ -181,7 +181,7 @@ impl Broker {
 
     /// Rejects invalid settings.
     fn check(&self, run: &Run) -> Result<(), Error> {
-        let mut wrong = Vec::new();
+        let mut invalid = Vec::new();
         for (index, (subscription @ Subscription { stream, read }, handler)) in
             self.subscriptions.iter().enumerate()
         {
@@ -194,20 +194,21 @@ impl Broker {
                     return Err(Error::SameRows([other.stream.clone(), stream.clone()]));
                 }
             }
-            wrong.extend(stream.check().err().map(|error| format!("Subscription::new: {error}")));
-            let of_stream = |wrong: InvalidSetting| format!("{wrong} (the stream {stream})");
-            wrong.extend(read.check(read.failure.destination.is_some()).into_iter().map(of_stream));
-            wrong.extend(
+            invalid.extend(stream.check().err().map(|error| format!("Subscription::new: {error}")));
+            let of_stream = |setting: InvalidSetting| format!("{setting} (the stream {stream})");
+            invalid
+                .extend(read.check(read.failure.destination.is_some()).into_iter().map(of_stream));
+            invalid.extend(
                 subscription.check_stream(&*self.store, &**handler).into_iter().map(of_stream),
             );
             let unsupported = read.transactions.check_support(&*self.store, &**handler);
-            wrong.extend(unsupported.into_iter().map(of_stream));
+            invalid.extend(unsupported.into_iter().map(of_stream));
             let unsupported = read.tumbling.check_support(&*self.store, &**handler);
-            wrong.extend(unsupported.into_iter().map(of_stream));
+            invalid.extend(unsupported.into_iter().map(of_stream));
         }
-        wrong.extend(run.check().iter().map(ToString::to_string));
-        if !wrong.is_empty() {
-            return Err(ConfigError::new(wrong).into());
+        invalid.extend(run.check().iter().map(ToString::to_string));
+        if !invalid.is_empty() {
+            return Err(ConfigError::new(invalid).into());
         }
         Ok(())
     }

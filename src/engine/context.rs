@@ -92,7 +92,7 @@ impl RunSettings {
             stop_when_caught_up: run.stop_when_caught_up,
             idle_exit: run.idle_exit,
             recovers: run.recovers,
-            max_runs: Some(run.max_runs.get()).filter(|most| *most > 1 && may_scale),
+            max_runs: Some(run.max_runs.get()).filter(|max| *max > 1 && may_scale),
             keeps_standby: run.standby && !run.recovers && !run.stop_when_caught_up,
             is_local: run.is_local,
             total,

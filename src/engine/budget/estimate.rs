@@ -176,7 +176,7 @@ pub(super) struct InTime(Option<u32>);
 impl InTime {
     /// How many records to ask for, where there is room for so many.
     fn limit(self, room: u32) -> u32 {
-        self.0.map_or(room, |most| most.min(room))
+        self.0.map_or(room, |max| max.min(room))
     }
 
     /// A page of at most so many records did not come in time.
@@ -186,11 +186,11 @@ impl InTime {
 
     /// A page arrived in time.
     fn came(&mut self, page: PageSize) {
-        let Some(most) = self.0 else { return };
-        if page.limit < most || page.records < most as usize {
+        let Some(max) = self.0 else { return };
+        if page.limit < max || page.records < max as usize {
             return;
         }
-        let more = most + (most / 8).max(1);
+        let more = max + (max / 8).max(1);
         self.0 = Some(more).filter(|more| *more < MAX_RECORDS);
     }
 }

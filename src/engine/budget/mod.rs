@@ -51,11 +51,11 @@ const FEWEST_SHARES: usize = 16;
 #[derive(Debug)]
 pub(crate) struct Budget {
     total: usize,
-    state: Mutex<BudgetState>,
+    state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
-struct BudgetState {
+struct State {
     used: usize,
     /// The bytes that the buffers of subscriptions take. They are not part of `used`.
     buffers: usize,
@@ -78,7 +78,7 @@ struct Waiter {
     grant: oneshot::Sender<Reservation>,
 }
 
-impl BudgetState {
+impl State {
     fn enqueue(&mut self, waiter: Waiter) -> u64 {
         self.last_ticket += 1;
         self.needs.insert((waiter.need, self.last_ticket));
@@ -134,28 +134,28 @@ impl Budget {
         (needed > 0).then(|| (state.used + needed) as f64 / self.pool(&state) as f64)
     }
 
-    fn state(&self) -> MutexGuard<'_, BudgetState> {
+    fn state(&self) -> MutexGuard<'_, State> {
         // Nothing panics while it holds the lock.
         lock(&self.state)
     }
 
     /// The budget without the buffers.
-    fn for_pages(&self, state: &BudgetState) -> usize {
+    fn for_pages(&self, state: &State) -> usize {
         self.total - state.buffers
     }
 
     /// The same without its reserve.
-    fn pool(&self, state: &BudgetState) -> usize {
+    fn pool(&self, state: &State) -> usize {
         self.for_pages(state) - self.for_pages(state) / RESERVE
     }
 
     /// The part of the pool that nothing but this page has reserved.
-    fn free(&self, state: &BudgetState, page: RoomRequest) -> usize {
+    fn free(&self, state: &State, page: RoomRequest) -> usize {
         self.pool(state).saturating_sub(state.used - page.reserved)
     }
 
     /// The most bytes that a page may take now.
-    fn room(&self, state: &BudgetState, page: RoomRequest) -> usize {
+    fn room(&self, state: &State, page: RoomRequest) -> usize {
         let oldest = state.waiters.first_key_value().map(|(_, waiter)| waiter);
         match oldest {
             Some(_) if page.held > 0 => 0,
@@ -164,7 +164,7 @@ impl Budget {
         }
     }
 
-    fn room_without_waiters(&self, state: &BudgetState, page: RoomRequest) -> usize {
+    fn room_without_waiters(&self, state: &State, page: RoomRequest) -> usize {
         visit();
         let others = state.used - page.reserved;
         let free = self.free(state, page);
@@ -185,14 +185,14 @@ impl Budget {
     }
 
     /// One shard's part of the reserve.
-    fn reserve(&self, state: &BudgetState, page: RoomRequest) -> usize {
+    fn reserve(&self, state: &State, page: RoomRequest) -> usize {
         let total = self.for_pages(state);
         let part = total / RESERVE / state.shares.max(FEWEST_SHARES);
         part.min(total.saturating_sub(state.used - page.reserved))
     }
 
     /// The waiter that can be served now: the oldest, or else the one that needs least.
-    fn next_waiter(&self, state: &BudgetState) -> Option<u64> {
+    fn next_waiter(&self, state: &State) -> Option<u64> {
         let record = RoomRequest::FIRST_RECORD;
         let (ticket, oldest) = state.waiters.first_key_value()?;
         if oldest.need <= self.room_without_waiters(state, record) {
@@ -203,7 +203,7 @@ impl Budget {
     }
 
     /// Serves the waiters that there is room for, and releases the lock.
-    fn serve(&self, mut state: MutexGuard<'_, BudgetState>) {
+    fn serve(&self, mut state: MutexGuard<'_, State>) {
         let mut served = Vec::new();
         while let Some(ticket) = self.next_waiter(&state)
             && let Some(mut waiter) = state.dequeue(ticket)

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-use super::{Budget, BudgetState, RoomRequest};
+use super::{Budget, RoomRequest, State};
 use crate::engine::capacity::Permit;
 
 /// What all reservations of one shard have in common.
@@ -58,15 +58,15 @@ impl Reservation {
         self.room_in(&self.holder.budget.state(), is_single)
     }
 
-    /// Grows towards `most` bytes without waiting. Returns `false`, and stays as it is, if not even `least` fit.
-    pub(super) fn try_grow(&mut self, least: usize, most: usize, is_single: bool) -> bool {
+    /// Grows towards `max` bytes without waiting. Returns `false`, and stays as it is, if not even `min` fit.
+    pub(super) fn try_grow(&mut self, min: usize, max: usize, is_single: bool) -> bool {
         let holder = self.holder.clone();
         let mut state = holder.budget.state();
         let room = self.room_in(&state, is_single);
-        if room >= least {
-            self.resize(&mut state, room.min(most).max(self.bytes));
+        if room >= min {
+            self.resize(&mut state, room.min(max).max(self.bytes));
         }
-        room >= least
+        room >= min
     }
 
     /// Grows for one more record, with which the page takes `after` bytes; `before` is `None` for the first record.
@@ -91,12 +91,12 @@ impl Reservation {
         Some(self.bytes.min(part))
     }
 
-    fn room_in(&self, state: &BudgetState, is_single: bool) -> usize {
+    fn room_in(&self, state: &State, is_single: bool) -> usize {
         let request = self.holder.request(self.bytes, is_single);
         self.holder.budget.room(state, request).max(self.bytes)
     }
 
-    pub(super) fn resize(&mut self, state: &mut BudgetState, bytes: usize) {
+    pub(super) fn resize(&mut self, state: &mut State, bytes: usize) {
         state.used = state.used - self.bytes + bytes;
         self.holder.held.store(self.holder.held() - self.bytes + bytes, Ordering::Relaxed);
         self.bytes = bytes;

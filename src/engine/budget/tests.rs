@@ -303,8 +303,8 @@ async fn any_mix_of_sizes_on_any_shards_is_read_within_the_budget() {
             shards.spawn(async move {
                 let mut backlog = Vec::new();
                 for _ in 0..rng.usize(1..6) {
-                    let most = rng.choice([200, 5 * KIB, 500 * KIB, 10 * MIB]).unwrap();
-                    backlog.extend((0..rng.usize(1..20)).map(|_| rng.usize(most / 2..=most)));
+                    let max = rng.choice([200, 5 * KIB, 500 * KIB, 10 * MIB]).unwrap();
+                    backlog.extend((0..rng.usize(1..20)).map(|_| rng.usize(max / 2..=max)));
                 }
                 let mut share = budget.share("orders", Some(MIB), false);
                 let mut handling = JoinSet::new();

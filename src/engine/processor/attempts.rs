@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::blockage::LaneFailures;
+use super::blockage::Blockage;
 use super::call::place;
 use super::delivery::{CallEnd, Work};
 use super::end::ProcessEnd;
@@ -82,7 +82,7 @@ impl AttemptLog {
         lane: &HeldLane,
         work: &mut Work,
         attempts: &mut Attempts,
-        blockage: &mut LaneFailures,
+        blockage: &mut Blockage,
         was_throttled: bool,
     ) -> Result<CallPermit, ProcessEnd> {
         let before = *attempts;

@@ -16,7 +16,7 @@ use crate::util::truncate::{ONE_NAME, cut};
 
 /// The failures of a lane since it last made progress.
 #[derive(Debug, Default)]
-pub(super) struct LaneFailures {
+pub(super) struct Blockage {
     tracker: FailureTracker,
     /// What was last reported. It is set once the failure is lasting.
     reported: Option<BlockedBy>,
@@ -32,7 +32,7 @@ fn cause(problem: &Problem) -> BlockedBy {
     }
 }
 
-impl LaneFailures {
+impl Blockage {
     /// Records that the next records have failed, and waits before their retry.
     pub(super) async fn back_off(
         &mut self,

@@ -13,17 +13,17 @@ use crate::util::sync::lock;
 
 /// Lets the processors of one shard work until it is shut.
 #[derive(Debug, Default)]
-pub(crate) struct Gate(Mutex<GateState>);
+pub(crate) struct Gate(Mutex<State>);
 
 #[derive(Debug, Default)]
-struct GateState {
+struct State {
     /// The number of processors being polled.
     inside: usize,
     is_shut: bool,
 }
 
 impl Gate {
-    fn state(&self) -> MutexGuard<'_, GateState> {
+    fn state(&self) -> MutexGuard<'_, State> {
         // Nothing panics while it holds the lock.
         lock(&self.0)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::attempts::AttemptLog;
-use super::blockage::LaneFailures;
+use super::blockage::Blockage;
 use super::call::{place, warn_while_pending};
 use super::delivery::{COMMIT_BACKOFF, Failed, Work, table_problem};
 use super::end::ProcessEnd;
@@ -30,7 +30,7 @@ const MAX_PARKED: usize = 100;
 pub(super) struct GiveUp<'a> {
     pub(super) lane: &'a HeldLane,
     pub(super) attempts: &'a mut AttemptLog,
-    pub(super) blockage: &'a mut LaneFailures,
+    pub(super) blockage: &'a mut Blockage,
 }
 
 impl GiveUp<'_> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::attempts::{AttemptLog, CallPermit};
-use super::blockage::LaneFailures;
+use super::blockage::Blockage;
 use super::call::{BatchFailure, Called, place};
 use super::caller::Caller;
 use super::delivery::{
@@ -23,7 +23,7 @@ use crate::report::problem::Problem;
 pub(super) struct LaneHost {
     pub(super) lane: HeldLane,
     pub(super) attempts: AttemptLog,
-    pub(super) blockage: LaneFailures,
+    pub(super) blockage: Blockage,
     pub(super) caller: Caller,
 }
 

@@ -29,7 +29,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::attempts::AttemptLog;
 use self::batcher::{Batcher, Ready};
-use self::blockage::LaneFailures;
+use self::blockage::Blockage;
 use self::caller::Caller;
 use self::delivery::{Delivery, Rules, Work};
 use self::drain::Drain;
@@ -85,7 +85,7 @@ impl Processor {
         });
         let lane = HeldLane { shard, stop, lanes: batcher.lanes(), behind_ms: None };
         let attempts = AttemptLog { recovery };
-        let blockage = LaneFailures::default();
+        let blockage = Blockage::default();
         let host = LaneHost { lane, attempts, blockage, caller };
         Self { batcher, delivery, host, front, single_lane, read_to }
     }

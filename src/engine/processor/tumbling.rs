@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::attempts::AttemptLog;
-use super::blockage::LaneFailures;
+use super::blockage::Blockage;
 use super::call::{BatchFailure, Called};
 use super::caller::{Caller, no_time};
 use super::delivery::Work;
@@ -74,7 +74,7 @@ pub(super) fn next_window_check(HeldLane { shard, .. }: &HeldLane) -> Option<Ins
 pub(super) struct FinalCalls<'a> {
     pub(super) lane: &'a HeldLane,
     pub(super) attempts: &'a mut AttemptLog,
-    pub(super) blockage: &'a mut LaneFailures,
+    pub(super) blockage: &'a mut Blockage,
     pub(super) caller: &'a mut Caller,
 }
 

@@ -199,7 +199,7 @@ impl Reader {
             let (limit, page) = self.share.page(reservation, &cost);
             self.lanes.coming(self.has_more);
             self.failures.start_call();
-            self.limit = limit.min(self.lanes.most());
+            self.limit = limit.min(self.lanes.page_limit());
             permit = admitted;
             PageBound { limit: self.limit, memory: allowance.insert(Arc::new(page)).clone() }
         };

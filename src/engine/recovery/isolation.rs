@@ -18,17 +18,17 @@ use crate::util::sync::lock;
 
 /// The lock. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Isolation(Arc<SharedIsolation>);
+pub(crate) struct Isolation(Arc<Shared>);
 
 #[derive(Debug, Default)]
-struct SharedIsolation {
-    state: Mutex<IsolationState>,
+struct Shared {
+    state: Mutex<State>,
     /// Not a `watch` channel, which wakes tasks in a random order: simulated histories must be repeatable.
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct IsolationState {
+struct State {
     /// The live tickets by number, with their time of issue.
     tickets: BTreeMap<(Role, u64), Instant>,
     issued: u64,
@@ -45,7 +45,7 @@ enum Role {
 
 impl Isolation {
     /// Makes other calls wait until the ticket is dropped.
-    pub(super) fn reserve(&self) -> IsolationTicket {
+    pub(super) fn reserve(&self) -> Ticket {
         self.issue(&mut lock(&self.0.state), Role::Reserved)
     }
 
@@ -54,12 +54,11 @@ impl Isolation {
         lock(&self.0.state).is_exclusive
     }
 
-    /// Waits until a call may start beside others. It waits for reservations for at most `patience`.
-    pub(crate) async fn shared(&self, patience: Duration) -> CallSlot {
-        self.drain(Role::Reserved, patience).await;
-        let issue = |state: &mut IsolationState| {
-            (!state.is_exclusive).then(|| self.issue(state, Role::Running))
-        };
+    /// Waits until a call may start beside others. It waits for reservations for at most `max_wait`.
+    pub(crate) async fn shared(&self, max_wait: Duration) -> CallSlot {
+        self.drain(Role::Reserved, max_wait).await;
+        let issue =
+            |state: &mut State| (!state.is_exclusive).then(|| self.issue(state, Role::Running));
         CallSlot { _ticket: self.wait_for(issue).await, alone: None }
     }
 
@@ -78,18 +77,18 @@ impl Isolation {
         Some(CallSlot { _ticket: self.issue(&mut lock(&self.0.state), Role::Running), alone })
     }
 
-    fn issue(&self, state: &mut IsolationState, role: Role) -> IsolationTicket {
+    fn issue(&self, state: &mut State, role: Role) -> Ticket {
         state.issued += 1;
         state.tickets.insert((role, state.issued), Instant::now());
-        IsolationTicket { isolation: self.clone(), key: (role, state.issued) }
+        Ticket { isolation: self.clone(), key: (role, state.issued) }
     }
 
-    fn change(&self, change: impl FnOnce(&mut IsolationState)) {
+    fn change(&self, change: impl FnOnce(&mut State)) {
         change(&mut lock(&self.0.state));
         self.0.changed.notify_waiters();
     }
 
-    async fn wait_for<T>(&self, attempt: impl Fn(&mut IsolationState) -> Option<T>) -> T {
+    async fn wait_for<T>(&self, attempt: impl Fn(&mut State) -> Option<T>) -> T {
         loop {
             // Before the attempt, so that a change right after it is not missed.
             let changed = self.0.changed.notified();
@@ -100,8 +99,8 @@ impl Isolation {
         }
     }
 
-    /// Waits until no ticket has this role, and returns `true`; or until those that are left are older than `patience`.
-    async fn drain(&self, role: Role, patience: Duration) -> bool {
+    /// Waits until no ticket has this role, and returns `true`; or until those that are left are older than `max_wait`.
+    async fn drain(&self, role: Role, max_wait: Duration) -> bool {
         let newest = || {
             let state = lock(&self.0.state);
             state.tickets.range((role, 0)..=(role, u64::MAX)).next_back().map(|(_, issued)| *issued)
@@ -111,7 +110,7 @@ impl Isolation {
             let changed = self.0.changed.notified();
             let Some(issued) = newest() else { return true };
             // Tickets that are issued meanwhile do not prolong the wait.
-            let until = issued.min(at_first) + patience;
+            let until = issued.min(at_first) + max_wait;
             if until <= Instant::now() {
                 return false;
             }
@@ -132,7 +131,7 @@ impl Drop for Exclusion {
 /// The permission to run a call, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct CallSlot {
-    _ticket: IsolationTicket,
+    _ticket: Ticket,
     alone: Option<DropGuard>,
 }
 
@@ -143,12 +142,12 @@ impl CallSlot {
 }
 
 #[derive(Debug)]
-pub(super) struct IsolationTicket {
+pub(super) struct Ticket {
     isolation: Isolation,
     key: (Role, u64),
 }
 
-impl Drop for IsolationTicket {
+impl Drop for Ticket {
     fn drop(&mut self) {
         self.isolation.change(|state| {
             state.tickets.remove(&self.key);

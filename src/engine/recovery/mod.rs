@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
-use self::isolation::IsolationTicket;
+use self::isolation::Ticket;
 pub(crate) use self::isolation::{CallSlot, Isolation};
 use super::context::Context;
 use super::processor::lanes::Lanes;
@@ -52,7 +52,7 @@ pub(super) struct CrashTracker {
     lanes: u32,
     _single_lane: DropGuard,
     /// Makes other shards wait for this one's first call.
-    priority: Option<IsolationTicket>,
+    priority: Option<Ticket>,
 }
 
 impl CrashTracker {
@@ -79,7 +79,7 @@ impl CrashTracker {
         Some(Self::new(crashed_lanes, lanes.one_by_one(page), priority))
     }
 
-    fn new(lanes: usize, single_lane: DropGuard, priority: Option<IsolationTicket>) -> Self {
+    fn new(lanes: usize, single_lane: DropGuard, priority: Option<Ticket>) -> Self {
         let lanes = u32::try_from(lanes).unwrap_or(u32::MAX);
         let acquired = Instant::now();
         Self {

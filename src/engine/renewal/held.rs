@@ -21,14 +21,14 @@ pub(crate) struct HeldLease {
     /// Cancelled when the lease is lost or the run cancels its handlers.
     work: CancellationToken,
     watermark: Mutex<Watermark>,
-    state: Mutex<HeldState>,
+    state: Mutex<State>,
     flush_requested: Notify,
     /// Not a `watch` channel, which wakes tasks in a random order: simulated histories must be repeatable.
     written: Notify,
     pub(crate) commits: CommitSlot,
 }
 
-struct HeldState {
+struct State {
     /// When the last applied acquisition or renewal was sent.
     renewed: Moment,
     is_lost: bool,
@@ -57,7 +57,7 @@ impl HeldLease {
         cancel: &CancellationToken,
         watermark: Watermark,
     ) -> Self {
-        let state = HeldState {
+        let state = State {
             renewed: sent,
             is_lost: false,
             failure: None,

@@ -34,7 +34,7 @@ use crate::util::backoff::Backoff;
 /// How a lease ended.
 #[derive(Debug)]
 pub(crate) struct LeaseEnd {
-    pub(crate) fate: LeaseOutcome,
+    pub(crate) outcome: LeaseOutcome,
     /// The last checkpoint seen in the row.
     pub(crate) checkpoint: Option<String>,
     /// The row, if the last write returned it.
@@ -389,12 +389,12 @@ impl Renewer {
              and reading continues from there"
         );
         let error = Some(Problem::new(Cause::LeaseLost(None), text));
-        LeaseEnd { fate: LeaseOutcome::Edited, checkpoint, row: Some(row), error }
+        LeaseEnd { outcome: LeaseOutcome::Edited, checkpoint, row: Some(row), error }
     }
 
     fn lost(&self, row: Option<Row>) -> LeaseEnd {
         let key = self.lease.key();
-        let (fate, text) = match row.as_ref().map(|row| &row.owner) {
+        let (outcome, text) = match row.as_ref().map(|row| &row.owner) {
             Some(Some(owner)) => {
                 (LeaseOutcome::Lost, format!("the lease {key} was lost: {owner} holds it now"))
             }
@@ -409,7 +409,7 @@ impl Renewer {
                 (LeaseOutcome::Deleted, text)
             }
         };
-        self.end(fate, row, Some(Problem::new(Cause::LeaseLost(None), text)))
+        self.end(outcome, row, Some(Problem::new(Cause::LeaseLost(None), text)))
     }
 
     /// The lease was not renewed in time: this owner stops before any other may acquire the shard.
@@ -426,8 +426,13 @@ impl Renewer {
         self.end(LeaseOutcome::Lost, None, Some(Problem::new(Cause::LeaseLost(last_error), text)))
     }
 
-    fn end(&self, fate: LeaseOutcome, row: Option<Row>, error: Option<Problem>) -> LeaseEnd {
-        LeaseEnd { fate, checkpoint: self.lease.checkpoint().map(ToString::to_string), row, error }
+    fn end(&self, outcome: LeaseOutcome, row: Option<Row>, error: Option<Problem>) -> LeaseEnd {
+        LeaseEnd {
+            outcome,
+            checkpoint: self.lease.checkpoint().map(ToString::to_string),
+            row,
+            error,
+        }
     }
 
     fn queued(&self) -> StoreError {

@@ -97,7 +97,7 @@ impl Worker {
         let joined = renewing.await.map_err(|error| Panicked::ended("the renewal task", &error));
         let lease = joined.flatten().unwrap_or_else(|panicked| {
             let error = Some(panicked.into());
-            LeaseEnd { fate: LeaseOutcome::Abandoned, checkpoint: None, row: None, error }
+            LeaseEnd { outcome: LeaseOutcome::Abandoned, checkpoint: None, row: None, error }
         });
         if let Some(storage) = storage {
             storage.delete_after_release().await;

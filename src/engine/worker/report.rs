@@ -164,8 +164,8 @@ pub(super) fn report(
     let stuck = done.processed.is_none();
     let stuck_problem = stuck.then(|| Problem::new(Cause::StuckThread, STUCK));
     let finished_manually =
-        ending.fate == LeaseOutcome::Edited && ending.row.as_ref().is_some_and(Row::is_finished);
-    let error = match ending.fate {
+        ending.outcome == LeaseOutcome::Edited && ending.row.as_ref().is_some_and(Row::is_finished);
+    let error = match ending.outcome {
         LeaseOutcome::Edited if finished_manually => stuck_problem,
         LeaseOutcome::Lost | LeaseOutcome::Deleted | LeaseOutcome::Edited => {
             stuck_problem.or(ending.error).or_else(|| done.problem())
@@ -174,7 +174,7 @@ pub(super) fn report(
             stuck_problem.or_else(|| done.problem()).or(ending.error)
         }
     };
-    let outcome = match ending.fate {
+    let outcome = match ending.outcome {
         LeaseOutcome::Edited if finished_manually && !stuck => Outcome::Finished,
         LeaseOutcome::Lost | LeaseOutcome::Edited if !stuck => Outcome::Lost,
         LeaseOutcome::Deleted => Outcome::Failed,
@@ -197,7 +197,7 @@ pub(super) fn report(
         caught_up: done.caught_up(),
         stuck,
         is_of_stream: done.is_of_stream(),
-        row_deleted: ending.fate == LeaseOutcome::Deleted,
+        row_deleted: ending.outcome == LeaseOutcome::Deleted,
         was_asked: false,
         had_no_time: done.had_no_time(),
         row: ending.row,
@@ -215,8 +215,12 @@ mod tests {
         let outcome = |processed| {
             let read = Read { end: ReadEnd::CaughtUp, behind_ms: None, unread: None };
             let done = WorkEnd { read: Some(Ok(read)), processed: Some(processed), records: 0 };
-            let ending =
-                LeaseEnd { fate: LeaseOutcome::Released, checkpoint: None, row: None, error: None };
+            let ending = LeaseEnd {
+                outcome: LeaseOutcome::Released,
+                checkpoint: None,
+                row: None,
+                error: None,
+            };
             report("shard".into(), Some(Origin::Checkpoint), done, ending).outcome
         };
         assert_eq!(outcome(ProcessEnd::Lost), Outcome::Lost);

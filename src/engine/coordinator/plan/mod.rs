@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(crate) use self::denials::Denials;
 pub(crate) use self::scale_out::{ROOM_PERCENT, Scale};
 pub(crate) use self::take_over::Succession;
-use self::tally::PlanTally;
+use self::tally::Tally;
 use super::shard::{Eligibility, Ownership, ShardState};
 use crate::engine::timing::{
     AFTER_EXPIRY, CLAIM_POLL, FAST_SCAN, FAST_SCAN_PERIOD, FREE_POLL, RELEASE_POLL,
@@ -87,7 +87,7 @@ impl Situation<'_> {
 
     /// Whether a run with so many shards, and this run's limit, may acquire no more.
     fn is_full(&self, shards: usize) -> bool {
-        self.max_shards.is_some_and(|most| shards >= most)
+        self.max_shards.is_some_and(|max| shards >= max)
     }
 
     /// Whether a wait until `at` leaves the run enough time for useful work.
@@ -149,7 +149,7 @@ pub(crate) struct Plan {
 
 /// Decides which shards to acquire and claim, and when to scan next.
 pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
-    let tally = PlanTally::of(situation);
+    let tally = Tally::of(situation);
     let successor = tally.successor(situation);
     let moves = match successor {
         Some(_) => wind_down(situation, &tally),
@@ -177,7 +177,7 @@ struct Moves {
 }
 
 /// The moves of a run that competes for shards.
-fn share(situation: &Situation<'_>, tally: &PlanTally<'_>) -> Moves {
+fn share(situation: &Situation<'_>, tally: &Tally<'_>) -> Moves {
     let take = tally.choose(situation);
     let take_over = tally.take_over(situation);
     let takes_over = !take_over.is_empty();
@@ -204,7 +204,7 @@ fn share(situation: &Situation<'_>, tally: &PlanTally<'_>) -> Moves {
 
 /// The moves of a superseded run. It stays until its claimants have acquired what it released, which excuses its
 /// failures on those shards.
-fn wind_down(situation: &Situation<'_>, tally: &PlanTally<'_>) -> Moves {
+fn wind_down(situation: &Situation<'_>, tally: &Tally<'_>) -> Moves {
     let idle = tally.mine + tally.given + tally.reserved == 0;
     let next = if idle { Step::Leave } else { next_scan(situation, tally, &[]) };
     Moves { take: Vec::new(), claim: Vec::new(), next, idle }
@@ -225,7 +225,7 @@ pub(crate) fn grants<'a>(
     situation: &Situation<'a>,
     heard_of: impl Iterator<Item = &'a OwnerId>,
 ) -> Grants {
-    let tally = PlanTally::of(situation);
+    let tally = Tally::of(situation);
     if let Some(scale) = &situation.scale {
         let to = Some(scale.admitted(&tally, heard_of));
         return Grants { count: tally.mine.saturating_sub(1), to };
@@ -238,7 +238,7 @@ pub(crate) fn grants<'a>(
 }
 
 /// Decides when to scan next, and which rows (§scan-schedule).
-fn next_scan(situation: &Situation<'_>, tally: &PlanTally<'_>, taking: &[Arc<str>]) -> Step {
+fn next_scan(situation: &Situation<'_>, tally: &Tally<'_>, taking: &[Arc<str>]) -> Step {
     let now = situation.now;
     let taking: BTreeSet<_> = taking.iter().collect();
     let others = situation.candidates.iter().filter(|candidate| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::tally::{Other, PlanTally};
+use super::tally::{Other, Tally};
 use super::{Candidate, Situation};
 use crate::lease::OwnerId;
 
@@ -47,7 +47,7 @@ impl Scale {
     /// Chooses the free shards to acquire.
     pub(super) fn choose<'a>(
         &self,
-        tally: &PlanTally<'a>,
+        tally: &Tally<'a>,
         situation: &Situation<'_>,
         grace: Duration,
     ) -> Vec<Candidate<'a>> {
@@ -75,7 +75,7 @@ impl Scale {
     fn worker_wait(
         &self,
         shard: &Candidate<'_>,
-        tally: &PlanTally<'_>,
+        tally: &Tally<'_>,
         situation: &Situation<'_>,
         grace: Duration,
     ) -> Duration {
@@ -99,7 +99,7 @@ impl Scale {
     fn election_wait(
         &self,
         shard: &Candidate<'_>,
-        tally: &PlanTally<'_>,
+        tally: &Tally<'_>,
         situation: &Situation<'_>,
         grace: Duration,
     ) -> Option<Duration> {
@@ -123,7 +123,7 @@ impl Scale {
     }
 
     /// The number of other working runs, without one that is `leaving` and its successor.
-    fn staying(&self, tally: &PlanTally<'_>, leaving: Option<&OwnerId>) -> usize {
+    fn staying(&self, tally: &Tally<'_>, leaving: Option<&OwnerId>) -> usize {
         let here = tally.owners.iter().map(|(owner, other)| (*owner, other.succeeds(leaving)));
         let elsewhere = self.elsewhere.iter().filter(|owner| !tally.owners.contains_key(owner));
         here.chain(elsewhere.map(|owner| (owner, false)))
@@ -135,7 +135,7 @@ impl Scale {
     /// them all at once, because a run is no longer strained once it has handed one over.
     pub(super) fn claims(
         &self,
-        tally: &PlanTally<'_>,
+        tally: &Tally<'_>,
         situation: &Situation<'_>,
     ) -> Vec<(Arc<str>, OwnerId)> {
         let is_recruiting = tally.owners.values().any(|other| other.has > other.holds);
@@ -169,7 +169,7 @@ impl Scale {
     /// the order of their ids, so that all owners choose the same ones.
     pub(super) fn admitted<'a>(
         &self,
-        tally: &PlanTally<'a>,
+        tally: &Tally<'a>,
         claimants: impl Iterator<Item = &'a OwnerId>,
     ) -> BTreeSet<OwnerId> {
         let works = tally.owners.iter().filter(|(_, other)| other.works).map(|(owner, _)| *owner);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Situation;
-use super::tally::PlanTally;
+use super::tally::Tally;
 use crate::lease::{OwnerId, RENEWAL_INTERVAL};
 
 /// A run's part in a change of deployment. Its streams share it.
@@ -15,7 +15,7 @@ pub(crate) struct Succession {
     pub(crate) predecessor: Option<OwnerId>,
 }
 
-impl PlanTally<'_> {
+impl Tally<'_> {
     /// The tick that has superseded this run: one that it knew of, or that holds or claims one of these shards.
     pub(super) fn successor(&self, situation: &Situation<'_>) -> Option<OwnerId> {
         let seen = || self.owners.keys().copied().find(|owner| owner.supersedes(situation.me));

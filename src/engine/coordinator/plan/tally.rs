@@ -77,7 +77,7 @@ fn is_waited_for(eligibility: &Eligibility, situation: &Situation<'_>) -> bool {
 
 /// The distribution of one stream's leases among their owners (§fair-share).
 #[derive(Debug, Default)]
-pub(super) struct PlanTally<'a> {
+pub(super) struct Tally<'a> {
     /// The number of unfinished shards to share, excluding those of foreign owners.
     pub(super) n: usize,
     /// The number of shards that this run holds, is acquiring or is claiming, excluding those it is handing over.
@@ -102,7 +102,7 @@ pub(super) struct PlanTally<'a> {
     unsettled: bool,
 }
 
-impl<'a> PlanTally<'a> {
+impl<'a> Tally<'a> {
     pub(super) fn of(situation: &Situation<'a>) -> Self {
         let mut tally = Self::default();
         for candidate in situation.candidates {
@@ -237,10 +237,10 @@ impl<'a> PlanTally<'a> {
             None => self.choose_by_share(situation, grace),
         };
         // A shard being handed over is still held until its current batch ends.
-        let most = situation.max_shards.unwrap_or(usize::MAX);
-        let most = most.saturating_sub(self.mine + self.given);
+        let max_shards = situation.max_shards.unwrap_or(usize::MAX);
+        let room = max_shards.saturating_sub(self.mine + self.given);
         let chosen = self.promised.iter().chain(&free);
-        chosen.take(most).map(|candidate| candidate.shard.clone()).collect()
+        chosen.take(room).map(|candidate| candidate.shard.clone()).collect()
     }
 
     /// The free shards up to this run's share, and any that have stayed free for the grace period.
@@ -286,8 +286,8 @@ impl<'a> PlanTally<'a> {
             return scale.map(|scale| scale.claims(self, situation)).unwrap_or_default();
         }
         let k = self.k(now);
-        let least = self.n / k;
-        let most = self.n.div_ceil(k);
+        let min_share = self.n / k;
+        let max_share = self.n.div_ceil(k);
         // Exceed the minimum share only once the owners are stable, because one more owner could make that too many.
         let is_settled = situation.same_since + OWNERS_SETTLED <= now;
         let mut has = self.mine + self.claimed + taking;
@@ -308,7 +308,7 @@ impl<'a> PlanTally<'a> {
             else {
                 break;
             };
-            let goal = if *theirs > most && is_settled { most } else { least };
+            let goal = if *theirs > max_share && is_settled { max_share } else { min_share };
             if has >= goal.min(cap) || *theirs < has + 2 {
                 break;
             }
@@ -355,7 +355,7 @@ impl<'a> PlanTally<'a> {
     /// Whether this run has less than the minimum share, and may claim more.
     pub(super) fn is_short(&self, situation: &Situation<'_>) -> bool {
         let now = situation.now;
-        let least = self.n / self.k(now);
+        let min_share = self.n / self.k(now);
         let has = self.mine + self.claimed;
         // As in `claims`, skip an owner that would be left with fewer shards than this run.
         let may_ask = self.owners.iter().any(|(owner, other)| {
@@ -363,7 +363,7 @@ impl<'a> PlanTally<'a> {
                 && other.has >= has + 2
                 && !situation.denials.hold(owner, other.holds, now)
         });
-        has < least && may_ask && self.has_a_share_coming(situation)
+        has < min_share && may_ask && self.has_a_share_coming(situation)
     }
 
     /// Whether there are enough shards for this run to get one by claiming.

@@ -12,7 +12,7 @@ use crate::lease::load::OwnerLoad;
 
 /// Warns once. Only the run that holds the stream's first shard does, so that runs do not repeat each other.
 #[derive(Debug, Default)]
-pub(super) struct ScaleAdvice {
+pub(super) struct Advice {
     scaled_since: Option<Instant>,
     has_warned: bool,
 }
@@ -27,7 +27,7 @@ struct ScaledOut {
     is_capped: bool,
 }
 
-impl ScaleAdvice {
+impl Advice {
     /// Decides whether to warn now. `is_first`: whether this run holds the first shard.
     fn judge(
         &mut self,
@@ -102,7 +102,7 @@ mod tests {
 
     /// The warnings of ten minutes, and the minute of each.
     async fn warnings(loads: &[&OwnerLoad], is_first: bool) -> Vec<(u64, ScaledOut)> {
-        let mut advice = ScaleAdvice::default();
+        let mut advice = Advice::default();
         let mut warnings = Vec::new();
         for minute in 0..10 {
             warnings.extend(Some(minute).zip(advice.judge(

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;
 
-use self::advice::ScaleAdvice;
+use self::advice::Advice;
 use self::strain::{LagSample, StrainMeter};
 use super::plan::{Candidate, Plan, Scale};
 use super::workers::Workers;
@@ -33,7 +33,7 @@ pub(super) struct Scaling {
     max_runs: usize,
     peers: Arc<Mutex<Peers>>,
     meter: StrainMeter,
-    advice: ScaleAdvice,
+    advice: Advice,
     pub(super) check_at: Instant,
 }
 
@@ -45,7 +45,7 @@ impl Scaling {
             context: context.clone(),
             peers,
             meter: StrainMeter::new(context.run.usual.unwrap_or(LONGEST_RUN)),
-            advice: ScaleAdvice::default(),
+            advice: Advice::default(),
             check_at: Instant::now(),
         })
     }

@@ -110,7 +110,7 @@ pub(crate) enum Ready {
 
 /// How long a batch waits for more records.
 #[derive(Debug)]
-enum BatchWait {
+enum Wait {
     None,
     /// Until this deadline, or indefinitely if there is none.
     Until(Option<Instant>),
@@ -185,9 +185,9 @@ impl Batcher {
             let page = match self.lane.pages.try_recv() {
                 Ok(page) => Some(page),
                 Err(TryRecvError::Disconnected) => None,
-                Err(TryRecvError::Empty) => match self.patience(ahead) {
-                    BatchWait::None => break,
-                    BatchWait::Until(until) => {
+                Err(TryRecvError::Empty) => match self.wait(ahead) {
+                    Wait::None => break,
+                    Wait::Until(until) => {
                         // The lane is empty: with `waits` set, a pending batch would have been dispatched.
                         if ahead.waits {
                             self.lane.emptied.notify_one();
@@ -219,16 +219,16 @@ impl Batcher {
         std::mem::take(&mut self.batch)
     }
 
-    fn patience(&self, ahead: Ahead) -> BatchWait {
+    fn wait(&self, ahead: Ahead) -> Wait {
         let waits = match self.batching_window.is_zero() {
             true => ahead.coming,
             // Wait only while the batch holds less than the available room, so that it does not shrink the next page.
             false => self.memory.bytes() < ahead.room,
         };
         match self.since {
-            None => BatchWait::Until(None),
-            Some(since) if waits => BatchWait::Until(self.due(since)),
-            Some(_) => BatchWait::None,
+            None => Wait::Until(None),
+            Some(since) if waits => Wait::Until(self.due(since)),
+            Some(_) => Wait::None,
         }
     }
 

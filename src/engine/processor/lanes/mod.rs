@@ -155,7 +155,7 @@ pub(crate) struct Lanes {
     /// The number of lanes in use: all, or only the first.
     used: AtomicUsize,
     /// The record limit of a page while only the first lane is in use.
-    most: AtomicU32,
+    page_limit: AtomicU32,
     /// Cancelled when the other lanes may start.
     alone: CancellationToken,
 }
@@ -192,22 +192,22 @@ impl Lanes {
         let coming = AtomicBool::default();
         let alone = CancellationToken::new();
         let used = of.into();
-        let most = u32::MAX.into();
-        (Self { lanes, backlog, batch_size, coming, used, most, alone }, ends)
+        let page_limit = u32::MAX.into();
+        (Self { lanes, backlog, batch_size, coming, used, page_limit, alone }, ends)
     }
 
     /// Routes everything through the first lane until the guard is dropped. That lane then finishes what it was already
-    /// sent before the others start: up to two pages of at most `most` records.
-    pub(crate) fn one_by_one(&self, most: u32) -> DropGuard {
-        self.most.store(most, Ordering::Relaxed);
+    /// sent before the others start: up to two pages of at most `page_limit` records.
+    pub(crate) fn one_by_one(&self, page_limit: u32) -> DropGuard {
+        self.page_limit.store(page_limit, Ordering::Relaxed);
         self.used.store(1, Ordering::Relaxed);
         self.alone.clone().drop_guard()
     }
 
     /// The record limit for the next page.
-    pub(crate) fn most(&self) -> u32 {
+    pub(crate) fn page_limit(&self) -> u32 {
         let all_are_used = self.used() == self.lanes.len();
-        if all_are_used { u32::MAX } else { self.most.load(Ordering::Relaxed) }
+        if all_are_used { u32::MAX } else { self.page_limit.load(Ordering::Relaxed) }
     }
 
     /// The number of lanes that the next page is divided among.

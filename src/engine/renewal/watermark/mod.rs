@@ -323,11 +323,11 @@ impl Watermark {
         self.parked.clone()
     }
 
-    /// Parks `keys`, unless the total would exceed `most`. Returns whether they were parked.
-    pub(crate) fn park(&mut self, keys: BTreeSet<String>, most: usize) -> bool {
+    /// Parks `keys`, unless the total would exceed `max`. Returns whether they were parked.
+    pub(crate) fn park(&mut self, keys: BTreeSet<String>, max: usize) -> bool {
         let mut parked = (*self.parked).clone();
         parked.extend(keys);
-        let fits = parked.len() <= most;
+        let fits = parked.len() <= max;
         if fits {
             self.parked = Arc::new(parked);
         }
