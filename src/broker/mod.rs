@@ -221,7 +221,8 @@ impl Broker {
     /// returns [`Error::Failed`], which includes the summary, after releasing the leases.
     pub async fn run(&self, run: Run) -> Result<Summary, Error> {
         self.check(&run)?;
-        let began = (Instant::now(), self.moment());
+        let began = Instant::now();
+        let moment = self.moment();
         let ends = run.ends();
         let mut cpu = self.capacity.measure_cpu();
         let owner = run.owner.clone().unwrap_or_else(|| OwnerId::unique(&run.name));
@@ -258,9 +259,9 @@ impl Broker {
         };
         let (reports, ()) = tokio::join!(reading, clockwork);
         observers.end(ends.map(|ends| ends.end)).await;
-        let duration = self.elapsed(began);
+        let duration = self.elapsed(began, moment);
         let summary = summarise(&run, &owner, &counters, duration, &reports);
-        let started_at = began.1.map(|moment| moment.wall());
+        let started_at = moment.map(|moment| moment.wall());
         let cpu_percent = cpu.as_mut().and_then(CpuSpan::lap);
         finish(Summary { started_at, cpu_percent, ..summary }, &streams, &reports)
     }
@@ -270,7 +271,7 @@ impl Broker {
         catch_panic_sync("the clock", || Moment::now(&*self.clock)).ok()
     }
 
-    fn elapsed(&self, (began, moment): (Instant, Option<Moment>)) -> Duration {
+    fn elapsed(&self, began: Instant, moment: Option<Moment>) -> Duration {
         let elapsed =
             catch_panic_sync("the clock", || moment.map(|began| began.elapsed(&*self.clock)));
         elapsed.ok().flatten().unwrap_or_else(|| began.elapsed())

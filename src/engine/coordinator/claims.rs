@@ -36,7 +36,8 @@ pub(super) enum ClaimEvent {
 pub(super) struct Claims {
     writes: JoinSet<ClaimEvent>,
     pub(super) denials: Denials,
-    channel: (UnboundedSender<ClaimSeen>, UnboundedReceiver<ClaimSeen>),
+    sender: UnboundedSender<ClaimSeen>,
+    receiver: UnboundedReceiver<ClaimSeen>,
     unanswered: Vec<ClaimSeen>,
     /// When each other owner or claimant was last seen.
     owners: BTreeMap<OwnerId, Instant>,
@@ -46,10 +47,12 @@ pub(super) struct Claims {
 
 impl Claims {
     pub(super) fn new() -> Self {
+        let (sender, receiver) = unbounded_channel();
         Self {
             writes: JoinSet::new(),
             denials: Denials::default(),
-            channel: unbounded_channel(),
+            sender,
+            receiver,
             unanswered: Vec::new(),
             owners: BTreeMap::new(),
             active_at: Instant::now(),
@@ -58,7 +61,7 @@ impl Claims {
 
     /// Where renewal tasks report claims.
     pub(super) fn sender(&self) -> UnboundedSender<ClaimSeen> {
-        self.channel.0.clone()
+        self.sender.clone()
     }
 
     pub(super) fn note_activity(&mut self) {
@@ -115,7 +118,7 @@ impl Claims {
             biased;
             Some(Ok(written)) = self.writes.join_next() => written,
             // Never closed: this holds a sender.
-            Some(seen) = self.channel.1.recv() => ClaimEvent::Received(seen),
+            Some(seen) = self.receiver.recv() => ClaimEvent::Received(seen),
         }
     }
 

@@ -29,7 +29,8 @@ pub(super) struct Planner {
     /// When the finished rows were last scanned.
     pub(super) reviewed_at: Instant,
     /// The other owners in the last full scan, and since when they have been the same.
-    owners: (BTreeSet<OwnerId>, Instant),
+    owners: BTreeSet<OwnerId>,
+    owners_since: Instant,
     pub(super) earliest_plan: Instant,
     pub(super) rng: fastrand::Rng,
     pub(super) scaling: Option<Scaling>,
@@ -45,7 +46,8 @@ impl Planner {
             is_fresh: false,
             scan_failures: FailureTracker::default(),
             reviewed_at: now,
-            owners: (BTreeSet::new(), now),
+            owners: BTreeSet::new(),
+            owners_since: now,
             earliest_plan: now,
             rng: fastrand::Rng::with_seed(context.run.seed),
             scaling: Scaling::new(context, membership.peers()),
@@ -58,7 +60,7 @@ impl Planner {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.owners.0.len()
+        self.owners.len()
     }
 
     pub(super) fn note_scan(&mut self, is_full_scan: bool, failure: Option<StoreError>) {
@@ -99,8 +101,9 @@ impl Planner {
         if std::mem::take(&mut self.is_fresh) {
             let owners: BTreeSet<_> = plan.others.iter().map(|(owner, _)| owner.clone()).collect();
             claims.note_owners(&owners);
-            if owners != self.owners.0 {
-                self.owners = (owners, now);
+            if owners != self.owners {
+                self.owners = owners;
+                self.owners_since = now;
             }
         }
         plan
@@ -147,7 +150,7 @@ impl Planner {
             looked: now - self.scanned_at.elapsed(),
             fresh: self.is_fresh,
             moved: now - claims.active_at.elapsed(),
-            same_since: now - self.owners.1.elapsed(),
+            same_since: now - self.owners_since.elapsed(),
             // A recovery run claims nothing from live owners.
             catches_up: run.stop_when_caught_up
                 || run.recovers

@@ -96,7 +96,10 @@ impl Membership {
 
     /// Records the result of the latest plan. See [`StreamSlot`] for the two flags.
     pub(crate) fn plans(&self, held_by_others: bool, is_idle: bool) {
-        self.change(|slot| (slot.held_by_others, slot.is_idle) = (held_by_others, is_idle));
+        self.change(|slot| {
+            slot.held_by_others = held_by_others;
+            slot.is_idle = is_idle;
+        });
     }
 
     /// Records whether the run is the stream's permanent standby.

@@ -37,13 +37,19 @@ pub(super) enum WorkerEvent {
     Ended(Box<ShardReport>),
 }
 
-/// The open stream, its cursor factory, and where workers report claims.
-type Attachment = (Arc<OpenStream>, Arc<dyn CursorFactory>, UnboundedSender<ClaimSeen>);
+/// What a new worker needs of the open stream.
+#[derive(Clone)]
+struct Attachment {
+    stream: Arc<OpenStream>,
+    cursors: Arc<dyn CursorFactory>,
+    /// Where workers report claims.
+    claims: UnboundedSender<ClaimSeen>,
+}
 
 /// The acquisitions and workers of one stream.
 pub(super) struct Workers {
     context: Arc<Context>,
-    /// What a new worker needs, once the stream is open.
+    /// Set once the stream is open.
     stream: Option<Attachment>,
     started: Instant,
     /// The shards that the last plan chose, and that wait for a free slot.
@@ -83,7 +89,7 @@ impl Workers {
             run.stop_when_caught_up,
             capacity.ticks(),
         );
-        self.stream = Some((stream, cursors, claims));
+        self.stream = Some(Attachment { stream, cursors, claims });
     }
 
     /// Takes over the outcomes of the previous session, and its workers that are still ending.
@@ -260,7 +266,7 @@ impl Workers {
         mut taken: Taken,
         shards: &mut ShardTable,
     ) {
-        let Some((stream, cursors, claims)) = self.stream.clone() else { return };
+        let Some(Attachment { stream, cursors, claims }) = self.stream.clone() else { return };
         let context = self.context.clone();
         let state = shards.state(&id);
         taken.had_expired |= std::mem::take(&mut state.from_expired);

@@ -22,6 +22,13 @@ pub(super) struct Blockage {
     reported: Option<BlockedBy>,
 }
 
+/// The records that block a shard.
+struct Range<'a> {
+    first: &'a SequenceNumber,
+    last: &'a SequenceNumber,
+    records: u32,
+}
+
 fn cause(problem: &Problem) -> BlockedBy {
     match problem.cause() {
         Cause::Handler(error) if error.kind() == FailureKind::Throttled => BlockedBy::Throttled,
@@ -51,8 +58,9 @@ impl Blockage {
         let (Some(index), Some(first)) = (work.index(), work.records().first()) else { return };
         let len = if lane.is_interleaved(work) { 1 } else { work.records().len() };
         let records = u32::try_from(work.marks()[len - 1].index + 1 - index).unwrap_or(u32::MAX);
-        let range = (&first.sequence, &work.records()[len - 1].sequence, records);
-        self.report_if_lasting(lane, index, (cause(problem), problem), range);
+        let range =
+            Range { first: &first.sequence, last: &work.records()[len - 1].sequence, records };
+        self.report_if_lasting(lane, index, cause(problem), problem, range);
     }
 
     /// Records that the final call of a window has failed, whose newest record is `last`.
@@ -64,7 +72,8 @@ impl Blockage {
     ) {
         self.tracker.record(problem.clone());
         let index = lane.shard.lease.watermark().next_index();
-        self.report_if_lasting(lane, index, (BlockedBy::FinalCall, problem), (last, last, 0));
+        let range = Range { first: last, last, records: 0 };
+        self.report_if_lasting(lane, index, BlockedBy::FinalCall, problem, range);
     }
 
     /// A failure is lasting if it has repeated for a while, or if an earlier owner failed on the same records.
@@ -72,8 +81,9 @@ impl Blockage {
         &mut self,
         lane: &HeldLane,
         index: u64,
-        (cause, problem): (BlockedBy, &Problem),
-        (first, last, records): (&SequenceNumber, &SequenceNumber, u32),
+        cause: BlockedBy,
+        problem: &Problem,
+        Range { first, last, records }: Range<'_>,
     ) {
         let context = &lane.shard.context;
         let lease = &lane.shard.lease;

@@ -24,8 +24,15 @@ pub(super) struct Caller {
     pub(super) time: CallTime,
     /// Whether calls run in another function, where they cannot be cancelled.
     pub(super) is_remote: bool,
-    /// When the last call was throttled, if it was, and whether its retry queues for a turn.
-    throttled: Option<(Instant, bool)>,
+    /// Set if the last call was throttled.
+    throttled: Option<Throttled>,
+}
+
+#[derive(Clone, Copy)]
+struct Throttled {
+    at: Instant,
+    /// Whether the retry queues for a turn.
+    is_queued: bool,
 }
 
 impl Caller {
@@ -45,17 +52,20 @@ impl Caller {
 
     /// Whether the last call's retry queues for another turn instead of backing off.
     pub(super) fn is_queued(&self) -> bool {
-        self.throttled.is_some_and(|(_, is_queued)| is_queued)
+        self.throttled.is_some_and(|throttled| throttled.is_queued)
     }
 
     /// Ends a call's turn at the target. A batch that is throttled again although it had its turn is not competing
     /// with this process's other calls, so it does not queue.
     pub(super) fn end_turn(&mut self, turn: Option<CallTurn>, called: &Called) {
         let was_throttled =
-            self.throttled.take().is_some_and(|(at, _)| at.elapsed() < LIMIT_LIFETIME);
+            self.throttled.take().is_some_and(|throttled| throttled.at.elapsed() < LIMIT_LIFETIME);
         match (turn, called) {
             (Some(turn), Called::Failed(failure)) if failure.kind == FailureKind::Throttled => {
-                self.throttled = Some((Instant::now(), !was_throttled && turn.throttled()));
+                self.throttled = Some(Throttled {
+                    at: Instant::now(),
+                    is_queued: !was_throttled && turn.throttled(),
+                });
             }
             (Some(turn), Called::Done | Called::Commit(_)) => turn.succeeded(),
             _ => {}

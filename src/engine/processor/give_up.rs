@@ -101,7 +101,7 @@ impl GiveUp<'_> {
             .await?;
         if self.lane.is_transactional() && destination.supports_receipts() {
             let keys = keys(&failed.records);
-            return self.with_receipt(work, (&*destination, failed), keys).await;
+            return self.with_receipt(work, &*destination, failed, keys).await;
         }
         let mut backoff = Backoff::between(REJECTION_BACKOFF);
         loop {
@@ -117,8 +117,8 @@ impl GiveUp<'_> {
                 self.blockage.note_progress();
                 backoff.reset();
             }
-            let (done, Some(error)) = (written.len(), put.err().filter(|_| written.len() < all))
-            else {
+            let done = written.len();
+            let Some(error) = put.err().filter(|_| done < all) else {
                 return Ok(());
             };
             if done > 0 && attempts.size.is_some() {
@@ -136,7 +136,8 @@ impl GiveUp<'_> {
     async fn with_receipt(
         &mut self,
         work: &mut Work,
-        (destination, mut failed): (&dyn ErasedDestination, FailedBatch),
+        destination: &dyn ErasedDestination,
+        mut failed: FailedBatch,
         keys: BTreeSet<String>,
     ) -> Result<(), ProcessEnd> {
         let id = ReceiptId::unique();

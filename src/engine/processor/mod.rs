@@ -67,7 +67,8 @@ pub(super) struct Processor {
 impl Processor {
     pub(super) fn new(
         shard: Arc<HeldShard>,
-        (lane, FirstLane { recovery, single_lane, read_to }): (Lane, FirstLane),
+        lane: Lane,
+        FirstLane { recovery, single_lane, read_to }: FirstLane,
         stop: CancellationToken,
         front: Arc<Front>,
     ) -> Self {

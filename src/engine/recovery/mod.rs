@@ -80,14 +80,12 @@ impl CrashTracker {
     }
 
     fn new(lanes: usize, single_lane: DropGuard, priority: Option<Ticket>) -> Self {
-        let lanes = u32::try_from(lanes).unwrap_or(u32::MAX);
-        let acquired = Instant::now();
         Self {
             calls: 0,
             next_recorded: 0,
-            acquired,
+            acquired: Instant::now(),
             began: None,
-            lanes,
+            lanes: u32::try_from(lanes).unwrap_or(u32::MAX),
             _single_lane: single_lane,
             priority,
         }

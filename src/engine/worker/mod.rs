@@ -171,8 +171,8 @@ impl Worker {
         let mut processors = JoinSet::new();
         let mut first = FirstLane { recovery, single_lane, read_to };
         for lane in lane_ends {
-            let lane = (lane, std::mem::take(&mut first));
-            let processor = Processor::new(shard.clone(), lane, stop.clone(), front.clone());
+            let first = std::mem::take(&mut first);
+            let processor = Processor::new(shard.clone(), lane, first, stop.clone(), front.clone());
             processors
                 .spawn_on(process(gate.clone(), processor).in_current_span(), &context.handlers);
         }

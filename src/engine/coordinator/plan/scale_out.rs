@@ -34,13 +34,23 @@ pub(crate) struct Scale {
 
 /// Who held a free shard when this run last saw it held, and that run's CPU use. Other free shards count as one group
 /// without an owner: the load in their rows may be old, and no run is waiting for them.
-fn last_owner<'a>(candidate: &Candidate<'a>) -> (Option<&'a OwnerId>, u64) {
-    let load = candidate.state.load.as_ref().filter(|_| candidate.state.held_at.is_some());
-    load.map_or((None, 0), |load| (Some(&load.owner), load.cpu_percent))
+#[derive(Clone, Copy, Default)]
+struct LastOwner<'a> {
+    owner: Option<&'a OwnerId>,
+    cpu_percent: u64,
 }
 
-fn has_room(cpu_percent: u64, (owner, more): (Option<&OwnerId>, u64)) -> bool {
-    owner.is_none() || cpu_percent + more <= ROOM_PERCENT
+impl<'a> LastOwner<'a> {
+    fn of(candidate: &Candidate<'a>) -> Self {
+        let load = candidate.state.load.as_ref().filter(|_| candidate.state.held_at.is_some());
+        load.map(|load| Self { owner: Some(&load.owner), cpu_percent: load.cpu_percent })
+            .unwrap_or_default()
+    }
+
+    /// Whether a run that uses `cpu_percent` has room for this owner's load.
+    fn fits_beside(self, cpu_percent: u64) -> bool {
+        self.owner.is_none() || cpu_percent + self.cpu_percent <= ROOM_PERCENT
+    }
 }
 
 impl Scale {
@@ -79,15 +89,16 @@ impl Scale {
         situation: &Situation<'_>,
         grace: Duration,
     ) -> Duration {
-        let last = last_owner(shard);
-        let is_ours =
-            last.0.is_some_and(|owner| owner == situation.me || self.predecessors.contains(owner));
-        if is_ours || self.staying(tally, last.0) + 1 >= self.max_runs {
+        let last = LastOwner::of(shard);
+        let is_ours = last
+            .owner
+            .is_some_and(|owner| owner == situation.me || self.predecessors.contains(owner));
+        if is_ours || self.staying(tally, last.owner) + 1 >= self.max_runs {
             Duration::ZERO
         } else if self.is_strained {
             // A tick comes within this time. If even that run has not acquired the shard, nobody else will.
             situation.relay.unwrap_or_default()
-        } else if has_room(self.cpu_percent, last) {
+        } else if last.fits_beside(self.cpu_percent) {
             Duration::ZERO
         } else {
             grace * LEFTOVER_GRACES
@@ -103,19 +114,19 @@ impl Scale {
         situation: &Situation<'_>,
         grace: Duration,
     ) -> Option<Duration> {
-        let last = last_owner(shard);
+        let last = LastOwner::of(shard);
         // A run that holds all it may acquires nothing, whatever the limit on runs.
         let open = || tally.owners.iter().filter(|(_, other)| !situation.is_full(other.has));
-        let is_capped = self.staying(tally, last.0) >= self.max_runs;
-        if open()
-            .any(|(owner, other)| other.succeeds(last.0) || (is_capped && Some(*owner) != last.0))
-        {
+        let is_capped = self.staying(tally, last.owner) >= self.max_runs;
+        if open().any(|(owner, other)| {
+            other.succeeds(last.owner) || (is_capped && Some(*owner) != last.owner)
+        }) {
             return None;
         }
-        let may_take = |(owner, other): (&&OwnerId, &Other<'_>)| match Some(*owner) == last.0 {
+        let may_take = |(owner, other): (&&OwnerId, &Other<'_>)| match Some(*owner) == last.owner {
             // It has released only this shard, after a failure, and will retry it.
             true => other.counts(situation.now),
-            false => !other.is_strained() && has_room(other.cpu_percent(), last),
+            false => !other.is_strained() && last.fits_beside(other.cpu_percent()),
         };
         let waits = situation.elsewhere.decides || open().any(may_take);
         let graces = ELECTION_GRACES + u32::from(situation.elsewhere.follows);

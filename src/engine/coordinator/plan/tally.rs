@@ -102,6 +102,13 @@ pub(super) struct Tally<'a> {
     unsettled: bool,
 }
 
+/// An owner that shards may be claimed from, as it would stand after the claims chosen so far.
+struct Donor<'a> {
+    owner: &'a OwnerId,
+    has: usize,
+    shards: std::slice::Iter<'a, &'a Arc<str>>,
+}
+
 impl<'a> Tally<'a> {
     pub(super) fn of(situation: &Situation<'a>) -> Self {
         let mut tally = Self::default();
@@ -292,19 +299,20 @@ impl<'a> Tally<'a> {
         let is_settled = situation.same_since + OWNERS_SETTLED <= now;
         let mut has = self.mine + self.claimed + taking;
         let cap = situation.max_shards.unwrap_or(usize::MAX);
-        let mut others: Vec<(usize, &OwnerId, std::slice::Iter<'_, &Arc<str>>)> = self
+        let mut others: Vec<_> = self
             .owners
             .iter()
             .filter(|(owner, other)| {
                 other.may_be_claimed_from(now) && !situation.denials.hold(owner, other.holds, now)
             })
-            .map(|(owner, other)| (other.has, *owner, other.claimable.iter()))
+            .map(|(owner, other)| Donor { owner, has: other.has, shards: other.claimable.iter() })
             .collect();
         let mut claims = Vec::new();
         // Claim at most as many as this run already has, so that new runs see each other before they overshoot.
         for _ in 0..has.max(1) {
-            others.retain(|(_, _, shards)| shards.len() > 0);
-            let Some((theirs, owner, shards)) = others.iter_mut().max_by_key(|other| other.0)
+            others.retain(|other| other.shards.len() > 0);
+            let Some(Donor { owner, has: theirs, shards }) =
+                others.iter_mut().max_by_key(|other| other.has)
             else {
                 break;
             };
@@ -315,8 +323,8 @@ impl<'a> Tally<'a> {
             if let Some(shard) = shards.next() {
                 claims.push(((*shard).clone(), (*owner).clone()));
             }
-            *theirs = *theirs - 1;
-            has = has + 1;
+            *theirs -= 1;
+            has += 1;
         }
         claims
     }

@@ -32,7 +32,8 @@ impl Advice {
     fn judge(
         &mut self,
         loads: &[&OwnerLoad],
-        (max_runs, lasting): (usize, Duration),
+        max_runs: usize,
+        lasting: Duration,
         is_first: bool,
     ) -> Option<ScaledOut> {
         let needed = |load: &&OwnerLoad| load.needed_percent.unwrap_or(load.cpu_percent);
@@ -59,9 +60,9 @@ impl Advice {
         let Some(own) = context.load() else { return };
         let first = shards.iter().min_by_key(|candidate| candidate.shard);
         let is_first = first.is_some_and(|first| first.state.is_held());
-        let limits = (max_runs, context.run.scaled(LASTING_SCALE_OUT, 3));
+        let lasting = context.run.scaled(LASTING_SCALE_OUT, 3);
         let Some(ScaledOut { runs, percent, is_capped }) =
-            self.judge(&loads(&own, shards), limits, is_first)
+            self.judge(&loads(&own, shards), max_runs, lasting, is_first)
         else {
             return;
         };
@@ -105,11 +106,7 @@ mod tests {
         let mut advice = Advice::default();
         let mut warnings = Vec::new();
         for minute in 0..10 {
-            warnings.extend(Some(minute).zip(advice.judge(
-                loads,
-                (3, LASTING_SCALE_OUT),
-                is_first,
-            )));
+            warnings.extend(Some(minute).zip(advice.judge(loads, 3, LASTING_SCALE_OUT, is_first)));
             tokio::time::advance(Duration::from_secs(60)).await;
         }
         warnings

@@ -45,25 +45,17 @@ impl Work {
             Items::Good { marks, records } => (marks, records, None),
             Items::Broken { mark, record, reason } => (vec![mark], vec![record], Some(reason)),
         };
-        let ends = vec![marks.len()];
-        let whole = batch_of(records);
-        let handed_out = false;
-        let is_apart = false;
-        let has_failed_condition = false;
-        let from = 0;
-        let tried = None;
-        let last_call = None;
         Self {
+            ends: vec![marks.len()],
             marks,
-            whole,
+            whole: batch_of(records),
             broken,
-            from,
-            ends,
-            handed_out,
-            tried,
-            is_apart,
-            has_failed_condition,
-            last_call,
+            from: 0,
+            handed_out: false,
+            tried: None,
+            is_apart: false,
+            has_failed_condition: false,
+            last_call: None,
         }
     }
 

@@ -188,12 +188,16 @@ impl Lanes {
         let of = count.get();
         let (lanes, ends) = (0..of).map(|number| lane(number, of)).unzip();
         let backlog = (0..of).map(|_| AtomicUsize::default()).collect();
-        let backlog = Arc::new(Backlog { lanes: backlog, taken: Notify::new() });
-        let coming = AtomicBool::default();
-        let alone = CancellationToken::new();
-        let used = of.into();
-        let page_limit = u32::MAX.into();
-        (Self { lanes, backlog, batch_size, coming, used, page_limit, alone }, ends)
+        let sender = Self {
+            lanes,
+            backlog: Arc::new(Backlog { lanes: backlog, taken: Notify::new() }),
+            batch_size,
+            coming: AtomicBool::default(),
+            used: of.into(),
+            page_limit: u32::MAX.into(),
+            alone: CancellationToken::new(),
+        };
+        (sender, ends)
     }
 
     /// Routes everything through the first lane until the guard is dropped. That lane then finishes what it was already

@@ -156,7 +156,10 @@ impl Watermark {
             end += 1;
             match mark.last {
                 _ if mark.index >= ceiling => {}
-                true => (whole, part) = (Some((mark.index, record)), None),
+                true => {
+                    whole = Some((mark.index, record));
+                    part = None;
+                }
                 false => part = Some((mark.index, record)),
             }
         }
@@ -171,12 +174,11 @@ impl Watermark {
     fn add(
         &mut self,
         start: u64,
-        end: u64,
+        mut end: u64,
         whole: Option<(u64, &Record)>,
         part: Option<(u64, &Record)>,
     ) {
         let mut start = start.max(self.next);
-        let mut end = end;
         if end <= start {
             return;
         }
