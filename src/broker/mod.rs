@@ -237,7 +237,7 @@ impl Broker {
             Meter::new(context.stream.name(), namespace, context.counters.clone())
                 .with_cpu(cpu.clone())
         });
-        let meters = meters.collect::<Vec<_>>();
+        let meters: Vec<_> = meters.collect();
         let span = spans::run(&run.name, None);
         let handlers = handlers::runtime(self.handlers.as_ref());
         let observers = Observers::begin(&self.observers, &meters, &over, &handlers, &span);

@@ -58,7 +58,7 @@ fn fetch(share: &Share, room: Reservation, backlog: &[usize]) -> (PageSize, Rese
             break;
         }
         size = size.with(*record);
-        records = records + 1;
+        records += 1;
     }
     let mut reservation = allowance.take().unwrap();
     reservation.settle(size.total);

@@ -85,8 +85,8 @@ impl Admission {
         if permits.used + slots > self.slots {
             return None;
         }
-        permits.used = permits.used + slots;
-        permits.last = permits.last + 1;
+        permits.used += slots;
+        permits.last += 1;
         let number = permits.last;
         permits.live.insert(number, (Instant::now(), slots));
         Some(Permit { admission: self.clone(), number })

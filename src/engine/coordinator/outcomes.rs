@@ -28,9 +28,13 @@ pub(crate) struct StreamReport {
 impl StreamReport {
     /// The report after a panic of the coordinator. Its workers may still be running.
     pub(crate) fn broken(panicked: Panicked) -> Self {
-        let reason = Reason::Failed;
-        let error = Some(panicked.into());
-        Self { reason, shards: Vec::new(), gone: 0, error, stuck: true }
+        Self {
+            reason: Reason::Failed,
+            shards: Vec::new(),
+            gone: 0,
+            error: Some(panicked.into()),
+            stuck: true,
+        }
     }
 
     /// Whether the run ends with an error because of this stream.

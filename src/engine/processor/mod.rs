@@ -84,10 +84,12 @@ impl Processor {
             redacts_errors: context.read.redacts_errors,
             counters: context.counters.clone(),
         });
-        let lane = HeldLane { shard, stop, lanes: batcher.lanes(), behind_ms: None };
-        let attempts = AttemptLog { recovery };
-        let blockage = Blockage::default();
-        let host = LaneHost { lane, attempts, blockage, caller };
+        let host = LaneHost {
+            lane: HeldLane { shard, stop, lanes: batcher.lanes(), behind_ms: None },
+            attempts: AttemptLog { recovery },
+            blockage: Blockage::default(),
+            caller,
+        };
         Self { batcher, delivery, host, front, single_lane, read_to }
     }
 

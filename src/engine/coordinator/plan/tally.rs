@@ -125,16 +125,16 @@ impl<'a> Tally<'a> {
         match &state.ownership {
             Ownership::None => {}
             Ownership::Acquiring | Ownership::Claiming | Ownership::Held => {
-                self.n = self.n + 1;
-                self.mine = self.mine + 1;
+                self.n += 1;
+                self.mine += 1;
                 self.held += usize::from(state.is_held());
                 return;
             }
             Ownership::HandingOver(claimant) => {
-                self.n = self.n + 1;
-                self.given = self.given + 1;
+                self.n += 1;
+                self.given += 1;
                 let claimant = self.owners.entry(claimant).or_default();
-                claimant.has = claimant.has + 1;
+                claimant.has += 1;
                 claimant.works = true;
                 return;
             }
@@ -180,8 +180,8 @@ impl<'a> Tally<'a> {
         }
         match claim {
             None => {
-                owner.has = owner.has + 1;
-                owner.holds = owner.holds + 1;
+                owner.has += 1;
+                owner.holds += 1;
                 if eligibility == Eligibility::Ready {
                     owner.claimable.push(candidate.shard);
                 }
@@ -203,7 +203,7 @@ impl<'a> Tally<'a> {
         match claim {
             Some(claim) if claim.by != *situation.me => {
                 self.owners.entry(&claim.by).or_default().has += 1;
-                self.reserved = self.reserved + 1;
+                self.reserved += 1;
                 self.unsettled = true;
             }
             _ if eligibility.is_excluded() => {}
@@ -297,7 +297,7 @@ impl<'a> Tally<'a> {
         let max_share = self.n.div_ceil(k);
         // Exceed the minimum share only once the owners are stable, because one more owner could make that too many.
         let is_settled = situation.same_since + OWNERS_SETTLED <= now;
-        let mut has = self.mine + self.claimed + taking;
+        let before = self.mine + self.claimed + taking;
         let cap = situation.max_shards.unwrap_or(usize::MAX);
         let mut others: Vec<_> = self
             .owners
@@ -309,7 +309,7 @@ impl<'a> Tally<'a> {
             .collect();
         let mut claims = Vec::new();
         // Claim at most as many as this run already has, so that new runs see each other before they overshoot.
-        for _ in 0..has.max(1) {
+        for has in before..before + before.max(1) {
             others.retain(|other| other.shards.len() > 0);
             let Some(Donor { owner, has: theirs, shards }) =
                 others.iter_mut().max_by_key(|other| other.has)
@@ -324,7 +324,6 @@ impl<'a> Tally<'a> {
                 claims.push(((*shard).clone(), (*owner).clone()));
             }
             *theirs -= 1;
-            has += 1;
         }
         claims
     }

@@ -107,9 +107,12 @@ impl Delivery {
         work.cut(u32::try_from(len).ok());
         self.rules.counters.retries.add(1);
         let wait = (!hints.is_queued).then(|| {
-            let tries = attempts.tries;
-            let problem = failed.error.text();
-            tracing::warn!(event = "batch_failed", tries, problem, "a batch failed; retrying");
+            tracing::warn!(
+                event = "batch_failed",
+                tries = attempts.tries,
+                problem = failed.error.text(),
+                "a batch failed; retrying"
+            );
             least.unwrap_or_else(|| backoff.next())
         });
         host.back_off(work, wait, &failed.error).await?;
