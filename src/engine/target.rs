@@ -134,7 +134,7 @@ impl CallTurn {
             && state.queue.front().is_some_and(|first| !first.was_throttled)
             && limit.changed.elapsed() >= LIMIT_RAISE
         {
-            limit.calls = limit.calls + limit.calls.div_ceil(4);
+            limit.calls += limit.calls.div_ceil(4);
             limit.changed = Instant::now();
         }
     }
