@@ -345,8 +345,8 @@ $(CARGO_MUTANTS):
 # In place, because a copy would build the AWS SDK again: do not edit the source while this runs. By default it skips
 # the suites that wait for real leases; TESTS="--test process" selects others.
 .PHONY: cargo-mutants
-cargo-mutants: tools $(CARGO_MUTANTS) ## Mutation-test some files (FILES=src/engine/budget.rs), or the changes since a commit (SINCE=main)
-	$(if $(FILES)$(SINCE),,$(error give FILES=src/engine/budget.rs or SINCE=main: the whole crate would take days))
+cargo-mutants: tools $(CARGO_MUTANTS) ## Mutation-test some files (FILES=src/engine/budget/mod.rs), or the changes since a commit (SINCE=main)
+	$(if $(FILES)$(SINCE),,$(error give FILES=src/engine/budget/mod.rs or SINCE=main: the whole crate would take days))
 	mkdir -p out
 	$(if $(SINCE),git diff --merge-base $(SINCE) -- src >out/mutants.diff)
 	$(CARGO_MUTANTS) mutants --in-place $(FILES:%=--file '%') $(if $(SINCE),--in-diff out/mutants.diff) \

@@ -122,7 +122,7 @@ class Cost(unittest.TestCase):
     def test_the_polls_of_a_table_are_the_codes(self):
         self.assert_says("src/source/profile.rs", f"TipEvidence::EmptyPages({cost.TIP_PAGES})")
         self.assert_says("src/source/profile.rs", f"stored_iterator_age: Duration::from_secs({cost.ITERATOR_AGE // 60} * 60)")
-        self.assert_says("src/source/tracker/tip.rs", f"CONFIRMING_PAGES: u32 = {cost.CONFIRMING_PAGES};")
+        self.assert_says("src/source/tracker/tip/mod.rs", f"CONFIRMING_PAGES: u32 = {cost.CONFIRMING_PAGES};")
         self.assertEqual(cost.Stack().poll_ms, int(Stack().parameters["PollMs"]))
         self.assertEqual(cost.Stack(dynamodb=True, changes=1000).polls(), 5 * cost.MONTH)
         self.assertNotIn("Stream polls", cost.Stack().bill())

@@ -47,7 +47,7 @@ class Recovery(unittest.TestCase):
                 self.assertEqual(deliveries(Stack(), event), {"Function": recover, "DeadLetters": event["detail"]})
 
     def test_a_returned_error_does_not_whatever_it_says(self) -> None:
-        source = "".join(path.read_text() for path in [ROOT / "src/lambda.rs", *ROOT.glob("src/lambda/*.rs")])
+        source = "".join(path.read_text() for path in ROOT.glob("src/lambda/*.rs"))
         kinds = set(re.findall(r'(?:InvocationError::new\(\s*|=> )"([A-Z][\w.]+)"', source))
         self.assertLessEqual({"Configuration", "Event", "Failed"}, kinds)
         for kind in kinds:

@@ -63,7 +63,7 @@ class Probes(unittest.TestCase):
             self.assertRaises(Unexpected, self.cpu_quota, *measured)
 
     def test_the_assumed_quota_is_the_codes(self):
-        [memory] = re.findall(r"MB_PER_VCPU: u32 = ([\d_]+)", (ROOT / "src/vcpu.rs").read_text())
+        [memory] = re.findall(r"MB_PER_VCPU: u32 = ([\d_]+)", (ROOT / "src/util/vcpu.rs").read_text())
         self.assertEqual(int(memory), cpu.MB_PER_VCPU)
 
     def test_a_failed_nested_change_set_is_reported_and_deleted(self):
