@@ -168,9 +168,9 @@ fn row_that_rejects_writes_does_not_accumulate_runs() {
         }),
     ];
     for (most, takes, failed) in hours {
-        // The working run and the newest run each try once a minute; two standbys may also share
-        // once.
-        assert!(most <= 4 && takes[BROKEN] <= 130 && failed >= 30, "{hours:?}");
+        // The working run and the newest run each try once a minute. Two standbys may split the shards twice, which
+        // adds a working run for 15 minutes each time (§one-successor).
+        assert!(most <= 4 && takes[BROKEN] <= 2 * 60 + 2 * 15 && failed >= 30, "{hours:?}");
     }
 }
 

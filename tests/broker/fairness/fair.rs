@@ -30,7 +30,8 @@ fn three_newcomers_at_once_share_seven_shards() {
 
 #[test]
 fn four_runs_a_second_apart_hold_two_of_eight_each() {
-    check("8/4", 8, &[0.0, 1.0, 2.0, 3.0], &[2, 2, 2, 2], 2);
+    // Each of the three newcomers can move a shard once.
+    check("8/4", 8, &[0.0, 1.0, 2.0, 3.0], &[2, 2, 2, 2], 3);
 }
 
 #[test]

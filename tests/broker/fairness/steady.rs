@@ -83,7 +83,24 @@ fn relay_hands_over_once_per_run_within_300_ms() {
     );
     assert_eq!((played.claims().len(), played.most_acquisitions()), (0, 1));
     // A run spends part of its 15 minutes standing by.
-    assert!(shortest >= 900.0 - case.relay.unwrap(), "{shortest}");
+    // Two standbys can split the shards (§one-successor). One then passes its part to the other, shortly before that
+    // one ends too.
+    let won_by = |owner: &Option<_>| hand_overs.iter().filter(|change| change.to == *owner).count();
+    for shard in 0..case.shards {
+        let owners: Vec<_> = hand_overs
+            .iter()
+            .filter(|change| change.shard == shard)
+            .map(|change| &change.to)
+            .collect();
+        for (index, held_for) in since(shard).enumerate() {
+            let follows_split = index >= 2 && won_by(owners[index - 2]) < case.shards;
+            assert!(
+                held_for >= 900.0 - case.relay.unwrap() || follows_split,
+                "{shard}: {held_for}"
+            );
+        }
+        assert!(owners.len() <= 16, "splits are rare: {owners:?}");
+    }
     assert!(hand_overs.len() >= case.shards * 11, "{}", hand_overs.len());
     assert!(part(&gaps, 1.0) <= 0.3, "{gaps:?}");
 }

@@ -187,6 +187,8 @@ async fn run_and_kill(site: &Site, seed: u64) {
         let (length, killed_after) = (secs(rng.u64(10..60)), secs(rng.u64(1..70)));
         let broker = site.broker(minutes().batch_size(3), handler.clone());
         let _ = timeout(killed_after, broker.run(Run::lasting(length).seed(rng.u64(..)))).await;
+        // A run that finds nothing to take returns at once, and the paused clock would never advance.
+        sleep(Duration::from_millis(100)).await;
     }
 }
 
