@@ -203,7 +203,7 @@ CHANGES = [
     {"ParkFailingKeys": "true"},
     {"ReportBatchItemFailures": "false"},
     {"StreamArn": f"{arn('kinesis', 'stream/orders')},{arn('kinesis', 'stream/refunds')}"},
-    {"EnhancedFanOut": "true", "PollMs": 300},  # moto updates only resources that name a changed parameter.
+    {"EnhancedFanOut": "true", "PollMs": 300},
     {"EnhancedFanOut": "false", "ConsumerArn": CONSUMERS},
     {"ConsumerArn": ""},
     {"StreamRoleArn": arn("iam", "role/stream-reader", region="")},
@@ -238,7 +238,7 @@ CHANGES = [
     {"Tracing": "Active"},
     {"OtelEndpoint": "http://localhost:4318"},
     {"LayerArn": arn("lambda", "layer:collector:1")},
-    {"OtelHeadersSecret": "otlp/headers", "OtelSampleRatio": 0.25},  # In pairs for moto, as above.
+    {"OtelHeadersSecret": "otlp/headers", "OtelSampleRatio": 0.25},
     {"OtelXRayHeader": "true", "OtelMetricsTemporality": "delta"},
     {"OtelEndpoint": "", "LayerArn": "", "OtelHeadersSecret": ""},
     {"LagAlarm": 90_000_000},
