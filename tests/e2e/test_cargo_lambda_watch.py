@@ -1,4 +1,4 @@
-"""`make local`, `make watch` and `make invoke`, as the README and docs/local.md show them, with every file in events/."""
+"""The manual's `make local`, `make watch` and `make invoke`, with every file in events/."""
 
 import base64
 import contextlib
