@@ -150,7 +150,7 @@ fn circles(graph: &Graph) -> BTreeSet<BTreeSet<String>> {
 fn no_top_level_modules_import_each_other_in_a_circle() {
     let graph = graph(&sources());
     assert!(
-        graph["engine"].contains_key("source") && graph["cli"].contains_key("operator"),
+        graph["engine"].contains_key("source") && graph["cli"].contains_key("engine"),
         "{graph:#?}"
     );
     let circles = circles(&graph);
