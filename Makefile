@@ -34,8 +34,8 @@ help-all: ## List all targets
 
 ##### See it work
 
-# Examples of `world`, so that nothing is built that only the crate's own tests or its other features need.
-RUN_EXAMPLE := $(CARGO) run --locked --profile quick --package leasehold-world --example
+# Examples of `testkit`, so that nothing is built that only the crate's own tests or its other features need.
+RUN_EXAMPLE := $(CARGO) run --locked --profile quick --package leasehold-testkit --example
 
 .PHONY: demo
 demo: ## Run the function locally in overlapping invocations, kill one, and count the records (1 min after the build; DEMO=--help)
@@ -82,7 +82,7 @@ built:
 
 # Tests of real processes mostly wait for real leases. With `make --jobs` all else runs beside them, at a lower priority.
 WAITING := aws_clients chaos process
-SUITES := $(notdir $(basename $(wildcard tests/*.rs world/tests/*.rs)) $(subst /main.rs,,$(wildcard tests/*/main.rs)))
+SUITES := $(notdir $(basename $(wildcard tests/*.rs testkit/tests/*.rs)) $(subst /main.rs,,$(wildcard tests/*/main.rs)))
 COMPUTING := $(filter-out $(WAITING),$(SUITES))
 
 .PHONY: unit waiting-tests computing-tests doc-tests

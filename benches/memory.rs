@@ -15,10 +15,10 @@ use std::time::Duration;
 use aws_sdk_kinesis::Client;
 use aws_sdk_kinesis::primitives::Blob;
 use base64::Engine;
-use leasehold_world::World;
-use leasehold_world::proxy::{FaultProxy, Rule};
-use leasehold_world::runtime::Invocation;
-use leasehold_world::target::{Reply, Target};
+use leasehold_testkit::World;
+use leasehold_testkit::proxy::{FaultProxy, Rule};
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::target::{Reply, Target};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 

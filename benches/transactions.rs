@@ -13,8 +13,8 @@ use aws_sdk_kinesis::types::{PutRecordsRequestEntry, ShardIteratorType};
 use futures_util::future::join_all;
 use leasehold::lease::LeaseKey;
 use leasehold::{Batch, Broker, DynamoLeaseStore, LeaseStore, Position, Run, Subscription};
-use leasehold_world::dynamo::Dynamo;
-use leasehold_world::kinesis::Kinesis;
+use leasehold_testkit::dynamo::Dynamo;
+use leasehold_testkit::kinesis::Kinesis;
 use serde_json::json;
 use tokio::time::Instant;
 

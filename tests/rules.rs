@@ -93,7 +93,7 @@ fn every_test_on_a_paused_clock_is_seeded() {
     let unseeded = [concat!("start_paused", " = true"), concat!("time::", "pause(")];
     for (path, text) in texts() {
         let is_rust = path.extension().is_some_and(|extension| extension == "rs");
-        if is_rust && !path.starts_with("world/seeded") {
+        if is_rust && !path.starts_with("testkit/seeded") {
             let is_unseeded = unseeded.iter().any(|way| text.contains(way));
             assert!(!is_unseeded, "{}: use #[seeded::test]", path.display());
         }

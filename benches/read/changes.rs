@@ -3,8 +3,8 @@
 use leasehold::sdk::dynamodbstreams::config::{BehaviorVersion, Credentials, Region};
 use leasehold::sdk::dynamodbstreams::types::ShardIteratorType;
 use leasehold::sdk::dynamodbstreams::{Client, Config};
-use leasehold_world::streams::{Streams, Table};
-use leasehold_world::{World, client};
+use leasehold_testkit::streams::{Streams, Table};
+use leasehold_testkit::{World, client};
 use serde_json::json;
 use tokio::task::JoinSet;
 

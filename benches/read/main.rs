@@ -12,12 +12,12 @@ mod releases;
 use std::process::Stdio;
 use std::time::Duration;
 
-use leasehold_world::World;
-use leasehold_world::client;
-use leasehold_world::function::{Builder, Function};
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::Invocation;
-use leasehold_world::target::{Reply, Target};
+use leasehold_testkit::World;
+use leasehold_testkit::client;
+use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::target::{Reply, Target};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

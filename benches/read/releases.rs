@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use leasehold_world::World;
+use leasehold_testkit::World;
 
 use super::{Cost, drain, median, reading};
 

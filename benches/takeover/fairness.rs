@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use aws_sdk_dynamodb::types::AttributeValue;
-use leasehold_world::World;
+use leasehold_testkit::World;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{Duration, sleep};
@@ -213,7 +213,7 @@ async fn a_foreign_owner(report: &mut Report, world: &Arc<World>, folder: &TempD
     drop(next);
 }
 
-fn foreign(counter: u64) -> leasehold_world::dynamo::Row {
+fn foreign(counter: u64) -> leasehold_testkit::dynamo::Row {
     BTreeMap::from([
         ("lease_owner".to_owned(), AttributeValue::S("a-foreign-owner".to_owned())),
         ("lease_expiry".to_owned(), AttributeValue::N((now_ms() + 10_000).to_string())),

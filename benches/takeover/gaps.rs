@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use leasehold_world::World;
+use leasehold_testkit::World;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

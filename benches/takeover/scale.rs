@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use leasehold_world::World;
-use leasehold_world::function::{Builder, Function};
-use leasehold_world::producer::Producer;
-use leasehold_world::proxy::Call;
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::World;
+use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::proxy::Call;
+use leasehold_testkit::runtime::Invocation;
 use tokio::time::sleep;
 
 use crate::processes::{self, Kind, STREAM, TABLE, holders, millis, secs, writes};

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use leasehold_world::World;
-use leasehold_world::audit::Audit;
-use leasehold_world::function::Function;
-use leasehold_world::producer::{Amount, Producer, Put};
-use leasehold_world::proxy::Call;
-use leasehold_world::runtime::{Invocation, Outcome};
+use leasehold_testkit::World;
+use leasehold_testkit::audit::Audit;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::producer::{Amount, Producer, Put};
+use leasehold_testkit::proxy::Call;
+use leasehold_testkit::runtime::{Invocation, Outcome};
 use serde::Deserialize;
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, sleep};

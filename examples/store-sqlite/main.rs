@@ -31,8 +31,8 @@ mod tests {
 
     use leasehold::lease::conformance;
     use leasehold::lease::{Change, Condition, LeaseKey, LeaseStore, StoreErrorKind, Value};
-    use leasehold_world::kinesis::{Kinesis, Options};
-    use leasehold_world::producer::Producer;
+    use leasehold_testkit::kinesis::{Kinesis, Options};
+    use leasehold_testkit::producer::Producer;
 
     use super::*;
 

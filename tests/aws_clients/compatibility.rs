@@ -14,7 +14,7 @@ use leasehold::lease::{
 };
 use leasehold::time::Timestamp;
 use leasehold::{Origin, Outcome, Reason};
-use leasehold_world::dynamo::{Dynamo, Options};
+use leasehold_testkit::dynamo::{Dynamo, Options};
 use serde_json::{Value, json};
 
 const TABLE: &str = "leases";

@@ -1,5 +1,5 @@
 //! §written-before-passed: given-up batches reach a queue, a topic or a bucket within the service's
-//! limits, and can be read back in full. The services are moto's: see `leasehold_world::moto`.
+//! limits, and can be read back in full. The services are moto's: see `leasehold_testkit::moto`.
 #![cfg(all(feature = "sqs", feature = "sns", feature = "s3"))]
 #![allow(clippy::unwrap_used, reason = "helpers of tests may panic, as tests may")]
 

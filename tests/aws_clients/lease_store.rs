@@ -15,7 +15,7 @@ use leasehold::lease::{
     ShardFailure, Standing, StoreError, StoreErrorKind, StreamRow, Update, conformance,
 };
 use leasehold::time::{Clock, SystemClock, TestClock, Timestamp};
-use leasehold_world::dynamo::{Dynamo, Options};
+use leasehold_testkit::dynamo::{Dynamo, Options};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 

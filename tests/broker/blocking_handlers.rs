@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::support::{Fate, Scene, is_renewal, messages, name};
 use leasehold::{Batch, Error, Outcome, Position, Run, Subscription, Summary};
-use leasehold_world::wait;
+use leasehold_testkit::wait;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;

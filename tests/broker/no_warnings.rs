@@ -7,9 +7,9 @@ use crate::support::warnings::Warnings;
 use crate::support::{Scene, name};
 use leasehold::stream::KinesisApi;
 use leasehold::{Broker, Position, Run, Subscription, Summary};
-use leasehold_world::World;
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::World;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::Invocation;
 use tokio::time::sleep;
 
 fn secs(secs: u64) -> Duration {

@@ -10,7 +10,7 @@ use crate::support::{Fate, STREAM, Scene, is_acquisition, is_release, name, stra
 use leasehold::lease::{Change, Claim, Edit, LeaseKey, LeaseStore};
 use leasehold::time::{Clock, Timestamp};
 use leasehold::{Batch, Cause, Error, Outcome, Position, Reason, Run, Subscription, Summary};
-use leasehold_world::wait::within;
+use leasehold_testkit::wait::within;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 

@@ -1,8 +1,8 @@
 //! No lease is lost although the table throttles seven in ten writes.
 
-use leasehold_world::producer::{Amount, Producer};
-use leasehold_world::proxy::{Error, Rule};
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::producer::{Amount, Producer};
+use leasehold_testkit::proxy::{Error, Rule};
+use leasehold_testkit::runtime::Invocation;
 use serde_json::Value;
 
 use super::processes::{self, Kind, STREAM, TABLE, assert_unowned, secs, writes};

@@ -28,8 +28,8 @@ RESTORED = f"""
 name = "{EXAMPLE}"
 path = "example.rs"
 
-[dev-dependencies.leasehold-world]
-path = {json.dumps(str(ROOT / "world"))}
+[dev-dependencies.leasehold-testkit]
+path = {json.dumps(str(ROOT / "testkit"))}
 """
 
 

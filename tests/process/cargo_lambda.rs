@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use leasehold_world::client;
-use leasehold_world::moto::Moto;
-use leasehold_world::producer::Producer;
-use leasehold_world::wait::{beyond, until, within};
+use leasehold_testkit::client;
+use leasehold_testkit::moto::Moto;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::wait::{beyond, until, within};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::process::Command;

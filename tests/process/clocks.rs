@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use crate::processes::{Kind, Ledger, STREAM, TABLE, holders, millis, now_ms, secs, writes};
 use aws_smithy_types::DateTime;
 use aws_smithy_types::date_time::Format;
-use leasehold_world::World;
-use leasehold_world::audit::Audit;
-use leasehold_world::deliveries::Log;
-use leasehold_world::function::Function;
-use leasehold_world::producer::{Amount, Producer};
-use leasehold_world::runtime::{Invocation, Outcome};
+use leasehold_testkit::World;
+use leasehold_testkit::audit::Audit;
+use leasehold_testkit::deliveries::Log;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::producer::{Amount, Producer};
+use leasehold_testkit::runtime::{Invocation, Outcome};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 

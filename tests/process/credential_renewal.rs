@@ -17,10 +17,10 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::join_all;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
-use leasehold_world::World;
-use leasehold_world::function::Function;
-use leasehold_world::runtime::Invocation;
-use leasehold_world::wait::until;
+use leasehold_testkit::World;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::wait::until;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 

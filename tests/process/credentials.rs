@@ -10,11 +10,11 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::get;
-use leasehold_world::World;
-use leasehold_world::function::Builder;
-use leasehold_world::producer::Producer;
-use leasehold_world::proxy::{Error, Rule};
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::World;
+use leasehold_testkit::function::Builder;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::proxy::{Error, Rule};
+use leasehold_testkit::runtime::Invocation;
 use serde_json::{Value, json};
 
 /// A container credentials endpoint.

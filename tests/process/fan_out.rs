@@ -1,10 +1,10 @@
 //! The function and the tool with `LEASEHOLD_CONSUMER`.
 
-use leasehold_world::audit::Audit;
-use leasehold_world::producer::Producer;
-use leasehold_world::proxy::{Error, Rule};
-use leasehold_world::runtime::Invocation;
-use leasehold_world::wait::until;
+use leasehold_testkit::audit::Audit;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::proxy::{Error, Rule};
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::wait::until;
 
 use crate::processes::{STREAM, TABLE, appending, secs, world};
 
@@ -40,7 +40,7 @@ async fn check_tests_both_permissions_without_subscribing() {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_leasehold"));
         command.env_clear().envs(world.env(STREAM, TABLE)).env("LEASEHOLD_CONSUMER", consumer);
         command.arg("check");
-        let output = leasehold_world::wait::output(command).await;
+        let output = leasehold_testkit::wait::output(command).await;
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(output.status.code() == Some(code) && text.contains(part), "{consumer}: {text}");
@@ -75,7 +75,7 @@ async fn local_run_does_not_use_the_functions_consumer() {
     command.args(
         "--function reader run --no-follow --start-at trim_horizon -- /bin/sh -c :".split(' '),
     );
-    let output = leasehold_world::wait::output(command).await;
+    let output = leasehold_testkit::wait::output(command).await;
     assert!(output.status.success(), "{output:?}");
     let [polls, subscriptions] =
         ["GetRecords", "SubscribeToShard"].map(|it| world.kinesis_proxy.count(it));

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use leasehold_world::World;
-use leasehold_world::function::Function;
-use leasehold_world::producer::{Amount, Producer};
-use leasehold_world::runtime::Invocation;
-use leasehold_world::wait::output_blocking;
+use leasehold_testkit::World;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::producer::{Amount, Producer};
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::wait::output_blocking;
 use serde_json::{Value, json};
 
 use crate::processes::{BINARY, STREAM, TABLE, secs, world};

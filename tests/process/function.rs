@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_world::World;
-use leasehold_world::audit::Audit;
-use leasehold_world::function::Function;
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::{Invocation, InvocationError};
-use leasehold_world::target::{Reply, Target};
-use leasehold_world::wait::{until, within};
+use leasehold_testkit::World;
+use leasehold_testkit::audit::Audit;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::{Invocation, InvocationError};
+use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::{until, within};
 use serde_json::{Value, json};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");
@@ -162,7 +162,7 @@ async fn invalid_event_keys_are_named_and_other_json_is_ignored() {
 #[tokio::test]
 async fn wrong_settings_are_all_named_in_one_message() {
     let function = Function::builder(BINARY)
-        .envs(leasehold_world::client::env())
+        .envs(leasehold_testkit::client::env())
         .env("LEASEHOLD_STREAMS", "or/ders")
         .env("LEASEHOLD_POLL_MS", "1")
         .env("LEASEHOLD_TABEL", "leases")

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use leasehold::{Batch, Broker, DynamoLeaseStore, Position, Reason, Run, Subscription};
-use leasehold_world::dynamo::{Dynamo, Options};
-use leasehold_world::kinesis::{self, Kinesis};
-use leasehold_world::kinesis_local::KinesisLocal;
-use leasehold_world::producer::{Amount, Number, Producer};
+use leasehold_testkit::dynamo::{Dynamo, Options};
+use leasehold_testkit::kinesis::{self, Kinesis};
+use leasehold_testkit::kinesis_local::KinesisLocal;
+use leasehold_testkit::producer::{Amount, Number, Producer};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -146,7 +146,7 @@ async fn history(kinesis: &Kinesis) {
     let rest = broker().run(rest).await.unwrap();
     assert_eq!((rest.records, rest.reason), (0, Reason::CaughtUp));
     let rows = dynamo.rows(TABLE).await;
-    let ended = |row: &&leasehold_world::dynamo::Row| {
+    let ended = |row: &&leasehold_testkit::dynamo::Row| {
         row.get("checkpoint").is_some_and(|value| value.as_s().is_ok_and(|at| at == "SHARD_END"))
     };
     assert_eq!(rows.values().filter(ended).count(), 7, "three splits and two merges end 7 shards");

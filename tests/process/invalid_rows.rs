@@ -6,12 +6,12 @@ use std::path::Path;
 
 use crate::processes::{STREAM, TABLE, now_ms, secs, writes};
 use aws_sdk_dynamodb::types::AttributeValue;
-use leasehold_world::World;
-use leasehold_world::deliveries::Log;
-use leasehold_world::dynamo::Row;
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::{Invocation, InvocationError};
-use leasehold_world::wait::until;
+use leasehold_testkit::World;
+use leasehold_testkit::deliveries::Log;
+use leasehold_testkit::dynamo::Row;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::{Invocation, InvocationError};
+use leasehold_testkit::wait::until;
 use serde_json::Value;
 
 fn s(text: &str) -> AttributeValue {

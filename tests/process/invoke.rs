@@ -5,11 +5,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold_world::World;
-use leasehold_world::function::Function;
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::{Invocation, InvocationError};
-use leasehold_world::target::{Reply, Target};
+use leasehold_testkit::World;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::{Invocation, InvocationError};
+use leasehold_testkit::target::{Reply, Target};
 use serde_json::{Value, json};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");

@@ -10,7 +10,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use leasehold_world::wait;
+use leasehold_testkit::wait;
 use serde_json::{Value, json};
 
 const PROFILE: &str = "[profile work]\nlogin_session = arn:aws:iam::123456789012:user/ops\n";

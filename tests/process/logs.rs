@@ -5,10 +5,10 @@ use crate::processes::{BINARY, STREAM, TABLE, secs};
 use aws_sdk_kinesis::primitives::Blob;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use leasehold_world::function::Function;
-use leasehold_world::proxy::Rule;
-use leasehold_world::runtime::Invocation;
-use leasehold_world::target::{Reply, Target};
+use leasehold_testkit::function::Function;
+use leasehold_testkit::proxy::Rule;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::target::{Reply, Target};
 use serde_json::{Value, json};
 
 const DATA: &str = "data: only the handler may read this";
@@ -68,7 +68,7 @@ async fn no_log_level_reveals_a_payload() {
 /// `RUST_LOG` has no such level, and would treat it as a module name.
 #[tokio::test]
 async fn fatal_log_level_still_logs_errors() {
-    let function = Function::builder(BINARY).envs(leasehold_world::client::env());
+    let function = Function::builder(BINARY).envs(leasehold_testkit::client::env());
     let function = function.env("AWS_LAMBDA_LOG_LEVEL", "FATAL").spawn().await;
     function.invoke(Invocation::default()).await.unwrap_err();
     assert!(function.output().contains("LEASEHOLD_STREAMS is missing"), "{}", function.output());
@@ -107,7 +107,7 @@ async fn lean_monitoring_logs_alarm_values_but_publishes_no_metrics() {
     assert_eq!(log.iter().filter(|line| line["SuccessfulRuns"] == 1).count(), 2, "{log:?}");
     assert!(log.iter().all(|line| line.get("_aws").is_none()), "{log:?}");
 
-    let misconfigured = Function::builder(BINARY).envs(leasehold_world::client::env());
+    let misconfigured = Function::builder(BINARY).envs(leasehold_testkit::client::env());
     let function = misconfigured.env("LEASEHOLD_MONITORING", "lean").spawn().await;
     function.invoke(Invocation::default()).await.unwrap_err();
     assert!(function.printed(r#""FailedRuns":1"#).await);

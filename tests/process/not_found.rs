@@ -7,9 +7,9 @@ use std::process::Command;
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use leasehold_world::function::Function;
-use leasehold_world::runtime::Invocation;
-use leasehold_world::wait;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::wait;
 
 use crate::processes::{BINARY, STREAM, TABLE, secs};
 
@@ -40,7 +40,7 @@ async fn empty_account() -> Vec<(String, String)> {
         ("LEASEHOLD_TABLE", TABLE),
     ];
     let own = own.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    leasehold_world::client::env().into_iter().chain(own).collect()
+    leasehold_testkit::client::env().into_iter().chain(own).collect()
 }
 
 /// The output of a command that fails because something does not exist.

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_world::World;
-use leasehold_world::audit::Audit;
-use leasehold_world::function::Function;
-use leasehold_world::producer::{Amount, Producer};
-use leasehold_world::proxy::Call;
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::World;
+use leasehold_testkit::audit::Audit;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::producer::{Amount, Producer};
+use leasehold_testkit::proxy::Call;
+use leasehold_testkit::runtime::Invocation;
 use serde_json::json;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");

@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use leasehold_world::World;
-use leasehold_world::function::{Builder, Function};
-use leasehold_world::moto::Moto;
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::{Invocation, InvocationError};
-use leasehold_world::target::{Reply, Target};
-use leasehold_world::wait::until;
+use leasehold_testkit::World;
+use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::moto::Moto;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::{Invocation, InvocationError};
+use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::until;
 use serde_json::{Value, json};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");
@@ -63,7 +63,7 @@ impl Scene {
         function.invoke(Invocation::default().within(Duration::from_secs(6))).await
     }
 
-    async fn row(&self) -> leasehold_world::dynamo::Row {
+    async fn row(&self) -> leasehold_testkit::dynamo::Row {
         let rows = self.world.dynamo.rows(TABLE).await;
         rows.into_iter().find(|(key, _)| key.contains(':')).unwrap().1
     }

@@ -5,8 +5,8 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use leasehold_world::World;
-use leasehold_world::wait::{self, until, within};
+use leasehold_testkit::World;
+use leasehold_testkit::wait::{self, until, within};
 use serde_json::Value;
 
 use crate::processes::{self, STREAM, TABLE, assert_unowned, put};

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use leasehold_world::World;
-use leasehold_world::function::Function;
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::Invocation;
-use leasehold_world::target::{Reply, Target};
+use leasehold_testkit::World;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::target::{Reply, Target};
 use serde_json::json;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");

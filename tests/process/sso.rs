@@ -7,7 +7,7 @@ use std::process::Command;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use leasehold_world::wait;
+use leasehold_testkit::wait;
 use serde_json::{Value, json};
 
 const PROFILES: &str = "[profile work]\nsso_session = work\nsso_account_id = 123456789012\nsso_role_name = ops\n\

@@ -12,11 +12,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
-use leasehold_world::World;
-use leasehold_world::function::Function;
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::Invocation;
-use leasehold_world::wait::within;
+use leasehold_testkit::World;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::wait::within;
 
 use crate::processes::{BINARY, STREAM, TABLE, secs};
 

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use leasehold_world::World;
-use leasehold_world::function::{Builder, Function};
-use leasehold_world::runtime::Invocation;
-use leasehold_world::target::{Reply, Target};
-use leasehold_world::wait::{until, within};
+use leasehold_testkit::World;
+use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::{until, within};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

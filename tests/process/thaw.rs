@@ -10,15 +10,15 @@ use leasehold::{Batch, Position, Run, Subscription};
 
 use crate::processes::{Kind, Ledger, STREAM, TABLE, Write, millis, secs, text, writes};
 use crate::support::{Applied, Scene, name};
-use leasehold_world::World;
-use leasehold_world::audit::Audit;
-use leasehold_world::deliveries::Log;
-use leasehold_world::function::Function;
-use leasehold_world::producer::{Amount, Producer};
-use leasehold_world::proxy::{FaultProxy, Gate, Rule};
-use leasehold_world::runtime::{Invocation, Outcome};
-use leasehold_world::target::{Reply, Target};
-use leasehold_world::wait::until;
+use leasehold_testkit::World;
+use leasehold_testkit::audit::Audit;
+use leasehold_testkit::deliveries::Log;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::producer::{Amount, Producer};
+use leasehold_testkit::proxy::{FaultProxy, Gate, Rule};
+use leasehold_testkit::runtime::{Invocation, Outcome};
+use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::until;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use leasehold_world::audit::Audit;
-use leasehold_world::producer::{Amount, Producer};
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::audit::Audit;
+use leasehold_testkit::producer::{Amount, Producer};
+use leasehold_testkit::runtime::Invocation;
 use tokio::time::{Instant, sleep_until};
 
 use crate::processes::{Kind, Ledger, STREAM, Write, appending, secs, world, writes};

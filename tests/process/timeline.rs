@@ -6,9 +6,9 @@ use std::process::{Command, Output};
 use aws_sdk_dynamodb::types::AttributeValue;
 use flate2::write::GzEncoder;
 use leasehold::time::Timestamp;
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::Invocation;
-use leasehold_world::wait::output_blocking;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::wait::output_blocking;
 use serde_json::{Value, json};
 
 use crate::processes::{self, STREAM, TABLE};

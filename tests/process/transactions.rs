@@ -12,13 +12,13 @@ use std::sync::Arc;
 use leasehold::destination::{Destination, FailedBatch, Fit, GivenUp, OnFailure, from_setting};
 use leasehold::time::Timestamp;
 use leasehold::{Batch, Broker, DynamoLeaseStore, Position, Run, Subscription};
-use leasehold_world::World;
-use leasehold_world::function::{Builder, Function};
-use leasehold_world::moto::Moto;
-use leasehold_world::proxy::{Error, Rule};
-use leasehold_world::runtime::Invocation;
-use leasehold_world::target::{Reply, Target};
-use leasehold_world::wait::{self, within};
+use leasehold_testkit::World;
+use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::moto::Moto;
+use leasehold_testkit::proxy::{Error, Rule};
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::{self, within};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
@@ -129,7 +129,7 @@ async fn python_example_counts_each_payment_once_and_needs_transactions() {
     pay(&world, "2", "bob", 7).await;
     let python = Function::builder(format!("{ROOT}/.venv/bin/python"))
         .args(["-m", "awslambdaric", "app.handler"])
-        .envs(leasehold_world::client::env())
+        .envs(leasehold_testkit::client::env())
         .env("AWS_ENDPOINT_URL_DYNAMODB", world.dynamo.url())
         .env("PYTHONPATH", format!("{ROOT}/examples/balances"));
     let python = Arc::new(python.spawn().await);

@@ -3,9 +3,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use leasehold_world::runtime::Invocation;
-use leasehold_world::target::{Reply, Target};
-use leasehold_world::wait::within;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::within;
 use serde_json::{Value, json};
 
 use crate::processes::{BINARY, STREAM, TABLE, put, world};

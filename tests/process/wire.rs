@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use crate::processes::{Kind, STREAM, TABLE, millis, secs, writes};
-use leasehold_world::World;
-use leasehold_world::audit::Audit;
-use leasehold_world::producer::Producer;
-use leasehold_world::proxy::FaultProxy;
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::World;
+use leasehold_testkit::audit::Audit;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::proxy::FaultProxy;
+use leasehold_testkit::runtime::Invocation;
 use serde_json::json;
 
 /// The number of calls per operation.

@@ -19,7 +19,7 @@ use leasehold::lease::{
 use leasehold::stream::{MemoryStream, StreamName};
 use leasehold::time::{SharedClock, TestClock, Timestamp};
 use leasehold::{Batch, Broker, Failure, Position, Run, Subscription};
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 use tokio::time::Instant;
 
 /// Joins the messages of a run's failures.

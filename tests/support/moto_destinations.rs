@@ -4,7 +4,7 @@ use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_credential_types::Credentials;
 use aws_credential_types::provider::SharedCredentialsProvider;
 use aws_sdk_sqs::types::{MessageSystemAttributeName, QueueAttributeName};
-use leasehold_world::moto::{ACCOUNT, Moto};
+use leasehold_testkit::moto::{ACCOUNT, Moto};
 
 /// The region of the queues and topics. The program under test uses another, so it must take the
 /// region from the ARN.

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use leasehold_world::World;
-use leasehold_world::deliveries::Delivery;
-use leasehold_world::dynamo::Row;
-use leasehold_world::function::{Builder, Function};
-use leasehold_world::proxy::Call;
-use leasehold_world::wait::until;
+use leasehold_testkit::World;
+use leasehold_testkit::deliveries::Delivery;
+use leasehold_testkit::dynamo::Row;
+use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::proxy::Call;
+use leasehold_testkit::wait::until;
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");
 

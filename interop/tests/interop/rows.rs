@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_world::dynamo::{KEY, Row};
+use leasehold_testkit::dynamo::{KEY, Row};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 

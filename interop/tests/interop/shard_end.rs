@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use leasehold_world::producer::Put;
-use leasehold_world::proxy::{Error, Rule};
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::producer::Put;
+use leasehold_testkit::proxy::{Error, Rule};
+use leasehold_testkit::runtime::Invocation;
 
 use crate::rows::Watch;
 use crate::scene::{STREAM, Scene, Side, hand_overs, seconds};

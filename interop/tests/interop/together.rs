@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::runtime::Invocation;
 use serde_json::json;
 
 use crate::rows::Watch;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::runtime::Invocation;
 
 use crate::rows::{Watch, untakeable};
 use crate::scene::{Load, Scene, TABLE, Tail, hand_overs, repeats, seconds, signature};

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 
 use super::estimate::MAX_RECORDS;
 use super::*;

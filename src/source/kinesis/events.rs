@@ -210,7 +210,7 @@ fn parse_rest(text: &[u8]) -> Result<VecDeque<EventPart>, String> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_world::kinesis::frame;
+    use leasehold_testkit::kinesis::frame;
     use serde_json::json;
 
     use super::*;

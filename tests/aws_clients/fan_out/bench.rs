@@ -7,7 +7,7 @@ use std::time::Duration;
 use aws_sdk_kinesis::Client;
 use aws_sdk_kinesis::types::{ShardIteratorType, StartingPosition, SubscribeToShardEventStream};
 use leasehold::Batch;
-use leasehold_world::wait::within;
+use leasehold_testkit::wait::within;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

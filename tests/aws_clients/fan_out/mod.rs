@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use leasehold::{
     Batch, Broker, CancellationToken, Handler, MemoryLeaseStore, Position, Run, Subscription, sdk,
 };
-use leasehold_world::wait::{self, until, within};
+use leasehold_testkit::wait::{self, until, within};
 
 use self::server::{CONSUMER, EVENT_RECORDS, Server, Traffic};
 

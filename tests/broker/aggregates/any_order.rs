@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold::destination::DestinationErrorKind;
 use leasehold::{Filter, HandlerError, SequenceNumber};
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 use proptest::prelude::*;
 use proptest::sample::select;
 use tokio::time::sleep;

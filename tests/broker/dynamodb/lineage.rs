@@ -1,7 +1,7 @@
 //! Roll-overs, splits and listings.
 
 use leasehold::lease::Value;
-use leasehold_world::streams::Listing;
+use leasehold_testkit::streams::Listing;
 
 use super::*;
 

@@ -26,7 +26,7 @@ use leasehold::{
     Batch, Broker, Error, Handler, LeaseStore, MemoryLeaseStore, Position, Run, Subscription,
     Summary, async_trait,
 };
-use leasehold_world::streams::{Options, Streams, Table};
+use leasehold_testkit::streams::{Options, Streams, Table};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

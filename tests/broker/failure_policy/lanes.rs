@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Runs with `max_shards` (§fair-share, §scan-before-answer), and runs that only catch up.
 
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 
 use super::scene::{Case, Plan, case};
 

@@ -1,6 +1,6 @@
 //! Shares converge and stay stable (§fair-share).
 
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 
 use super::analysis::part;
 use super::scene::{Case, case};

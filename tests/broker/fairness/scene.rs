@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold::lease::{Edit, LeaseStore, OwnerId};
 use leasehold::time::{TestClock, Timestamp};
 use leasehold::{Batch, Broker, Error, HandlerError, Position, Reason, Run, Subscription};
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;

@@ -19,7 +19,7 @@ use dynoxide::{Database, DynoxideError};
 use leasehold::DynamoLeaseStore;
 use leasehold::lease::LeaseStore;
 use leasehold::time::{Clock, SharedClock, TestClock};
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! The schedule and defaults of template.yaml. A tick may be up to a minute late.
 
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 
 use super::scene::{Case, Plan, case};
 use super::steady::schedule;

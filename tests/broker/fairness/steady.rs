@@ -1,6 +1,6 @@
 //! Schedules over hours: how often shards are handed over, and how long they go unread.
 
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 
 use super::analysis::part;
 use super::scene::{Case, Plan, case};

@@ -2,7 +2,7 @@
 
 use leasehold::Reason;
 use leasehold::time::Clock;
-use leasehold_world::kinesis::fan_out::EventFault;
+use leasehold_testkit::kinesis::fan_out::EventFault;
 
 use super::*;
 

@@ -15,7 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use leasehold::Record;
 use leasehold::stream::{KinesisApi, MemoryStream, Shard, SourceError, Start};
 use leasehold::time::Timestamp;
-use leasehold_world::kinesis::fan_out::{Answer, Backend, FanOut, refusal};
+use leasehold_testkit::kinesis::fan_out::{Answer, Backend, FanOut, refusal};
 use serde_json::{Value, json};
 
 use crate::support::name;

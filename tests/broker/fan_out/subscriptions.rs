@@ -1,7 +1,7 @@
 //! Renewals, take-overs and faults of a subscription.
 
 use leasehold::Error;
-use leasehold_world::kinesis::fan_out::EventFault;
+use leasehold_testkit::kinesis::fan_out::EventFault;
 use serde_json::json;
 
 use super::*;

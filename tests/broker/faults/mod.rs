@@ -13,7 +13,7 @@ use leasehold::lease::{Change, Edit, FENCE_AFTER};
 use leasehold::stream::SourceErrorKind;
 use leasehold::time::Timestamp;
 use leasehold::{Batch, Error, Outcome, Position, Record, Run, Subscription, Summary, each};
-use leasehold_world::wait::within;
+use leasehold_testkit::wait::within;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 

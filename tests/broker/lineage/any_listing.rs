@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use leasehold::stream::Shard;
 use leasehold::{Error, Failure, Position, Reason, Run};
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 use proptest::prelude::*;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -1,7 +1,7 @@
 //! Shards that end while they are read, and the discovery of their children (§listed-when-due).
 
 use leasehold::{Outcome, Position, Run, Subscription};
-use leasehold_world::wait::until;
+use leasehold_testkit::wait::until;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{millis, secs};

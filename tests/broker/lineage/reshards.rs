@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold::{Broker, Position, Reason, Run, Subscription};
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 use tokio::time::{sleep, timeout};
 
 use super::{millis, secs};

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use leasehold::Run;
 use leasehold::stream::{Page, SourceError};
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 use proptest::prelude::*;
 use tokio::time::sleep;
 

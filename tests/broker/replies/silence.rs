@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use fastrand::Rng;
 use leasehold::stream::{Page, Start};
 use leasehold::{Batch, HandlerError, Position, Run, SequenceNumber, Subscription};
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 use tokio::time::{sleep, timeout};
 
 use super::{cut_off, nothing, secs, thin};

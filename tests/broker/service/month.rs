@@ -11,7 +11,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 
 use super::instances::Service;
 use super::troubles::{ALL, Producer, RETENTION, Trouble};

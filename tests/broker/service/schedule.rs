@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use leasehold::lease::{LEASE_DURATION, OwnerId};
 use leasehold::{Batch, Broker, Error, HandlerError, Position, Run, Subscription, Summary};
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold::lease::Edit;
 use leasehold::{Aggregate, Discard};
-use leasehold_world::seed;
+use leasehold_testkit::seed;
 use tokio::time::timeout;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! When telemetry is sent, and what is logged if it is lost.
 
-use leasehold_world::runtime::Invocation;
-use leasehold_world::wait::until;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::wait::until;
 
 use super::collector::{Behaviour, Collector};
 use super::{ENDPOINT, events, function, run, world_with};

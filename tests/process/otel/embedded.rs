@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use leasehold::otel::Telemetry;
 use leasehold::{Batch, Environment};
-use leasehold_world::World;
-use leasehold_world::function::{Builder, Function};
+use leasehold_testkit::World;
+use leasehold_testkit::function::{Builder, Function};
 use tracing_subscriber::prelude::*;
 
 use super::collector::{Behaviour, Collector};

@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use leasehold_world::World;
-use leasehold_world::function::{Builder, Function};
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::Invocation;
-use leasehold_world::target::{Reply, Target};
-use leasehold_world::wait::until;
+use leasehold_testkit::World;
+use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::until;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use leasehold_world::producer::Producer;
+use leasehold_testkit::producer::Producer;
 
 use super::*;
 

@@ -12,8 +12,8 @@ mod unix;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use leasehold_world::World;
-use leasehold_world::wait::{until, within};
+use leasehold_testkit::World;
+use leasehold_testkit::wait::{until, within};
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -110,7 +110,7 @@ async fn the_program_gets_the_profile_the_region_and_the_endpoint() {
 #[tokio::test]
 async fn a_schedules_settings_are_not_inherited_and_the_others_are_listed() {
     let mut laptop = Laptop::new(2).await;
-    leasehold_world::producer::Producer::new(laptop.world.kinesis.client(), STREAM).put(40).await;
+    leasehold_testkit::producer::Producer::new(laptop.world.kinesis.client(), STREAM).put(40).await;
     let settings = json!({
         "LEASEHOLD_IDLE_EXIT_MS": "1", "LEASEHOLD_MAX_SHARDS": "1", "LEASEHOLD_RELAY_MS": "120000",
         "LEASEHOLD_STOP_WHEN_CAUGHT_UP": "true", "LEASEHOLD_BATCH_SIZE": "7", "LEASEHOLD_FILTER": "",

@@ -1,6 +1,6 @@
 //! How `run` treats output, signals, child processes and file descriptors.
 
-use leasehold_world::producer::Producer;
+use leasehold_testkit::producer::Producer;
 
 use super::*;
 use crate::processes::assert_unowned;

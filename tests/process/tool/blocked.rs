@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use leasehold_world::target::{Reply, Target};
-use leasehold_world::wait::until;
+use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::until;
 use serde_json::json;
 
 use super::*;

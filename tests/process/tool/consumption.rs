@@ -2,7 +2,7 @@
 
 use aws_sdk_dynamodb::types::AttributeValue;
 use leasehold::Aggregate;
-use leasehold_world::target::{Reply, Target};
+use leasehold_testkit::target::{Reply, Target};
 use serde_json::json;
 
 use super::*;

@@ -6,12 +6,12 @@ use aws_sdk_dynamodb::types::{
     AttributeDefinition, AttributeValue, BillingMode, KeySchemaElement, KeyType,
     ScalarAttributeType, StreamSpecification, StreamViewType,
 };
-use leasehold_world::client;
-use leasehold_world::function::Function;
-use leasehold_world::moto::Moto;
-use leasehold_world::streams::{Options, Streams, StreamsServer, Table};
-use leasehold_world::target::{Reply, Target};
-use leasehold_world::wait::until;
+use leasehold_testkit::client;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::moto::Moto;
+use leasehold_testkit::streams::{Options, Streams, StreamsServer, Table};
+use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::until;
 use serde_json::json;
 
 use super::*;

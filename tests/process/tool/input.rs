@@ -4,8 +4,8 @@ use aws_sdk_dynamodb::types::AttributeValue;
 use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::routing::{get, post};
-use leasehold_world::moto::Moto;
-use leasehold_world::proxy::{Error, Rule};
+use leasehold_testkit::moto::Moto;
+use leasehold_testkit::proxy::{Error, Rule};
 use serde_json::json;
 
 use super::*;

@@ -17,10 +17,10 @@ mod typed;
 
 use std::process::Command;
 
-use leasehold_world::World;
-use leasehold_world::producer::Producer;
-use leasehold_world::runtime::Invocation;
-use leasehold_world::wait::{self, within};
+use leasehold_testkit::World;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::wait::{self, within};
 use serde_json::Value;
 
 use crate::processes::{STREAM, TABLE, appending, world};

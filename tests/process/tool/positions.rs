@@ -2,8 +2,8 @@
 
 use aws_sdk_dynamodb::types::AttributeValue::{self, N, S, Ss};
 use leasehold::time::Timestamp;
-use leasehold_world::dynamo::Row;
-use leasehold_world::proxy::Rule;
+use leasehold_testkit::dynamo::Row;
+use leasehold_testkit::proxy::Rule;
 
 use super::*;
 use crate::processes::{now_ms, number};

@@ -2,8 +2,8 @@
 
 use std::process::Stdio;
 
-use leasehold_world::proxy::{Error, Rule};
-use leasehold_world::wait::until;
+use leasehold_testkit::proxy::{Error, Rule};
+use leasehold_testkit::wait::until;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 

@@ -6,8 +6,8 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use leasehold::destination::{Destination, FailedBatch, Fit, GivenUp, OnFailure, from_setting};
 use leasehold::time::Timestamp;
 use leasehold::{Aggregate, Record};
-use leasehold_world::moto::Moto;
-use leasehold_world::target::{Reply, Target};
+use leasehold_testkit::moto::Moto;
+use leasehold_testkit::target::{Reply, Target};
 use serde_json::json;
 
 use super::*;

@@ -129,8 +129,8 @@ async fn invalid_setting_stops_only_the_commands_that_use_it() {
 #[tokio::test]
 async fn check_prints_json_also_when_it_fails() {
     let world = world(1).await;
-    let denial = leasehold_world::proxy::Error::denied_dynamo("UpdateItem");
-    world.dynamo_proxy.rule(leasehold_world::proxy::Rule::on("UpdateItem").answer(denial));
+    let denial = leasehold_testkit::proxy::Error::denied_dynamo("UpdateItem");
+    world.dynamo_proxy.rule(leasehold_testkit::proxy::Rule::on("UpdateItem").answer(denial));
     let out = Tool::of(&world).fails("check --json", 4, "dynamodb:UpdateItem").await;
     let lines: Vec<Value> = out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let first = json!({

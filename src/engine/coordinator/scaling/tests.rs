@@ -214,7 +214,7 @@ fn most_working(samples: &[Sample]) -> usize {
 
 /// `SCALING_SEEDS` plays more histories.
 fn seeds() -> std::ops::Range<u64> {
-    let first = leasehold_world::seed::current();
+    let first = leasehold_testkit::seed::current();
     first..first + std::env::var("SCALING_SEEDS").map_or(1, |seeds| seeds.parse().unwrap())
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::runtime::Invocation;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;

@@ -6,7 +6,7 @@ mod python;
 use std::net::{SocketAddr, TcpListener};
 use std::process::Stdio;
 
-use leasehold_world::wait::until;
+use leasehold_testkit::wait::until;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::http::HeaderMap;
-use leasehold_world::function::Function;
-use leasehold_world::runtime::Invocation;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::runtime::Invocation;
 
 use crate::otel::collector::{Behaviour, Collector};
 use crate::otel::propagation::{client_context, serve};

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use aws_sdk_dynamodb::types::AttributeValue;
 use aws_sdk_kinesis::types::ShardIteratorType;
-use leasehold_world::World;
-use leasehold_world::producer::Producer;
-use leasehold_world::proxy::{Error, Gate, Rule};
-use leasehold_world::wait::{until, within};
+use leasehold_testkit::World;
+use leasehold_testkit::producer::Producer;
+use leasehold_testkit::proxy::{Error, Gate, Rule};
+use leasehold_testkit::wait::{until, within};
 use serde_json::json;
 
 const STREAM: &str = "orders";

@@ -4,9 +4,9 @@ use std::io::Write;
 use std::time::Duration;
 
 use leasehold::time::{Clock, SystemClock};
-use leasehold_world::function::{Builder, Function};
-use leasehold_world::local::ShardStatus;
-use leasehold_world::runtime::{Invocation, Outcome};
+use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::local::ShardStatus;
+use leasehold_testkit::runtime::{Invocation, Outcome};
 use serde_json::json;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

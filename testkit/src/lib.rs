@@ -36,7 +36,7 @@
 //! # A test
 //!
 //! ```no_run
-//! # use leasehold_world::{World, audit::Audit, producer::Producer, proxy::{Error, Rule}, runtime::Invocation};
+//! # use leasehold_testkit::{World, audit::Audit, producer::Producer, proxy::{Error, Rule}, runtime::Invocation};
 //! # async fn test(binary: &str) {
 //! let world = World::start().await;
 //! world.kinesis.create_stream("orders", 4).await;

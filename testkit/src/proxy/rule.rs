@@ -77,7 +77,7 @@ pub(super) enum Fault {
 /// One rule of a [`FaultProxy`](super::FaultProxy): matchers, a schedule and a fault.
 ///
 /// ```
-/// # use leasehold_world::proxy::{Error, Rule};
+/// # use leasehold_testkit::proxy::{Error, Rule};
 /// // The first three renewals of one shard are throttled.
 /// Rule::on("UpdateItem").containing("shardId-000000000001").times(3).answer(Error::throttled_dynamo());
 /// // Every reply to a read is lost on the way.

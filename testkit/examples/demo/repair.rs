@@ -14,9 +14,9 @@ use leasehold::destination::{
     Destination, DestinationError, DestinationErrorKind, FailedBatch, Fit,
 };
 use leasehold::{Broker, DynamoLeaseStore, Run, Subscription};
-use leasehold_world::client;
-use leasehold_world::kinesis::Kinesis;
-use leasehold_world::local::{STREAM, TABLE};
+use leasehold_testkit::client;
+use leasehold_testkit::kinesis::Kinesis;
+use leasehold_testkit::local::{STREAM, TABLE};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use console::{Style, style};
 use indicatif::{HumanCount, MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use leasehold::lease::LEASE_DURATION;
-use leasehold_world::local::{SHARDS, ShardStatus};
-use leasehold_world::tally::Tally;
+use leasehold_testkit::local::{SHARDS, ShardStatus};
+use leasehold_testkit::tally::Tally;
 
 use crate::Result;
 use crate::runs::{Run, owner_of};

@@ -10,11 +10,11 @@ use http_body_util::{BodyExt, Full};
 use hyper::{HeaderMap, Request};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
-use leasehold_world::function::Function;
-use leasehold_world::proxy::{Error, FaultProxy, Rule};
-use leasehold_world::runtime::{Invocation, LambdaRuntime};
-use leasehold_world::target::{REQUEST_LIMIT, Reply, Target};
-use leasehold_world::wait::{until, within};
+use leasehold_testkit::function::Function;
+use leasehold_testkit::proxy::{Error, FaultProxy, Rule};
+use leasehold_testkit::runtime::{Invocation, LambdaRuntime};
+use leasehold_testkit::target::{REQUEST_LIMIT, Reply, Target};
+use leasehold_testkit::wait::{until, within};
 use serde_json::{Value, json};
 
 struct Answer {
@@ -38,7 +38,8 @@ fn header<'a>(answer: &'a Answer, name: &str) -> &'a str {
 
 /// Writes an executable shell script.
 fn script(name: &str, lines: &str) -> PathBuf {
-    let path = std::env::temp_dir().join(format!("leasehold-world-{}-{name}", std::process::id()));
+    let path =
+        std::env::temp_dir().join(format!("leasehold-testkit-{}-{name}", std::process::id()));
     fs::write(&path, format!("#!/bin/sh\n{lines}\n")).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     path

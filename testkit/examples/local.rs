@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use axum::{Json, Router, extract::State, routing::get};
 use clap::Parser;
-use leasehold_world::local::Local;
-use leasehold_world::{dynamo, kinesis};
+use leasehold_testkit::local::Local;
+use leasehold_testkit::{dynamo, kinesis};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;

@@ -12,9 +12,9 @@ use std::path::Path;
 use aws_sdk_kinesis::types::PutRecordsRequestEntry;
 use indicatif::HumanCount;
 use leasehold::{Batch, HandlerError};
-use leasehold_world::client;
-use leasehold_world::kinesis::Kinesis;
-use leasehold_world::local::{SHARDS, STREAM};
+use leasehold_testkit::client;
+use leasehold_testkit::kinesis::Kinesis;
+use leasehold_testkit::local::{SHARDS, STREAM};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

@@ -20,7 +20,7 @@ pub fn test(arguments: TokenStream, function: TokenStream) -> TokenStream {
     let library = if is_unit_test { "crate" } else { "::leasehold" };
 
     let mut statements =
-        tokens(&format!("{library}::seed_thread(::leasehold_world::seed::current());"));
+        tokens(&format!("{library}::seed_thread(::leasehold_testkit::seed::current());"));
     statements.extend(body.stream());
     let mut seeded_body = Group::new(Delimiter::Brace, statements);
     seeded_body.set_span(body.span());

@@ -3,11 +3,11 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use leasehold_world::client;
-use leasehold_world::dynamo::Dynamo;
-use leasehold_world::function::{Builder, Function};
-use leasehold_world::local::TABLE;
-use leasehold_world::proxy::{FaultProxy, Rule, RuleHandle};
+use leasehold_testkit::client;
+use leasehold_testkit::dynamo::Dynamo;
+use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::local::TABLE;
+use leasehold_testkit::proxy::{FaultProxy, Rule, RuleHandle};
 use tokio::time::sleep;
 
 use crate::Result;

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use indicatif::HumanCount;
-use leasehold_world::audit::Audit;
-use leasehold_world::tally::OwnerChange;
+use leasehold_testkit::audit::Audit;
+use leasehold_testkit::tally::OwnerChange;
 
 use crate::runs::number_of;
 

@@ -10,7 +10,7 @@ use std::io::{Write, stdout};
 
 use aws_sdk_dynamodb::types::AttributeValue;
 use indicatif::HumanCount;
-use leasehold_world::streams::{Streams, StreamsServer, Table};
+use leasehold_testkit::streams::{Streams, StreamsServer, Table};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

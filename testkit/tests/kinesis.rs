@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold_world::World;
-use leasehold_world::kinesis::{Kinesis, Options};
-use leasehold_world::producer::{Amount, Number, Producer};
-use leasehold_world::proxy::Rule;
-use leasehold_world::wait::until;
+use leasehold_testkit::World;
+use leasehold_testkit::kinesis::{Kinesis, Options};
+use leasehold_testkit::producer::{Amount, Number, Producer};
+use leasehold_testkit::proxy::Rule;
+use leasehold_testkit::wait::until;
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -47,10 +47,10 @@ async fn producer_retries_failed_records_before_later_ones() {
         body["FailedRecordCount"] = json!(1);
     };
     // One proxy applies one rule to a call, so a second proxy changes the reply.
-    let outer = leasehold_world::proxy::FaultProxy::start(&proxy.url()).await;
+    let outer = leasehold_testkit::proxy::FaultProxy::start(&proxy.url()).await;
     outer.rule(Rule::on("PutRecords").nth(2).change_reply(add_failure));
 
-    let client = leasehold_world::client::kinesis(&outer.url());
+    let client = leasehold_testkit::client::kinesis(&outer.url());
     let put = Producer::new(client, "orders").keys(5).put(20).await;
     assert_eq!((put.total, taken.hits(), proxy.count("PutRecords")), (20, 1, 5));
     let records = world.kinesis.records("orders").await;

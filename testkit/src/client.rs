@@ -17,7 +17,7 @@ pub const ACCESS_KEY: &str = "AKIAWORLD";
 pub const SECRET_KEY: &str = "world-secret";
 
 fn credentials() -> Credentials {
-    Credentials::new(ACCESS_KEY, SECRET_KEY, None, None, "leasehold-world")
+    Credentials::new(ACCESS_KEY, SECRET_KEY, None, None, "leasehold-testkit")
 }
 
 fn timeouts() -> TimeoutConfig {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use indicatif::HumanCount;
 use leasehold::time::{Clock, SystemClock};
-use leasehold_world::audit::Audit;
-use leasehold_world::client;
-use leasehold_world::function::{Builder, Function};
-use leasehold_world::local::{Local, SHARDS, STREAM, ShardStatus, TABLE};
-use leasehold_world::tally::Tally;
+use leasehold_testkit::audit::Audit;
+use leasehold_testkit::client;
+use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::local::{Local, SHARDS, STREAM, ShardStatus, TABLE};
+use leasehold_testkit::tally::Tally;
 use tokio::time::{Instant, sleep};
 
 use crate::files::{ENV, Files, LOG, RECORDS, last_warnings};
