@@ -1,12 +1,12 @@
 //! The engine's timing constants, and the relations between them.
 //!
 //! The lease's own times are public, in [`crate::lease`], and those of reading are in [`crate::source::timing`].
-//! A pair is the first and the longest wait of a backoff.
 
 use std::time::Duration;
 
 use crate::lease::{CLAIM_DURATION, FAILED_AGAIN, FENCE_AFTER, LEASE_DURATION, RENEWAL_INTERVAL};
 pub(crate) use crate::source::timing::*;
+use crate::util::backoff::Waits;
 
 const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -51,13 +51,13 @@ pub(crate) const ACQUIRE_RETRY: Duration = secs(1);
 /// The delay before a failed stream is opened again.
 pub(crate) const STREAM_RETRY: Duration = secs(60);
 /// Calls for a whole stream.
-pub(crate) const STREAM_CALL_BACKOFF: (Duration, Duration) = (millis(100), secs(2));
+pub(crate) const STREAM_CALL_BACKOFF: Waits = Waits { first: millis(100), max: secs(2) };
 /// Reads of a single row.
-pub(crate) const ROW_READ_BACKOFF: (Duration, Duration) = (millis(100), secs(1));
+pub(crate) const ROW_READ_BACKOFF: Waits = Waits { first: millis(100), max: secs(1) };
 /// Handler calls that failed on their records.
-pub(crate) const HANDLER_BACKOFF: (Duration, Duration) = (millis(200), secs(15));
+pub(crate) const HANDLER_BACKOFF: Waits = Waits { first: millis(200), max: secs(15) };
 /// Calls that a handler's dependency or the destination rejected, whatever the records.
-pub(crate) const REJECTION_BACKOFF: (Duration, Duration) = (secs(2), secs(30));
+pub(crate) const REJECTION_BACKOFF: Waits = Waits { first: secs(2), max: secs(30) };
 
 // Lease writes
 
@@ -65,7 +65,7 @@ pub(crate) const REJECTION_BACKOFF: (Duration, Duration) = (secs(2), secs(30));
 pub(crate) const WRITE_TIMEOUT: Duration = millis(1_500);
 /// Short, so that some forty attempts fit before the fence. If the table throttles seven writes in ten, one renewal in
 /// a million is lost.
-pub(crate) const WRITE_BACKOFF: (Duration, Duration) = (millis(50), millis(150));
+pub(crate) const WRITE_BACKOFF: Waits = Waits { first: millis(50), max: millis(150) };
 /// Renewals start together at multiples of this. Only a lease's first renewal is early.
 pub(crate) const RENEWAL_TICK: Duration = secs(1);
 /// How often the fence is checked between renewals, in case a suspension has stopped the monotonic clock.
@@ -109,7 +109,7 @@ pub(crate) const PLAN_INTERVAL: Duration = millis(50);
 /// The interval at which the stream's row is read. A pause must be noticed within 5 s (§pause).
 pub(crate) const PAUSE_POLL: Duration = millis(4_500);
 /// Failed reads of that row. Every stream of every run makes them, so they must not add to an overload.
-pub(crate) const PAUSE_BACKOFF: (Duration, Duration) = (millis(250), PAUSE_POLL);
+pub(crate) const PAUSE_BACKOFF: Waits = Waits { first: millis(250), max: PAUSE_POLL };
 
 shorter!(CLAIM_POLL, IDLE_CHECK, "a check restarts the wait for a poll");
 shorter!(FREE_POLL, FREE_GRACE, "a free row is read again within its grace");
@@ -126,11 +126,11 @@ pub(crate) const OWNER_ALIVE: Duration = secs(12);
 /// A run this close to its end neither claims nor is claimed from, and has no share.
 pub(crate) const RUN_ENDING: Duration = secs(15);
 /// Claims on an owner that has denied one. A shard that was handed over is not claimed back for the longest wait.
-pub(crate) const CLAIM_BACKOFF: (Duration, Duration) = (secs(10), secs(300));
+pub(crate) const CLAIM_BACKOFF: Waits = Waits { first: secs(10), max: secs(300) };
 /// For this long after its start, a tick claims the shards of its function's earlier deployments.
 pub(crate) const TAKE_OVER_PERIOD: Duration = secs(30);
 
-shorter!(CLAIM_BACKOFF.0, TAKE_OVER_PERIOD, "a lost claim can be repeated");
+shorter!(CLAIM_BACKOFF.first, TAKE_OVER_PERIOD, "a lost claim can be repeated");
 shorter!(LEASE_DURATION, OWNER_ALIVE, "an owner is remembered for as long as its lease lasts");
 shorter!(CLAIM_DURATION, RUN_ENDING, "a claim is answered before either run ends");
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::util::backoff::Waits;
+
 const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
@@ -34,7 +36,7 @@ pub(crate) const LEAST_RETENTION: Duration = secs(24 * 3_600);
 /// How stale a listing may be. A shard counts as unlisted once listings this far apart omit it.
 pub(crate) const LISTING_STALENESS: Duration = secs(5);
 /// `GetRecords` and `GetShardIterator`.
-pub(crate) const READ_BACKOFF: (Duration, Duration) = (millis(200), secs(3));
+pub(crate) const READ_BACKOFF: Waits = Waits { first: millis(200), max: secs(3) };
 
 // A stored iterator is not replaced at once, and Kinesis expires iterators after five minutes.
 const _: () = assert!(STORED_ITERATOR_AGE.as_secs() < ITERATOR_AGE.as_secs());

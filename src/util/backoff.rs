@@ -2,6 +2,13 @@
 
 use std::time::Duration;
 
+/// The first and the longest wait of a [`Backoff`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Waits {
+    pub(crate) first: Duration,
+    pub(crate) max: Duration,
+}
+
 /// Waits that double from `first` up to `max`, each cut short by up to a half, so that many who
 /// failed together do not come back together.
 #[derive(Debug)]
@@ -18,8 +25,8 @@ impl Backoff {
     }
 
     /// Waits within these bounds.
-    pub(crate) fn between((first, max): (Duration, Duration)) -> Self {
-        Self::new(first, max)
+    pub(crate) fn between(waits: Waits) -> Self {
+        Self::new(waits.first, waits.max)
     }
 
     /// The next wait.

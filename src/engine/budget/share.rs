@@ -9,9 +9,10 @@ use tokio::time::timeout;
 use super::estimate::{Expected, PageCost, PageSize, SMALL_PAGE};
 use super::reservation::Holder;
 use super::{Budget, PageAllowance, Reservation, Waiter};
+use crate::util::backoff::Waits;
 
 /// How long a waiter has priority, and then does not: at first, and at most.
-const TURNS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(80));
+const TURNS: Waits = Waits { first: Duration::from_secs(2), max: Duration::from_secs(80) };
 
 /// How often a shard that waits to read ahead checks whether other shards have released memory.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ impl Share {
         let (grant, mut granted) = oneshot::channel();
         let waiter = Waiter { need, has_priority: true, reservation: self.nothing(), grant };
         let ticket = Ticket { budget, number: budget.state().enqueue(waiter) };
-        let mut turn = TURNS.0;
+        let mut turn = TURNS.first;
         let mut has_priority = true;
         loop {
             ticket.set_priority(has_priority);
@@ -80,7 +81,7 @@ impl Share {
             }
             has_priority = !has_priority;
             if has_priority {
-                turn = (2 * turn).min(TURNS.1);
+                turn = (2 * turn).min(TURNS.max);
             }
         }
     }

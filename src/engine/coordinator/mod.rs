@@ -177,7 +177,7 @@ impl Coordinator<'_> {
             () = events => None,
             () = crate::time::at(wake_at) => None,
             () = sibling_news, if relays => None,
-            () = sleep(ROW_READ_BACKOFF.1), if waits_for_parent => None,
+            () = sleep(ROW_READ_BACKOFF.max), if waits_for_parent => None,
             () = sleep_until(review_at) => {
                 self.planner.reviewed_at = Instant::now();
                 let finished = self.shards.finished();

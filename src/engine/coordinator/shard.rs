@@ -138,7 +138,7 @@ impl ShardState {
     pub(super) fn fail_read(&mut self, problem: Problem, now: Timestamp) {
         self.read_failure.record(problem);
         self.reread_at =
-            now + self.read_failure.span().clamp(ROW_READ_BACKOFF.0, ROW_READ_BACKOFF.1);
+            now + self.read_failure.span().clamp(ROW_READ_BACKOFF.first, ROW_READ_BACKOFF.max);
     }
 
     /// Discards the row, which is outdated.

@@ -357,7 +357,7 @@ fn eligibility_after(
 ) -> Eligibility {
     match report.outcome {
         _ if report.row_deleted => Eligibility::RowDeleted { at: now },
-        _ if is_handed_over => Eligibility::HandedOver { until: now + CLAIM_BACKOFF.1 },
+        _ if is_handed_over => Eligibility::HandedOver { until: now + CLAIM_BACKOFF.max },
         // The cause may be fixed meanwhile.
         Outcome::Failed if !context.run.stop_when_caught_up && !report.had_no_time => {
             let stored = report.row.as_ref().and_then(|row| row.rests_until(now));

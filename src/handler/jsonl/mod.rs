@@ -19,10 +19,11 @@ use tokio_util::task::AbortOnDropHandle;
 use self::sink::{Appended, Sink};
 use super::{Batch, Handled, Handler, HandlerError};
 use crate::time::{SharedClock, SystemClock};
-use crate::util::backoff::Backoff;
+use crate::util::backoff::{Backoff, Waits};
 
 /// The shortest and the longest wait between attempts to lock the file.
-const LOCK_BACKOFF: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
+const LOCK_BACKOFF: Waits =
+    Waits { first: Duration::from_millis(1), max: Duration::from_millis(50) };
 
 /// How long to wait for another process's lock. A write takes milliseconds, but a process may be frozen during one.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -141,7 +142,7 @@ impl Handler for Jsonl {
         let mut sink = self.lock_sink().await?;
         self.is_abandoned.store(false, Ordering::Relaxed);
         let at = self.clock.wall();
-        let mut wait = Backoff::new(LOCK_BACKOFF.0, LOCK_BACKOFF.1);
+        let mut wait = Backoff::between(LOCK_BACKOFF);
         let until = Instant::now() + LOCK_TIMEOUT;
         loop {
             let records = batch.clone();

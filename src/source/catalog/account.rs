@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use crate::source::{SourceError, SourceErrorKind};
-use crate::util::backoff::Backoff;
+use crate::util::backoff::{Backoff, Waits};
 use crate::util::sync::lock;
 
 /// The interval between calls. It allows half of the account's rate limit, which other runs share.
@@ -23,7 +23,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const EARLY: Duration = INTERVAL.saturating_mul(4);
 
 /// The first and the longest wait of all callers after a throttled call.
-const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+const RETRY: Waits = Waits { first: Duration::from_millis(500), max: Duration::from_secs(5) };
 
 /// The rate limiter's schedule. A turn is permission to make one call.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ struct Turns {
 
 impl Turns {
     fn new(now: Instant) -> Self {
-        let backoff = Backoff::new(RETRY.0, RETRY.1);
+        let backoff = Backoff::between(RETRY);
         Self { due: now, blocked_until: now, blocked_at: None, backoff }
     }
 
@@ -160,7 +160,7 @@ mod tests {
         turns.refused(now, refused_at);
         let next = turns.next();
         assert!(
-            next >= refused_at + RETRY.0 / 2 && next <= refused_at + RETRY.0,
+            next >= refused_at + RETRY.first / 2 && next <= refused_at + RETRY.first,
             "{:?}",
             next - refused_at
         );
@@ -170,10 +170,10 @@ mod tests {
         assert_eq!(after, [0, 100, 200], "one by one");
 
         turns.refused(next, next);
-        assert!(turns.next() >= next + RETRY.0, "and longer each time");
+        assert!(turns.next() >= next + RETRY.first, "and longer each time");
         let again = turns.next();
         turns.answered(again);
         turns.refused(again, again);
-        assert!(turns.next() <= again + RETRY.0, "until one is answered");
+        assert!(turns.next() <= again + RETRY.first, "until one is answered");
     }
 }

@@ -10,13 +10,14 @@ use tokio::time::sleep;
 use super::client::StreamsClient;
 use super::listing::TableListing;
 use crate::source::{Shard, SourceError, SourceErrorKind, StreamName};
-use crate::util::backoff::Backoff;
+use crate::util::backoff::{Backoff, Waits};
 use crate::util::sync::lock;
 
 /// How often a page of a listing is requested while that fails transiently, and the waits in between. A long listing
 /// exceeds the ten calls a second, and would never end if it began again each time.
 const PAGE_ATTEMPTS: u32 = 6;
-const PAGE_BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
+const PAGE_BACKOFF: Waits =
+    Waits { first: Duration::from_millis(200), max: Duration::from_secs(2) };
 
 /// The streams that have been read, and their listings.
 #[derive(Debug)]

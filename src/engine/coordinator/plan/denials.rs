@@ -85,11 +85,11 @@ impl Denials {
             self.denied.remove(&owner);
         }
         for owner in denied {
-            let longer = |denial: &Denial| (denial.wait * 2).min(CLAIM_BACKOFF.1);
-            let wait = self.denied.get(&owner).map_or(CLAIM_BACKOFF.0, longer);
+            let longer = |denial: &Denial| (denial.wait * 2).min(CLAIM_BACKOFF.max);
+            let wait = self.denied.get(&owner).map_or(CLAIM_BACKOFF.first, longer);
             self.denied.insert(owner, Denial { wait, until: now + wait, holdings: None });
         }
-        self.denied.retain(|_, denial| now < denial.until + CLAIM_BACKOFF.1);
+        self.denied.retain(|_, denial| now < denial.until + CLAIM_BACKOFF.max);
     }
 }
 

@@ -8,11 +8,11 @@ use crate::engine::processor::call::BatchFailure;
 use crate::handler::{Batch, FailureKind, HandlerError, Writes, WritesFault};
 use crate::lease::{Cancellation, MAX_ACTIONS};
 use crate::report::problem::{Cause, Problem};
-use crate::util::backoff::Backoff;
+use crate::util::backoff::{Backoff, Waits};
 
 /// The waits before the same writes are sent again. Most conflicts last milliseconds.
-pub(crate) const COMMIT_BACKOFF: (Duration, Duration) =
-    (Duration::from_millis(20), Duration::from_secs(2));
+pub(crate) const COMMIT_BACKOFF: Waits =
+    Waits { first: Duration::from_millis(20), max: Duration::from_secs(2) };
 
 /// A size that fits is raised after this many commits, so that few calls are wasted on finding the limit again.
 const COMMITS_BEFORE_GROWTH: u32 = 32;

@@ -75,8 +75,9 @@ fn a_shard_that_was_given_away_is_not_claimed_back_for_five_minutes() {
     let mut world = World::new(vec![held("other", 900.0, None); 8]);
     world.stop_at = NOW + secs(3600.0);
     for (_, state) in &mut world.states {
-        state
-            .defer(Eligibility::HandedOver { until: NOW + crate::engine::timing::CLAIM_BACKOFF.1 });
+        state.defer(Eligibility::HandedOver {
+            until: NOW + crate::engine::timing::CLAIM_BACKOFF.max,
+        });
     }
     assert_eq!(world.plan_at(NOW + secs(299.0)).claim, []);
     assert_eq!(world.plan_at(NOW + secs(300.0)).claim.len(), 1);
