@@ -1,7 +1,6 @@
 //! The broker: a lease store, the streams that are read through it, and runs.
 
 pub(crate) mod awake;
-mod deprecated;
 mod handlers;
 mod observers;
 mod report;
@@ -393,3 +392,6 @@ async fn run_phases(
         () = steps => {}
     }
 }
+
+// Declared last, so that the documentation lists the deprecated constructor last.
+mod deprecated;
