@@ -52,7 +52,12 @@ async fn identical_shard_failures_are_reported_once() {
 #[seeded::test]
 async fn error_of_600_distinct_failures_stays_below_64_kib() {
     let long = "ä\"\\".repeat(50_000);
-    let (text, causes) = failed(move |call, _| format!("cause {call}: {long}")).await;
+    // Every message exceeds what a shard keeps, and every tenth exceeds the whole limit.
+    let message = move |call: usize, _: &Batch| {
+        let length = if call.is_multiple_of(10) { long.len() } else { 4_000 };
+        format!("cause {call}: {}", &long[..length])
+    };
+    let (text, causes) = failed(message).await;
     assert!(text.len() < 64 * 1024, "{} bytes", text.len());
     assert_eq!(causes, 13);
     assert!(text.contains("and 588 more failures, of 588 other causes"), "{text}");
