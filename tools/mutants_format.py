@@ -2,7 +2,7 @@
 
     §within-the-limits a throttled call keeps its iterator
     why: for the reader: what the change does
-    file: src/engine/reader/reader.rs
+    file: src/engine/reader/mod.rs
     test: --test broker limits::a_throttled
     <<<
     what stands there, whole lines, once in the file
