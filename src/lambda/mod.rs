@@ -12,7 +12,7 @@ mod init;
 mod logs;
 mod outcome;
 mod signal;
-#[cfg_attr(not(feature = "otel"), path = "lambda/no_telemetry.rs")]
+#[cfg_attr(not(feature = "otel"), path = "no_telemetry.rs")]
 mod telemetry;
 
 #[cfg(feature = "lambda-target")]
