@@ -189,3 +189,19 @@ fn a_circle_is_found_however_its_import_is_written() {
         assert_eq!(circles_with(harmless), 0, "{harmless}");
     }
 }
+
+/// CI builds with all features, so the compiler never opens a module that stands in for a missing one.
+#[test]
+fn every_module_path_names_a_file() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut checked = 0;
+    for (file, text) in sources() {
+        let attributes = text.lines().filter(|line| line.starts_with("#["));
+        for path in attributes.filter_map(|line| line.split_once("path = \"")?.1.split('"').next())
+        {
+            assert!(root.join(&file).with_file_name(path).is_file(), "{file} names {path}");
+            checked += 1;
+        }
+    }
+    assert!(checked > 0);
+}

@@ -45,6 +45,8 @@ pub(super) struct Session {
     pub(super) destination: Option<DestinationArn>,
     /// The variables of the function, or else of this process.
     pub(super) variables: HashMap<String, String>,
+    /// Whether the variables are those of a deployed function.
+    pub(super) is_of_function: bool,
 }
 
 impl Session {
@@ -70,12 +72,14 @@ impl Session {
             None => connect(global).await?,
         };
         let FunctionConfig { config, handler, target_timeout } = settings;
-        let store =
-            Arc::new(DynamoLeaseStore::new(aws_sdk_dynamodb::Client::new(&aws), &lease_table));
+        let client = aws_sdk_dynamodb::Client::new(&aws);
+        let store = Arc::new(DynamoLeaseStore::new(client.clone(), &lease_table));
+        let scan = Arc::new(RawTable { client, name: lease_table.clone() });
         let aws_for_streams = with_stream_role(&config, &aws).await?;
         let source = Arc::new(environment::source(&aws_for_streams));
         let contexts = config.subscriptions.iter().map(|subscription| StreamContext {
             store: store.clone(),
+            scan: scan.clone(),
             source: source.clone(),
             stream: subscription.stream.clone(),
             namespace: subscription.read.namespace.clone(),
@@ -94,6 +98,7 @@ impl Session {
             target_timeout,
             destination,
             variables,
+            is_of_function: global.function.is_some(),
         })
     }
 

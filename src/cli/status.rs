@@ -8,7 +8,9 @@ use console::{Style, measure_text_width, style};
 use super::commands::consumption;
 use super::hint::Hint;
 use super::text::{count, printable, root_error, short_shard, span, table};
-use crate::cli::operator::status::{BlockedStatus, LeaseState, ShardStatus, StreamStatus};
+use crate::cli::operator::status::{
+    BlockedStatus, LeaseState, OwedStatus, ShardStatus, StreamStatus,
+};
 use crate::lease::blocked::BlockedBy;
 use crate::lease::{LEASE_DURATION, LeaseKey};
 use crate::time::Timestamp;
@@ -119,7 +121,7 @@ fn heading(stream: &StreamStatus) -> Vec<String> {
     ]
 }
 
-/// Lines about a pause and about blocked shards, with the commands that help.
+/// Lines about a pause, owed records and blocked shards, with the commands that help.
 fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
     let hint = |command| match screen.is_one_of_several {
         true => Hint::new(command).on_stream(&stream.stream),
@@ -136,6 +138,8 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
         _ => None,
     };
     let mut lines = Vec::from_iter(warning.map(|it| style(printable(&it)).yellow().bold()));
+    let owed = stream.owed.as_ref().and_then(|owed| owed_line(owed, &hint("redrive")));
+    lines.extend(owed.map(|line| style(printable(&line)).yellow().bold()));
     let mut blocked = stream.shards.iter().filter_map(|it| Some((&it.shard, it.blocked.as_ref()?)));
     if let Some((shard, first)) = blocked.next() {
         let shards = count(1 + blocked.count(), "shard");
@@ -146,6 +150,26 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
         lines.push(style(printable(&format!("Shard {shard}: {}", root_error(&first.error)))).red());
     }
     lines.iter().map(ToString::to_string).collect()
+}
+
+fn owed_line(owed: &OwedStatus, redrive: &Hint) -> Option<String> {
+    if let Some(error) = &owed.error {
+        return Some(format!("Cannot see whether records await a redrive: {error}"));
+    }
+    let Some(since) = owed.since else {
+        let unseen =
+            "Records may await a redrive: the lease table is too large to search all of it";
+        return (!owed.exact).then(|| format!("{unseen}; see {redrive}"));
+    };
+    let at_least = if owed.exact { "" } else { "At least " };
+    let verb = if owed.records == 1 { "AWAITS" } else { "AWAIT" };
+    let in_doubt = match owed.in_doubt {
+        0 => String::new(),
+        records => format!(", up to {records} in doubt"),
+    };
+    let since = Timestamp::from_secs(since.as_millis() / 1_000);
+    let records = count(owed.records, "record");
+    Some(format!("{at_least}{records} {verb} A REDRIVE since {since}{in_doubt}: see {redrive}"))
 }
 
 fn row(shard: &ShardStatus, bars: usize, now: Timestamp) -> [String; 8] {
@@ -332,8 +356,19 @@ mod tests {
             paused: false,
             editing: false,
             consumption: None,
+            owed: None,
             shards,
         }
+    }
+
+    #[test]
+    fn a_partial_search_for_owed_records_never_looks_clean() {
+        let line = |owed: OwedStatus| owed_line(&owed, &Hint::new("redrive")).unwrap_or_default();
+        let some =
+            OwedStatus { records: 3, since: Some(Timestamp::default()), ..Default::default() };
+        assert_eq!(line(OwedStatus { exact: true, ..Default::default() }), "");
+        assert!(line(OwedStatus::default()).starts_with("Records may await a redrive"));
+        assert!(line(some).starts_with("At least 3 records AWAIT A REDRIVE since 1970"));
     }
 
     #[test]

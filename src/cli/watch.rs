@@ -11,12 +11,17 @@ use super::args::StatusArguments;
 use super::session::Session;
 use super::status::{Screen, render};
 use super::text::{printable, progress, say_json};
-use crate::cli::operator::ToolError;
-use crate::cli::operator::status::StreamStatus;
+use crate::cli::operator::owed::Owed;
+use crate::cli::operator::status::{OwedStatus, StreamStatus};
 use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{ScanLimit, ToolError, receipts};
 
 /// The shards are listed only this often: the runs share the account's limit for `DescribeStreamSummary`.
 const LISTING: Duration = Duration::from_secs(10);
+
+/// The search for owed records reads this much of the lease table, which takes 512 read units, and only this often.
+const OWED_SCAN: ScanLimit = ScanLimit::Pages(4);
+const OWED_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) async fn status(
     session: &Session,
@@ -64,10 +69,19 @@ async fn show(
     let terminal = Term::stdout();
     let mut listed = Instant::now();
     let mut failure: Option<ToolError> = None;
+    let mut owed = owed_of_all(session, &surveys).await;
+    let mut scanned = Instant::now();
     loop {
+        if scanned.elapsed() >= OWED_INTERVAL {
+            owed = owed_of_all(session, &surveys).await;
+            scanned = Instant::now();
+        }
         let streams = session.contexts.iter().zip(&surveys);
-        let streams: Vec<_> =
-            streams.map(|(context, survey)| StreamStatus::of(context, survey)).collect();
+        let streams = streams.map(|(context, survey)| StreamStatus::of(context, survey));
+        let streams: Vec<_> = streams
+            .zip(owed.clone())
+            .map(|(status, owed)| StreamStatus { owed, ..status })
+            .collect();
         match failure.take() {
             failure if redraws => redraw(&terminal, &streams, arguments.all, failure)?,
             Some(error) => progress(format!("leasehold: {error}")),
@@ -88,6 +102,18 @@ async fn show(
             Err(error) => return Err(error),
         }
     }
+}
+
+/// The owed records of each stream that has transactions.
+async fn owed_of_all(session: &Session, surveys: &[Survey]) -> Vec<Option<OwedStatus>> {
+    let mut all = Vec::new();
+    for (context, survey) in session.contexts.iter().zip(surveys) {
+        all.push(match receipts::has_receipts(context, survey) {
+            true => Some(Owed::read(context, OWED_SCAN).await.into()),
+            false => None,
+        });
+    }
+    all
 }
 
 /// Surveys all streams, reusing the listings of any `earlier` surveys.

@@ -24,5 +24,5 @@ pub(crate) mod timing;
 pub(crate) mod tumbling;
 mod worker;
 
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "lambda", feature = "cli"))]
 pub(crate) use reader::unpack;

@@ -8,6 +8,8 @@ mod change;
 #[cfg(feature = "json")]
 mod event;
 mod id;
+#[cfg(any(feature = "lambda", feature = "cli"))]
+mod parse;
 #[cfg(feature = "json")]
 mod window;
 #[cfg(feature = "lambda-target")]
@@ -16,6 +18,8 @@ mod writer;
 #[cfg(feature = "json")]
 pub(crate) use event::{Base64, EventSource};
 pub(crate) use id::EventId;
+#[cfg(any(feature = "lambda", feature = "cli"))]
+pub(crate) use parse::records_of;
 #[cfg(feature = "json")]
 pub(crate) use window::WindowMembers;
 

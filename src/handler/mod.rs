@@ -16,6 +16,8 @@ mod esm;
 mod jsonl;
 #[cfg(feature = "lambda-target")]
 mod lambda;
+#[cfg(any(feature = "lambda", feature = "cli"))]
+pub(crate) mod local;
 #[cfg(any(feature = "lambda-target", feature = "esm"))]
 pub(crate) mod reply;
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! This module is a thin wrapper around [`Broker`], which implements the run. A service outside Lambda does not need
 //! it.
 
+mod batches;
 #[cfg(feature = "lambda-target")]
 mod configured;
 mod deployment;
@@ -38,6 +39,7 @@ use crate::aws::causes;
 use crate::broker::Broker;
 use crate::config::{self, Config, ConfigError};
 use crate::environment::Environment;
+use crate::handler::local::{self, LocalOptions};
 use crate::handler::{AnyHandler, Handler};
 use crate::report::error::Error;
 use crate::report::metrics::{Monitoring, NO_VALUE, StreamMetrics};
@@ -55,10 +57,18 @@ use crate::util::signals::Signals;
 /// Returns on SIGTERM or SIGINT. The current run shuts down as it would at its deadline, releases its shards and sends
 /// its reply, and no further run starts. A second signal ends the process immediately.
 ///
+/// Under `leasehold run --runtime` or `leasehold redrive --runtime`, the program reads no stream, and passes the tool's
+/// batches to `handler` instead.
+///
 /// # Errors
 /// If the process is not running in a Lambda environment.
 pub async fn run(handler: impl Handler) -> Result<(), Error> {
     let handler = AnyHandler::new(handler);
+    if let Ok(options) = std::env::var(local::VARIABLE) {
+        logs::init();
+        let ended = batches::serve(handler, LocalOptions::parse(&options)).await;
+        return ended.map_err(|error| runtime_error("the Lambda runtime ended", error));
+    }
     serve(move |env| ready(env.broker(handler.clone()))).await
 }
 
@@ -107,6 +117,11 @@ async fn serve_function(function: Result<Function, ConfigError>) -> Result<(), E
     if std::env::var_os("AWS_LAMBDA_RUNTIME_API").is_none() {
         let message = "this is a Lambda function: deploy it, or start it with `cargo lambda watch` \
              (AWS_LAMBDA_RUNTIME_API is not set)";
+        return Err(Error::Runtime { message: message.to_owned(), source: None });
+    }
+    if std::env::var_os(local::VARIABLE).is_some() {
+        let message = "this program reads its streams itself: only a handler that is passed to lambda::run can take \
+                       the batches of leasehold's tool";
         return Err(Error::Runtime { message: message.to_owned(), source: None });
     }
     let signals = Signals::listen()

@@ -9,10 +9,12 @@ use std::time::Duration;
 use super::attribute::Attribute;
 use super::value::{Stored, map, member};
 use super::{
-    Attributes, Change, Condition, Edit, LeaseKey, LeaseStore, StoreError, Update, Value, rows,
+    Attributes, Change, Condition, Edit, LeaseKey, LeaseStore, Odd, StoreError, Update, Value, rows,
 };
 
 const CONSUMPTION: Attribute<Consumption> = Attribute::named("consumption");
+/// Not a member of `consumption`, because older releases compare that whole map in their conditions.
+const FILTERED: Attribute<u64> = Attribute::named("filtered");
 
 /// The most write attempts. After that, the entry is left to the run that keeps changing it.
 const WRITES: usize = 2;
@@ -26,6 +28,8 @@ pub(crate) struct Consumption {
     pub(crate) transaction_tables: BTreeSet<String>,
     /// The length of tumbling windows; zero if they are off.
     pub(crate) window: Duration,
+    /// Whether a filter excludes records.
+    pub(crate) has_filter: bool,
     /// Whether `leasehold run` wrote the entry.
     pub(crate) is_local: bool,
 }
@@ -34,7 +38,12 @@ impl Consumption {
     /// The entry in a stream's row. `None` means unknown: it is missing or malformed.
     #[cfg(any(test, feature = "cli"))]
     pub(crate) fn of(row: &Attributes) -> Option<Self> {
-        CONSUMPTION.read(row).ok().flatten()
+        Self::read(row).ok().flatten()
+    }
+
+    fn read(row: &Attributes) -> Result<Option<Self>, Odd> {
+        let has_filter = FILTERED.read(row).is_ok_and(|value| value.is_some());
+        Ok(CONSUMPTION.read(row)?.map(|entry| Self { has_filter, ..entry }))
     }
 
     /// Whether it should be stored in place of `stored`.
@@ -53,9 +62,10 @@ impl Consumption {
         key: &LeaseKey,
         seen: &Attributes,
     ) -> Result<(), StoreError> {
-        let edits = [CONSUMPTION.edit(&Edit::Set(self.clone()))];
+        let filtered = if self.has_filter { Edit::Set(1) } else { Edit::Remove };
+        let edits = [CONSUMPTION.edit(&Edit::Set(self.clone())), FILTERED.edit(&filtered)];
         let change = Change::default();
-        let mut found = CONSUMPTION.read(seen);
+        let mut found = Self::read(seen);
         for _ in 0..WRITES {
             let Some(stored) = found.ok().filter(|stored| self.replaces(stored.as_ref())) else {
                 break;
@@ -63,7 +73,7 @@ impl Consumption {
             let as_seen = Condition::All(vec![CONSUMPTION.is(stored.as_ref())]);
             match rows::update(store, key, &as_seen, &change, &edits).await? {
                 Update::Applied(_) => break,
-                Update::Refused(row) => found = CONSUMPTION.read(&row.unwrap_or_default()),
+                Update::Refused(row) => found = Self::read(&row.unwrap_or_default()),
             }
         }
         Ok(())
@@ -94,6 +104,7 @@ impl Stored for Consumption {
             },
             transaction_tables: member(members, "transaction_tables")?.unwrap_or_default(),
             window: Duration::from_millis(member(members, "window_ms")?.unwrap_or_default()),
+            has_filter: false,
             is_local: member::<u64>(members, "local")?.is_some(),
         })
     }
@@ -118,11 +129,14 @@ mod tests {
         let transaction_tables = ["balances".to_owned()].into();
         let paying = Consumption { transaction_tables, ..Consumption::default() };
         let windowed = Consumption { window: Duration::from_secs(60), ..Consumption::default() };
+        let filtered = Consumption { has_filter: true, ..paying.clone() };
         for (entry, expected) in [
             (&local, &local),
             (&unpacking, &unpacking),
             (&paying, &paying),
             (&local, &paying),
+            (&filtered, &filtered),
+            (&paying, &paying),
             (&windowed, &windowed),
         ] {
             entry.record(&store, &key, &Attributes::new()).await.unwrap();

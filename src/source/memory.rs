@@ -78,7 +78,7 @@ impl MemoryStream {
 
     /// Puts a record into a shard. Returns `None` if the shard does not exist or is closed.
     pub fn put(&self, shard: &str, key: &str, data: impl Into<Bytes>) -> Option<SequenceNumber> {
-        let arrived_at = Some(self.clock.wall());
+        let arrived_at = Some(self.profile(&self.name).arrival_at(self.clock.wall()));
         let mut state = self.state();
         let sequence = SequenceNumber::parse(&state.next_sequence.to_string()).ok()?;
         let contents = state.shards.get_mut(shard).filter(|contents| !contents.shard.closed)?;
@@ -273,7 +273,8 @@ impl KinesisApi for MemoryStream {
                 return invalid(SourceErrorKind::InvalidPosition, &text);
             }
             Start::AtTimestamp(time) => {
-                let is_before = |record: &Record| record.arrived_at.is_some_and(|at| at < *time);
+                let from = self.profile(&self.name).arrival_at(*time);
+                let is_before = |record: &Record| record.arrived_at.is_some_and(|at| at < from);
                 (records.partition_point(is_before), *time)
             }
             Start::AfterSequenceNumber(sequence) => {

@@ -1,4 +1,4 @@
-//! The timing constants of reading, and the relations between them. A pair is the first and the longest wait of a backoff.
+//! The timing constants of reading, and the relations between them.
 
 use std::time::Duration;
 

@@ -18,7 +18,10 @@ use crate::cli::text::{
 use crate::config::HandlerSetting;
 use crate::destination::{DestinationArn, OnFailure, Service, from_settings};
 use crate::lease::blocked::{Blocked, BlockedBy};
+use crate::lease::consumption::Consumption;
 use crate::record::Record;
+
+const FILTER: &str = "LEASEHOLD_FILTER";
 
 pub(in crate::cli) async fn inspect(
     session: &Session,
@@ -101,11 +104,12 @@ pub(in crate::cli) async fn skip(
     };
     blockage.require_bad_records(&shard)?;
     let entry = session.consumption(context).await?;
+    require_filter(session, entry.as_ref())?;
     let deaggregate = session.deaggregates(entry.as_ref());
     let read = blocking_records(context, &survey, &shard, &blockage, records, deaggregate);
     let mut next = with_progress(format!("Reading {shard}"), read).await?;
     // A redrive must not deliver records that the function's filter excludes.
-    if let Some(filter) = session.setting("LEASEHOLD_FILTER").filter {
+    if let Some(filter) = session.setting(FILTER).filter {
         let first = next.records.first().cloned();
         next.records.retain(|record| filter.keeps(record) || Some(record) == first.as_ref());
     }
@@ -134,6 +138,23 @@ pub(in crate::cli) async fn skip(
     report(format!("Skipped {skipped} of {shard}."));
     report(advice);
     Ok(())
+}
+
+/// Fails if the reader has a filter that the tool does not know. A redrive would deliver the records that it excludes.
+fn require_filter(session: &Session, entry: Option<&Consumption>) -> Result<(), ToolError> {
+    if !entry.is_some_and(|entry| entry.has_filter) || session.variables.contains_key(FILTER) {
+        return Ok(());
+    }
+    let problem = "the stream is read with a filter, and without it a redrive would also deliver the records that it \
+                   excludes";
+    if session.is_of_function {
+        warn(format!(
+            "{problem}; the function has no {FILTER}, so if its code sets one, set {FILTER} here instead of using --function"
+        ));
+        return Ok(());
+    }
+    let text = format!("{problem}: use --function, or set {FILTER} (empty, if there is none now)");
+    Err(ToolError::new(Exit::Refused, text))
 }
 
 /// Where skipped records are saved, and the name of that place.

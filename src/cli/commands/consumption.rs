@@ -114,6 +114,7 @@ pub(in crate::cli) fn describe(entry: &Consumption) -> String {
         Some(aggregates(entry.deaggregates)),
         (!entry.transaction_tables.is_empty()).then(|| transactions(&entry.transaction_tables)),
         (!entry.window.is_zero()).then(|| windows(entry.window)),
+        entry.has_filter.then(|| "a filter".to_owned()),
     ];
     let by = if entry.is_local { " by `leasehold run`" } else { "" };
     format!("consumed{by} with {}", Vec::from_iter(parts.into_iter().flatten()).join(", "))

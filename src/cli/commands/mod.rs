@@ -111,7 +111,7 @@ pub(super) async fn clean(session: &Session, apply: bool) -> Result<(), ToolErro
     let context = session.context()?;
     let table = session.table(&session.lease_table);
     let survey = survey(context).await?;
-    let keys = with_progress("Scanning the lease table", table.lease_keys()).await?;
+    let keys = with_progress("Scanning the lease table", context.all_keys()).await?;
     let leftovers = with_progress("Listing the shards again", clean::plan(context, &survey, &keys));
     let mut rows = 0;
     for leftover in leftovers.await? {

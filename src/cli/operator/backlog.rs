@@ -50,7 +50,7 @@ pub(super) async fn visit_backlog(
         Some(Row { checkpoint: Some(Checkpoint::At(sequence)), .. }) => Some(sequence),
         _ => None,
     };
-    let since = context.source.profile(&context.stream).arrival_at(survey.start_of(shard));
+    let since = context.profile().arrival_at(survey.start_of(shard));
     let start = match (survey.idle_until(shard), after) {
         (Some(time), _) => Start::AtTimestamp(time),
         (None, Some(sequence)) => Start::AfterSequenceNumber(sequence.clone()),
@@ -65,7 +65,7 @@ pub(super) async fn visit_backlog(
         |record| if !is_waiting(&record) || visit(record) { Continue(()) } else { Break(()) };
     match pages::visit(context, shard, ViewStart::Position(start), SOME_RECORDS, take).await? {
         Visited::Rejected(error) => Err(error.into()),
-        Visited::Stopped(_) | Visited::Exhausted => Ok(()),
+        Visited::Stopped(_) | Visited::AtTip | Visited::Ended => Ok(()),
     }
 }
 

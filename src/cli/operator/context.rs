@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use async_trait::async_trait;
+
 use super::retry::retry;
 use super::{Exit, ToolError};
 use crate::lease::consumption::Consumption;
 use crate::lease::extras::{Extras, FullRow};
 use crate::lease::rows::read_full;
 use crate::lease::{Attributes, LeaseKey, LeaseStore, Row, StoreError, StoreErrorKind, StreamRow};
-use crate::source::{KinesisApi, StreamName};
+use crate::source::{KinesisApi, SourceProfile, StreamName};
 
 /// The rows that exist, by shard; an error stands for a malformed one.
 pub(super) type RowsByShard = BTreeMap<String, Result<Row, StoreError>>;
@@ -20,10 +22,34 @@ pub(super) struct OwnRow {
     pub(super) attributes: Attributes,
 }
 
+/// How much of the lease table a scan may read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ScanLimit {
+    /// All of it, consistently.
+    Whole,
+    /// Up to this many pages of 1 MB, with the cheaper, eventually consistent reads.
+    Pages(usize),
+}
+
+/// The keys that a scan has found.
+#[derive(Debug, Default)]
+pub(crate) struct ScannedKeys {
+    pub(crate) keys: Vec<String>,
+    /// Whether the scan stopped at its limit.
+    pub(crate) is_cut_short: bool,
+}
+
+/// Finds rows whose keys are not known. Runs never do that, so it is not part of a lease store.
+#[async_trait]
+pub(crate) trait KeyScan: Send + Sync {
+    async fn keys_with(&self, prefix: &str, limit: ScanLimit) -> Result<ScannedKeys, ToolError>;
+}
+
 /// One stream, and its rows in a lease table.
 #[derive(Clone)]
 pub(crate) struct StreamContext {
     pub(crate) store: Arc<dyn LeaseStore>,
+    pub(crate) scan: Arc<dyn KeyScan>,
     pub(crate) source: Arc<dyn KinesisApi>,
     pub(crate) stream: StreamName,
     pub(crate) namespace: Option<String>,
@@ -37,8 +63,17 @@ impl StreamContext {
         LeaseKey::stream(self.namespace.as_deref(), self.stream.name())
     }
 
+    pub(super) fn profile(&self) -> SourceProfile {
+        self.source.profile(&self.stream)
+    }
+
     pub(super) fn shard_key(&self, shard: &str) -> LeaseKey {
         LeaseKey::shard(self.namespace.as_deref(), self.stream.name(), shard)
+    }
+
+    /// The keys of all rows of this stream but its own.
+    pub(crate) async fn all_keys(&self) -> Result<Vec<String>, ToolError> {
+        Ok(self.scan.keys_with(self.shard_key("").as_str(), ScanLimit::Whole).await?.keys)
     }
 
     /// Reads the stream's own row, which is empty if it does not exist.

@@ -5,8 +5,10 @@
 use std::collections::BTreeSet;
 
 use crate::lease::protocol::next;
+use crate::lease::receipt::rewinds::ReplayStart;
 use crate::lease::{Behind, Change, Checkpoint, Edit, OwnerId, Partial, Resume, Row};
 use crate::record::SequenceNumber;
+use crate::source::SourceProfile;
 use crate::time::Timestamp;
 
 /// A position in a shard.
@@ -29,6 +31,23 @@ impl Place {
         match *self {
             Self::From(time) => Some(time),
             Self::After(_, at) => at,
+            Self::End { .. } => None,
+        }
+    }
+
+    /// The position at which runs start, which round a time down to the precision of arrival times.
+    pub(super) fn resolved(self, profile: &SourceProfile) -> Self {
+        match self {
+            Self::From(time) => Self::From(profile.arrival_at(time)),
+            other => other,
+        }
+    }
+
+    /// Where reading from this position starts, or `None` at the shard's end.
+    pub(super) fn replay_start(&self) -> Option<ReplayStart> {
+        match self {
+            Self::From(time) => Some(ReplayStart::Since(*time)),
+            Self::After(sequence, _) => Some(ReplayStart::After(sequence.clone())),
             Self::End { .. } => None,
         }
     }

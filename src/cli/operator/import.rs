@@ -71,6 +71,7 @@ impl ImportPlan {
             for planned in self.moves.iter_mut().filter(|planned| planned.to == latest) {
                 let written = survey.row(&planned.shard).filter(|row| row.is_newly_reset());
                 planned.to = written.and_then(Place::of).unwrap_or_else(|| latest.clone());
+                planned.replay = planned.to.replay_start();
             }
         }
         let differs =

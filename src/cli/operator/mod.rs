@@ -27,6 +27,7 @@ pub(crate) mod import;
 mod kcl;
 pub(crate) mod leases;
 pub(crate) mod moves;
+pub(crate) mod owed;
 mod pages;
 pub(crate) mod pause;
 pub(crate) mod paused;
@@ -50,7 +51,7 @@ mod write;
 
 use aws_config::{Region, SdkConfig};
 
-pub(crate) use self::context::StreamContext;
+pub(crate) use self::context::{ScanLimit, StreamContext};
 pub(crate) use self::error::{Exit, ToolError};
 use crate::lease::LeaseKey;
 

@@ -12,6 +12,7 @@ use super::paused::PauseState;
 use super::survey::Survey;
 use super::write::write_row;
 use super::{Exit, SHARDS_AT_ONCE, StreamContext, ToolError, pause, receipts};
+use crate::lease::receipt::rewinds::ReplayStart;
 use crate::lease::{Partial, Row, Update};
 use crate::lineage::Rows;
 use crate::source::Shard;
@@ -29,14 +30,18 @@ pub(crate) struct Move {
     pub(crate) to: Place,
     /// The handled user records of the aggregate at the new position.
     pub(crate) partial: Option<Partial>,
+    /// Where the replay starts, for the rewind log. `None` if the shard has nothing to replay.
+    pub(super) replay: Option<ReplayStart>,
     /// Remarks for the plan.
     pub(crate) notes: Vec<String>,
 }
 
 impl Move {
     pub(super) fn new(survey: &Survey, shard: &str, to: Place) -> Self {
-        let from = survey.row(shard).and_then(Place::of);
-        Self { shard: shard.to_owned(), from, to, partial: None, notes: Vec::new() }
+        let from = survey.row(shard).and_then(Place::of).map(|it| it.resolved(&survey.profile));
+        let to = to.resolved(&survey.profile);
+        let replay = to.replay_start();
+        Self { shard: shard.to_owned(), from, to, partial: None, replay, notes: Vec::new() }
     }
 
     pub(super) fn note(mut self, note: impl Into<String>) -> Self {
@@ -143,10 +148,10 @@ async fn write_move(
     survey: &Survey,
     planned: &Move,
 ) -> Result<(), ToolError> {
-    let Move { shard, to, partial, .. } = planned;
+    let Move { shard, to, partial, replay, .. } = planned;
     let seen = survey.editable(shard)?;
-    if receipts::has_receipts(context, survey) {
-        receipts::log_rewind(context, shard, to, partial.clone(), &seen).await?;
+    if let Some(start) = replay.clone().filter(|_| receipts::has_receipts(context, survey)) {
+        receipts::log_rewind(context, shard, start, partial.clone(), &seen).await?;
     }
     let change = reposition(&seen, to, partial.clone(), survey.keys_to_inherit(shard));
     let Update::Refused(row) = write_row(context, shard, &seen, &change).await? else {

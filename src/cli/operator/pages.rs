@@ -22,8 +22,10 @@ const RETRY_LIMITS: RetryLimits =
 pub(super) enum Visited {
     /// The visitor has had enough, after this many pages.
     Stopped(usize),
-    /// The shard has no further records.
-    Exhausted,
+    /// The shard has no further records yet.
+    AtTip,
+    /// The shard is closed, and has no further records.
+    Ended,
     /// The service has rejected the position.
     Rejected(SourceError),
 }
@@ -51,8 +53,11 @@ pub(super) async fn visit(
         if page.records.into_iter().try_for_each(&mut visitor).is_break() {
             return Ok(Visited::Stopped(pages));
         }
-        if page.phase == ShardPhase::Ended || page.tip == Tip::Confirmed {
-            return Ok(Visited::Exhausted);
+        if page.phase == ShardPhase::Ended {
+            return Ok(Visited::Ended);
+        }
+        if page.tip == Tip::Confirmed {
+            return Ok(Visited::AtTip);
         }
     }
     let text = format!(

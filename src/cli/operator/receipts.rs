@@ -1,6 +1,5 @@
 //! The tool's reads and writes of receipts and of the log of rewinds (§redrive-once).
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::edits::Place;
@@ -20,7 +19,7 @@ pub(super) fn is_receipt_row(name: &str) -> bool {
 }
 
 /// Whether the stream is read with transactions, by the tool's settings or by the stream's row.
-pub(super) fn has_receipts(context: &StreamContext, survey: &Survey) -> bool {
+pub(crate) fn has_receipts(context: &StreamContext, survey: &Survey) -> bool {
     let entry = survey.consumption.as_ref();
     context.is_transactional || entry.is_some_and(|entry| !entry.transaction_tables.is_empty())
 }
@@ -29,7 +28,37 @@ pub(super) async fn receipt(context: &StreamContext, key: &LeaseKey) -> Result<R
     decoded(context, key, Receipt::read).await
 }
 
+/// Reads receipts in the order of their keys. A malformed one reads as missing.
+pub(super) async fn read_all(
+    context: &StreamContext,
+    keys: &[LeaseKey],
+) -> Result<Vec<Receipt>, ToolError> {
+    let mut receipts = Vec::new();
+    for keys in keys.chunks(100) {
+        for row in retry(|| context.store.read(keys)).await? {
+            receipts.push(Receipt::read(&row?.unwrap_or_default()).unwrap_or_default());
+        }
+    }
+    Ok(receipts)
+}
+
+/// Those of the table's `keys` that belong to this stream's receipts, each with its shard.
+pub(super) fn among<'a>(context: &StreamContext, keys: &'a [String]) -> Vec<(&'a str, LeaseKey)> {
+    let prefix = context.shard_key("");
+    let receipt = |key: &'a String| {
+        let name = key.strip_prefix(prefix.as_str())?;
+        let (shard, _id) = name.strip_prefix(RECEIPT_PREFIX)?.rsplit_once(':')?;
+        Some((shard, context.shard_key(name)))
+    };
+    keys.iter().filter_map(receipt).collect()
+}
+
+/// The rewinds of a shard, as runs carry them out.
 pub(super) async fn rewinds(context: &StreamContext, shard: &str) -> Result<Rewinds, ToolError> {
+    Ok(stored_rewinds(context, shard).await?.rounded(&context.profile()))
+}
+
+async fn stored_rewinds(context: &StreamContext, shard: &str) -> Result<Rewinds, ToolError> {
     decoded(context, &Rewinds::key(&context.stream_key(), shard), Rewinds::read).await
 }
 
@@ -45,28 +74,11 @@ async fn decoded<T>(
     })
 }
 
-/// What runs read from this position on, or `None` at the shard's end.
-fn reading_from(
-    context: &StreamContext,
-    place: &Place,
-    partial: Option<Partial>,
-) -> Option<Rewind> {
-    let start = match place {
-        Place::From(time) => ReplayStart::Since(*time),
-        Place::After(sequence, _) => ReplayStart::After(sequence.clone()),
-        Place::End { .. } => return None,
-    };
-    Some(Rewind { at: context.store.now(), start, partial })
-}
-
-/// What runs have yet to read of a shard, or `None` if it is finished or has no row.
-pub(super) async fn unread(
-    context: &StreamContext,
-    shard: &str,
-) -> Result<Option<Rewind>, ToolError> {
-    let row = context.full_row(shard).await??.row;
-    let place = Place::of(&row).or(row.counter.map(|_| Place::HORIZON));
-    Ok(place.and_then(|place| reading_from(context, &place, row.progress().partial)))
+/// What runs have yet to read of a shard with this row, or `None` if it is finished or has no row.
+pub(super) fn unread(context: &StreamContext, row: &Row) -> Option<Rewind> {
+    let place = Place::of(row).or(row.counter.map(|_| Place::HORIZON))?;
+    let start = place.resolved(&context.profile()).replay_start()?;
+    Some(Rewind { at: context.store.now(), start, partial: row.progress().partial })
 }
 
 /// Logs a move of the shard whose row was `seen`. It comes before the move: if that fails, a redrive only keeps
@@ -74,14 +86,12 @@ pub(super) async fn unread(
 pub(super) async fn log_rewind(
     context: &StreamContext,
     shard: &str,
-    to: &Place,
+    start: ReplayStart,
     partial: Option<Partial>,
     seen: &Row,
 ) -> Result<(), ToolError> {
-    let Some(rewind) = reading_from(context, to, partial) else {
-        return Ok(());
-    };
-    let old = rewinds(context, shard).await?;
+    let rewind = Rewind { at: context.store.now(), start, partial };
+    let old = stored_rewinds(context, shard).await?;
     let new = old.with(seen.counter, rewind);
     let (is_unchanged, edit) = old.replacement(new.clone());
     let key = Rewinds::key(&context.stream_key(), shard);
@@ -105,17 +115,9 @@ pub(crate) async fn spent(
     context: &StreamContext,
     keys: &[String],
 ) -> Result<Vec<LeaseKey>, ToolError> {
-    let prefix = context.shard_key("");
     let now = context.store.now();
-    let names = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str()));
-    let names: BTreeSet<_> = names.filter(|name| name.starts_with(RECEIPT_PREFIX)).collect();
-    let keys: Vec<_> = names.into_iter().map(|name| context.shard_key(name)).collect();
-    let mut spent = Vec::new();
-    for keys in keys.chunks(100) {
-        for (key, row) in keys.iter().zip(retry(|| context.store.read(keys)).await?) {
-            let since = row?.and_then(|row| Receipt::read(&row).ok()?.complete_since());
-            spent.extend(since.filter(|at| *at + RECEIPT_LIFETIME < now).map(|_| key.clone()));
-        }
-    }
-    Ok(spent)
+    let keys: Vec<_> = among(context, keys).into_iter().map(|(_, key)| key).collect();
+    let receipts = read_all(context, &keys).await?;
+    let is_spent = |it: &Receipt| it.complete_since().is_some_and(|at| at + RECEIPT_LIFETIME < now);
+    Ok(keys.into_iter().zip(receipts).filter(|(_, it)| is_spent(it)).map(|(key, _)| key).collect())
 }

@@ -11,7 +11,7 @@ use super::paused::PauseState;
 use super::retry::retry;
 use super::survey::{Recreation, Survey};
 use super::table::RawTable;
-use super::{Exit, SHARDS_AT_ONCE, StreamContext, ToolError, moves, pause};
+use super::{Exit, SHARDS_AT_ONCE, StreamContext, ToolError, moves, pause, receipts};
 use crate::source::StreamName;
 
 /// The stream that the rows belong to, if the table has a newer one and still retains it.
@@ -37,25 +37,28 @@ pub(crate) async fn undrained_predecessor(
 
 /// Replaces all rows of the deleted stream by these positions.
 ///
-/// Rows of shards that the new stream lacks are deleted too, because a later split would reuse their ids.
+/// Rows of shards that the new stream lacks are deleted too, because a later split would reuse their ids. A table's
+/// shard ids are never reused, so its receipts and rewind logs stay, and its stored batches can still be redriven.
 pub(crate) async fn adopt(
     context: &StreamContext,
     survey: &Survey,
     table: &RawTable,
     moves: &[Move],
-    recreation: Recreation,
+    recreation: &Recreation,
 ) -> Result<PauseState, ToolError> {
     // Before the pause, so that a missing permission changes nothing.
-    let keys = table.lease_keys().await?;
+    let mut keys = context.all_keys().await?;
+    if context.stream.table().is_some() {
+        let prefix = context.shard_key("");
+        keys.retain(|key| !key.strip_prefix(prefix.as_str()).is_some_and(receipts::is_receipt_row));
+    }
     let editor = Editor::new(context);
     let replace = async {
         editor.begin().await?;
         // Runs that opened the old stream may still be alive.
         pause::quiesce(context, survey, &[], std::time::Duration::ZERO).await?;
         editor.require_pause().await?;
-        let prefix = context.shard_key("");
-        let rows = keys.iter().filter(|key| key.starts_with(prefix.as_str()));
-        let deletions = stream::iter(rows).map(|key| table.delete_free(key, context.store.now()));
+        let deletions = stream::iter(&keys).map(|key| table.delete_free(key, context.store.now()));
         deletions.buffered(SHARDS_AT_ONCE).try_collect::<()>().await?;
         moves::write_all(context, survey, moves).await?;
         table.replace_stream(&survey.key, recreation, &survey.description.arn).await?;

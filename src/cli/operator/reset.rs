@@ -27,7 +27,7 @@ pub(crate) enum ResetTo {
 impl Survey {
     /// A time after every record that had arrived when the stream was described. Kinesis reports whole seconds.
     pub(super) fn latest(&self) -> Timestamp {
-        self.stream_time() + CLOCK_RESOLUTION
+        self.profile.arrival_at(self.stream_time() + CLOCK_RESOLUTION)
     }
 
     /// Whether a shard starts at its own position, and not at one that it inherits from its parents.

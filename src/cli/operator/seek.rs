@@ -5,6 +5,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use super::edits::Place;
 use super::moves::Move;
 use super::pages::Visited;
+use super::retry::retry;
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError, pages};
 use crate::lease::Partial;
@@ -50,6 +51,39 @@ pub(super) async fn look_up(
             first.filter(|first| first.sequence == *sequence).map_or(Lookup::Absent, Lookup::Found)
         }
     })
+}
+
+/// The oldest record that a shard has now. Records can outlive the retention period, so only reading shows it.
+#[derive(Clone, Debug)]
+pub(super) enum Oldest {
+    Record(Record),
+    /// The shard is open, and seems empty.
+    NoneYet,
+    /// The shard has ended without records, or no longer exists.
+    NoneLeft,
+}
+
+pub(super) async fn oldest(context: &StreamContext, shard: &str) -> Result<Oldest, ToolError> {
+    let mut first = None;
+    let take = |record| {
+        first = Some(record);
+        Break(())
+    };
+    let start = ViewStart::Position(Start::TrimHorizon);
+    let error = match pages::visit(context, shard, start, 1, take).await {
+        Ok(Visited::Ended) => return Ok(Oldest::NoneLeft),
+        Ok(Visited::Stopped(_) | Visited::AtTip) => {
+            return Ok(first.map_or(Oldest::NoneYet, Oldest::Record));
+        }
+        Ok(Visited::Rejected(error)) => ToolError::from(error),
+        Err(error) => error,
+    };
+    // A listing alone may omit a shard by mistake.
+    if error.is_transient || error.exit == Exit::Denied {
+        return Err(error);
+    }
+    let listed = retry(|| context.source.list_shards(&context.stream)).await?;
+    if listed.iter().any(|it| it.id == shard) { Err(error) } else { Ok(Oldest::NoneLeft) }
 }
 
 /// The stream's records from `first` to `last`, both included. Aggregates are not unpacked.

@@ -18,7 +18,7 @@ use super::{Exit, StreamContext, ToolError, edits, receipts};
 use crate::destination::{AnyDestination, FailedBatch, put_batch};
 use crate::lease::attribute::RowPosition;
 use crate::lease::extras::{ExtraChange, FullRow};
-use crate::lease::receipt::{Issue, ReceiptId};
+use crate::lease::receipt::{ReceiptId, ReceiptWrite};
 use crate::lease::{
     CLAIM_DURATION, Change, Checkpoint, Claim, Condition, Edit, OPERATOR_PREFIX, OwnerId,
     RENEWAL_INTERVAL, Row, Transacted, Transaction, Update, Writes,
@@ -154,9 +154,12 @@ async fn pass_with_receipt(
     let key = id.key(&context.stream_key(), &next.shard);
     let transaction = Transaction {
         annotations: ExtraChange { blocked: Edit::Remove, ..ExtraChange::default() }.annotations(),
-        receipt: Some(
-            Issue::new(context.store.now(), row.counter, &next.records).write(key.clone()),
-        ),
+        receipt: Some(ReceiptWrite::issue(
+            key.clone(),
+            context.store.now(),
+            row.counter,
+            &next.records,
+        )),
         ..Transaction::new(
             context.shard_key(&next.shard),
             Condition::unchanged(row),
@@ -172,7 +175,7 @@ async fn pass_with_receipt(
     };
     // A refusal may follow an attempt whose reply was lost.
     match retry(send).await? {
-        Transacted::Refused if receipts::receipt(context, &key).await?.counter().is_none() => {
+        Transacted::Refused if receipts::receipt(context, &key).await?.issue().is_none() => {
             Err(changed(&next.shard))
         }
         _ => Ok(()),

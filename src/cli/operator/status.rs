@@ -2,9 +2,10 @@
 
 use serde::{Serialize, Serializer};
 
-use super::StreamContext;
+use super::owed::Owed;
 use super::paused::PauseState;
 use super::survey::Survey;
+use super::{StreamContext, ToolError};
 use crate::lease::Row;
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::lease::consumption::Consumption;
@@ -50,7 +51,36 @@ pub(crate) struct StreamStatus {
     pub(crate) editing: bool,
     #[serde(serialize_with = "consumption_fields")]
     pub(crate) consumption: Option<Consumption>,
+    /// `None` without transactions.
+    pub(crate) owed: Option<OwedStatus>,
     pub(crate) shards: Vec<ShardStatus>,
+}
+
+/// The records that await a redrive.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct OwedStatus {
+    pub(crate) records: usize,
+    pub(crate) in_doubt: usize,
+    pub(crate) since: Option<Timestamp>,
+    /// Whether all receipts were seen.
+    pub(crate) exact: bool,
+    /// Why none was seen.
+    pub(crate) error: Option<String>,
+}
+
+impl From<Result<Owed, ToolError>> for OwedStatus {
+    fn from(owed: Result<Owed, ToolError>) -> Self {
+        match owed {
+            Ok(owed) => Self {
+                records: owed.records(),
+                in_doubt: owed.in_doubt(),
+                since: owed.since(),
+                exact: !owed.is_cut_short,
+                error: None,
+            },
+            Err(error) => Self { error: Some(error.message), ..Self::default() },
+        }
+    }
 }
 
 fn consumption_fields<S: Serializer>(
@@ -62,6 +92,7 @@ fn consumption_fields<S: Serializer>(
             "deaggregate": entry.deaggregates,
             "transaction_tables": entry.transaction_tables,
             "window_ms": u64::try_from(entry.window.as_millis()).unwrap_or(u64::MAX),
+            "filter": entry.has_filter,
             "local": entry.is_local,
         })
     });
@@ -128,6 +159,7 @@ impl StreamStatus {
             paused: survey.pause != PauseState::Running,
             editing: survey.pause.is_editing(),
             consumption: survey.consumption.clone(),
+            owed: None,
             shards: survey.shards.values().map(|shard| of_shard(survey, shard)).collect(),
         }
     }

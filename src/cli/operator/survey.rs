@@ -13,17 +13,19 @@ use crate::lease::consumption::Consumption;
 use crate::lease::extras::Extras;
 use crate::lease::{LeaseKey, Row, StreamRow};
 use crate::lineage::{LEAST_RETENTION, Lineage, Marks, Rows};
-use crate::source::{Shard, StreamDescription};
+use crate::source::{Shard, SourceProfile, StreamDescription};
 use crate::time::Timestamp;
 
 /// How many holders an error names.
 const HOLDERS_NAMED: usize = 3;
 
 /// The creation times of a deleted stream, and of the one that has taken its name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recreation {
     pub(crate) old: Timestamp,
     pub(crate) new: Timestamp,
+    /// Set for a table, whose streams differ in their ARNs and need not differ in their times.
+    pub(crate) old_arn: Option<String>,
 }
 
 /// A stream's shards and their rows.
@@ -31,6 +33,9 @@ pub(crate) struct Recreation {
 pub(crate) struct Survey {
     pub(super) key: LeaseKey,
     pub(super) description: StreamDescription,
+    pub(super) profile: SourceProfile,
+    /// Whether this stream of a table gets no more changes.
+    pub(crate) is_disabled: bool,
     /// The listed shards by id. Kinesis numbers them as it creates them, so parents come before their children.
     pub(super) shards: BTreeMap<String, Shard>,
     /// The rows of these shards, and of their parents that are no longer listed.
@@ -77,7 +82,7 @@ impl Survey {
 }
 
 fn require_same_stream(context: &StreamContext, survey: Survey) -> Result<Survey, ToolError> {
-    match survey.recreated {
+    match &survey.recreated {
         Some(recreation) => Err(recreation_refusal(context, recreation)),
         None => Ok(survey),
     }
@@ -94,20 +99,21 @@ async fn survey_of(
     let stored = known(own.row.clone());
     let found =
         known(StreamRow { arn, created_at: description.created_at, ..StreamRow::default() });
-    let recreated = match (stored.created_at, found.created_at) {
-        (Some(old), Some(new)) if old != new => Some(Recreation { old, new }),
-        _ => None,
-    };
-    // Unlike a recreated Kinesis stream, a table's new stream has another ARN.
-    let is_successor = |arn: &String| {
-        recreated
-            .and(stored.arn.as_ref())
-            .is_some_and(|old| context.stream.predecessor(old, arn).is_some())
-    };
-    let arn = found.arn.filter(|arn| !is_successor(arn));
-    same_stream(&context.stream, &key, &stored, &StreamRow { arn, ..StreamRow::default() })
-        .map_err(|other| ToolError::new(Exit::Refused, other.text()))?;
     let now = context.store.now();
+    let is_replaced = |old: &String| context.stream.predecessor(old, &description.arn).is_some();
+    let old_arn = stored.arn.clone().filter(is_replaced);
+    if old_arn.is_none() {
+        let named = StreamRow { arn: found.arn, ..StreamRow::default() };
+        same_stream(&context.stream, &key, &stored, &named)
+            .map_err(|other| ToolError::new(Exit::Refused, other.text()))?;
+    }
+    let is_newer = stored.created_at.zip(found.created_at).is_some_and(|(old, new)| old != new);
+    let recreated = (is_newer || old_arn.is_some()).then(|| Recreation {
+        old: stored.created_at.unwrap_or_default(),
+        new: found.created_at.unwrap_or(now),
+        old_arn,
+    });
+    let pinned = context.stream.pinned(&description.arn);
     let ids = || listed.iter().flat_map(|shard| shard.parents().chain([shard.id.as_str()]));
     let (rows, extras) = match recreated {
         Some(_) => Default::default(),
@@ -116,6 +122,8 @@ async fn survey_of(
     let mut survey = Survey {
         key,
         description,
+        profile: context.profile(),
+        is_disabled: pinned.is_some_and(|stream| context.source.is_disabled(&stream)),
         rows,
         extras,
         recreated,
@@ -133,8 +141,8 @@ async fn survey_of(
 }
 
 /// The error of every command but the recovery.
-fn recreation_refusal(context: &StreamContext, recreation: Recreation) -> ToolError {
-    let Recreation { old, new } = recreation;
+fn recreation_refusal(context: &StreamContext, recreation: &Recreation) -> ToolError {
+    let Recreation { old, new, .. } = recreation;
     let text = format!(
         "stream {} was deleted and recreated at {new}, but its rows in {} belong to the stream created at {old}: run \
          `leasehold reset --to trim_horizon --apply` to read the new stream from its first record",

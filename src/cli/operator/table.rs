@@ -2,9 +2,11 @@
 
 use std::collections::HashMap;
 
+use async_trait::async_trait;
 use aws_sdk_dynamodb::Client;
 use aws_sdk_dynamodb::types::AttributeValue;
 
+use super::context::{KeyScan, ScanLimit, ScannedKeys};
 use super::survey::Recreation;
 use super::{Exit, ToolError};
 use crate::lease::{Checkpoint, LeaseKey};
@@ -20,20 +22,13 @@ pub(crate) struct RawTable {
 }
 
 impl RawTable {
-    /// All items, read consistently; only these attributes of them, if any are named.
-    pub(crate) async fn scan(&self, attributes: Option<&str>) -> Result<Vec<TableItem>, ToolError> {
+    /// All items, read consistently.
+    pub(crate) async fn scan(&self) -> Result<Vec<TableItem>, ToolError> {
         let request = self.client.scan().table_name(&self.name).consistent_read(true);
-        let request = request.set_projection_expression(attributes.map(str::to_owned));
         let items = request.into_paginator().items().send().try_collect().await;
         items.map_err(|error| {
             ToolError::of_call("dynamodb:Scan", format!("table {}", self.name), &error)
         })
-    }
-
-    /// The keys of a lease table.
-    pub(crate) async fn lease_keys(&self) -> Result<Vec<String>, ToolError> {
-        let items = self.scan(Some("lease_key")).await?;
-        Ok(items.iter().filter_map(|item| item.get("lease_key")?.as_s().ok().cloned()).collect())
     }
 
     /// Deletes a row, unless its lease is live at `now`.
@@ -58,20 +53,26 @@ impl RawTable {
     pub(super) async fn replace_stream(
         &self,
         key: &LeaseKey,
-        recreation: Recreation,
+        recreation: &Recreation,
         arn: &str,
     ) -> Result<(), ToolError> {
+        let (identity, old) = match &recreation.old_arn {
+            Some(old) => ("stream_arn = :old OR stream_arn = :arn", AttributeValue::S(old.clone())),
+            None => {
+                ("stream_created_at = :old OR stream_created_at = :new", millis(recreation.old))
+            }
+        };
         let request = self
             .client
             .update_item()
             .table_name(&self.name)
             .key("lease_key", AttributeValue::S(key.to_string()))
             // The second half is for a retry after a lost reply.
-            .condition_expression("stream_created_at = :old OR stream_created_at = :new")
+            .condition_expression(identity)
             .update_expression("SET stream_created_at = :new, opened_at = :new, stream_arn = :arn REMOVE #retention")
             .expression_attribute_names("#retention", "retention")
             .expression_attribute_values(":arn", AttributeValue::S(arn.to_owned()))
-            .expression_attribute_values(":old", millis(recreation.old))
+            .expression_attribute_values(":old", old)
             .expression_attribute_values(":new", millis(recreation.new));
         request.send().await.map(drop).map_err(|error| {
             ToolError::of_call("dynamodb:UpdateItem", format!("table {}", self.name), &error)
@@ -100,6 +101,35 @@ impl RawTable {
             return Ok(false);
         }
         Err(ToolError::of_call("dynamodb:DeleteItem", format!("table {}", self.name), &error))
+    }
+}
+
+#[async_trait]
+impl KeyScan for RawTable {
+    async fn keys_with(&self, prefix: &str, limit: ScanLimit) -> Result<ScannedKeys, ToolError> {
+        let request = self
+            .client
+            .scan()
+            .table_name(&self.name)
+            .consistent_read(limit == ScanLimit::Whole)
+            .projection_expression("lease_key")
+            .filter_expression("begins_with(lease_key, :prefix)")
+            .expression_attribute_values(":prefix", AttributeValue::S(prefix.to_owned()));
+        let failed =
+            |error| ToolError::of_call("dynamodb:Scan", format!("table {}", self.name), &error);
+        let mut pages = request.into_paginator().send();
+        let mut found = ScannedKeys::default();
+        let mut read = 0;
+        while let Some(page) = pages.try_next().await.map_err(failed)? {
+            let keys = page.items().iter().filter_map(|item| item.get("lease_key")?.as_s().ok());
+            found.keys.extend(keys.cloned());
+            read += 1;
+            if limit == ScanLimit::Pages(read) {
+                found.is_cut_short = page.last_evaluated_key.is_some();
+                break;
+            }
+        }
+        Ok(found)
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) async fn write_row_and_window(
     // An edit that ends the attempts sets a position. That also ends a block, and replaces the window.
     let extras = match change.attempts {
         Edit::Remove => {
-            let life = context.source.profile(&context.stream).finished_row_life;
+            let life = context.profile().finished_row_life;
             let checkpoint = match &change.checkpoint {
                 Edit::Set(checkpoint) => Some(checkpoint),
                 _ => None,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ProgramArguments {
-    /// Keep the program running, and serve it the Lambda Runtime API: for a runtime client or a bootstrap binary
+    /// Keep the program running, and serve it the Lambda Runtime API: for a runtime client, a bootstrap binary, or `cargo run` of a Rust reader
     #[arg(long, requires = "command")]
     pub(super) runtime: bool,
     /// The most programs that run at once (default: 16)
@@ -26,6 +26,8 @@ pub(in crate::cli) struct ProgramSettings {
     pub(in crate::cli) timeout: Option<Duration>,
     /// `LEASEHOLD_REPORT_BATCH_ITEM_FAILURES`
     pub(in crate::cli) reports_failures: bool,
+    /// Whether `LEASEHOLD_DEAGGREGATE` is false.
+    pub(in crate::cli) keeps_aggregates: bool,
     /// Whether the command prints its own result, so that the program's standard output goes to standard error.
     pub(in crate::cli) reserves_stdout: bool,
 }

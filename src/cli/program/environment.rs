@@ -2,8 +2,9 @@
 
 use std::ffi::OsString;
 
-use super::args::ProgramArguments;
+use super::args::{ProgramArguments, ProgramSettings};
 use crate::cli::global::GlobalArguments;
+use crate::handler::local::{self, LocalOptions};
 
 /// A variable, and its new value or `None` to remove it.
 pub(super) type Change = (OsString, Option<OsString>);
@@ -38,6 +39,7 @@ pub(super) fn changes(
     global: &GlobalArguments,
     region: &str,
     options: &ProgramArguments,
+    settings: ProgramSettings,
 ) -> Vec<Change> {
     let set = |name: &str, value: &str| (name.into(), Some(value.into()));
     let remove = |name: &str| (name.into(), None);
@@ -80,6 +82,9 @@ pub(super) fn changes(
         );
         // Each process gets one invocation at a time.
         changes.push(remove("AWS_LAMBDA_MAX_CONCURRENCY"));
+        let ProgramSettings { keeps_aggregates, reports_failures, .. } = settings;
+        let local = LocalOptions { keeps_aggregates, ignores_failures: !reports_failures };
+        changes.push(set(local::VARIABLE, &local.value()));
     }
     changes
 }

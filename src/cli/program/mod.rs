@@ -52,7 +52,8 @@ impl ProgramArguments {
         settings: ProgramSettings,
     ) -> Result<Program, ToolError> {
         let region = aws.region().map(AsRef::as_ref).unwrap_or_default();
-        let launcher = Launcher::new(self, environment::changes(global, region, self), settings)?;
+        let launcher =
+            Launcher::new(self, environment::changes(global, region, self, settings), settings)?;
         let mut replies = ReplyReader::default();
         replies.ignores_failures = !settings.reports_failures;
         let concurrency =

@@ -4,12 +4,13 @@ use super::RedriveArguments;
 use super::handler::RedriveTarget;
 use super::report::Report;
 use crate::cli::operator::redrive::{
-    Handling, HandlingSettings, KeepGoing, Redrive, Unconfirmed, Worklist,
+    Handling, HandlingSettings, KeepGoing, RecordState, Redrive, RedriveSource, Uncertainty,
+    Unconfirmed, Worklist,
 };
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::cli::session::Session;
-use crate::cli::text::{ProgressDisplay, progress, warn};
+use crate::cli::text::{ProgressDisplay, confirm, count, progress, warn};
 use crate::config::HandlerSetting;
 use crate::destination::GivenUp;
 use crate::subscription::transactions::{TransactionSettings, check_table};
@@ -85,6 +86,60 @@ fn check_transactions(
         return Err(ToolError::new(Exit::Refused, text));
     }
     Ok(())
+}
+
+/// Warns if the redrive could lose writes or count records twice, and then asks on a terminal.
+pub(super) async fn confirm_losses(
+    redrive: &mut Redrive<'_>,
+    from: &RedriveSource,
+    arguments: &RedriveArguments,
+    settings: &HandlingSettings,
+) -> Result<(), ToolError> {
+    let with_receipts = redrive.list.batches.iter().filter(|batch| batch.receipt.is_some());
+    let owed: usize = with_receipts.map(|batch| batch.records).sum();
+    let is_deleted = matches!(from, RedriveSource::Destination(_));
+    let warning = match &settings.output {
+        Some(file) if owed > 0 && is_deleted => format!(
+            "this DELETES {} from {from} and commits none of their writes, because jsonl: only copies them to \
+             {file:?}; --export copies them and deletes nothing",
+            count(owed, "record")
+        ),
+        _ if !settings.transactions.is_on() || settings.unconfirmed == Unconfirmed::Keep => {
+            return Ok(());
+        }
+        _ => {
+            let records = match in_doubt(redrive).await? {
+                // A FIFO queue shows only its first batches.
+                _ if super::is_fifo(from) => "all records".to_owned(),
+                0 => return Ok(()),
+                records => count(records, "record"),
+            };
+            match settings.unconfirmed {
+                Unconfirmed::Delete => format!(
+                    "this DELETES {records} in doubt without applying them: if no run has handled them, their writes \
+                     are lost"
+                ),
+                _ => format!(
+                    "this APPLIES {records} in doubt: if a run has handled them, they count twice"
+                ),
+            }
+        }
+    };
+    warn(warning);
+    if arguments.yes { Ok(()) } else { confirm("Redrive anyway?") }
+}
+
+/// How many records `--unconfirmed` decides. A batch that cannot be loaded is reported when its turn comes.
+async fn in_doubt(redrive: &mut Redrive<'_>) -> Result<usize, ToolError> {
+    let is_decided = |state: &RecordState| matches!(state, RecordState::InDoubt(why) if *why != Uncertainty::Unread);
+    let mut records = 0;
+    for batch in &redrive.list.batches.clone() {
+        match redrive.states(batch).await {
+            Err(error) if error.exit == Exit::NotFound => {}
+            states => records += states?.iter().filter(|(_, state)| is_decided(state)).count(),
+        }
+    }
+    Ok(records)
 }
 
 pub(super) async fn handle(

@@ -39,7 +39,7 @@ pub(in crate::cli) struct RedriveArguments {
     /// The new file for the failed records of a file (default: a file in the current directory)
     #[arg(long, requires = "keep_going", value_name = "FILE")]
     pub(super) kept: Option<PathBuf>,
-    /// With transactions: what to do with records that the stream's reader may have applied
+    /// With transactions: what to do with records in doubt, which the stream's reader may have applied
     #[arg(long, value_enum, default_value = "keep", value_name = "ACTION")]
     pub(super) unconfirmed: UnconfirmedAction,
     /// Unpack KPL aggregates that were stored whole (default: LEASEHOLD_DEAGGREGATE, or as the stream is read)
@@ -60,6 +60,9 @@ pub(in crate::cli) struct RedriveArguments {
     /// Change nothing, which is the default
     #[arg(long, conflicts_with_all = ["apply", "export"])]
     dry_run: bool,
+    /// Do not ask after a warning
+    #[arg(long, short)]
+    pub(super) yes: bool,
     /// Print the result as one line of JSON
     #[arg(long)]
     pub(super) json: bool,

@@ -32,6 +32,8 @@ impl RedriveTarget {
             let settings = ProgramSettings {
                 timeout: session.program_timeout(),
                 reports_failures: session.reports_batch_item_failures(),
+                keeps_aggregates: session.setting("LEASEHOLD_DEAGGREGATE").deaggregate
+                    == Some(false),
                 reserves_stdout: arguments.json,
             };
             return arguments.program.handler(global, &session.aws, settings).map(Self::Program);

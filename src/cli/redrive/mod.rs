@@ -4,6 +4,7 @@ mod apply;
 mod args;
 mod handler;
 mod report;
+mod states;
 
 use std::path::{Path, PathBuf};
 
@@ -12,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) use self::args::RedriveArguments;
 use self::handler::RedriveTarget;
 use self::report::{Report, describe_left, totals};
+use self::states::Finding;
 use super::commands::records::{record_json, record_lines};
 use super::global::GlobalArguments;
 use super::session::Session;
@@ -49,7 +51,8 @@ pub(super) async fn run(
         reserve_stdout();
     }
     let kept = kept_file(context, &arguments, &from)?;
-    let survey = Survey::read(context).await?;
+    // The batches of a deleted stream must be redriven before the reset that deletes their receipts.
+    let survey = Survey::read_allowing_recreation(context).await?;
     let bucket_owner = session.bucket_owner(arguments.bucket_owner.clone());
     let access = StoreAccess { aws: &session.aws, from: &from, bucket_owner, kept: kept.clone() };
     let shards = arguments.shard.clone();
@@ -69,9 +72,10 @@ pub(super) async fn run(
             None if arguments.apply => {
                 let settings =
                     apply::settings(session, &survey, &redrive.list, &arguments, &target).await?;
+                apply::confirm_losses(&mut redrive, &from, &arguments, &settings).await?;
                 apply::handle(&mut redrive, &target, settings, &mut report).await
             }
-            None => list(&mut redrive, &from, &arguments, &mut report).await,
+            None => list(session, &mut redrive, &from, &arguments, &mut report).await,
         }
     };
     let result = work.await;
@@ -139,6 +143,7 @@ fn warn_of_batches(session: &Session, list: &Worklist) {
 }
 
 async fn list(
+    session: &Session,
     redrive: &mut Redrive<'_>,
     from: &RedriveSource,
     arguments: &RedriveArguments,
@@ -150,6 +155,15 @@ async fn list(
     };
     say_table(["SHARD", "RECORDS", "REASON", "ID"], batches.iter().map(row)).map_err(unapplied)?;
     for batch in &batches {
+        let mut states = Vec::new();
+        if batch.receipt.is_some() || session.transactions().is_on() {
+            match redrive.states(batch).await {
+                Ok(found) => states = Finding::of_stored(&found, &batch.reason),
+                Err(error) => warn(format!("the state of batch {} is unknown: {error}", batch.id)),
+            }
+            redrive.list.check_interrupt()?;
+        }
+        states.iter().try_for_each(|finding| plan(finding.line(&batch.shard)))?;
         let records = if arguments.records { Some(redrive.records(batch).await?) } else { None };
         let json =
             |records: Vec<_>| records.iter().map(|it| record_json(&batch.shard, it)).collect();
@@ -158,7 +172,7 @@ async fn list(
             plan(format!("Batch {} of {}:", batch.id, batch.shard))?;
             records.iter().flat_map(record_lines).try_for_each(plan)?;
         }
-        report.listed(batch, records.filter(|_| arguments.json).map(json));
+        report.listed(batch, records.filter(|_| arguments.json).map(json), states);
     }
     if is_fifo(from) {
         plan("note: a FIFO queue shows only the first batches of each shard; --apply handles all")?;
@@ -199,7 +213,7 @@ impl Export {
             for line in lines? {
                 file.as_mut().map_or_else(|| say(&line), |file| file.write_line(&line))?;
             }
-            result.listed(batch, None);
+            result.listed(batch, None, Vec::new());
         }
         let is_file = file.map(NewFile::finish).transpose()?.is_some();
         if is_fifo(from) {

@@ -6,9 +6,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::RedriveArguments;
-use crate::cli::commands::records::record_id;
+use super::states::Finding;
 use crate::cli::operator::redrive::{
-    BatchOutcome, Kept, KeptBecause, RedriveSource, StoredBatch, Uncertainty, Worklist,
+    BatchOutcome, Kept, KeptBecause, RedriveSource, StoredBatch, Worklist,
 };
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::cli::text::{count, progress, warn};
@@ -20,8 +20,10 @@ pub(super) struct Report {
     applied: bool,
     batches: Vec<BatchReport>,
     delivered: usize,
-    /// Records that were not delivered because they had been before.
+    /// Records that were dropped: as applied before, as copies, or by `--unconfirmed delete`.
     repeated: usize,
+    /// Those of the repeated records that `--unconfirmed delete` dropped.
+    deleted: usize,
     kept: usize,
     /// Those of the kept records that the stream's reader may have applied.
     unconfirmed: usize,
@@ -47,49 +49,13 @@ struct BatchReport {
     reason: String,
     records: usize,
     delivered: usize,
-    kept: Vec<KeptReport>,
+    kept: Vec<Finding>,
+    /// In a dry run, with transactions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    states: Vec<Finding>,
     /// With `--records`.
     #[serde(skip_serializing_if = "Option::is_none")]
     contents: Option<Vec<Value>>,
-}
-
-#[derive(Debug, Serialize)]
-struct KeptReport {
-    ids: Vec<String>,
-    cause: &'static str,
-    message: String,
-}
-
-impl KeptReport {
-    fn of(Kept { records, because }: &Kept) -> Self {
-        let (cause, message) = match because {
-            KeptBecause::Failed(error) => ("failed", error.to_string()),
-            KeptBecause::HeldBack => ("held_back", "an earlier record with the same key was kept".to_owned()),
-            KeptBecause::NotReached => ("not_reached", "the redrive ended first".to_owned()),
-            KeptBecause::Unconfirmed(Uncertainty::NoReceipt) => (
-                "no_receipt",
-                "the batch has no receipt: it is a leftover of a crash that a later run handled, unless the receipt \
-                 was deleted".to_owned(),
-            ),
-            KeptBecause::Unconfirmed(Uncertainty::Rewound(at)) => (
-                "rewound",
-                format!("a rewind at {at} covers them, so a run has handled them again, unless that rewind failed or was \
-                     undone, or they had expired"),
-            ),
-            KeptBecause::Unconfirmed(Uncertainty::Unread) => {
-                ("unread", "the shard's checkpoint has not passed them, so a run will handle them".to_owned())
-            }
-        };
-        Self { ids: records.iter().map(record_id).collect(), cause, message }
-    }
-
-    fn line(&self, shard: &str) -> String {
-        let which = match &self.ids[..] {
-            [first, .., last] => format!("{} records from {first} to {last}", self.ids.len()),
-            ids => format!("the record {}", ids.concat()),
-        };
-        format!("kept {which} of {shard}: {}", self.message)
-    }
 }
 
 impl Report {
@@ -110,7 +76,12 @@ impl Report {
     }
 
     /// Adds a batch that was listed or exported.
-    pub(super) fn listed(&mut self, batch: &StoredBatch, contents: Option<Vec<Value>>) {
+    pub(super) fn listed(
+        &mut self,
+        batch: &StoredBatch,
+        contents: Option<Vec<Value>>,
+        states: Vec<Finding>,
+    ) {
         let StoredBatch { shard, id, reason, records, .. } = batch.clone();
         self.batches.push(BatchReport {
             shard,
@@ -119,6 +90,7 @@ impl Report {
             records,
             delivered: 0,
             kept: Vec::new(),
+            states,
             contents,
         });
     }
@@ -139,11 +111,11 @@ impl Report {
             .kept
             .iter()
             .filter(is_named)
-            .for_each(|kept| warn(KeptReport::of(kept).line(&batch.shard)));
+            .for_each(|kept| warn(Finding::of_kept(kept).line(&batch.shard)));
         outcome
             .unreadable
             .iter()
-            .for_each(|error| warn(format!("kept batch {}: {error}", batch.id)));
+            .for_each(|error| warn(format!("failed: batch {}: {error}", batch.id)));
         let (failed, unconfirmed): (Vec<_>, Vec<_>) =
             outcome.kept.iter().partition(|it| it.because.is_failure());
         if !failed.is_empty() {
@@ -152,11 +124,12 @@ impl Report {
         self.unconfirmed += unconfirmed.iter().map(|kept| kept.records.len()).sum::<usize>();
         self.delivered += delivered;
         self.repeated += repeated;
+        self.deleted += outcome.deleted;
         self.kept += outcome.kept_records();
-        self.listed(batch, None);
+        self.listed(batch, None, Vec::new());
         if let Some(last) = self.batches.last_mut().filter(|_| self.has_details) {
             last.delivered = *delivered;
-            last.kept = outcome.kept.iter().map(KeptReport::of).collect();
+            last.kept = outcome.kept.iter().map(Finding::of_kept).collect();
         }
     }
 
@@ -166,23 +139,28 @@ impl Report {
         self.not_reached = if self.applied { list.batches.len() } else { 0 };
     }
 
+    fn counts(&self) -> String {
+        let place = self.kept_file.as_ref().map(|file| format!(" (saved in {file:?})"));
+        let others = [
+            (self.repeated - self.deleted, "dropped as repeats".to_owned()),
+            (self.deleted, "deleted unapplied".to_owned()),
+            (self.kept - self.unconfirmed, format!("failed{}", place.unwrap_or_default())),
+            (self.unconfirmed, "in doubt".to_owned()),
+        ];
+        let others = others.into_iter().filter(|(records, _)| *records > 0);
+        let others: String = others.map(|(records, what)| format!(", {records} {what}")).collect();
+        format!("{} applied{others}", count(self.delivered, "record"))
+    }
+
     /// Ends an applied redrive with the line that counts its records. It has failed if any are kept.
     pub(super) fn conclude(&self, result: Result<(), ToolError>) -> Result<(), ToolError> {
         if !self.applied || (result.is_err() && self.batches.is_empty()) {
             return result;
         }
-        let repeated = match self.repeated {
-            0 => String::new(),
-            repeated => format!(", dropped {repeated} as handled before,"),
-        };
-        let place = self.kept_file.as_ref().map(|file| format!(" in {file:?}")).unwrap_or_default();
-        let counts = format!(
-            "delivered {}{repeated} and kept {}{place}",
-            count(self.delivered, "record"),
-            self.kept
-        );
+        let counts = self.counts();
         let left = describe_left(self.left_alone, self.left_of_mapping);
-        let advice = "once runs have caught up, check your tables, and use --unconfirmed delete or --unconfirmed apply";
+        let advice = "once runs have caught up, use --unconfirmed delete if they handled those records, or --unconfirmed \
+                      apply if the rewind was undone or the records had expired";
         match (result, self.unconfirmed) {
             (Err(error), _) if error.message.is_empty() => Err(error),
             (Err(error), _) if self.not_reached == 0 => Err(error.and(counts)),
@@ -202,9 +180,7 @@ impl Report {
             (_, 0) => Err(ToolError::new(Exit::Failed, format!("{counts}{left}"))),
             (_, unconfirmed) => {
                 let exit = if unconfirmed == self.kept { Exit::Refused } else { Exit::Failed };
-                let text = format!(
-                    "{counts}, of which {unconfirmed} may have been applied already: {advice}{left}"
-                );
+                let text = format!("{counts}: {advice}{left}");
                 Err(ToolError::new(exit, text))
             }
         }

@@ -66,6 +66,7 @@ async fn run_with(
     let program_settings = ProgramSettings {
         timeout: settings.function.target_timeout,
         reports_failures: config.reports_batch_item_failures,
+        keeps_aggregates: config.subscriptions.iter().any(|it| it.read.deaggregate == Some(false)),
         reserves_stdout: dry_run_of(config).is_some() || failures == Some(&FailureTarget::Stdout),
     };
     let program = options.program.handler(global, &account.aws, program_settings)?;

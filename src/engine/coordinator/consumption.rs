@@ -39,6 +39,7 @@ impl PendingEntry {
                 .cloned()
                 .collect(),
             window: context.read.tumbling.length,
+            has_filter: context.read.filter.is_some(),
             is_local: context.run.is_local,
         };
         let key = context.stream_key();

@@ -121,13 +121,23 @@ async fn why_ended(context: &Context, stream: &OpenStream) -> Problem {
     let latest = context.source.catalog.describe(name).await.ok();
     let found = StreamRow { arn: latest.map(|latest| latest.arn), ..StreamRow::default() };
     same_stream(name, &context.stream_key(), &row, &found).err().unwrap_or_else(|| {
-        let text = format!(
-            "the stream {} is disabled and was read to its end: enable a new one, and run `leasehold reset \
-             --to trim_horizon --apply` to read that",
-            stream.arn
-        );
+        let remedy = disabled_remedy(name);
+        let text =
+            format!("the stream {} is disabled and was read to its end: {remedy}", stream.arn);
         Problem::new(Cause::OtherStream, text)
     })
+}
+
+/// How to go on from a disabled stream that the settings call `name`.
+pub(crate) fn disabled_remedy(name: &StreamName) -> String {
+    // While the settings name the old stream, a reset would replay that one.
+    let deploy = match name.is_pinned() {
+        true => " deploy its ARN in LEASEHOLD_STREAMS (the stack's SourceTable), and only then",
+        false => " and",
+    };
+    format!(
+        "enable a new one,{deploy} run `leasehold reset --to trim_horizon --apply` to read that"
+    )
 }
 
 /// Describes the stream again, and stores a changed retention. A failed call is repeated with the next listing.

@@ -17,7 +17,7 @@ use crate::engine::held_shard::HeldShard;
 use crate::engine::renewal::commit_slot::Committed;
 use crate::engine::timing::{LONGEST_RUN, REJECTION_BACKOFF};
 use crate::lease::Attempts;
-use crate::lease::receipt::{Issue, ReceiptId};
+use crate::lease::receipt::{ReceiptId, ReceiptWrite};
 use crate::record::Record;
 use crate::report::problem::{Cause, Problem};
 use crate::util::backoff::Backoff;
@@ -150,8 +150,8 @@ impl GiveUp<'_> {
             self.report_blocked(work, &unwritten(&failed, error), &mut backoff).await?;
         }
         let HeldShard { context, id: shard, fencing_token, .. } = &*self.lane.shard;
-        let receipt = Issue::new(failed.at, *fencing_token, &batch)
-            .write(id.key(&context.stream_key(), shard));
+        let key = id.key(&context.stream_key(), shard);
+        let receipt = ReceiptWrite::issue(key, failed.at, *fencing_token, &batch);
         let lane = self.lane;
         let mut backoff = Backoff::between(COMMIT_BACKOFF);
         while let Err(cancellation) =

@@ -39,7 +39,7 @@ pub(super) struct Sifted {
 }
 
 /// The items of one stored record, as a reader would make them.
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "lambda", feature = "cli"))]
 pub(crate) fn unpack(record: Record, opens_aggregates: bool) -> Vec<Item> {
     let (not_before, until, partial, hash_range) = Default::default();
     let mut sieve = Sieve { not_before, until, opens_aggregates, partial, hash_range, next: 0 };

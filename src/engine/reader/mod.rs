@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "lambda", feature = "cli"))]
 pub(crate) use self::entries::unpack;
 use self::entries::{Sieve, Sifted};
 use self::failures::ReadFailures;

@@ -9,6 +9,8 @@ mod batch;
 mod codec;
 mod expression;
 mod fault;
+#[cfg(any(feature = "lambda", feature = "cli"))]
+pub(crate) mod json;
 mod offset;
 mod transact;
 

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use md5::{Digest, Md5};
 
-use super::{ISSUE, Issue};
+use super::range::RecordRange;
+use super::{ISSUE, Issue, RANGE};
 use crate::lease::attribute::Attribute;
 use crate::lease::protocol::next;
 use crate::lease::value::Stored;
@@ -21,6 +22,8 @@ const VERSION: Attribute<u64> = Attribute::named("version");
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Receipt {
     issue: Option<Issue>,
+    /// Older releases do not store it.
+    pub(crate) range: Option<RecordRange>,
     applied: Applied,
     /// Rises with every change of `applied`, which is conditional on it.
     version: Option<u64>,
@@ -53,12 +56,13 @@ impl Receipt {
     /// If the row is malformed.
     pub(crate) fn read(row: &Attributes) -> Result<Self, Odd> {
         let applied = APPLIED.read(row)?.unwrap_or_default();
-        Ok(Self { issue: ISSUE.read(row)?, applied, version: VERSION.read(row)? })
+        let range = RANGE.read(row).ok().flatten();
+        Ok(Self { issue: ISSUE.read(row)?, range, applied, version: VERSION.read(row)? })
     }
 
-    /// The counter of the shard's row when the receipt was issued, or `None` if it never was.
-    pub(crate) fn counter(&self) -> Option<u64> {
-        self.issue.as_ref().map(|issue| issue.counter)
+    /// `None` if it was never issued.
+    pub(crate) fn issue(&self) -> Option<&Issue> {
+        self.issue.as_ref()
     }
 
     pub(crate) fn status(&self, record: &Record) -> RecordStatus {
@@ -70,12 +74,17 @@ impl Receipt {
         }
     }
 
-    /// When it was issued, if all its records are applied.
-    pub(crate) fn complete_since(&self) -> Option<Timestamp> {
-        let issue = self.issue.as_ref()?;
+    /// How many of its records no redrive has applied or deleted.
+    pub(crate) fn owed(&self) -> u64 {
+        let Some(issue) = &self.issue else { return 0 };
         let whole = self.applied.0.values().filter(|users| users.is_none()).count() as u64;
         let users: usize = self.applied.0.values().flatten().map(BTreeSet::len).sum();
-        (whole + (users as u64).min(issue.user_records) >= issue.records).then_some(issue.at)
+        issue.records.saturating_sub(whole + (users as u64).min(issue.user_records))
+    }
+
+    /// When it was issued, if none of its records is owed.
+    pub(crate) fn complete_since(&self) -> Option<Timestamp> {
+        self.issue.as_ref().filter(|_| self.owed() == 0).map(|issue| issue.at)
     }
 
     /// The transaction that applies `writes` and marks `records`, if the receipt at `key` is still as it was read.
@@ -148,6 +157,7 @@ impl Stored for Applied {
 mod tests {
     use super::*;
     use crate::handler::testing::plain;
+    use crate::lease::ReceiptWrite;
 
     fn user(sequence: u64, index: u64) -> Record {
         Record { sub_sequence: Some(index), ..plain(sequence) }
@@ -156,7 +166,7 @@ mod tests {
     fn issued(records: &[Record]) -> Attributes {
         let mut row = Attributes::new();
         let key = LeaseKey::stream(None, "any");
-        let write = Issue::new(Timestamp::from_secs(1), Some(3), records).write(key);
+        let write = ReceiptWrite::issue(key, Timestamp::from_secs(1), Some(3), records);
         write.annotations.into_iter().for_each(|(name, edit)| edit.apply(name, &mut row));
         row
     }
@@ -199,6 +209,13 @@ mod tests {
     #[test]
     fn a_receipt_that_was_never_issued_is_never_complete() {
         assert_eq!(apply(&mut Attributes::new(), &[plain(1)]).complete_since(), None);
+    }
+
+    /// An older tool's condition repeats the members that it knows, and would never hold with more.
+    #[test]
+    fn the_issue_has_only_its_released_members() {
+        let Value::Map(members) = &issued(&[plain(1)])["issued"] else { panic!("not a map") };
+        assert!(members.keys().eq(["at", "counter", "records", "user_records"]));
     }
 
     #[test]

@@ -6,11 +6,13 @@
 
 #[cfg(feature = "cli")]
 mod applied;
+pub(crate) mod range;
 #[cfg(feature = "cli")]
 pub(crate) mod rewinds;
 
 #[cfg(feature = "cli")]
 pub(crate) use self::applied::{Receipt, RecordStatus};
+use self::range::RecordRange;
 use super::attribute::Attribute;
 use super::value::{Stored, map, member};
 use super::{Annotation, Edit, LeaseKey, Value};
@@ -22,6 +24,8 @@ use crate::util::random;
 pub(crate) const RECEIPT_PREFIX: &str = "receipt:";
 
 const ISSUE: Attribute<Issue> = Attribute::named("issued");
+/// Not a member of `issued`, because older tools compare that whole map in their conditions.
+const RANGE: Attribute<RecordRange> = Attribute::named("range");
 
 /// The write to a receipt's row that is part of a [`Transaction`](super::Transaction). It creates the row if that is
 /// missing, and has no condition of its own.
@@ -68,29 +72,31 @@ impl ReceiptId {
 /// The proof that a shard's checkpoint passed a document's records without applying them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Issue {
-    at: Timestamp,
+    pub(crate) at: Timestamp,
     /// The counter of the shard's row, which orders the receipt among the shard's rewinds.
-    counter: u64,
+    pub(crate) counter: u64,
     records: u64,
     /// How many of the records are user records of aggregates.
     user_records: u64,
 }
 
-impl Issue {
-    pub(crate) fn new(at: Timestamp, counter: Option<u64>, records: &[Record]) -> Self {
-        let user_records =
-            records.iter().filter(|record| record.sub_sequence.is_some()).count() as u64;
-        Self {
+impl ReceiptWrite {
+    /// Issues the receipt at `key` for `records`, which were given up `at` a time, by a row with this `counter`.
+    pub(crate) fn issue(
+        key: LeaseKey,
+        at: Timestamp,
+        counter: Option<u64>,
+        records: &[Record],
+    ) -> Self {
+        let issue = Issue {
             at,
             counter: counter.unwrap_or_default(),
             records: records.len() as u64,
-            user_records,
-        }
-    }
-
-    /// The write that stores it in the receipt at `key`.
-    pub(crate) fn write(self, key: LeaseKey) -> ReceiptWrite {
-        ReceiptWrite { key, annotations: vec![ISSUE.edit(&Edit::Set(self))] }
+            user_records: records.iter().filter(|it| it.sub_sequence.is_some()).count() as u64,
+        };
+        let mut annotations = vec![ISSUE.edit(&Edit::Set(issue))];
+        annotations.extend(RecordRange::of(records).map(|range| RANGE.edit(&Edit::Set(range))));
+        Self { key, annotations }
     }
 }
 

@@ -5,10 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use super::Issue;
+use super::range::RecordRange;
 use crate::lease::attribute::Attribute;
 use crate::lease::value::{Stored, map, member};
 use crate::lease::{Annotation, Attributes, Edit, LeaseKey, Odd, Partial, Test, Value};
 use crate::record::{Record, SequenceNumber};
+use crate::source::SourceProfile;
 use crate::time::Timestamp;
 
 /// Follows the stream's key and a colon in the key of a log: `orders:rewinds:SHARD`.
@@ -22,6 +25,29 @@ pub(crate) enum ReplayStart {
     /// At the first record that arrived at this time or later.
     Since(Timestamp),
     After(SequenceNumber),
+}
+
+/// How much of a stored batch a replay covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Coverage {
+    None,
+    /// A part, or an unknown amount.
+    Some,
+    All,
+}
+
+impl ReplayStart {
+    /// `range` is `None` for the receipt of an older release.
+    pub(crate) fn coverage(&self, range: Option<&RecordRange>) -> Coverage {
+        let Some(range) = range else { return Coverage::Some };
+        match self {
+            Self::After(sequence) if range.first.sequence > *sequence => Coverage::All,
+            Self::After(sequence) if range.last.sequence <= *sequence => Coverage::None,
+            Self::Since(time) if range.earliest.is_some_and(|at| at >= *time) => Coverage::All,
+            Self::Since(time) if range.latest.is_some_and(|at| at < *time) => Coverage::None,
+            _ => Coverage::Some,
+        }
+    }
 }
 
 /// One new position of a shard.
@@ -40,6 +66,16 @@ pub(crate) enum GivenUpAt {
     Counter(u64),
     /// The document's time, if no receipt was issued.
     Time(Timestamp),
+}
+
+impl GivenUpAt {
+    /// Whether the receipt with this issue is of a later batch.
+    pub(crate) fn is_before(self, issue: &Issue) -> bool {
+        match self {
+            Self::Counter(counter) => counter < issue.counter,
+            Self::Time(time) => time < issue.at,
+        }
+    }
 }
 
 /// A shard's rewinds, by the counter that its row had before each.
@@ -79,6 +115,21 @@ impl Rewinds {
     /// If the row is malformed.
     pub(crate) fn read(row: &Attributes) -> Result<Self, Odd> {
         Ok(REWINDS.read(row)?.unwrap_or_default())
+    }
+
+    /// The log with its times rounded as runs round them. Older tools logged them as they were typed.
+    pub(crate) fn rounded(mut self, profile: &SourceProfile) -> Self {
+        for rewind in self.0.values_mut() {
+            if let ReplayStart::Since(time) = &mut rewind.start {
+                *time = profile.arrival_at(*time);
+            }
+        }
+        self
+    }
+
+    /// Whether a rewind that came after a receipt's issue may replay any of its records.
+    pub(crate) fn may_cover(&self, issue: &Issue, range: Option<&RecordRange>) -> bool {
+        self.0.range(issue.counter..).any(|(_, it)| it.start.coverage(range) != Coverage::None)
     }
 
     /// The time of a rewind that came after `record` was given up, and replays it.

@@ -80,8 +80,11 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
         assert!(shown("redrive --from skipped.jsonl --apply", 1).await.contains("--keep-going"));
         let text =
             shown("redrive --from skipped.jsonl --apply --keep-going --kept bad.jsonl", 1).await;
-        assert!(text.contains(&format!("kept the record {} of", all[16])), "{text}");
-        assert!(text.ends_with("delivered 99 records and kept 1 in \"bad.jsonl\"\n"), "{text}");
+        assert!(text.contains(&format!("failed: the record {} of", all[16])), "{text}");
+        assert!(
+            text.ends_with("99 records applied, 1 failed (saved in \"bad.jsonl\")\n"),
+            "{text}"
+        );
         let kept = shown("redrive --from bad.jsonl --records", 0).await;
         assert!(kept.contains("  not json\n") && kept.contains("1 batch with 1 record"), "{kept}");
     };

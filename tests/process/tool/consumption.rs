@@ -91,6 +91,7 @@ async fn a_functions_entry_is_written_once_and_outlasts_a_local_run() {
     assert_eq!(writes.count(), 1);
     let expected = json!({
         "deaggregate": false, "transaction_tables": ["balances", "markers"], "window_ms": 0, "local": false,
+        "filter": false,
     });
     assert_eq!(tool.status_json().await["consumption"], expected);
 

@@ -155,6 +155,45 @@ async fn a_reset_moves_to_a_new_stream_only_after_the_old_one_is_read() {
 }
 
 #[tokio::test]
+async fn a_disabled_stream_that_is_named_by_its_arn_needs_a_deployment_before_a_reset() {
+    let Orders { service, table, tool, .. } = &Orders::start().await;
+    table.put(order("a", 1));
+    table.disable();
+    service.enable("orders", 1);
+    let error = changed_items(tool).await.unwrap_err();
+    assert!(error.contains("deploy its ARN in LEASEHOLD_STREAMS"), "{error}");
+    let [_, warning] = tool.run("reset --to trim_horizon", 0).await;
+    assert!(warning.contains("is DISABLED, and this reset only moves within it"), "{warning}");
+}
+
+#[tokio::test]
+async fn a_replaced_stream_is_told_by_its_arn_and_keeps_its_receipts() {
+    let Orders { world, service, table, tool, .. } = &Orders::start().await;
+    table.put(order("a", 1));
+    table.disable();
+    changed_items(tool).await.unwrap_err();
+    let new = service.enable("orders", 1);
+    new.put(order("b", 1));
+    let request = json!({ "StreamArn": new.stream_arn() }).to_string();
+    let described = service.answer("DescribeStream", request.as_bytes()).body;
+    let described: Value = serde_json::from_slice(&described).unwrap();
+    let created = described["StreamDescription"]["CreationRequestDateTime"].as_f64().unwrap();
+    let mut row = world.dynamo.row(TABLE, "orders@dynamodb").await.unwrap();
+    row.insert("stream_created_at".into(), AttributeValue::N((created * 1e3).round().to_string()));
+    world.dynamo.put_row(TABLE, "orders@dynamodb", row).await;
+    let kept = ["orders@dynamodb:receipt:shardId-1-a:1", "orders@dynamodb:rewinds:shardId-1-a"];
+    for key in kept {
+        world.dynamo.put_row(TABLE, key, Default::default()).await;
+    }
+
+    let tool = &tool.clone().with("LEASEHOLD_STREAMS", new.stream_arn());
+    tool.ok("reset --to trim_horizon --apply").await;
+    assert_eq!(changed_items(tool).await.unwrap(), "b");
+    let rows = world.dynamo.rows(TABLE).await;
+    assert!(kept.iter().all(|key| rows.contains_key(*key)), "{:?}", rows.keys());
+}
+
+#[tokio::test]
 async fn a_blocking_change_is_inspected_skipped_and_redriven() {
     let (Orders { table, tool, .. }, directory) =
         (&Orders::start().await, tempfile::tempdir().unwrap());

@@ -1,4 +1,4 @@
-//! The operator's tool as a process, beside the real function. Races and lineage are tested in `src/operator`.
+//! The operator's tool as a process, beside the real function. Races and lineage are tested in `src/cli/operator`.
 #![cfg(feature = "cli")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests may panic, as tests may")]
 
@@ -6,6 +6,7 @@ mod blocked;
 mod consumption;
 mod dynamodb;
 mod input;
+mod owed;
 mod positions;
 mod put;
 mod redrive;

@@ -149,8 +149,8 @@ async fn keeps_going(arn: &str) {
     let tool = given_up(&world, arn, &batches).await.with("AWS_ENDPOINT_URL_LAMBDA", target.url());
     let [json, notes] =
         tool.run("redrive --handler lambda:target --apply --keep-going --json", 1).await;
-    assert!(notes.contains("kept the record 2 of") && notes.contains("ValueError"), "{notes}");
-    assert!(notes.ends_with("leasehold: delivered 3 records and kept 2\n"), "{notes}");
+    assert!(notes.contains("failed: the record 2 of") && notes.contains("ValueError"), "{notes}");
+    assert!(notes.ends_with("leasehold: 3 records applied, 2 failed\n"), "{notes}");
     let report: Value = serde_json::from_str(&json).unwrap();
     assert_eq!(
         (&report["kept"], &report["batches"][1]["kept"][0]["ids"]),

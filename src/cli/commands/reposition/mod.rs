@@ -1,5 +1,6 @@
 //! `reset`, `import` and `positions`: plans the moves, asks if they need care, and applies them.
 
+mod owed;
 mod plan;
 mod warnings;
 
@@ -41,7 +42,8 @@ pub(in crate::cli) async fn reset(
         true => survey.rewind_only(assessed)?,
         false => (assessed, Vec::new()),
     };
-    let (moves, effects) = assessed.into_iter().unzip();
+    let (mut moves, effects): (Vec<_>, _) = assessed.into_iter().unzip();
+    let owed_warning = owed::prepare_moves(context, &survey, &mut moves).await;
     let forward = if snapshot.is_some() { ForwardMove::CancelsReplay } else { ForwardMove::Skips };
     let planned = Plan { moves, effects, unmoved, forward };
     planned.lines().iter().try_for_each(plan)?;
@@ -61,6 +63,8 @@ pub(in crate::cli) async fn reset(
         warnings.extend(planned.forward_warning());
         warnings.extend(snapshot.and_then(|it| warnings::unsaved(&it, &survey, &planned.moves)));
         warnings.extend(consumer.warnings(&survey, &planned.moves));
+        warnings.extend(owed_warning);
+        warnings.extend(survey.is_disabled.then(|| warnings::disabled(&context.stream)));
         let consent = Consent { apply: arguments.apply, yes: arguments.yes };
         finish(session, &survey, &planned.moves, &warnings, consent).await?
     };
@@ -83,9 +87,9 @@ async fn find_moves(
         false => Survey::read(context).await?,
     };
     note_if_unread(context, &survey)?;
-    if let Some(Recreation { old, new }) = survey.recreated {
+    if let Some(Recreation { old, new, .. }) = &survey.recreated {
         plan(format!(
-            "The stream was recreated at {new}. All rows of the stream created at {old} are replaced."
+            "The stream was recreated at {new}. All positions in the stream created at {old} are replaced."
         ))?;
     }
     if let Some(snapshot) = snapshot {
@@ -123,21 +127,22 @@ pub(in crate::cli) async fn import(
     let ImportArguments { from, start_at, overwrite, apply, yes, .. } = arguments;
     let context = session.context()?;
     let table = session.table(&from);
-    let items = table.scan(None).await?;
+    let items = table.scan().await?;
     let survey = Survey::read(context).await?;
     let planning = import::plan(context, &survey, &from, &items, start_at);
     let import = with_progress("Looking up the KCL's checkpoints", planning).await?;
     import.notes.iter().try_for_each(plan)?;
     import.malformed.iter().try_for_each(|row| plan(format!("cannot import {row}")))?;
     let mut warnings = Vec::from_iter(import.latest_warning(&survey));
-    let moves = import.moves(&survey, overwrite)?;
+    let mut moves = import.moves(&survey, overwrite)?;
+    warnings.extend(owed::prepare_moves(context, &survey, &mut moves).await);
     moves.iter().flat_map(plan::move_lines).try_for_each(plan)?;
     let consumer = ConsumerSettings::of(session, context).await?;
     if let Some(writes) = consumer.repeated_writes(&survey, &moves) {
         let shards = count(survey.rewinds(&moves).len(), "shard");
         plan(format!("Total: replays {shards}, {writes}."))?;
     }
-    let watch = import::is_kcl_running(context, &survey, &items, async || table.scan(None).await);
+    let watch = import::is_kcl_running(context, &survey, &items, async || table.scan().await);
     if with_progress("Checking whether the KCL still renews its leases", watch).await? {
         warnings.push(format!(
             "the KCL application is RUNNING: its leases in {from} are being renewed; stop it first, or both consumers \
@@ -185,7 +190,7 @@ async fn finish(
     }
     let table = session.table(&session.lease_table);
     let write = async {
-        match survey.recreated {
+        match &survey.recreated {
             Some(recreation) => recreated::adopt(context, survey, &table, moves, recreation).await,
             None => moves::apply(context, survey, moves).await,
         }
@@ -207,6 +212,7 @@ pub(in crate::cli) async fn positions(
     if survey.opened_at.is_none() {
         warn(super::unread(context));
     }
+    owed::warning_for_backup(context, &survey).await.iter().for_each(warn);
     let json = serde_json::to_string_pretty(&Snapshot::of(&survey)?);
     let json = json.map_err(|error| ToolError::new(Exit::Failed, error.to_string()))?;
     let Some(path) = output.filter(|path| !is_dash(path)) else {

@@ -10,6 +10,7 @@ use crate::cli::operator::{StreamContext, ToolError};
 use crate::cli::session::Session;
 use crate::cli::text::{count, short_shard, span};
 use crate::destination::DestinationArn;
+use crate::source::StreamName;
 use crate::subscription::transactions::TransactionSettings;
 
 const MAXIMUM_AGE: &str = "LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS";
@@ -98,6 +99,18 @@ impl ConsumerSettings {
              stored results of the replayed shards from {start} on"
         ))
     }
+}
+
+/// Warns that a reset does not lead to a table's new stream.
+pub(super) fn disabled(stream: &StreamName) -> String {
+    let remedy = match stream.is_pinned() {
+        true => "let runs read it to its end, and deploy that one's ARN (the stack's SourceTable)",
+        false => "enable it",
+    };
+    format!(
+        "the stream {stream:?} is DISABLED, and this reset only moves within it: to go on with a new stream, first \
+         {remedy}"
+    )
 }
 
 /// Warns that a restore replays shards for which the file has no position.

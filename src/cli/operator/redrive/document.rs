@@ -1,15 +1,12 @@
 //! Reads back what `destination/envelope` writes, and the documents of Lambda's event source mapping. Pure.
 
-use std::collections::BTreeMap;
-
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 use crate::destination::GivenUp;
+use crate::esm::records_of;
 use crate::lease::receipt::ReceiptId;
-use crate::record::{Record, SequenceNumber, change};
+use crate::lease::receipt::range::{RangeEnd, RecordRange};
+use crate::record::{Record, SequenceNumber};
 use crate::source::StreamName;
 use crate::time::Timestamp;
 
@@ -86,6 +83,19 @@ impl FailureDocument {
         batch_info(&self.json)["endSequenceNumber"].as_str()?.parse().ok()
     }
 
+    pub(super) fn receipt(&self) -> Option<&ReceiptId> {
+        self.batch.receipt.as_ref()
+    }
+
+    /// Its first and its last record.
+    pub(super) fn range(&self) -> Option<RecordRange> {
+        let StoredBatch { sequence, sub_sequence, .. } = &self.batch;
+        let first = RangeEnd { sequence: sequence.clone(), user: *sub_sequence };
+        let user = self.json["leasehold"]["endSubSequenceNumber"].as_u64();
+        let last = RangeEnd { sequence: self.last()?, user };
+        Some(RecordRange { first, last, earliest: None, latest: None })
+    }
+
     /// The run that gave the batch up, and when. An unreadable time counts as long ago.
     pub(super) fn given_up(&self) -> (&str, Timestamp) {
         let at = self.json["timestamp"].as_str().and_then(|time| time.parse().ok());
@@ -129,29 +139,10 @@ impl FailureDocument {
 
     /// `None` if any of them cannot be read.
     pub(super) fn records(&self) -> Option<Vec<Record>> {
-        let payload = self.json["payload"].as_str()?;
-        if self.json.get(TABLE_INFO).is_some() {
-            let event: BTreeMap<&str, &RawValue> = serde_json::from_str(payload).ok()?;
-            let entries: Vec<&RawValue> = serde_json::from_str(event.get("Records")?.get()).ok()?;
-            return entries.iter().map(|entry| change::parse(entry.get().into()).ok()).collect();
-        }
-        let event: Value = serde_json::from_str(payload).ok()?;
-        event["Records"].as_array()?.iter().map(|entry| record(&entry["kinesis"])).collect()
+        records_of(self.json["payload"].as_str()?, self.json.get(TABLE_INFO).is_some())
     }
 }
 
 fn batch_info(document: &Value) -> &Value {
     document.get(TABLE_INFO).unwrap_or(&document["KinesisBatchInfo"])
-}
-
-fn record(kinesis: &Value) -> Option<Record> {
-    let seconds = kinesis["approximateArrivalTimestamp"].as_f64();
-    Some(Record {
-        sequence: kinesis["sequenceNumber"].as_str()?.parse().ok()?,
-        sub_sequence: kinesis["subSequenceNumber"].as_u64(),
-        partition_key: kinesis["partitionKey"].as_str().map(str::to_owned),
-        data: STANDARD.decode(kinesis["data"].as_str()?).ok()?.into(),
-        arrived_at: seconds
-            .map(|seconds| Timestamp::from_millis((seconds * 1_000.0).round() as i64)),
-    })
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 
 use super::document::{FailureDocument, StoredBatch};
+use super::evidence::Evidence;
 use super::host::{Failures, Halt, StoredHost};
 use super::ledger::{Ledger, Uncertainty, Unconfirmed, Verdict};
 use super::outcome::{BatchOutcome, KeptBecause, RecordOutcome, StoredRecord};
@@ -31,6 +32,7 @@ pub(crate) struct Handling {
 struct ShardHandling {
     id: String,
     delivery: Delivery,
+    evidence: Evidence,
     /// The outcomes of the shard's earlier records. A run that crashes before its checkpoint leaves a batch that the next
     /// run gives up again.
     seen: HashMap<RecordIdentity, RecordOutcome>,
@@ -49,7 +51,7 @@ impl Handling {
         self.settings.transactions.is_on()
     }
 
-    /// Delivers the `records` of a stored batch. If it fails, none was delivered durably.
+    /// Delivers the `records` of a stored batch. If it fails, the whole batch must stay stored.
     pub(super) async fn deliver(
         &mut self,
         context: &StreamContext,
@@ -61,14 +63,15 @@ impl Handling {
         let Self { settings, failures, shard } = self;
         shard.take_if(|shard| shard.id != stored.shard);
         let shard = shard.get_or_insert_with(|| ShardHandling::new(settings, &stored.shard, list));
-        let ledger = match settings.transactions.is_on() {
-            true => Some(Ledger::open(context, &stored, document, settings.unconfirmed).await?),
-            false => None,
-        };
-        // Receipts tell copies apart better: one may be void, and the other not.
+        let evidence = &mut shard.evidence;
+        let opening =
+            Ledger::open(context, list, document, &records, settings.unconfirmed, evidence);
+        let ledger = if settings.transactions.is_on() { Some(opening.await?) } else { None };
+        // Receipts tell copies apart better: after a rewind, a record that was applied may be owed again.
         let drops_copies = ledger.is_none() || stored.receipt.is_none();
         let entries = records
-            .into_iter()
+            .iter()
+            .cloned()
             .flat_map(|record| unpack(record, false))
             .map(StoredRecord::open)
             .collect();
@@ -86,24 +89,27 @@ impl Handling {
         // A malformed aggregate was given up because it cannot be unpacked.
         let deaggregates = settings.deaggregates && document.reason() != GivenUp::BrokenAggregate;
         let halt = loop {
-            choose(&mut host, deaggregates, Some(&shard.seen).filter(|_| drops_copies));
+            choose(&mut host, deaggregates, &shard.seen, drops_copies);
             match deliver_open(&mut shard.delivery, &mut host).await {
                 Err(Halt::Outdated) => {}
                 result => break result.err(),
             }
         };
+        write_off(&host).await?;
         let entries = host.entries;
         let has_delivered = entries.iter().any(|entry| entry.outcome == RecordOutcome::Delivered);
         settings.output.as_deref().filter(|_| has_delivered).map_or(Ok(()), sync)?;
         let all = entries.len();
         let mut batch = BatchOutcome::of(stored);
         for StoredRecord { item, outcome } in entries {
-            if drops_copies
-                && !matches!(
-                    outcome,
-                    RecordOutcome::Open | RecordOutcome::Kept(KeptBecause::Unconfirmed(_))
-                )
-            {
+            let decides_copies = match outcome {
+                RecordOutcome::Delivered => true,
+                RecordOutcome::Open
+                | RecordOutcome::Deleted
+                | RecordOutcome::Kept(KeptBecause::Unconfirmed(_)) => false,
+                RecordOutcome::Repeated | RecordOutcome::Kept(_) => drops_copies,
+            };
+            if decides_copies {
                 shard.seen.insert(RecordIdentity::of(&item.record), outcome.clone());
             }
             batch.add(item.record, outcome);
@@ -132,7 +138,7 @@ impl ShardHandling {
             redacts_errors: false,
             counters: Arc::default(),
         });
-        Self { id: id.to_owned(), delivery, seen: HashMap::new() }
+        Self { id: id.to_owned(), delivery, evidence: Evidence::default(), seen: HashMap::new() }
     }
 }
 
@@ -140,7 +146,8 @@ impl ShardHandling {
 fn choose(
     host: &mut StoredHost<'_>,
     deaggregates: bool,
-    seen: Option<&HashMap<RecordIdentity, RecordOutcome>>,
+    seen: &HashMap<RecordIdentity, RecordOutcome>,
+    drops_copies: bool,
 ) {
     let mut entries = Vec::new();
     for entry in std::mem::take(&mut host.entries) {
@@ -165,17 +172,19 @@ fn choose(
         entries.iter_mut().enumerate().filter(|(_, it)| it.outcome == RecordOutcome::Open)
     {
         item.mark.index = index as u64;
-        let earlier = seen.and_then(|seen| seen.get(&RecordIdentity::of(&item.record)));
+        let is_in_doubt = host.ledger.as_ref().is_some_and(|it| it.is_in_doubt(&item.record));
+        let earlier = seen.get(&RecordIdentity::of(&item.record));
+        let earlier = earlier.filter(|_| drops_copies || is_in_doubt);
         *outcome =
             match (host.ledger.as_ref().map(|ledger| ledger.verdict(&item.record)), earlier) {
-                (Some(Verdict::Applied), _)
+                (Some(Verdict::Applied | Verdict::Superseded), _)
                 | (_, Some(RecordOutcome::Delivered | RecordOutcome::Repeated)) => {
                     RecordOutcome::Repeated
                 }
                 (
                     Some(Verdict::Unconfirmed(Uncertainty::NoReceipt | Uncertainty::Rewound(_))),
                     _,
-                ) if host.settings.unconfirmed == Unconfirmed::Delete => RecordOutcome::Repeated,
+                ) if host.settings.unconfirmed == Unconfirmed::Delete => RecordOutcome::Deleted,
                 (Some(Verdict::Unconfirmed(uncertainty)), _) => {
                     RecordOutcome::Kept(KeptBecause::Unconfirmed(uncertainty))
                 }
@@ -188,6 +197,19 @@ fn choose(
             };
     }
     host.entries = entries;
+}
+
+/// Marks the records that are settled without a commit, so that their receipt can become complete.
+async fn write_off(host: &StoredHost<'_>) -> Result<(), ToolError> {
+    let Some(ledger) = &host.ledger else { return Ok(()) };
+    let is_unmarked = |entry: &&StoredRecord| match entry.outcome {
+        RecordOutcome::Delivered => entry.item.what == Disposition::Pass,
+        RecordOutcome::Repeated => ledger.verdict(&entry.item.record) != Verdict::Applied,
+        RecordOutcome::Deleted => true,
+        RecordOutcome::Open | RecordOutcome::Kept(_) => false,
+    };
+    let unmarked = host.entries.iter().filter(is_unmarked);
+    ledger.write_off(&Vec::from_iter(unmarked.map(|entry| entry.item.record.clone()))).await
 }
 
 /// Delivers the open records, in batches.

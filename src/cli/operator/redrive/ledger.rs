@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::document::{FailureDocument, StoredBatch};
-use crate::cli::operator::{StreamContext, ToolError, receipts};
+use super::document::FailureDocument;
+use super::evidence::Evidence;
+use super::worklist::Worklist;
+use crate::cli::operator::retry::retry;
+use crate::cli::operator::{Exit, StreamContext, ToolError, receipts};
 use crate::handler::Writes;
 use crate::lease::receipt::rewinds::{GivenUpAt, Rewind, Rewinds};
 use crate::lease::receipt::{Receipt, ReceiptId, RecordStatus};
@@ -27,7 +30,7 @@ pub(crate) enum Uncertainty {
     NoReceipt,
     /// A rewind at this time replays it.
     Rewound(Timestamp),
-    /// One of those, and the checkpoint has not passed it. A run will handle it or give it up, so no flag applies.
+    /// One of those, and the checkpoint has not passed it. A run can still handle it or give it up, so no flag applies.
     Unread,
 }
 
@@ -36,6 +39,8 @@ pub(crate) enum Uncertainty {
 pub(super) enum Verdict {
     Pending,
     Applied,
+    /// It is in doubt, but was given up again. Only that later batch is applied.
+    Superseded,
     /// It is an aggregate that was begun as user records, and must be finished as such.
     Unpack,
     Unconfirmed(Uncertainty),
@@ -61,31 +66,48 @@ pub(super) struct Ledger<'a> {
     rewinds: Rewinds,
     /// Read before the receipt, which is issued no later than the checkpoint passes its records.
     unread: Option<Rewind>,
+    /// If a run holds the shard, the arrival time from which it may have records in memory.
+    held_from: Option<Timestamp>,
+    evidence: &'a mut Evidence,
     /// The sizes of the aggregates that this redrive has unpacked.
     pub(super) unpacked: BTreeMap<SequenceNumber, u64>,
 }
 
 impl<'a> Ledger<'a> {
+    /// Reads what is needed to judge the `records` of `document`. `evidence` is that of its shard.
     pub(super) async fn open(
         context: &'a StreamContext,
-        stored: &StoredBatch,
+        list: &Worklist,
         document: &FailureDocument,
+        records: &[Record],
         unconfirmed: Unconfirmed,
+        evidence: &'a mut Evidence,
     ) -> Result<Self, ToolError> {
+        let shard = document.shard();
         let (invocation, at) = document.given_up();
-        let id = stored.receipt.clone().unwrap_or_else(|| ReceiptId::derived(invocation, at));
+        let id = document.receipt().cloned().unwrap_or_else(|| ReceiptId::derived(invocation, at));
+        let now = context.store.now();
+        let row = context.full_row(shard).await??.row;
         let mut ledger = Self {
             context,
-            shard: stored.shard.clone(),
-            key: id.key(&context.stream_key(), &stored.shard),
-            unreceipted_at: stored.receipt.is_none().then_some(at),
+            shard: shard.to_owned(),
+            key: id.key(&context.stream_key(), shard),
+            unreceipted_at: document.receipt().is_none().then_some(at),
             applies_unconfirmed: unconfirmed == Unconfirmed::Apply,
             receipt: Receipt::default(),
             rewinds: Rewinds::default(),
-            unread: receipts::unread(context, &stored.shard).await?,
+            unread: receipts::unread(context, &row),
+            held_from: row.is_live(now).then(|| row.done_to().unwrap_or_default()),
+            evidence,
             unpacked: BTreeMap::new(),
         };
         ledger.refresh().await?;
+        if records.iter().any(|record| ledger.is_in_doubt(record)) {
+            ledger.evidence.read_copies(context, list, shard, ledger.unread.as_ref()).await?;
+        }
+        if records.iter().any(|record| ledger.is_in_doubt(record) && ledger.is_unread(record)) {
+            ledger.evidence.read_oldest(context, shard).await;
+        }
         Ok(ledger)
     }
 
@@ -96,24 +118,70 @@ impl<'a> Ledger<'a> {
         Ok(())
     }
 
-    pub(super) fn verdict(&self, record: &Record) -> Verdict {
-        let given_up = self.receipt.counter().map(GivenUpAt::Counter);
-        let uncertainty = match given_up.or(self.unreceipted_at.map(GivenUpAt::Time)) {
+    fn given_up(&self) -> Option<GivenUpAt> {
+        let issued = self.receipt.issue().map(|issue| GivenUpAt::Counter(issue.counter));
+        issued.or(self.unreceipted_at.map(GivenUpAt::Time))
+    }
+
+    fn uncertainty(&self, record: &Record) -> Option<Uncertainty> {
+        match self.given_up() {
             Some(given_up) => self.rewinds.replayed_at(record, given_up).map(Uncertainty::Rewound),
             None => Some(Uncertainty::NoReceipt),
-        };
-        let uncertainty = match uncertainty {
-            Some(_) if self.unread.as_ref().is_some_and(|unread| unread.replays(record)) => {
-                Some(Uncertainty::Unread)
-            }
-            uncertainty => uncertainty.filter(|_| !self.applies_unconfirmed),
-        };
-        match (self.receipt.status(record), uncertainty) {
+        }
+    }
+
+    /// Whether a run may have applied `record`, and no redrive has settled it.
+    pub(super) fn is_in_doubt(&self, record: &Record) -> bool {
+        self.receipt.status(record) != RecordStatus::Applied && self.uncertainty(record).is_some()
+    }
+
+    /// Whether a run can still get to `record`. One that has expired may be in its owner's memory.
+    fn is_unread(&self, record: &Record) -> bool {
+        let is_ahead = self.unread.as_ref().is_some_and(|unread| unread.replays(record))
+            || self.evidence.was_unread(record);
+        let may_be_held =
+            self.held_from.is_some_and(|from| record.arrived_at.is_none_or(|at| at >= from));
+        is_ahead && (may_be_held || !self.evidence.has_expired(record))
+    }
+
+    pub(super) fn verdict(&self, record: &Record) -> Verdict {
+        match (self.receipt.status(record), self.uncertainty(record)) {
             (RecordStatus::Applied, _) => Verdict::Applied,
             (RecordStatus::Partly, _) => Verdict::Unpack,
-            (RecordStatus::Pending, Some(uncertainty)) => Verdict::Unconfirmed(uncertainty),
-            (RecordStatus::Pending, None) => Verdict::Pending,
+            (_, None) => Verdict::Pending,
+            _ if self.evidence.has_later_copy(record, self.given_up()) => Verdict::Superseded,
+            _ if self.is_unread(record) => Verdict::Unconfirmed(Uncertainty::Unread),
+            _ if self.applies_unconfirmed => Verdict::Pending,
+            (_, Some(uncertainty)) => Verdict::Unconfirmed(uncertainty),
         }
+    }
+
+    /// Marks `records` without applying anything, so that they no longer count as owed. Only an issued receipt counts any.
+    pub(super) async fn write_off(&self, records: &[Record]) -> Result<(), ToolError> {
+        if records.is_empty() || self.receipt.issue().is_none() {
+            return Ok(());
+        }
+        let attempt = || async {
+            let receipt = receipts::receipt(self.context, &self.key).await?;
+            let is_marked = |record| receipt.status(record) == RecordStatus::Applied;
+            if receipt.issue().is_none() || records.iter().all(is_marked) {
+                return Ok(());
+            }
+            let marks = receipt.apply(self.key.clone(), records, &self.unpacked, Writes::new());
+            match self.context.store.transact(&marks).await? {
+                Transacted::Committed => Ok(()),
+                Transacted::Cancelled(why) => Err(ToolError::from(why.to_store_error())),
+                Transacted::Refused => {
+                    let error = ToolError::new(Exit::Failed, self.contested());
+                    Err(ToolError { is_transient: true, ..error })
+                }
+            }
+        };
+        retry(attempt).await
+    }
+
+    fn contested(&self) -> String {
+        format!("another redrive keeps changing the receipt {}", self.key)
     }
 
     /// Commits `writes` and marks their `records`, if all are still pending. Every request is built from a fresh read
@@ -136,10 +204,7 @@ impl<'a> Ledger<'a> {
         Ok(Entered::Cancelled(match self.context.store.transact(&transaction).await {
             Ok(Transacted::Committed) => return Ok(Entered::Committed),
             Ok(Transacted::Cancelled(cancellation)) => cancellation,
-            Ok(Transacted::Refused) => {
-                let text = format!("another redrive keeps changing the receipt {}", self.key);
-                Cancellation::new(CancelReason::Conflict, text)
-            }
+            Ok(Transacted::Refused) => Cancellation::new(CancelReason::Conflict, self.contested()),
             Err(error) => Cancellation::new(CancelReason::Unanswered, error.to_string()),
         }))
     }

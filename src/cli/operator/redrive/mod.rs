@@ -6,6 +6,7 @@
 mod access;
 mod bucket;
 mod document;
+mod evidence;
 mod file;
 mod handling;
 mod host;
@@ -19,12 +20,16 @@ mod spool;
 mod store;
 mod worklist;
 
+use std::collections::HashMap;
+
 pub(crate) use self::access::{RedriveSource, StoreAccess};
 use self::document::FailureDocument;
 pub(crate) use self::document::StoredBatch;
+use self::evidence::Evidence;
 pub(crate) use self::handling::Handling;
+use self::ledger::{Ledger, Verdict};
 pub(crate) use self::ledger::{Uncertainty, Unconfirmed};
-pub(crate) use self::outcome::{BatchOutcome, Kept, KeptBecause};
+pub(crate) use self::outcome::{BatchOutcome, Kept, KeptBecause, RecordState};
 pub(crate) use self::settings::{HandlingSettings, KeepGoing};
 use self::store::{FailureStore, Remainder};
 pub(crate) use self::worklist::{Selection, Worklist};
@@ -45,6 +50,8 @@ pub(crate) struct Redrive<'a> {
     /// Handled batches without receipts that the next one overlaps. Only their own marks show which of its records
     /// are applied, so they are deleted after it.
     overlapped: Vec<String>,
+    /// The evidence that [`Self::states`] has read, by shard.
+    evidence: HashMap<String, Evidence>,
 }
 
 impl<'a> Redrive<'a> {
@@ -58,7 +65,14 @@ impl<'a> Redrive<'a> {
         let stream_arn = survey.description.arn.clone();
         let namespace = context.namespace.clone();
         let list = Worklist { stream_arn, namespace, selection, ..Worklist::default() };
-        Ok(Self { context, store, list, shard: None, overlapped: Vec::new() })
+        Ok(Self {
+            context,
+            store,
+            list,
+            shard: None,
+            overlapped: Vec::new(),
+            evidence: HashMap::new(),
+        })
     }
 
     pub(crate) async fn collect(&mut self) -> Result<(), ToolError> {
@@ -170,6 +184,28 @@ impl<'a> Redrive<'a> {
     /// The records of a batch, which stays where it is.
     pub(crate) async fn records(&mut self, stored: &StoredBatch) -> Result<Vec<Record>, ToolError> {
         Ok(self.load(stored).await?.1)
+    }
+
+    /// The records of a batch, each with what its receipt says. Changes nothing.
+    pub(crate) async fn states(
+        &mut self,
+        stored: &StoredBatch,
+    ) -> Result<Vec<(Record, RecordState)>, ToolError> {
+        let (document, records) = self.load(stored).await?;
+        let evidence = self.evidence.entry(stored.shard.clone()).or_default();
+        let keep = Unconfirmed::Keep;
+        let ledger =
+            Ledger::open(self.context, &self.list, &document, &records, keep, evidence).await?;
+        let with_state = |record| {
+            let state = match ledger.verdict(&record) {
+                Verdict::Applied => RecordState::Applied,
+                Verdict::Pending | Verdict::Unpack => RecordState::Failed,
+                Verdict::Superseded => RecordState::FailedAgain,
+                Verdict::Unconfirmed(uncertainty) => RecordState::InDoubt(uncertainty),
+            };
+            (record, state)
+        };
+        Ok(records.into_iter().map(with_state).collect())
     }
 
     /// A batch as lines for a file, with the records that its message lacks.

@@ -17,12 +17,15 @@ use futures_util::FutureExt;
 
 use self::explore::{Model, Step, explore};
 use super::document::FailureDocument;
+use super::evidence::Evidence;
 use super::ledger::{Ledger, Unconfirmed, Verdict};
-use crate::cli::operator::edits::Place;
+use super::worklist::Worklist;
+use crate::cli::operator::context::{KeyScan, ScannedKeys};
 use crate::cli::operator::failures::{documents, failed_batch};
-use crate::cli::operator::{StreamContext, receipts};
+use crate::cli::operator::{ScanLimit, StreamContext, ToolError, receipts};
 use crate::handler::testing::{SHARD, plain};
-use crate::lease::receipt::{Issue, Receipt, ReceiptId};
+use crate::lease::receipt::rewinds::ReplayStart;
+use crate::lease::receipt::{Receipt, ReceiptId, ReceiptWrite};
 use crate::lease::{
     Annotation, Attributes, Change, Condition, Edit, LeaseKey, LeaseStore, Row, StoreError,
     Transacted, Transaction, Update, Writes,
@@ -142,6 +145,15 @@ impl LeaseStore for Wire {
     }
 }
 
+#[async_trait]
+impl KeyScan for Wire {
+    async fn keys_with(&self, prefix: &str, _: ScanLimit) -> Result<ScannedKeys, ToolError> {
+        let rows = self.rows.lock().unwrap();
+        let keys = rows.keys().map(ToString::to_string).filter(|key| key.starts_with(prefix));
+        Ok(ScannedKeys { keys: keys.collect(), is_cut_short: false })
+    }
+}
+
 fn records(range: Range<usize>) -> Vec<Record> {
     range.map(|index| plain(index as u64 + 1)).collect()
 }
@@ -167,6 +179,7 @@ impl Repairs {
             Arc::new(MemoryStream::new("orders".parse().unwrap(), 1, Arc::new(SystemClock)));
         let context = StreamContext {
             store: wire.clone(),
+            scan: wire.clone(),
             source,
             stream,
             namespace: None,
@@ -185,13 +198,19 @@ impl Repairs {
         receipt_id(document).key(&self.context.stream_key(), SHARD)
     }
 
-    fn ledger(&self, state: &State, document: usize) -> Ledger<'_> {
+    fn ledger<'a>(
+        &'a self,
+        state: &State,
+        document: usize,
+        evidence: &'a mut Evidence,
+    ) -> Ledger<'a> {
         *self.wire.rows.lock().unwrap() = state.rows.clone();
         let checks = self.without != Some(Without::MissingReceiptCheck)
             || state.rows.contains_key(&self.key(document));
         let unconfirmed = if checks { Unconfirmed::Keep } else { Unconfirmed::Apply };
+        let stored = records(state.documents[document].clone());
         let document = &self.documents[document];
-        Ledger::open(&self.context, &document.summary(""), document, unconfirmed)
+        Ledger::open(&self.context, &Worklist::default(), document, &stored, unconfirmed, evidence)
             .now_or_never()
             .unwrap()
             .unwrap()
@@ -235,8 +254,12 @@ impl Repairs {
                 let Some(document) = document else {
                     return state.counts[range].iter_mut().for_each(|count| *count += 1);
                 };
-                let write = Issue::new(Timestamp::default(), Some(counter), &records(range))
-                    .write(self.key(document));
+                let write = ReceiptWrite::issue(
+                    self.key(document),
+                    Timestamp::default(),
+                    Some(counter),
+                    &records(range),
+                );
                 return annotate(&mut state.rows, &write.key, &write.annotations);
             }
             InFlightWrite::Redrive { key, condition, annotations, records } => {
@@ -257,11 +280,12 @@ impl Repairs {
     fn rewind(&self, state: &mut State, done: usize) {
         if self.without != Some(Without::RewindLog) {
             *self.wire.rows.lock().unwrap() = state.rows.clone();
-            let to =
-                if done == 0 { Place::HORIZON } else { Place::After((done as u64).into(), None) };
-
+            let start = match done {
+                0 => ReplayStart::Since(Timestamp::default()),
+                _ => ReplayStart::After((done as u64).into()),
+            };
             let seen = Row { counter: Some(state.counter), ..Row::default() };
-            receipts::log_rewind(&self.context, SHARD, &to, None, &seen)
+            receipts::log_rewind(&self.context, SHARD, start, None, &seen)
                 .now_or_never()
                 .unwrap()
                 .unwrap();
@@ -289,7 +313,7 @@ impl Repairs {
                 state.in_flight.push(InFlightWrite::Pass { counter, records, document });
             }
             Action::Redrive(document, from, to) => {
-                self.ledger(&state, document)
+                self.ledger(&state, document, &mut Evidence::default())
                     .commit(&records(from..to), &Writes::new())
                     .now_or_never()
                     .unwrap()
@@ -335,7 +359,9 @@ impl Repairs {
             let mut holders =
                 state.documents.iter().enumerate().filter(|(_, range)| range.contains(&index));
             holders.any(|(document, _)| {
-                self.ledger(state, document).verdict(&plain(index as u64 + 1)) == Verdict::Pending
+                let mut evidence = Evidence::default();
+                let ledger = self.ledger(state, document, &mut evidence);
+                ledger.verdict(&plain(index as u64 + 1)) == Verdict::Pending
             })
         };
         if (0..state.done).all(|index| state.counts[index] == 1 || is_pending(index)) {

@@ -37,8 +37,10 @@ pub(crate) struct Kept {
 pub(crate) struct BatchOutcome {
     pub(crate) batch: StoredBatch,
     pub(crate) delivered: usize,
-    /// How many records were not delivered because they had been before.
+    /// How many records were dropped: as applied before, as copies, or on the operator's word.
     pub(crate) repeated: usize,
+    /// How many of those were in doubt, and dropped on the operator's word.
+    pub(crate) deleted: usize,
     pub(crate) kept: Vec<Kept>,
     /// Set if the records could not be loaded. The batch is then kept.
     pub(crate) unreadable: Option<ToolError>,
@@ -48,7 +50,15 @@ pub(crate) struct BatchOutcome {
 
 impl BatchOutcome {
     pub(super) fn of(batch: StoredBatch) -> Self {
-        Self { batch, delivered: 0, repeated: 0, kept: Vec::new(), unreadable: None, error: None }
+        Self {
+            batch,
+            delivered: 0,
+            repeated: 0,
+            deleted: 0,
+            kept: Vec::new(),
+            unreadable: None,
+            error: None,
+        }
     }
 
     pub(super) fn unreadable(batch: StoredBatch, error: ToolError) -> Self {
@@ -64,6 +74,10 @@ impl BatchOutcome {
         let because = match outcome {
             RecordOutcome::Delivered => return self.delivered += 1,
             RecordOutcome::Repeated => return self.repeated += 1,
+            RecordOutcome::Deleted => {
+                self.deleted += 1;
+                return self.repeated += 1;
+            }
             RecordOutcome::Open => KeptBecause::NotReached,
             RecordOutcome::Kept(because) => because,
         };
@@ -74,12 +88,23 @@ impl BatchOutcome {
     }
 }
 
+/// What a stored record's receipt says of it, before any redrive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecordState {
+    Applied,
+    Failed,
+    /// It failed again later, and only that batch is applied.
+    FailedAgain,
+    InDoubt(Uncertainty),
+}
+
 /// What has become of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RecordOutcome {
     Open,
     Delivered,
     Repeated,
+    Deleted,
     Kept(KeptBecause),
 }
 

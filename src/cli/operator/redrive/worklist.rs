@@ -6,6 +6,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::document::{FailureDocument, StoredBatch};
 use crate::cli::operator::{Exit, ToolError};
+use crate::lease::receipt::ReceiptId;
+use crate::lease::receipt::range::RecordRange;
 
 /// Which of a stream's stored batches to redrive.
 #[derive(Debug, Default)]
@@ -18,6 +20,21 @@ pub(crate) struct Selection {
     pub(crate) includes_mapping: bool,
 }
 
+/// A receipt that a document names, and that document's records.
+#[derive(Debug)]
+pub(super) struct NamedReceipt {
+    pub(super) shard: String,
+    pub(super) id: ReceiptId,
+    pub(super) range: RecordRange,
+}
+
+impl NamedReceipt {
+    fn of(document: &FailureDocument) -> Option<Self> {
+        let id = document.receipt()?.clone();
+        Some(Self { shard: document.shard().to_owned(), id, range: document.range()? })
+    }
+}
+
 /// The batches that a redrive is to handle, as far as they were found.
 #[derive(Debug, Default)]
 pub(crate) struct Worklist {
@@ -25,6 +42,8 @@ pub(crate) struct Worklist {
     pub(super) namespace: Option<String>,
     pub(super) selection: Selection,
     pub(crate) batches: BTreeSet<StoredBatch>,
+    /// The receipts of all documents that were found, handled or not.
+    pub(super) receipts: Vec<NamedReceipt>,
     /// How many messages or objects were found that are left alone, apart from those of the mapping.
     pub(crate) left: usize,
     /// How many messages of the mapping were found for this stream, and are left alone.
@@ -46,6 +65,7 @@ impl Worklist {
         let Selection { shards, includes_mapping, .. } = &self.selection;
         let ours = FailureDocument::parse(body)
             .filter(|found| found.is_of(&self.stream_arn, self.namespace.as_deref()));
+        self.receipts.extend(ours.as_ref().and_then(NamedReceipt::of));
         let wanted = ours
             .map(|document| document.summary(id))
             .filter(|batch| shards.is_empty() || shards.contains(&batch.shard));
@@ -59,7 +79,7 @@ impl Worklist {
         false
     }
 
-    pub(super) fn check_interrupt(&self) -> Result<(), ToolError> {
+    pub(crate) fn check_interrupt(&self) -> Result<(), ToolError> {
         if self.stop.is_cancelled() { Err(interrupted()) } else { Ok(()) }
     }
 

@@ -88,6 +88,17 @@ impl Bank {
         });
     }
 
+    pub(super) fn has(&self, id: &str) -> bool {
+        self.counts.lock().unwrap().contains_key(id)
+    }
+
+    /// A file with the documents that the destination has received, which then forgets them.
+    pub(super) fn take_documents(&self) -> tempfile::NamedTempFile {
+        let file = self.documents();
+        self.documents.lock().unwrap().clear();
+        file
+    }
+
     /// A file with all documents that the destination has received.
     pub(super) fn documents(&self) -> tempfile::NamedTempFile {
         let file = tempfile::NamedTempFile::new().unwrap();

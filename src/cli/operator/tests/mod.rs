@@ -3,6 +3,7 @@
 mod bank;
 mod effects;
 mod import;
+mod owed;
 mod reading;
 mod receipts;
 mod redrive;
@@ -19,7 +20,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::sleep;
 
+use super::context::{KeyScan, ScannedKeys};
 use super::moves;
+use super::owed::{Owed, exclude_expired};
 use super::reset::ResetTo;
 use super::survey::Survey;
 use super::*;
@@ -125,6 +128,14 @@ impl LeaseStore for TableLink {
     }
 }
 
+#[async_trait]
+impl KeyScan for MemoryLeaseStore {
+    async fn keys_with(&self, prefix: &str, _: ScanLimit) -> Result<ScannedKeys, ToolError> {
+        let keys = self.keys().into_iter().filter(|key| key.starts_with(prefix)).collect();
+        Ok(ScannedKeys { keys, is_cut_short: false })
+    }
+}
+
 struct Site {
     clock: Arc<TestClock>,
     stream: MemoryStream,
@@ -137,14 +148,20 @@ struct Site {
 impl Site {
     /// The operator loses the reply to every write: all tests show that it does not matter.
     fn new(shards: usize) -> Self {
+        Self::named("orders", shards)
+    }
+
+    /// With a table's name, the stream has whole seconds and reports no lag.
+    fn named(name: &str, shards: usize) -> Self {
         let clock = TestClock::starting_at(Timestamp::from_millis(1_700_000_000_400));
-        let name: StreamName = "orders".parse().unwrap();
+        let name: StreamName = name.parse().unwrap();
         let stream = MemoryStream::new(name.clone(), shards, clock.clone());
         stream.retain(DAY, false);
         let table = Arc::new(MemoryLeaseStore::with_clock(clock.clone()));
         let link = TableLink::to(&table);
         link.loses_replies.store(true, Ordering::SeqCst);
         let store = Arc::new(link.clone());
+        let scan = table.clone();
         let source = Arc::new(stream.clone());
         Self {
             clock,
@@ -153,6 +170,7 @@ impl Site {
             link,
             context: StreamContext {
                 store,
+                scan,
                 source,
                 stream: name,
                 namespace: None,
@@ -200,8 +218,13 @@ impl Site {
     async fn reset(&self, shards: &[usize], to: ResetTo) -> Result<(), ToolError> {
         let survey = self.survey().await;
         let shards = shards.iter().copied().map(id).collect::<Vec<_>>();
-        let moves = super::reset::plan(&self.context, &survey, &shards, &to).await?;
+        let mut moves = super::reset::plan(&self.context, &survey, &shards, &to).await?;
+        exclude_expired(&self.context, &survey, Some(&self.owed().await), &mut moves).await;
         moves::apply(&self.context, &survey, &moves).await.map(drop)
+    }
+
+    async fn owed(&self) -> Owed {
+        Owed::read(&self.context, ScanLimit::Whole).await.unwrap()
     }
 
     fn key(&self, shard: usize) -> LeaseKey {

@@ -13,6 +13,7 @@ fn context(source: &TestSource) -> StreamContext {
     let store = Arc::new(MemoryLeaseStore::with_clock(source.clock.clone()));
     let source = Arc::new(source.clone());
     StreamContext {
+        scan: store.clone(),
         store,
         source,
         stream: TestSource::name(),

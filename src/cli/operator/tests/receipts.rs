@@ -29,7 +29,7 @@ fn payments(count: usize) -> (Site, Bank) {
 }
 
 /// A handler that fails on a batch with the payment `bad`.
-fn failing_on(bad: &'static str) -> impl Handler {
+pub(super) fn failing_on(bad: &'static str) -> impl Handler {
     move |batch: Batch| {
         let is_bad = batch.iter().any(|record| text(record) == bad);
         std::future::ready(if is_bad {
@@ -40,11 +40,11 @@ fn failing_on(bad: &'static str) -> impl Handler {
     }
 }
 
-fn fixed() -> impl Handler {
+pub(super) fn fixed() -> impl Handler {
     failing_on("none")
 }
 
-fn paying(handler: impl Handler) -> HandlingSettings {
+pub(super) fn paying(handler: impl Handler) -> HandlingSettings {
     let transactions = TransactionSettings { tables: Some(vec![COUNTS.to_owned()]) };
     HandlingSettings { transactions, ..settings(handler) }
 }
@@ -57,18 +57,22 @@ fn giving_up_to(destination: impl Destination) -> Subscription {
     subscription().maximum_retry_attempts(0).on_failure(destination)
 }
 
-fn kept_reasons(outcomes: &[BatchOutcome]) -> Vec<KeptBecause> {
+pub(super) fn kept_reasons(outcomes: &[BatchOutcome]) -> Vec<KeptBecause> {
     outcomes.iter().flat_map(|it| &it.kept).map(|kept| kept.because.clone()).collect()
 }
 
 impl Site {
-    async fn pay(&self, bank: &Bank, subscription: Subscription, handler: impl Handler) {
+    pub(super) async fn pay(&self, bank: &Bank, subscription: Subscription, handler: impl Handler) {
         let broker = Broker::new(self.stream.clone(), bank.clone()).clock(self.clock.clone());
         let _ = broker.subscribe(subscription, handler).run(Run::lasting(secs(30))).await;
     }
 
     /// The numbers of delivered, repeated and kept records.
-    async fn repay(&self, path: impl AsRef<Path>, settings: HandlingSettings) -> [usize; 3] {
+    pub(super) async fn repay(
+        &self,
+        path: impl AsRef<Path>,
+        settings: HandlingSettings,
+    ) -> [usize; 3] {
         totals(&self.outcomes(path.as_ref(), settings, None).await.unwrap())
     }
 
@@ -216,8 +220,9 @@ async fn records_that_are_given_up_again_after_a_rewind_are_applied_once() {
     let (site, bank) = given_up(true).await;
     site.reset(&[0], HORIZON).await.unwrap();
     site.pay(&bank, giving_up_to(bank.clone()), failing_on("60")).await;
-    assert_eq!(site.repay(bank.documents(), paying(fixed())).await, [100, 0, 100]);
-    assert_eq!(bank.histogram(), [(1, 100)]);
+    let settings = HandlingSettings { unconfirmed: Unconfirmed::Apply, ..paying(fixed()) };
+    assert_eq!(site.repay(bank.documents(), settings).await, [100, 100, 0]);
+    assert_eq!((bank.histogram(), site.owed().await.records()), (vec![(1, 100)], 0));
 }
 
 #[seeded::test]

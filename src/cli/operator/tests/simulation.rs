@@ -1,9 +1,11 @@
 //! Seeded histories in which an operator repairs at random, beside runs that crash and a table that loses and delays
 //! requests. The oracle is the totals: no payment ever counts twice, and in the end each counts once (§redrive-once).
+//! Whenever the stream is at rest, the receipts must owe exactly the payments that are passed and not counted.
 //!
 //! `SEED=17` replays one history, and `FROM=1000 SEEDS=5000` plays a range.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicI64;
 
 use fastrand::Rng;
 use tokio::time::timeout;
@@ -12,7 +14,7 @@ use super::bank::{Bank, COUNTS, Fault, increments, text};
 use super::redrive::{settings, totals};
 use super::*;
 use crate::cli::operator::blockage::blocking_records;
-use crate::cli::operator::redrive::{HandlingSettings, KeepGoing};
+use crate::cli::operator::redrive::{HandlingSettings, KeepGoing, Unconfirmed};
 use crate::cli::operator::skip::SkipStore;
 use crate::cli::operator::{clean, leases, pause, receipts, skip};
 use crate::destination::AnyDestination;
@@ -29,7 +31,7 @@ const ACTIONS: usize = 12;
 const SETTLED: Duration = Duration::from_secs(6);
 
 /// What a set of histories must have seen, so that the oracle is known to have had work.
-const SIGHTS: [&str; 8] = [
+const SIGHTS: [&str; 12] = [
     "skipped",
     "redriven",
     "redrive killed",
@@ -38,12 +40,19 @@ const SIGHTS: [&str; 8] = [
     "released",
     "cleaned",
     "rewound",
+    "rewound within a second",
+    "rewound past an expired batch",
+    "deleted in doubt",
+    "owed exactly",
 ];
 
-/// A Kinesis record, and the ids of its payments.
+/// A record, and the ids of its payments.
+#[derive(Clone)]
 struct Put {
     shard: usize,
     sequence: SequenceNumber,
+    arrived_at: Timestamp,
+    is_expired: bool,
     payments: Vec<String>,
 }
 
@@ -55,13 +64,30 @@ struct History {
     /// Until this is set, the handler fails on payments whose id begins with `bad`, and sometimes on others.
     is_fixed: Arc<AtomicBool>,
     puts: Mutex<Vec<Put>>,
+    /// How far the clock has jumped.
+    days: AtomicI64,
     sights: Mutex<BTreeSet<&'static str>>,
+}
+
+/// How many of a record's payments its shard's position has passed.
+fn passed_payments(survey: &Survey, put: &Put) -> usize {
+    let Some(row) = survey.row(&id(put.shard)) else { return 0 };
+    let is_passed = match &row.checkpoint {
+        Some(checkpoint) => Checkpoint::At(put.sequence.clone()) <= *checkpoint,
+        None => row.start_at.is_some_and(|start| put.arrived_at < start),
+    };
+    let partial = row.progress().partial.filter(|partial| partial.sequence == put.sequence);
+    match is_passed || put.is_expired {
+        true => put.payments.len(),
+        false => partial.map_or(0, |partial| partial.done as usize),
+    }
 }
 
 impl History {
     fn new(seed: u64) -> Self {
         crate::seed_thread(seed);
-        let mut site = Site::new(SHARDS);
+        let stream = if seed.is_multiple_of(2) { "orders" } else { "dynamodb:orders" };
+        let mut site = Site::named(stream, SHARDS);
         let mut random = Rng::with_seed(seed);
         let bank = Bank::over(&site.table);
         let mut faults = random.fork();
@@ -72,9 +98,8 @@ impl History {
             5..7 => Fault::Late(Duration::from_millis(faults.u64(0..5_500))),
             _ => Fault::None,
         });
-        let subscription = Subscription::new("orders")
-            .start_at(Position::TrimHorizon)
-            .transaction_tables([COUNTS]);
+        let subscription =
+            Subscription::new(stream).start_at(Position::TrimHorizon).transaction_tables([COUNTS]);
         let subscription =
             subscription.batch_size(random.usize(1..8)).bisect_batch_on_error(random.bool());
         let subscription = match random.u8(0..3) {
@@ -83,8 +108,8 @@ impl History {
                 subscription.maximum_retry_attempts((retries - 1).into()).on_failure(bank.clone())
             }
         };
-        let (is_fixed, puts, sights) = Default::default();
-        Self { site, bank, random: random.into(), subscription, is_fixed, puts, sights }
+        let (is_fixed, puts, days, sights) = Default::default();
+        Self { site, bank, random: random.into(), subscription, is_fixed, puts, days, sights }
     }
 
     fn below(&self, end: u64) -> u64 {
@@ -111,24 +136,43 @@ impl History {
         }
     }
 
-    fn produce(&self) {
+    fn is_table(&self) -> bool {
+        self.site.context.stream.table().is_some()
+    }
+
+    fn puts_of(&self, shard: usize) -> Vec<Put> {
+        self.puts.lock().unwrap().iter().filter(|put| put.shard == shard).cloned().collect()
+    }
+
+    fn put(&self, shard: usize) {
+        let number = self.puts.lock().unwrap().len();
+        let payment =
+            |user| format!("{}-{number}-{user}", if self.below(10) == 0 { "bad" } else { "good" });
+        let users = if self.below(5) == 0 && !self.is_table() { 4 } else { 1 };
+        let payments: Vec<_> = (0..users).map(payment).collect();
+        let data = match &payments[..] {
+            [one] => one.clone().into(),
+            all => {
+                all.iter().fold(Aggregate::default(), |all, it| all.user("key", it.clone())).seal()
+            }
+        };
+        let sequence = self.site.stream.put(&id(shard), "key", data).unwrap();
+        let now = self.site.clock.wall();
+        let arrived_at =
+            if self.is_table() { Timestamp::from_secs(now.as_millis() / 1_000) } else { now };
+        self.puts.lock().unwrap().push(Put {
+            shard,
+            sequence,
+            arrived_at,
+            is_expired: false,
+            payments,
+        });
+    }
+
+    async fn produce(&self) {
         for _ in 0..self.below(6) {
-            let shard = self.below(SHARDS as u64) as usize;
-            let number = self.puts.lock().unwrap().len();
-            let payment = |user| {
-                format!("{}-{number}-{user}", if self.below(10) == 0 { "bad" } else { "good" })
-            };
-            let payments: Vec<_> =
-                (0..if self.below(5) == 0 { 4 } else { 1 }).map(payment).collect();
-            let data = match &payments[..] {
-                [one] => one.clone().into(),
-                all => all
-                    .iter()
-                    .fold(Aggregate::default(), |all, it| all.user("key", it.clone()))
-                    .seal(),
-            };
-            let sequence = self.site.stream.put(&id(shard), "key", data).unwrap();
-            self.puts.lock().unwrap().push(Put { shard, sequence, payments });
+            self.put(self.below(SHARDS as u64) as usize);
+            sleep(Duration::from_millis(self.below(700))).await;
         }
     }
 
@@ -161,8 +205,10 @@ impl History {
         Ok(())
     }
 
+    /// Every replay here completes, so records in doubt may be deleted.
     async fn redrive(&self) -> Result<(), ToolError> {
         let settings = HandlingSettings {
+            unconfirmed: if self.below(2) == 0 { Unconfirmed::Delete } else { Unconfirmed::Keep },
             batch_size: 1 + self.below(6) as usize,
             transactions: TransactionSettings { tables: Some(vec![COUNTS.to_owned()]) },
             keep_going: (self.below(2) == 0)
@@ -175,6 +221,7 @@ impl History {
         {
             self.see(sight, count > 0);
         }
+        self.see("deleted in doubt", outcomes.iter().any(|outcome| outcome.deleted > 0));
         Ok(())
     }
 
@@ -193,12 +240,7 @@ impl History {
     async fn clean(&self) -> Result<(), ToolError> {
         let mut later = self.bank.clone();
         later.ahead = 30 * DAY;
-        let StreamContext { source, stream, .. } = &self.site.context;
-        let store = Arc::new(later);
-        let source = source.clone();
-        let stream = stream.clone();
-        let context =
-            StreamContext { store, source, stream, namespace: None, is_transactional: true };
+        let context = StreamContext { store: Arc::new(later), ..self.site.context.clone() };
         for key in receipts::spent(&context, &self.site.table.keys()).await? {
             clean::delete_row(&context, &key).await?;
             self.see("cleaned", true);
@@ -206,38 +248,67 @@ impl History {
         Ok(())
     }
 
-    /// Pauses, restores the table to an earlier record of the shard, and rewinds to that record.
-    async fn rewind(&self, shard: usize) -> Result<(), ToolError> {
+    /// Pauses the stream, waits for all requests, and compares the owed records with the payments that are missing.
+    async fn rest(&self) -> Result<(), ToolError> {
         pause::pause(&self.site.context).await?;
         pause::wait_for_release(&self.site.context, secs(60)).await?;
         sleep(SETTLED).await;
         self.assert_none_twice();
-        let checkpoint =
-            self.site.survey().await.row(&id(shard)).and_then(|row| row.checkpoint.clone());
-        let is_done = |put: &&Put| {
-            put.shard == shard && Some(Checkpoint::At(put.sequence.clone())) <= checkpoint
+        let survey = self.site.survey().await;
+        let puts = self.puts.lock().unwrap().clone();
+        let passed = puts.iter().flat_map(|put| &put.payments[..passed_payments(&survey, put)]);
+        let missing = passed.filter(|payment| !self.bank.has(payment)).count();
+        let owed = self.site.owed().await;
+        let certain = owed.records() - owed.in_doubt();
+        assert!((certain..=owed.records()).contains(&missing), "{missing} missing: {owed:?}");
+        self.see("owed exactly", missing > 0 && owed.in_doubt() == 0);
+        Ok(())
+    }
+
+    /// Lets all records expire, if all are passed. Each shard then gets a new one, which shows a reset that they have.
+    async fn expire(&self) -> Result<(), ToolError> {
+        self.rest().await?;
+        let survey = self.site.survey().await;
+        let is_passed = |put: &Put| passed_payments(&survey, put) == put.payments.len();
+        if self.puts.lock().unwrap().iter().all(is_passed) {
+            let days = self.days.fetch_add(2, Ordering::SeqCst) + 2;
+            self.site.clock.skew(days * DAY.as_millis() as i64);
+            self.puts.lock().unwrap().iter_mut().for_each(|put| put.is_expired = true);
+            (0..SHARDS).for_each(|shard| self.put(shard));
+        }
+        pause::resume(&self.site.context, false).await
+    }
+
+    /// Restores the table to an earlier position of the shard, and rewinds to it.
+    async fn rewind(&self, shard: usize) -> Result<(), ToolError> {
+        self.rest().await?;
+        let survey = self.site.survey().await;
+        let (expired, retained): (Vec<_>, Vec<_>) =
+            self.puts_of(shard).into_iter().partition(|put| put.is_expired);
+        let done =
+            retained.iter().filter(|put| passed_payments(&survey, put) == put.payments.len());
+        let done: Vec<_> = done.collect();
+        let (to, first_replayed) = match done.get(self.below(done.len() as u64 + 1) as usize) {
+            None => {
+                let is_owed =
+                    expired.iter().flat_map(|put| &put.payments).any(|it| !self.bank.has(it));
+                self.see("rewound past an expired batch", is_owed);
+                (HORIZON, 0)
+            }
+            Some(put) if self.below(2) == 0 => {
+                let next = retained.partition_point(|other| other.sequence <= put.sequence);
+                (ResetTo::After(put.sequence.clone()), next)
+            }
+            Some(put) => {
+                let within = if self.is_table() { self.below(1_000) } else { 0 };
+                self.see("rewound within a second", within > 0);
+                let time = put.arrived_at + Duration::from_millis(within);
+                let first = retained.partition_point(|other| other.arrived_at < put.arrived_at);
+                (ResetTo::Position(Position::AtTimestamp(time)), first)
+            }
         };
-        let done: Vec<_> = self
-            .puts
-            .lock()
-            .unwrap()
-            .iter()
-            .filter(is_done)
-            .map(|it| it.sequence.clone())
-            .collect();
-        let after = done.get(self.below(done.len() as u64 + 1) as usize).cloned();
-        let puts = self
-            .puts
-            .lock()
-            .unwrap()
-            .iter()
-            .filter(|put| put.shard == shard)
-            .map(|put| (put.sequence.clone(), put.payments.clone()))
-            .collect::<Vec<_>>();
-        self.bank.forget(
-            puts.into_iter().filter(|(at, _)| Some(at) > after.as_ref()).flat_map(|(_, ids)| ids),
-        );
-        self.site.reset(&[shard], after.map_or(HORIZON, ResetTo::After)).await.unwrap();
+        self.bank.forget(retained[first_replayed..].iter().flat_map(|put| put.payments.clone()));
+        self.site.reset(&[shard], to).await.unwrap();
         self.see("rewound", true);
         pause::resume(&self.site.context, false).await
     }
@@ -245,7 +316,7 @@ impl History {
     /// A command may be refused, or fail. The operator then goes on to the next.
     async fn act(&self) -> Result<(), ToolError> {
         let shard = self.below(SHARDS as u64) as usize;
-        match self.below(12) {
+        match self.below(15) {
             0..3 => self.skip(&id(shard)).await,
             3..5 => self.redrive().await,
             5..7 => {
@@ -256,7 +327,8 @@ impl History {
             7 => tokio::try_join!(biased; self.redrive(), self.redrive()).map(drop),
             8 => self.release(&id(shard)).await,
             9 => self.clean().await,
-            10 => self.rewind(shard).await,
+            10..12 => self.rewind(shard).await,
+            12..14 => self.expire().await,
             _ => {
                 pause::pause(&self.site.context).await?;
                 sleep(secs(self.below(10))).await;
@@ -276,7 +348,7 @@ impl History {
     async fn play(self) -> BTreeSet<&'static str> {
         let operate = async {
             for _ in 0..ACTIONS {
-                self.produce();
+                self.produce().await;
                 sleep(Duration::from_millis(self.below(12_000))).await;
                 let _ = self.act().await;
             }
@@ -305,8 +377,12 @@ impl History {
         }
         // Another run and redrive must find nothing more to apply.
         self.run_once(secs(10)).await;
-        let _ = self.redrive().await;
+        let transactions = TransactionSettings { tables: Some(vec![COUNTS.to_owned()]) };
+        let unconfirmed = Unconfirmed::Delete;
+        let last = HandlingSettings { transactions, unconfirmed, ..settings(self.handler()) };
+        let _ = self.site.outcomes(self.bank.documents().path(), last, None).await;
         assert_eq!(self.bank.histogram(), [(1, payments)]);
+        assert_eq!(self.site.owed().await.records(), 0);
         self.sights.into_inner().unwrap()
     }
 }

@@ -3,6 +3,7 @@
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use serde_json::Value;
 use tokio::sync::oneshot;
 
 use super::api::{Invocation, Message, RuntimeApi, RuntimeReply};
@@ -151,7 +152,9 @@ fn read_reply(launcher: &Launcher, id: &str, step: InstanceStep) -> Result<Vec<u
         InstanceStep::Sent(
             Message::Reply(RuntimeReply::Error(document)) | Message::InitError(document),
         ) => {
-            return Err(function_error(name, UNHANDLED, Some(id), &document));
+            let error = function_error(name, UNHANDLED, Some(id), &document);
+            let fields: Value = serde_json::from_slice(&document).unwrap_or_default();
+            return Err(error.with_error_type(fields["errorType"].as_str().unwrap_or_default()));
         }
         InstanceStep::TimedOut => return Err(launcher.timed_out()),
         InstanceStep::Sent(Message::Reply(RuntimeReply::TooLarge)) => {

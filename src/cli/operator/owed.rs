@@ -1,0 +1,125 @@
+//! The records that were given up with transactions on and await a redrive, by their receipts (§owed-is-shown).
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, stream};
+
+use super::moves::Move;
+use super::seek::{self, Oldest};
+use super::survey::Survey;
+use super::{SHARDS_AT_ONCE, ScanLimit, StreamContext, ToolError, receipts};
+use crate::lease::receipt::RECEIPT_PREFIX;
+use crate::lease::receipt::range::RecordRange;
+use crate::lease::receipt::rewinds::{Coverage, ReplayStart};
+use crate::source::timing::ARRIVAL_SKEW;
+use crate::time::Timestamp;
+
+/// A stored batch with records that no redrive has applied or deleted.
+#[derive(Clone, Debug)]
+pub(crate) struct OwedBatch {
+    pub(crate) shard: String,
+    pub(crate) records: usize,
+    /// `None` if an older release gave it up.
+    pub(crate) range: Option<RecordRange>,
+    given_up_at: Timestamp,
+    /// Whether a later rewind may cover any of its records.
+    is_in_doubt: bool,
+}
+
+/// The owed batches of a stream.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Owed {
+    batches: Vec<OwedBatch>,
+    /// Whether the scan stopped at its limit, so that there may be more.
+    pub(crate) is_cut_short: bool,
+}
+
+impl Owed {
+    /// Scans the lease table for receipts. It reads no shard's row, and writes nothing.
+    pub(crate) async fn read(context: &StreamContext, limit: ScanLimit) -> Result<Self, ToolError> {
+        let prefix = context.shard_key(RECEIPT_PREFIX);
+        let found = context.scan.keys_with(prefix.as_str(), limit).await?;
+        let (shards, keys): (Vec<_>, Vec<_>) =
+            receipts::among(context, &found.keys).into_iter().unzip();
+        let mut rewinds = BTreeMap::new();
+        let mut batches = Vec::new();
+        for (shard, receipt) in shards.into_iter().zip(receipts::read_all(context, &keys).await?) {
+            let Some(issue) = receipt.issue().filter(|_| receipt.owed() > 0) else { continue };
+            if !rewinds.contains_key(shard) {
+                rewinds.insert(shard, receipts::rewinds(context, shard).await?);
+            }
+            batches.push(OwedBatch {
+                shard: shard.to_owned(),
+                records: receipt.owed() as usize,
+                range: receipt.range.clone(),
+                given_up_at: issue.at,
+                is_in_doubt: rewinds[shard].may_cover(issue, receipt.range.as_ref()),
+            });
+        }
+        batches.sort_by(|one, other| {
+            (&one.shard, one.given_up_at).cmp(&(&other.shard, other.given_up_at))
+        });
+        Ok(Self { batches, is_cut_short: found.is_cut_short })
+    }
+
+    pub(crate) fn records(&self) -> usize {
+        self.batches.iter().map(|batch| batch.records).sum()
+    }
+
+    /// The most records that a rewind has put in doubt.
+    pub(crate) fn in_doubt(&self) -> usize {
+        self.batches.iter().filter(|batch| batch.is_in_doubt).map(|batch| batch.records).sum()
+    }
+
+    /// When the oldest batch was given up.
+    pub(crate) fn since(&self) -> Option<Timestamp> {
+        self.batches.iter().map(|batch| batch.given_up_at).min()
+    }
+
+    /// The batches that these moves may replay, each with how much of it they do.
+    pub(crate) fn covered_by(&self, moves: &[Move]) -> Vec<(&OwedBatch, Coverage)> {
+        let starts: BTreeMap<_, _> =
+            moves.iter().filter_map(|it| Some((it.shard.as_str(), it.replay.as_ref()?))).collect();
+        let covered = self.batches.iter().filter_map(|batch| {
+            Some((batch, starts.get(batch.shard.as_str())?.coverage(batch.range.as_ref())))
+        });
+        covered.filter(|(_, coverage)| *coverage != Coverage::None).collect()
+    }
+}
+
+/// Narrows each replay that reaches past the retention to the records that its shard still has, so that the expired ones
+/// stay pending for a redrive. Only shards that may have `owed` records are read. If that fails, they end up in doubt.
+pub(crate) async fn exclude_expired(
+    context: &StreamContext,
+    survey: &Survey,
+    owed: Option<&Owed>,
+    moves: &mut [Move],
+) {
+    let may_cover_expired = |planned: &&mut Move| {
+        let covers = |owed: &Owed| !owed.covered_by(std::slice::from_ref(planned)).is_empty();
+        planned.replay.is_some()
+            && planned.to.time().is_none_or(|time| time < survey.horizon())
+            && owed.is_none_or(covers)
+    };
+    let narrow = async |planned: &mut Move| {
+        if let Ok(oldest) = seek::oldest(context, &planned.shard).await {
+            planned.replay = planned.replay.take().and_then(|start| narrowed(start, &oldest));
+        }
+    };
+    let moves = stream::iter(moves.iter_mut().filter(may_cover_expired));
+    moves.for_each_concurrent(SHARDS_AT_ONCE, |planned| narrow(planned)).await;
+}
+
+/// Where a replay from `start` really begins, or `None` if there is nothing to replay.
+fn narrowed(start: ReplayStart, oldest: &Oldest) -> Option<ReplayStart> {
+    let oldest = match oldest {
+        Oldest::Record(record) => record,
+        Oldest::NoneYet => return Some(start),
+        Oldest::NoneLeft => return None,
+    };
+    let is_later = match &start {
+        ReplayStart::Since(time) => oldest.arrived_at.is_some_and(|at| at >= *time + ARRIVAL_SKEW),
+        ReplayStart::After(sequence) => oldest.sequence > *sequence,
+    };
+    Some(oldest.sequence.preceding().filter(|_| is_later).map_or(start, ReplayStart::After))
+}

@@ -1,0 +1,71 @@
+//! What the tool and a Rust handler that it starts as a program say to each other, beside Lambda's own events and replies.
+
+use super::{FailureKind, HandlerError};
+use crate::destination::GivenUp;
+
+/// Makes `lambda::run` take batches instead of ticks. Lambda refuses a variable that begins with an underscore, so a
+/// deployed reader cannot have it.
+pub(crate) const VARIABLE: &str = "_LEASEHOLD_HANDLE_BATCHES";
+
+const WHOLE_AGGREGATES: &str = "whole-aggregates";
+const WHOLE_BATCHES: &str = "whole-batches";
+
+const THROTTLED: &str = "Leasehold.Throttled";
+const UNAVAILABLE: &str = "Leasehold.Unavailable";
+const TOO_MANY: &str = "Leasehold.TooMany";
+const TOO_LARGE: &str = "Leasehold.TooLarge";
+
+/// The tool's settings that the program must know, as the value of [`VARIABLE`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LocalOptions {
+    /// Whether `LEASEHOLD_DEAGGREGATE` is false.
+    pub(crate) keeps_aggregates: bool,
+    /// Whether the tool would ignore `batchItemFailures`.
+    pub(crate) ignores_failures: bool,
+}
+
+impl LocalOptions {
+    #[cfg(feature = "lambda")]
+    pub(crate) fn parse(value: &str) -> Self {
+        let has = |word| value.split(',').any(|given| given == word);
+        Self { keeps_aggregates: has(WHOLE_AGGREGATES), ignores_failures: has(WHOLE_BATCHES) }
+    }
+
+    #[cfg(feature = "cli")]
+    pub(crate) fn value(self) -> String {
+        let words = [
+            Some("on"),
+            self.keeps_aggregates.then_some(WHOLE_AGGREGATES),
+            self.ignores_failures.then_some(WHOLE_BATCHES),
+        ];
+        Vec::from_iter(words.into_iter().flatten()).join(",")
+    }
+}
+
+impl HandlerError {
+    /// The `errorType` that carries this error's kind to the tool.
+    #[cfg(feature = "lambda")]
+    pub(crate) fn error_type(&self) -> &'static str {
+        match self.kind() {
+            FailureKind::Failed | FailureKind::Partly => "HandlerError",
+            FailureKind::Throttled => THROTTLED,
+            FailureKind::NotTried => UNAVAILABLE,
+            FailureKind::TooMany => TOO_MANY,
+            FailureKind::Hopeless(GivenUp::RecordTooLarge) => TOO_LARGE,
+            FailureKind::Hopeless(_) => "HandlerError",
+        }
+    }
+
+    /// This error with the kind that a program's `errorType` stands for.
+    #[cfg(feature = "cli")]
+    pub(crate) fn with_error_type(mut self, error_type: &str) -> Self {
+        self.0.kind = match error_type {
+            THROTTLED => FailureKind::Throttled,
+            UNAVAILABLE => FailureKind::NotTried,
+            TOO_MANY => FailureKind::TooMany,
+            TOO_LARGE => FailureKind::Hopeless(GivenUp::RecordTooLarge),
+            _ => self.0.kind,
+        };
+        self
+    }
+}

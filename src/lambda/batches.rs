@@ -1,0 +1,253 @@
+//! Serves the batches of `leasehold run` and `leasehold redrive` to a handler that otherwise runs inside the reader.
+
+use std::sync::Arc;
+
+use lambda_runtime::{Context, Diagnostic, LambdaEvent, service_fn};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use crate::engine::processor::item::Disposition;
+use crate::engine::unpack;
+use crate::esm::records_of;
+use crate::handler::local::LocalOptions;
+use crate::handler::{AnyHandler, Batch, Handled, Handler, HandlerError, TumblingWindow};
+use crate::lease::item_json;
+use crate::record::Record;
+use crate::source::{StreamName, is_table_stream};
+use crate::util::panics::catch_panic;
+
+/// The members of an event, without the records' contents.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Outline<'a> {
+    #[serde(rename = "Records")]
+    entries: Vec<EntryOutline>,
+    shard_id: Option<String>,
+    #[serde(rename = "eventSourceARN")]
+    stream_arn: Option<String>,
+    fencing_token: Option<u64>,
+    #[serde(default)]
+    transactional: bool,
+    window: Option<WindowBounds>,
+    #[serde(borrow)]
+    state: Option<&'a RawValue>,
+    #[serde(default)]
+    is_final_invoke_for_window: bool,
+    #[serde(default)]
+    is_window_terminated_early: bool,
+}
+
+#[derive(Deserialize)]
+struct EntryOutline {
+    #[serde(rename = "eventID")]
+    id: Option<String>,
+    #[serde(rename = "eventSourceARN")]
+    stream_arn: String,
+}
+
+#[derive(Deserialize)]
+struct WindowBounds {
+    start: String,
+    end: String,
+}
+
+#[derive(Default, Serialize)]
+struct Reply {
+    #[serde(rename = "TransactItems", skip_serializing_if = "Option::is_none")]
+    writes: Option<Vec<Value>>,
+    #[serde(rename = "batchItemFailures")]
+    failures: Vec<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state: Option<Box<RawValue>>,
+}
+
+pub(super) async fn serve(
+    handler: AnyHandler,
+    options: LocalOptions,
+) -> Result<(), lambda_runtime::Error> {
+    let handler = Arc::new(handler);
+    let service = service_fn(move |event: LambdaEvent<Box<RawValue>>| {
+        let handler = handler.clone();
+        async move {
+            let reply = answer(&handler, options, event.payload.get(), &event.context).await;
+            reply.map_err(|error| Diagnostic {
+                error_type: error.error_type().to_owned(),
+                error_message: error.text().to_owned(),
+            })
+        }
+    });
+    lambda_runtime::run(service).await
+}
+
+async fn answer(
+    handler: &AnyHandler,
+    options: LocalOptions,
+    event: &str,
+    context: &Context,
+) -> Result<Reply, HandlerError> {
+    #[cfg(feature = "esm")]
+    crate::handler::set_lambda_context(context);
+    let unreadable = || {
+        HandlerError::unavailable(
+            "the event is no batch of leasehold's tool; a table's changes need the feature dynamodb-streams",
+        )
+    };
+    let outline: Outline<'_> = serde_json::from_str(event).map_err(|_| unreadable())?;
+    let arn = outline.stream_arn().ok_or_else(unreadable)?;
+    let mut records = records_of(event, is_table_stream(arn)).ok_or_else(unreadable)?;
+    if !is_table_stream(arn) && handler.deaggregate() && !options.keeps_aggregates {
+        records = user_records(records)?;
+    }
+    let batch = outline.batch(records, &context.request_id).ok_or_else(unreadable)?;
+    // As in a run, each part that the handler takes together gets a transaction of its own.
+    if outline.transactional
+        && outline.entries.len() > 1
+        && handler.together(&batch, 0) < batch.len()
+    {
+        return Err(HandlerError::too_many("the handler commits fewer records at a time"));
+    }
+    let handled = catch_panic("the handler", handler.handle(batch.clone())).await;
+    reply_to(&batch, handled.map_err(HandlerError::from).flatten(), options)
+}
+
+/// Unpacks the aggregates that the tool has left whole.
+fn user_records(records: Vec<Record>) -> Result<Vec<Record>, HandlerError> {
+    let mut users = Vec::new();
+    for record in records {
+        let is_whole = record.sub_sequence.is_none();
+        for item in unpack(record, is_whole) {
+            match item.what {
+                Disposition::Handle => users.push(item.record),
+                Disposition::Pass => {}
+                Disposition::Broken(reason) => return Err(HandlerError::new(reason)),
+            }
+        }
+    }
+    Ok(users)
+}
+
+fn reply_to(
+    batch: &Batch,
+    handled: Result<Handled, HandlerError>,
+    options: LocalOptions,
+) -> Result<Reply, HandlerError> {
+    let state = batch.window().map(|window| {
+        let state = window.new_state_json().unwrap_or_else(|| window.state_json().into());
+        RawValue::from_string(state.to_string())
+    });
+    let reply = Reply { state: state.transpose()?, ..Reply::default() };
+    let failing = |sequences: Vec<String>| {
+        Vec::from_iter(sequences.iter().map(|sequence| json!({ "itemIdentifier": sequence })))
+    };
+    // A sequence number cannot say that only a part of the first aggregate is done.
+    let first_undone = batch.get(batch.done()).filter(|it| it.sequence != batch[0].sequence);
+    match (handled, first_undone.filter(|_| !options.ignores_failures)) {
+        (Ok(Handled::Commit(writes)), _) => Ok(Reply {
+            writes: Some(writes.actions().iter().map(item_json::action).collect()),
+            ..reply
+        }),
+        (Ok(Handled::All), _) => Ok(reply),
+        (Ok(Handled::Failed(failed)), _) if failed.is_empty() || !options.ignores_failures => {
+            Ok(Reply {
+                failures: failing(failed.iter().map(ToString::to_string).collect()),
+                ..reply
+            })
+        }
+        (Ok(Handled::Failed(_)), _) => Err(HandlerError::new("it reported failed records")),
+        // The retry starts at the failed record, and then shows the error.
+        (_, Some(record)) => {
+            Ok(Reply { failures: failing(vec![record.sequence.to_string()]), ..reply })
+        }
+        (Ok(Handled::NotStarted), None) => Err(HandlerError::unavailable("it did not start")),
+        (Err(error), None) => Err(error),
+    }
+}
+
+impl Outline<'_> {
+    fn stream_arn(&self) -> Option<&str> {
+        self.stream_arn.as_deref().or(self.entries.first().map(|entry| &*entry.stream_arn))
+    }
+
+    fn batch(&self, records: Vec<Record>, invocation: &str) -> Option<Batch> {
+        let arn = self.stream_arn()?;
+        let of_first_record = || self.entries.first()?.id.as_deref()?.split(':').next();
+        let mut batch = Batch::of_records(records)
+            .stream(StreamName::parse(arn).ok()?, arn)
+            .shard(self.shard_id.as_deref().or_else(of_first_record)?)
+            .invocation(invocation)
+            .transactional(self.transactional);
+        if let Some(token) = self.fencing_token {
+            batch = batch.fencing_token(token);
+        }
+        let Some(WindowBounds { start, end }) = &self.window else { return Some(batch.build()) };
+        let state = self.state.map_or(TumblingWindow::EMPTY, RawValue::get);
+        let mut window = TumblingWindow::new(start.parse().ok()?, end.parse().ok()?, state);
+        if self.is_final_invoke_for_window {
+            window = window.into_final(self.is_window_terminated_early);
+        }
+        Some(batch.build().with_window(window))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::esm::EventSource;
+    use crate::handler::testing::plain;
+    use crate::handler::{Writes, each};
+    use crate::record::Aggregate;
+    use crate::time::Timestamp;
+
+    /// The reply to the event of `batch`, or the type of the error.
+    async fn ask(handler: impl Handler, options: &str, batch: &Batch) -> Value {
+        let event = serde_json::to_string(&EventSource::of(batch, "").event(batch)).unwrap();
+        let handler = AnyHandler::new(handler);
+        match answer(&handler, LocalOptions::parse(options), &event, &Context::default()).await {
+            Ok(reply) => json!(reply),
+            Err(error) => error.error_type().into(),
+        }
+    }
+
+    fn failing_on_b() -> impl Handler {
+        each(|record: Record| async move {
+            if record.data == "b" { Err(HandlerError::throttled("busy")) } else { Ok(()) }
+        })
+    }
+
+    #[tokio::test]
+    async fn progress_and_the_kind_of_an_error_reach_the_tool() {
+        let batch = Batch::of(["a", "b"]).build();
+        let reply = ask(failing_on_b(), "on", &batch).await;
+        assert_eq!(reply, json!({ "batchItemFailures": [{ "itemIdentifier": "2" }] }));
+        assert_eq!(ask(failing_on_b(), "on,whole-batches", &batch).await, "Leasehold.Throttled");
+    }
+
+    #[tokio::test]
+    async fn aggregates_are_unpacked_unless_the_setting_is_off() {
+        let data = Aggregate::default().user("key", "a").user("key", "b").seal();
+        let batch = Batch::of_records([Record { data, ..plain(1) }]).build();
+        assert_eq!(ask(failing_on_b(), "on", &batch).await, "Leasehold.Throttled");
+        let whole = ask(failing_on_b(), "on,whole-aggregates", &batch).await;
+        assert_eq!(whole, json!({ "batchItemFailures": [] }));
+    }
+
+    #[tokio::test]
+    async fn each_record_keeps_its_own_transaction() {
+        let handler = || each(|_: Record| async { Writes::new() });
+        let of = |payloads: &[&str]| Batch::of(payloads).transactional(true).build();
+        assert_eq!(ask(handler(), "on", &of(&["a", "b"])).await, "Leasehold.TooMany");
+        assert_eq!(ask(handler(), "on", &of(&["a"])).await["TransactItems"], json!([]));
+    }
+
+    #[tokio::test]
+    async fn a_windows_state_is_passed_both_ways() {
+        let handler = |batch: Batch| async move {
+            let window = batch.window().unwrap();
+            window.set_state(&[window.state::<[usize; 1]>()?[0] + batch.len()])
+        };
+        let window = TumblingWindow::new(Timestamp::from_secs(0), Timestamp::from_secs(60), "[5]");
+        let batch = Batch::of(["a", "b"]).build().with_window(window);
+        assert_eq!(ask(handler, "on", &batch).await["state"], json!([7]));
+    }
+}

@@ -1,0 +1,176 @@
+//! §owed-is-shown: what the tool says while given-up payments await a redrive, and their redrive to a Rust reader.
+
+use std::path::{Path, PathBuf};
+
+use leasehold_testkit::moto::Moto;
+use leasehold_testkit::proxy::{Error, Rule};
+use serde_json::json;
+
+use super::*;
+use crate::moto_destinations::bucket;
+use crate::processes::{BINARY, put};
+
+const FILTER: &str = r#"{"data":{"account":["alice"]}}"#;
+
+/// Ten payments of one cent, by alice and bob in turn, on which the handler has failed.
+struct Failed {
+    world: World,
+    tool: Tool,
+    directory: tempfile::TempDir,
+}
+
+impl Failed {
+    async fn with(settings: &[(&str, &str)]) -> Self {
+        let world = world(1).await;
+        world.dynamo.create_table("balances", "account", None).await;
+        for account in ["alice", "bob"].repeat(5) {
+            put(&world, json!({ "account": account, "amount": 1 }).to_string().as_bytes()).await;
+        }
+        let tool = Tool::of(&world).with("PATH", "/usr/bin:/bin");
+        let tool = tool.with("LEASEHOLD_TRANSACTION_TABLES", "balances");
+        let reader = settings.iter().fold(tool.clone(), |all, (name, value)| all.with(name, value));
+        let mut run = tokio::process::Command::from(reader.command("run --since 1h -- false"));
+        let mut run = run.stderr(std::process::Stdio::null()).kill_on_drop(true).spawn().unwrap();
+        let is_blocked = async || {
+            tokio::time::sleep(crate::processes::secs(1)).await;
+            tool.ok("status").await.contains("BLOCKED")
+        };
+        wait::until("a blocked shard", is_blocked).await;
+        let pid = run.id().unwrap().to_string();
+        assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+        within("the end of the run", run.wait()).await.unwrap();
+        Self { world, tool, directory: tempfile::tempdir().unwrap() }
+    }
+
+    async fn skipped() -> Self {
+        let failed = Self::with(&[]).await;
+        failed.tool.ok(&failed.skip()).await;
+        failed
+    }
+
+    fn file(&self, name: &str) -> String {
+        self.directory.path().join(name).display().to_string()
+    }
+
+    fn skip(&self) -> String {
+        format!("skip 0 --output {}", self.file("skipped"))
+    }
+
+    /// A redrive to the example `balances`, which is a reader with its handler inside.
+    fn redrive(&self, options: &str) -> String {
+        format!(
+            "redrive --from {} {options} --runtime -- {}",
+            self.file("skipped"),
+            balances().display()
+        )
+    }
+
+    async fn owed(&self) -> Value {
+        serde_json::from_str::<Value>(&self.tool.ok("status --json").await).unwrap()["owed"].take()
+    }
+
+    async fn total(&self) -> u32 {
+        let scan = self.world.dynamo.client().scan().table_name("balances").send().await.unwrap();
+        scan.items()
+            .iter()
+            .map(|item| item["balance"].as_n().unwrap().parse::<u32>().unwrap())
+            .sum()
+    }
+}
+
+fn balances() -> PathBuf {
+    let binary = Path::new(BINARY).with_file_name("examples").join("balances");
+    assert!(binary.exists(), "`cargo test --test` builds no examples: run `make examples`");
+    binary
+}
+
+#[tokio::test]
+async fn owed_records_are_shown_until_a_rust_reader_has_redriven_them() {
+    let failed = Failed::skipped().await;
+    let Failed { world, tool, .. } = &failed;
+    let rows = world.dynamo.rows(TABLE).await;
+    assert!(tool.ok("status").await.contains("10 records AWAIT A REDRIVE since 20"));
+    assert_eq!(world.dynamo.rows(TABLE).await, rows);
+    assert!(tool.run("positions", 0).await[1].contains("past 10 records awaiting a redrive"));
+    let [_, warnings] = tool.run("reset --to trim_horizon", 0).await;
+    assert!(warnings.contains("covers 10 records awaiting a redrive (shard 0: "), "{warnings}");
+    assert!(tool.ok(&failed.redrive("")).await.contains("failed: 10 records from "));
+
+    let [_, notes] = tool.run(&failed.redrive("--apply"), 0).await;
+    assert!(notes.contains("10 records applied"), "{notes}");
+    assert!(tool.ok(&failed.redrive("")).await.contains("applied: 10 records from "));
+    let expected =
+        json!({ "records": 0, "in_doubt": 0, "since": null, "exact": true, "error": null });
+    assert_eq!((failed.total().await, failed.owed().await), (10, expected));
+
+    put(world, br#"{"account": "alice", "amount": 5}"#).await;
+    tool.ok(&format!("run --no-follow --runtime -- {}", balances().display())).await;
+    assert_eq!(failed.total().await, 15);
+
+    world.dynamo_proxy.rule(Rule::on("Scan").answer(Error::denied_dynamo("dynamodb:Scan")));
+    let status = tool.ok("status").await;
+    assert!(status.contains("Cannot see whether") && status.contains("dynamodb:Scan"), "{status}");
+    assert!(status.contains("CHECKPOINT"), "{status}");
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: script")]
+async fn deleting_records_in_doubt_warns_and_asks() {
+    let failed = Failed::skipped().await;
+    let Failed { tool, .. } = &failed;
+    tool.ok(&format!("positions --output {}", failed.file("saved"))).await;
+    tool.ok("reset --to trim_horizon --apply").await;
+    tool.ok(&format!("reset --restore {} --apply", failed.file("saved"))).await;
+    assert!(tool.ok(&failed.redrive("")).await.contains("in doubt: 10 records from "));
+    let [_, error] = tool.run(&failed.redrive("--apply"), 5).await;
+    assert!(error.contains("0 records applied, 10 in doubt"), "{error}");
+
+    let delete = failed.redrive("--apply --unconfirmed delete");
+    assert_eq!(tool.typing(&delete, "[y/N]", "\n").await, Some(5));
+    assert_eq!(failed.owed().await["in_doubt"], 10);
+    let [_, notes] = tool.run(&delete, 0).await;
+    assert!(notes.contains("DELETES 10 records in doubt"), "{notes}");
+    assert!(notes.contains("0 records applied, 10 deleted unapplied"), "{notes}");
+    assert_eq!(failed.owed().await["records"], 0);
+}
+
+#[tokio::test]
+async fn skip_asks_for_the_readers_filter() {
+    let failed = Failed::with(&[("LEASEHOLD_FILTER", FILTER)]).await;
+    failed.tool.fails(&failed.skip(), 5, "set LEASEHOLD_FILTER").await;
+    failed.tool.clone().with("LEASEHOLD_FILTER", FILTER).ok(&failed.skip()).await;
+    failed.tool.ok(&failed.redrive("--apply")).await;
+    assert_eq!(failed.total().await, 5);
+}
+
+#[tokio::test]
+async fn the_reset_of_a_recreated_stream_warns_of_receipts_that_can_still_be_redriven() {
+    let failed = Failed::skipped().await;
+    let Failed { world, tool, .. } = &failed;
+    let mut row = world.dynamo.row(TABLE, STREAM).await.unwrap();
+    let older = aws_sdk_dynamodb::types::AttributeValue::N("1000".into());
+    row.insert("stream_created_at".into(), older);
+    world.dynamo.put_row(TABLE, STREAM, row).await;
+    let reset = "reset --to trim_horizon";
+    assert!(tool.run(reset, 0).await[1].contains("DELETES the receipts of 10 records"));
+    tool.ok(&failed.redrive("--apply")).await;
+    assert_eq!(
+        (tool.run(reset, 0).await[1].contains("DELETES"), failed.total().await),
+        (false, 10)
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test"]
+async fn copying_batches_with_receipts_to_a_file_warns_and_asks() {
+    let (failed, bucket) = (Failed::with(&[]).await, bucket("receipted").await);
+    let tool = failed.tool.clone().with("AWS_ENDPOINT_URL_S3", Moto::shared().url());
+    let tool = tool.with("LEASEHOLD_ON_FAILURE", &bucket.arn);
+    tool.ok("skip 0").await;
+    let line = format!("redrive --apply --handler jsonl:{}", failed.file("copy"));
+    if cfg!(target_os = "linux") {
+        assert_eq!(tool.typing(&line, "[y/N]", "\n").await, Some(5));
+    }
+    assert_eq!(bucket.objects().await.len(), 1);
+    assert!(tool.run(&line, 0).await[1].contains("commits none of their writes"));
+}
