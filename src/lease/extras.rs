@@ -9,12 +9,14 @@ use super::attribute::{Attribute, Positioned, RowPosition};
 use super::blocked::Blocked;
 use super::load::OwnerLoad;
 use super::tumbling::{RowWindow, StoredWindow};
-use super::{Annotation, Attributes, Checkpoint, Edit, Row};
+use super::value::{Stored, map, member};
+use super::{Annotation, Attributes, Checkpoint, Edit, Row, Value};
 use crate::time::Timestamp;
 
 const BLOCKED: Attribute<Positioned<Blocked>> = Attribute::named("blocked");
 const OWNER_LOAD: Attribute<OwnerLoad> = Attribute::named("owner_load");
 const WINDOW: Attribute<Positioned<StoredWindow>> = Attribute::named("window");
+const HORIZON_RESET: Attribute<HorizonReset> = Attribute::named("horizon_reset");
 /// For DynamoDB's time to live, and so in seconds. No run reads it.
 const EXPIRES_AT: Attribute<u64> = Attribute::named("expires_at");
 
@@ -25,13 +27,43 @@ pub(crate) struct FullRow {
     pub(crate) extras: Extras,
 }
 
-/// The attributes that [`Row`] lacks. A malformed `blocked` or `owner_load` counts as absent.
+/// When a shard was reset to the trim horizon. Every record that arrives after that is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HorizonReset {
+    pub(crate) at: Timestamp,
+    /// The row's counter after the reset. Older releases leave the attribute in place when they reset the shard again.
+    pub(crate) counter: u64,
+}
+
+impl HorizonReset {
+    /// Whether `row` is as this reset left it, apart from one acquisition.
+    fn is_current(&self, row: &Row) -> bool {
+        row.is_newly_reset() && row.counter <= Some(self.counter.saturating_add(1))
+    }
+}
+
+impl Stored for HorizonReset {
+    const EXPECTED: &'static str = "a map of at and counter";
+
+    fn store(&self) -> Value {
+        map([("at", Some(self.at.store())), ("counter", Some(self.counter.store()))])
+    }
+
+    fn load(value: &Value) -> Option<Self> {
+        let Value::Map(reset) = value else { return None };
+        Some(Self { at: member(reset, "at")??, counter: member(reset, "counter")?? })
+    }
+}
+
+/// The attributes that [`Row`] lacks. Any but `window` counts as absent if it is malformed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extras {
     /// What blocks the shard at the row's position.
     pub(crate) blocked: Option<Blocked>,
     /// The load that the current or last owner reported.
     pub(crate) load: Option<OwnerLoad>,
+    /// When the shard was reset to the trim horizon, if no run has started it since.
+    pub(crate) reset_at: Option<Timestamp>,
     pub(crate) window: RowWindow,
 }
 
@@ -40,7 +72,9 @@ impl Extras {
     pub(crate) fn read(attributes: &Attributes, row: &Row) -> Self {
         let is_current = |position: &RowPosition| *position == RowPosition::of(row);
         let blocked = BLOCKED.read(attributes).ok().flatten();
+        let reset = HORIZON_RESET.read(attributes).ok().flatten();
         Self {
+            reset_at: reset.filter(|reset| reset.is_current(row)).map(|reset| reset.at),
             blocked: blocked.filter(|found| is_current(&found.position)).map(|found| found.value),
             load: OWNER_LOAD.read(attributes).ok().flatten(),
             window: match WINDOW.read(attributes) {
@@ -59,6 +93,7 @@ pub(crate) struct ExtraChange {
     pub(crate) blocked: Edit<Positioned<Blocked>>,
     pub(crate) load: Edit<OwnerLoad>,
     pub(crate) window: Edit<Positioned<StoredWindow>>,
+    pub(crate) reset: Edit<HorizonReset>,
     pub(crate) expires: Edit<u64>,
 }
 
@@ -81,11 +116,12 @@ pub(crate) fn row_expiry(
 impl ExtraChange {
     /// The edits in the form that a store takes.
     pub(crate) fn annotations(&self) -> Vec<Annotation> {
-        let Self { blocked, load, window, expires } = self;
+        let Self { blocked, load, window, reset, expires } = self;
         let all = [
             BLOCKED.edit(blocked),
             OWNER_LOAD.edit(load),
             WINDOW.edit(window),
+            HORIZON_RESET.edit(reset),
             EXPIRES_AT.edit(expires),
         ];
         all.into_iter().filter(|(_, edit)| *edit != Edit::Leave).collect()
@@ -97,8 +133,7 @@ mod tests {
     use super::*;
     use crate::lease::blocked::BlockedBy;
     use crate::lease::tumbling::{StateRows, StoredState};
-    use crate::lease::value::{Stored, map};
-    use crate::lease::{Behind, Partial, Value};
+    use crate::lease::{Behind, Partial};
 
     const NOW: Timestamp = Timestamp::from_secs(120);
 
@@ -133,17 +168,31 @@ mod tests {
                 blocked: at.bind(Some(blocked.clone())),
                 load: Edit::Set(load.clone()),
                 window: at.bind(Some(window.clone())),
-                expires: Edit::Leave,
+                ..ExtraChange::default()
             };
             let attributes = written(&row(2), &change);
             assert_eq!(Row::read(&attributes), Ok((row(2), None)));
             let blocked = Some(blocked.clone());
             let load = Some(load.clone());
-            let current = Extras { blocked, load, window: RowWindow::Current(window.clone()) };
+            let current = RowWindow::Current(window.clone());
+            let current = Extras { blocked, load, reset_at: None, window: current };
             assert_eq!(Extras::read(&attributes, &row(2)), current);
             let moved = Extras { blocked: None, window: RowWindow::Void(window), ..current };
             assert_eq!(Extras::read(&attributes, &row(3)), moved);
         }
+    }
+
+    #[test]
+    fn the_time_of_a_reset_is_void_once_the_row_has_moved_on() {
+        let reset = Edit::Set(HorizonReset { at: NOW, counter: 5 });
+        let change = ExtraChange { reset, ..ExtraChange::default() };
+        let reset_at = |counter, since| {
+            let start_at = Some(Timestamp::default());
+            let row = Row { start_at, since, counter: Some(counter), ..Row::default() };
+            Extras::read(&written(&row, &change), &row).reset_at
+        };
+        assert_eq!([reset_at(5, None), reset_at(6, None)], [Some(NOW); 2]);
+        assert_eq!([reset_at(7, None), reset_at(6, Some(NOW))], [None; 2]);
     }
 
     #[test]

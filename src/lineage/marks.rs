@@ -317,9 +317,8 @@ impl Marks {
         self.childless.iter().chain(missing).cloned().collect()
     }
 
-    /// Shards that expired unfinished and have no started descendant. Their remaining records are lost, and the loss
-    /// has not been reported yet.
-    pub(crate) fn newly_lost(&self) -> Vec<Arc<str>> {
+    /// Shards that expired unfinished and have no started descendant, so that no run has reported them yet.
+    pub(crate) fn newly_expired(&self) -> Vec<Arc<str>> {
         let is_unfinished = |shard: &&ShardNode| shard.facts.has_row && !shard.facts.is_finished;
         let expired =
             self.absent().filter(|shard| shard.facts.is_expired && !shard.has_started_descendant);

@@ -214,7 +214,7 @@ fn a_shard_that_listings_lack_holds_its_children_up_until_they_have_lacked_it_fo
     assert_eq!(may_begin(&lineage, &rows), "");
     assert!(!lineage.is_listed("a"), "nobody can take it now");
     assert_eq!(marks(&lineage, &rows).in_question(), BTreeSet::from(["a".into()]));
-    assert!(marks(&lineage, &rows).newly_lost().is_empty());
+    assert!(marks(&lineage, &rows).newly_expired().is_empty());
 
     let healed = listed("abcd", &[(1, "bcd"), (5, "abcd"), (6, "bcd"), (10, "bcd")], &rows);
     assert_eq!(may_begin(&healed, &rows), "", "counted from the first in a row");
@@ -223,7 +223,7 @@ fn a_shard_that_listings_lack_holds_its_children_up_until_they_have_lacked_it_fo
     assert!(marks(&healed, &rows).in_question().is_empty());
     let gone = listed("abcd", &[(1, "bcd"), (6, "bcd")], &rows);
     assert_eq!(may_begin(&gone, &rows), "bc", "past retention");
-    assert_eq!(marks(&gone, &rows).newly_lost(), ["a".into()]);
+    assert_eq!(marks(&gone, &rows).newly_expired(), ["a".into()]);
     assert!(marks(&gone, &rows).in_question().is_empty());
 }
 
@@ -246,7 +246,7 @@ fn finished_shard_may_leave_the_listing() {
     let lineage = listed("abcd", &[(1, "bcd")], &rows);
     assert_eq!(may_begin(&lineage, &rows), "bc");
     let marks = marks(&lineage, &rows);
-    assert!(marks.in_question().is_empty() && marks.newly_lost().is_empty());
+    assert!(marks.in_question().is_empty() && marks.newly_expired().is_empty());
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn a_parent_that_a_first_listing_lacks_is_asked_for_again_if_it_was_not_done() {
     let rows = Table::from([("a", at("5")), ("b", ours("7")), ("c", ours("8"))]);
     assert_eq!(may_begin(&first(), &rows), "bc");
     assert!(marks(&first(), &rows).in_question().is_empty());
-    assert!(marks(&confirmed(), &rows).newly_lost().is_empty());
+    assert!(marks(&confirmed(), &rows).newly_expired().is_empty());
 }
 
 /// Rows of which some speak for their shards, or are not known.
@@ -304,7 +304,7 @@ fn a_shard_whose_row_speaks_for_it_is_waited_for_however_often_listings_lack_it(
     assert_eq!(may_begin(&lineage, &young), "", "not even what was begun goes on");
     let marks = Marks::new(&lineage, &young, None);
     assert_eq!(marks.unlisted(), ["a".into()]);
-    assert!(marks.newly_lost().is_empty());
+    assert!(marks.newly_expired().is_empty());
 
     let old = Telling { rows, stays: "", unknown: "" };
     assert_eq!(may_begin(&lineage, &old), "bc", "its time has passed the retention");

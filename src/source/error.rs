@@ -15,6 +15,8 @@ pub struct SourceError {
     #[cfg(feature = "aws")]
     pub(crate) call: Option<Box<crate::aws::CallErrorKey>>,
     is_cut_short: bool,
+    /// Whether the table that was named is missing, or has no stream. An earlier stream of it may still be readable.
+    pub(crate) lacks_stream: bool,
 }
 
 /// The category of a source error, which tells the reader how to react.
@@ -48,6 +50,7 @@ impl SourceError {
             #[cfg(feature = "aws")]
             call: None,
             is_cut_short: false,
+            lacks_stream: false,
         }
     }
 

@@ -14,11 +14,20 @@ use super::table::RawTable;
 use super::{Exit, SHARDS_AT_ONCE, StreamContext, ToolError, moves, pause, receipts};
 use crate::source::StreamName;
 
-/// The stream that the rows belong to, if the table has a newer one and still retains it.
+/// The stream that the rows belong to, if it is still retained, and the table has a newer one or none.
 pub(crate) async fn predecessor(context: &StreamContext) -> Result<Option<StreamName>, ToolError> {
     let Some(stored) = context.own_row().await?.row.arn else { return Ok(None) };
-    let found = retry(|| context.source.describe(&context.stream)).await?;
-    let Some(previous) = context.stream.predecessor(&stored, &found.arn) else { return Ok(None) };
+    let describe = || async {
+        match context.source.describe(&context.stream).await {
+            Err(error) if error.lacks_stream => Ok(None),
+            described => described.map(Some),
+        }
+    };
+    let previous = match retry(describe).await? {
+        Some(found) => context.stream.predecessor(&stored, &found.arn),
+        None => context.stream.pinned(&stored),
+    };
+    let Some(previous) = previous else { return Ok(None) };
     match retry(|| context.source.describe(&previous)).await {
         Err(error) if error.exit == Exit::NotFound => Ok(None),
         described => described.map(|_| Some(previous)),

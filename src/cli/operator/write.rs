@@ -3,9 +3,10 @@
 use super::retry::retry;
 use super::{StreamContext, ToolError};
 use crate::lease::attribute::Positioned;
-use crate::lease::extras::{ExtraChange, row_expiry};
+use crate::lease::extras::{ExtraChange, HorizonReset, row_expiry};
 use crate::lease::tumbling::StoredWindow;
 use crate::lease::{Change, Condition, Edit, Row, Update, rows};
+use crate::time::Timestamp;
 
 /// Changes a row if it is still as it was `seen`. Every try is the same write, so it is applied at most once,
 /// and a refusal that shows it was caused by a lost reply (§lost-reply-is-no-lost-lease).
@@ -36,8 +37,15 @@ pub(super) async fn write_row_and_window(
                 Edit::Set(checkpoint) => Some(checkpoint),
                 _ => None,
             };
-            let expires = row_expiry(life, checkpoint, context.store.now());
-            ExtraChange { blocked: Edit::Remove, window, expires, ..ExtraChange::default() }
+            let now = context.store.now();
+            let expires = row_expiry(life, checkpoint, now);
+            let reset = match (&change.start_at, &change.counter) {
+                (Edit::Set(start), &Edit::Set(counter)) if *start == Timestamp::default() => {
+                    Edit::Set(HorizonReset { at: now, counter })
+                }
+                _ => Edit::Remove,
+            };
+            ExtraChange { blocked: Edit::Remove, window, reset, expires, ..ExtraChange::default() }
         }
         _ => ExtraChange::default(),
     };

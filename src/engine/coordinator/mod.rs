@@ -91,6 +91,7 @@ impl Coordinator<'_> {
         let context = self.context.clone();
         let calls = self.calls.clone();
         let stream = Arc::new(self.beside(opening::open(&context, &calls)).await?);
+        self.shards.attach(stream.clone());
         self.workers.attach(stream.clone(), self.claims.sender());
         while !self.discovery.has_listed() {
             self.list_if_due(&stream);
@@ -143,6 +144,10 @@ impl Coordinator<'_> {
             }
             let (wait, scope) = match step {
                 Step::Leave if self.is_superseded() => return Ok(Reason::Superseded),
+                // Another run may have finished the other parent of a merged shard at the same moment.
+                Step::Leave if self.workers.has_finished_shard => {
+                    (Duration::ZERO, Some(ScanScope::All))
+                }
                 Step::Leave if !self.expects_shards() => {
                     return Ok(self.workers.outcomes.reason_to_leave());
                 }
@@ -294,6 +299,7 @@ impl Coordinator<'_> {
     async fn scan(&mut self, stream: &OpenStream, scope: ScanScope) -> Result<(), Problem> {
         let context = self.context.clone();
         let is_full_scan = scope == ScanScope::All;
+        self.workers.has_finished_shard &= !is_full_scan;
         let ids = match scope {
             ScanScope::All => self.shards.unfinished_of_others(),
             ScanScope::Rows(ids) => ids,

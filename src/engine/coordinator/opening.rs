@@ -22,22 +22,32 @@ pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenS
     let stream = &context.stream;
     let key = context.stream_key();
     let describe = || context.source.catalog.describe(stream);
-    let mut description =
-        calls.retry(Call::DESCRIBE, describe, |error| note_error(context, error)).await?;
-    let mut now = description.server_time.unwrap_or_else(|| context.store.now());
+    let latest =
+        match calls.retry(Call::DESCRIBE, describe, |error| note_error(context, error)).await {
+            Err(problem) if !lacks_stream(&problem) => return Err(problem),
+            latest => latest,
+        };
     let mut described = Instant::now();
+    let mut local_time = context.store.now();
     let read = || context.store.read_stream(&key);
     let stored = calls.retry(Call::READ_STREAM_ROW, read, StoreError::is_transient).await?;
-    // A stream that was replaced is read to its end first.
-    if let Some(old) = stored.arn.as_ref().and_then(|arn| stream.predecessor(arn, &description.arn))
-    {
-        let describe = || context.source.catalog.describe_if_retained(&old);
-        if let Some(old) =
-            calls.retry(Call::DESCRIBE, describe, |error| note_error(context, error)).await?
-        {
-            (now, described, description) = (old.server_time.unwrap_or(now), Instant::now(), old);
-        }
+    // A stream that was replaced, or whose table is gone, is read to its end first.
+    let previous = stored.arn.as_ref().and_then(|arn| match &latest {
+        Ok(latest) => stream.predecessor(arn, &latest.arn),
+        Err(_) => stream.pinned(arn),
+    });
+    let mut retained = None;
+    if let Some(previous) = previous {
+        let describe = || context.source.catalog.describe_if_retained(&previous);
+        retained =
+            calls.retry(Call::DESCRIBE, describe, |error| note_error(context, error)).await?;
     }
+    if retained.is_some() {
+        described = Instant::now();
+        local_time = context.store.now();
+    }
+    let description = retained.map_or(latest, Ok)?;
+    let now = description.server_time.unwrap_or(local_time);
     // Before any write: missing attributes must not be filled in from another stream.
     let found = row_of(stream, &description, &stored, now);
     same_stream(stream, &key, &known(stored.clone()), &found)?;
@@ -60,6 +70,10 @@ pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenS
         ..row
     };
     Ok(OpenStream::new(stream, context.store.clone(), &description, row, described))
+}
+
+fn lacks_stream(problem: &Problem) -> bool {
+    matches!(problem.cause(), Cause::Source(error) if error.lacks_stream)
 }
 
 /// Explains settings with which every run would succeed and read nothing (§no-start-ahead).

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use crate::engine::gap;
 use crate::engine::timing::LONGEST_RUN;
 use crate::engine::worker::ShardReport;
 use crate::lease::Row;
@@ -163,7 +164,8 @@ impl Outcomes {
     }
 
     pub(super) fn report(self, end: Result<Reason, Problem>) -> StreamReport {
-        let shards = self.shards.into_values().map(|entry| entry.summary).collect();
+        let mut shards: Vec<_> = self.shards.into_values().map(|entry| entry.summary).collect();
+        gap::name_waiting_shards(&mut shards);
         let reason = end.as_ref().map_or(Reason::Failed, |reason| *reason);
         StreamReport { reason, shards, gone: self.gone, error: end.err(), stuck: self.stuck }
     }

@@ -83,6 +83,8 @@ pub(crate) struct ShardState {
     pub(super) warning: Option<LineageWarning>,
     /// The load of the owner, or last owner, in the last scan.
     pub(super) load: Option<OwnerLoad>,
+    /// When the shard was reset to the trim horizon, by the last scan.
+    pub(super) reset_at: Option<Timestamp>,
     /// The first expiry seen of a live lease. A recovery run waits until then.
     pub(super) first_expiry: Option<Timestamp>,
 }

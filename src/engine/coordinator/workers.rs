@@ -25,6 +25,7 @@ use crate::engine::renewal::ClaimSeen;
 use crate::engine::timing::{ACQUIRE_RETRY, CLAIM_BACKOFF};
 use crate::engine::worker::{ShardReport, Worker};
 use crate::lease::{Acquire, FAILED_AGAIN, StoreErrorKind, Taken};
+use crate::record::position::OnGap;
 use crate::report::problem::{Cause, Problem};
 use crate::report::spans;
 use crate::report::summary::Outcome;
@@ -61,6 +62,8 @@ pub(super) struct Workers {
     pub(super) outcomes: Outcomes,
     /// An error that concerns the whole stream.
     pub(super) stream_failure: Option<Problem>,
+    /// Whether a shard has been finished since the last full scan began.
+    pub(super) has_finished_shard: bool,
 }
 
 impl Workers {
@@ -76,6 +79,7 @@ impl Workers {
             leases: LeaseCount::new(capacity),
             outcomes: Outcomes::new(stream.name()),
             stream_failure: None,
+            has_finished_shard: false,
             context,
         }
     }
@@ -279,6 +283,11 @@ impl Workers {
             created_at: stream.row().created_at,
             retention: stream.retention(),
             is_young: shards.is_young(&id, context.store.now()),
+            reset_at: taken.lease.inherited.reset_at,
+            has_finished_parent: shards.has_finished_parent(&id),
+            lost_parent: shards
+                .lost_parent(&context, &id)
+                .filter(|_| context.read.on_gap == OnGap::Fail),
             now: stream.now(None),
             profile: context.source.catalog.profile(&context.stream),
         };
@@ -330,6 +339,7 @@ impl Workers {
         if report.is_of_stream {
             self.stream_failure = self.stream_failure.take().or_else(|| report.error.clone());
         }
+        self.has_finished_shard |= report.outcome == Outcome::Finished;
         self.controls.remove(shard);
         let now = context.store.now();
         match &report.row {

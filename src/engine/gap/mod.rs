@@ -6,17 +6,23 @@
 
 mod horizon;
 pub(super) mod position;
+mod wanted;
 
 use std::fmt::Display;
 
 pub(super) use self::horizon::Horizon;
+pub(super) use self::wanted::WantedFrom;
 use super::context::Context;
 use crate::lease::{Checkpoint, Retention, StreamRow};
 use crate::record::position::{OnGap, Position};
 use crate::report::problem::{Cause, Problem};
+use crate::report::summary::ShardSummary;
 use crate::source::tracker::gap::Gap;
-use crate::source::{SourceError, SourceErrorKind};
+use crate::source::{SourceError, SourceErrorKind, StreamFacts};
 use crate::time::Timestamp;
+
+/// As many ids as fit into an error's text.
+const SHARDS_PER_COMMAND: usize = 32;
 
 fn report(context: &Context, shard: Option<&str>, gap: &dyn Display) {
     context.counters.gaps.add(1);
@@ -26,32 +32,71 @@ fn report(context: &Context, shard: Option<&str>, gap: &dyn Display) {
     );
 }
 
-/// Reports a gap in a shard of a stream that was first opened at `opened_at`.
+/// What a reader knows, when it opens a shard, for judging a gap there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct GapTerms {
+    pub(crate) wanted_from: WantedFrom,
+    /// Whether no row shows that the shard was read, and the likely reason is that its row was deleted. Failing on
+    /// that would fail every run.
+    pub(crate) may_have_lost_row: bool,
+}
+
+/// Reports a gap in a shard.
 ///
 /// # Errors
 /// If the subscription is set to fail on a gap.
 pub(super) fn report_in_shard(
     context: &Context,
+    stream: &dyn StreamFacts,
     shard: &str,
     gap: &Gap,
-    opened_at: Timestamp,
+    terms: GapTerms,
 ) -> Result<(), SourceError> {
-    // The shard's row may simply have been deleted. Failing on that would fail every run.
-    if gap.after.is_none() && gap.done_at == Some(opened_at) {
+    let is_at_start = gap.after.is_none();
+    if is_at_start
+        && gap.done_at.is_none()
+        && !terms.wanted_from.is_past(stream.retention(), stream.now(None))
+    {
+        tracing::debug!("the shard's first records have expired, and were not wanted");
+    } else if is_at_start && terms.may_have_lost_row {
         let gap = format!("no row shows that the shard was ever read (was it deleted?), and {gap}");
         report(context, Some(shard), &gap);
     } else if context.read.on_gap == OnGap::Fail {
         context.counters.gaps.add(1);
         let text = format!(
-            "stopped reading {shard} of {}, because records may be lost: {gap}; set \
-             LEASEHOLD_ON_GAP=continue (or OnGap::Continue) to continue after the gap",
-            context.stream
+            "stopped reading {shard} of {}, because records may be lost: {gap}; to accept the loss, \
+             run {}, or set LEASEHOLD_ON_GAP=continue (or OnGap::Continue)",
+            context.stream,
+            accepting_command(shard)
         );
         return Err(SourceError::new(SourceErrorKind::Shard, text));
     } else {
         report(context, Some(shard), gap);
     }
     Ok(())
+}
+
+/// A reset of the whole stream would repeat the records of the shards that have no gap.
+fn accepting_command(shards: &str) -> String {
+    format!("`leasehold reset --shard {shards} --to trim_horizon --apply`")
+}
+
+/// Makes the command in each error of a gap name the other shards that wait at one, too.
+pub(super) fn name_waiting_shards(shards: &mut [ShardSummary]) {
+    let waits = |shard: &&mut ShardSummary| {
+        let command = accepting_command(&shard.shard);
+        shard.error.as_ref().is_some_and(|error| error.text().contains(&command))
+    };
+    let mut waiting: Vec<_> = shards.iter_mut().filter(waits).collect();
+    for group in waiting.chunks_mut(SHARDS_PER_COMMAND) {
+        let ids: Vec<_> = group.iter().map(|shard| shard.shard.as_str()).collect();
+        let joint = accepting_command(&ids.join(","));
+        for shard in group {
+            let own = accepting_command(&shard.shard);
+            let joined = |error: &Problem| error.with_text(error.text().replace(&own, &joint));
+            shard.error = shard.error.as_ref().map(joined);
+        }
+    }
 }
 
 /// Reports a parent shard that expired before it was finished (§parents-first).

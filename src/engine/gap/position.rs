@@ -1,6 +1,7 @@
 //! The age of a shard's stored position, which decides whether a gap is suspected when the shard is opened. Pure.
 
 use crate::engine::reader::start::StartTerms;
+use crate::engine::timing::CLOCK_RESOLUTION;
 use crate::lease::{Resume, Row};
 use crate::record::position::is_ahead;
 use crate::source::profile::TipEvidence;
@@ -27,15 +28,20 @@ pub(crate) fn expired_position(
 /// Since when the records of a shard without a position have been waiting, if it is to be read `since` a time.
 ///
 /// That is normally now. If no row shows that an old shard was ever read, they have waited since the stream was opened.
+/// A shard that follows a lost parent takes that one's time, and so begins with a gap.
 pub(crate) fn waiting_since(row: &Row, since: Option<Timestamp>, terms: &StartTerms) -> Timestamp {
     // The epoch stands for the trim horizon. Nothing arrived before the stream was created.
     let time = since.filter(|since| *since > Timestamp::default());
     let created_at = terms.created_at.filter(|at| time.is_some() && !is_ahead(*at, terms.now));
     if row.is_newly_reset() {
-        return time.max(created_at).unwrap_or(terms.now);
+        return time.max(created_at).or(terms.reset_at).unwrap_or(terms.now);
     }
     let since = since.max(created_at);
     let Some(retention) = terms.retention else { return terms.now };
+    if let Some(parent) = terms.lost_parent.filter(|_| !row.is_begun_by_us()) {
+        let expired = terms.now - retention - CLOCK_RESOLUTION;
+        return parent.0.map_or(expired, |from| from.min(expired));
+    }
     // A replay wants everything from its start. What had expired before the stream was opened is reported then.
     let is_replay =
         |since: &Timestamp| terms.until.is_some() && *since >= terms.opened_at - retention;

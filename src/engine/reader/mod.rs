@@ -20,7 +20,7 @@ use self::start::StartPosition;
 use self::until::Until;
 use super::budget::{PageCost, PageSize, Reservation, Share};
 use super::capacity::{Invocations, PageLoad, Permit};
-use super::gap;
+use super::gap::{self, GapTerms};
 use super::held_shard::HeldShard;
 use super::processor::lanes::{Entry, Lanes};
 use super::renewal::watermark::Reached;
@@ -64,6 +64,7 @@ pub(super) struct Reader {
     shard: Arc<HeldShard>,
     lanes: Lanes,
     sieve: Sieve,
+    gap_terms: GapTerms,
     /// When reading began, by the service's clock.
     began: Timestamp,
     /// Whether earlier runs' progress through empty pages is lost, and no record has come since. Presuming the tip as
@@ -120,6 +121,7 @@ impl Reader {
             shard: shard.clone(),
             lanes,
             sieve,
+            gap_terms: start.gap_terms,
             began: stream.now(None),
             repeats_silence: start.has_lost_iterator,
             share: context.budget.share(context.stream.name(), largest, has_lanes),
@@ -293,7 +295,7 @@ impl Reader {
         let Retrieved { records, size, after, gap, behind_ms, read_to, at, phase, more, .. } = page;
         if let Some(gap) = gap {
             let HeldShard { context, id, stream, lease, .. } = &*self.shard;
-            gap::report_in_shard(context, id, &gap, stream.opened_at)?;
+            gap::report_in_shard(context, &**stream, id, &gap, self.gap_terms)?;
             lease.watermark().skip_gap(self.sieve.next);
         }
         let newest = records.last().map(|record| record.arrived_at.unwrap_or(at));

@@ -59,7 +59,9 @@ impl StreamCatalog {
                 "table {table} has no stream: enable one with `aws dynamodb update-table --table-name {table} \
                  --stream-specification StreamEnabled=true,StreamViewType=NEW_AND_OLD_IMAGES`"
             );
-            return Err(SourceError::new(SourceErrorKind::Stream, text));
+            let mut error = SourceError::new(SourceErrorKind::Stream, text);
+            error.lacks_stream = true;
+            return Err(error);
         };
         let call = self.client.call("DescribeTable", stream, None);
         let latest = stream

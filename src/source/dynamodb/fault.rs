@@ -29,6 +29,7 @@ impl Call<'_> {
     pub(super) fn failed(&self, failure: &SdkFailure) -> SourceError {
         let mut error = SourceError::new(self.kind(failure.meaning), self.text(failure));
         error.meaning = Some(failure.meaning);
+        error.lacks_stream = failure.meaning == Meaning::Missing && self.action == "DescribeTable";
         error.call = CallErrorKey::of(self.action, failure);
         error
     }

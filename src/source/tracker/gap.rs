@@ -84,6 +84,11 @@ impl GapDetector {
         matches!(self.suspicion, Suspicion::Old(_))
     }
 
+    /// Whether a gap is suspected, and no page has settled that yet.
+    pub(crate) fn is_undecided(&self) -> bool {
+        self.suspicion != Suspicion::None
+    }
+
     /// The probe has found the position.
     pub(crate) fn clear(&mut self) {
         self.suspicion = Suspicion::None;

@@ -218,10 +218,16 @@ impl ShardTracker {
             self.behind_ms = behind_ms;
         }
         self.first.take_if(|_| last.is_some());
+        let is_all_read = has_ended || (self.evidence != TipEvidence::Lag && tip == Tip::Confirmed);
+        let gap =
+            self.gaps.on_page(self.position.last(), records.first(), read_to, is_all_read, at);
+        // A run that presumed the tip would store a recent position, and the suspicion would be forgotten.
+        let is_unsettled = self.confirmation.is_pending(at)
+            || (self.evidence != TipEvidence::Lag && self.gaps.is_undecided());
         let retrieved = Retrieved {
-            gap: self.gaps.on_page(self.position.last(), records.first(), read_to, has_ended, at),
+            gap,
             after: self.position.advance(last, read_to, at),
-            tip: if self.confirmation.is_pending(at) { Tip::NotReached } else { tip },
+            tip: if is_unsettled { Tip::NotReached } else { tip },
             confirmed_to: self.confirmation.reached,
             phase: match continuation {
                 Continuation::Ended => ShardPhase::Ended,

@@ -1,5 +1,6 @@
 //! A run's view of all shards of a stream: their lineage, their rows as last seen, and its own state for each.
 
+mod lost;
 mod problems;
 mod unread;
 
@@ -13,7 +14,9 @@ use super::scan::Scan;
 use super::shard::{Eligibility, LineageWarning, Ownership, ShardState};
 use super::succession::without_superseded_failure;
 use crate::engine::context::Context;
+use crate::engine::open_stream::OpenStream;
 use crate::engine::timing::LEAST_RETENTION;
+use crate::lease::extras::Extras;
 use crate::lease::{OwnerId, Row, StoreError};
 use crate::lineage::{ExpiryEvidence, Inherited, Lineage, Marks, Rows};
 use crate::record::position::{BoundedRead, is_ahead};
@@ -22,8 +25,10 @@ use crate::time::Timestamp;
 use crate::util::visits::visit;
 
 /// The shards of a stream as one session knows them.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct ShardTable {
+    /// Set once the stream is open.
+    stream: Option<Arc<OpenStream>>,
     lineage: Lineage,
     states: BTreeMap<Arc<str>, ShardState>,
     /// Derived from the lineage and the states by [`Self::settle`]: which shards may be read, and those in whose lease
@@ -72,6 +77,10 @@ impl ShardTable {
         let profile = context.source.catalog.profile(&context.stream);
         let lineage = Lineage::new(profile, ExpiryEvidence::of_a_run(context.run.total));
         Self { bounds: context.read.bounded_read(), lineage, ..Self::default() }
+    }
+
+    pub(super) fn attach(&mut self, stream: Arc<OpenStream>) {
+        self.stream = Some(stream);
     }
 
     /// Takes over what still matters of the previous session's states.
@@ -149,7 +158,10 @@ impl ShardTable {
                     let found = found.map(|full| without_superseded_failure(context, full));
                     let (row, extras) = found.map(|full| (full.row, full.extras)).unzip();
                     self.apply_row(context, &shard, scan.at, row);
-                    self.state(&shard).load = extras.and_then(|extras| extras.load);
+                    let Extras { load, reset_at, .. } = extras.unwrap_or_default();
+                    let state = self.state(&shard);
+                    state.load = load;
+                    state.reset_at = reset_at;
                 }
                 // Only an operator reopens a finished shard, and a later scan will notice that.
                 Err(error) if error.is_transient() && self.is_done(&shard) => {}
@@ -325,6 +337,10 @@ impl ShardTable {
     /// Whether the shard is younger than the stream's oldest records.
     pub(super) fn is_young(&self, shard: &str, now: Timestamp) -> bool {
         self.lineage.is_young(shard, &SeenRows(&self.states, now))
+    }
+
+    pub(super) fn has_finished_parent(&self, shard: &str) -> bool {
+        self.lineage.parents(shard).filter_map(|parent| self.row(parent)).any(Row::is_finished)
     }
 
     /// The parked keys of a shard with this row. A new shard inherits its parents'.

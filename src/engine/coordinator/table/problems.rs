@@ -19,7 +19,7 @@ impl ShardTable {
     pub(super) fn log_warnings(&mut self, context: &Context) {
         self.settle(context.store.now());
         let expired =
-            self.marks.newly_lost().into_iter().map(|shard| (shard, LineageWarning::Expired));
+            self.newly_lost(context).into_iter().map(|shard| (shard, LineageWarning::Expired));
         let presumed = self
             .marks
             .presumed_done()

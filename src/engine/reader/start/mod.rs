@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::engine::gap::position::{expired_position, waiting_since};
+use crate::engine::gap::{GapTerms, WantedFrom};
 use crate::engine::timing::{CLOCK_RESOLUTION, LATE_VISIBILITY};
 use crate::lease::{Checkpoint, Progress, Resume, Row};
 pub(crate) use crate::lineage::Inherited;
@@ -29,6 +30,12 @@ pub(crate) struct StartTerms {
     pub(crate) retention: Option<Duration>,
     /// Whether the shard was created within the stream's retention period.
     pub(crate) is_young: bool,
+    /// When the shard was reset to the trim horizon.
+    pub(crate) reset_at: Option<Timestamp>,
+    /// Whether a parent's row shows it finished.
+    pub(crate) has_finished_parent: bool,
+    /// Set if a parent has expired with records that were wanted, and that must stop this shard.
+    pub(crate) lost_parent: Option<WantedFrom>,
     /// Now, by Kinesis's clock.
     pub(crate) now: Timestamp,
     pub(crate) profile: SourceProfile,
@@ -54,6 +61,7 @@ pub(crate) struct StartPosition {
     pub(crate) progress: Progress,
     /// The position's time, if it is older than the stream's retention. Records after it may have expired.
     pub(crate) past_retention: Option<Timestamp>,
+    pub(crate) gap_terms: GapTerms,
 }
 
 impl StartPosition {
@@ -75,6 +83,7 @@ impl StartPosition {
             since: Some(Timestamp::default()),
             progress: Progress::default(),
             past_retention: None,
+            gap_terms: GapTerms::default(),
         }
     }
 
@@ -116,7 +125,15 @@ pub(crate) fn begin(row: &Row, inherited: Inherited, terms: &StartTerms) -> Opti
     let mut resume = progress.resume.clone().unwrap_or_default();
     let past_retention = expired_position(row, &resume, terms);
     let not_before = stored.not_before.map(|time| terms.profile.arrival_at(time));
-    let mut begin = StartPosition { past_retention, progress, not_before, ..stored };
+    // Where shards expire all the time, one without a row is the ordinary result of a long outage.
+    let is_row_expected = terms.profile.finished_row_life.is_none() || terms.has_finished_parent;
+    let gap_terms = GapTerms {
+        wanted_from: WantedFrom(row.passed_at().max(resume.empty_at).max(resume.waits_since)),
+        may_have_lost_row: is_row_expected
+            && terms.lost_parent.is_none()
+            && past_retention == Some(terms.opened_at),
+    };
+    let mut begin = StartPosition { past_retention, gap_terms, progress, not_before, ..stored };
     let is_inside = begin.progress.partial.is_some();
     if is_inside {
         // The iterator points past the partly done aggregate.

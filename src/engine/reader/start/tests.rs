@@ -14,6 +14,9 @@ fn terms(start_at: Position) -> StartTerms {
         created_at: None,
         retention: Some(DAY),
         is_young: false,
+        reset_at: None,
+        has_finished_parent: false,
+        lost_parent: None,
         now: NOW,
         profile: SourceProfile::KINESIS,
     }

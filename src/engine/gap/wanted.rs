@@ -1,0 +1,71 @@
+//! Whether records that have expired could have been wanted (§gap-is-wanted). Pure.
+
+use std::time::Duration;
+
+use crate::lease::Row;
+use crate::record::position::Position;
+use crate::time::Timestamp;
+
+/// The time from which a reader wants the records of a shard. `None` if nothing tells.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct WantedFrom(pub(crate) Option<Timestamp>);
+
+impl WantedFrom {
+    /// For a shard with this row, which was last `reset_at` that time to the trim horizon.
+    pub(crate) fn of(
+        row: &Row,
+        reset_at: Option<Timestamp>,
+        start_at: Position,
+        opened_at: Timestamp,
+    ) -> Self {
+        let start = match row.start_at {
+            _ if row.checkpoint.is_some() => None,
+            Some(time) if time > Timestamp::default() => Some(time),
+            Some(_) => reset_at,
+            // What had expired when the stream was first opened is reported then.
+            None => row.since.or(start_at.time()).max(Some(opened_at)),
+        };
+        Self(row.done_to().or(start))
+    }
+
+    /// Whether any of those records can have expired.
+    pub(crate) fn is_past(self, retention: Option<Duration>, now: Timestamp) -> bool {
+        self.0.zip(retention).is_none_or(|(from, retention)| from < now - retention)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(24 * 3_600);
+    const NOW: Timestamp = Timestamp::from_secs(1_000_000);
+
+    fn hours_ago(hours: u32) -> Timestamp {
+        NOW - DAY * hours / 24
+    }
+
+    fn is_lost(row: &Row, reset_at: Option<Timestamp>, opened_hours_ago: u32) -> bool {
+        WantedFrom::of(row, reset_at, Position::TrimHorizon, hours_ago(opened_hours_ago))
+            .is_past(Some(DAY), NOW)
+    }
+
+    /// §gap-is-wanted
+    #[test]
+    fn an_expired_shard_is_lost_only_if_it_is_wanted_from_before_the_retention() {
+        let unread = Row::default();
+        assert!(is_lost(&unread, None, 25) && !is_lost(&unread, None, 23));
+        let reset_to = |time| Row { start_at: Some(time), ..Row::default() };
+        assert!(is_lost(&reset_to(hours_ago(25)), None, 1));
+        assert!(!is_lost(&reset_to(hours_ago(2)), None, 100));
+        let horizon = reset_to(Timestamp::default());
+        assert!(is_lost(&horizon, Some(hours_ago(25)), 100));
+        assert!(!is_lost(&horizon, Some(hours_ago(2)), 100));
+    }
+
+    #[test]
+    fn a_position_of_unknown_age_counts_as_lost() {
+        assert!(is_lost(&Row { checkpoint: "7".parse().ok(), ..Row::default() }, None, 1));
+        assert!(is_lost(&Row { start_at: Some(Timestamp::default()), ..Row::default() }, None, 1));
+    }
+}
