@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::context::RunSettings;
+use super::run_settings::RunSettings;
 use super::timing::BATCH_LINGER;
 
 /// How long one lane's calls are expected to take.
@@ -82,6 +82,13 @@ impl CallTime {
             self.declared.filter(|call| Some(*call) <= self.run.total.map(|total| total / 2));
         let latest = self.run.ends.zip(call).and_then(|(ends, call)| ends.cancel.checked_sub(call));
         self.run.stop_at.map(|stop_at| latest.map_or(stop_at, |latest| latest.min(stop_at)))
+    }
+}
+
+impl RunSettings {
+    /// The settings for a stream whose handler declares this time for a call.
+    pub(crate) fn for_calls_of(&self, declared: Option<Duration>) -> Self {
+        Self { stop_at: CallTime::new(declared, self).stop_at(), ..self.clone() }
     }
 }
 

@@ -1,6 +1,5 @@
 //! The settings and services shared by all work on one stream in one run.
 
-use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -9,18 +8,16 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::budget::Budget;
-use crate::engine::call_time::CallTime;
 use crate::engine::capacity::Capacity;
-use crate::engine::recovery::Isolation;
+use crate::engine::recovery::isolation::Isolation;
+use crate::engine::run_settings::RunSettings;
 use crate::engine::target::Target;
-use crate::engine::timing::LONGEST_RUN;
 use crate::handler::ErasedHandler;
 use crate::lease::load::OwnerLoad;
 use crate::lease::{LeaseKey, LeaseStore, OwnerId};
 use crate::report::counters::Counters;
 use crate::source::{Source, StreamName};
 use crate::subscription::ReadSettings;
-use crate::subscription::run::{Ends, Run};
 use crate::time::{SharedClock, Timestamp};
 use crate::util::sync::lock;
 
@@ -49,79 +46,6 @@ impl Phases {
             end: self.end.child_token(),
             cancel_at: self.cancel_at.clone(),
         }
-    }
-}
-
-/// A run's settings and schedule. The times are `None` for a run without a deadline.
-#[derive(Clone, Debug)]
-pub(crate) struct RunSettings {
-    pub(crate) began: Instant,
-    pub(crate) max_shards: Option<NonZeroUsize>,
-    pub(crate) relay: Option<Duration>,
-    pub(crate) stop_when_caught_up: bool,
-    pub(crate) idle_exit: Option<Duration>,
-    pub(crate) recovers: bool,
-    /// The most working runs, if this is a relay that scales out.
-    pub(crate) max_runs: Option<usize>,
-    /// Whether it applies to be the permanent standby.
-    pub(crate) keeps_standby: bool,
-    /// Whether `leasehold run` started it.
-    pub(crate) is_local: bool,
-    /// The planned length of this run.
-    pub(crate) total: Option<Duration>,
-    /// The usual length of the runs that follow it.
-    pub(crate) usual: Option<Duration>,
-    /// When it stops reading the stream and releases its shards.
-    pub(crate) stop_at: Option<Instant>,
-    /// The planned phases of the whole run's shutdown.
-    pub(crate) ends: Option<Ends>,
-    /// The seed of its random choices.
-    pub(crate) seed: u64,
-}
-
-impl RunSettings {
-    /// The settings of a run that begins now.
-    pub(crate) fn new(run: &Run, ends: Option<&Ends>) -> Self {
-        let now = Instant::now();
-        let total = ends.map(|ends| ends.deadline.saturating_duration_since(now));
-        let may_scale = run.relay.is_some() && run.max_shards.is_none() && !run.stop_when_caught_up;
-        Self {
-            began: now,
-            max_shards: run.max_shards,
-            relay: run.relay,
-            stop_when_caught_up: run.stop_when_caught_up,
-            idle_exit: run.idle_exit,
-            recovers: run.recovers,
-            max_runs: Some(run.max_runs.get()).filter(|max| *max > 1 && may_scale),
-            keeps_standby: run.standby && !run.recovers && !run.stop_when_caught_up,
-            is_local: run.is_local,
-            total,
-            usual: total.map(|total| total.max(run.usual.unwrap_or_default())),
-            stop_at: ends.map(|ends| ends.stop),
-            ends: ends.copied(),
-            seed: run.seed.unwrap_or(fastrand::u64(..)),
-        }
-    }
-
-    /// The settings for a stream whose handler declares this time for a call.
-    pub(crate) fn for_calls_of(&self, declared: Option<Duration>) -> Self {
-        Self { stop_at: CallTime::new(declared, self).stop_at(), ..self.clone() }
-    }
-
-    /// Scales a wait down for a short run: it takes at most one in so many `parts` of it.
-    pub(crate) fn scaled(&self, wait: Duration, parts: u32) -> Duration {
-        self.total.map_or(wait, |total| wait.min(total / parts))
-    }
-
-    /// Whether the run is a service, which never exits by itself.
-    pub(crate) fn is_service(&self) -> bool {
-        self.total.is_none() && !self.stop_when_caught_up
-    }
-
-    /// Whether the run continues for longer than a scheduled run could, and so cannot leave work to the next one.
-    pub(crate) fn outlasts_others(&self) -> bool {
-        let lasts = |stop_at: Instant| Instant::now() + LONGEST_RUN < stop_at;
-        !self.stop_when_caught_up && self.stop_at.is_none_or(lasts)
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::context::RunSettings;
+use super::run_settings::RunSettings;
 use super::timing::{LASTING_CONTENTION, LASTING_FAILURE, LOG_INTERVAL};
 use crate::report::problem::{Cause, Problem};
 use crate::source::SourceErrorKind;

@@ -17,6 +17,7 @@ pub(crate) mod processor;
 mod reader;
 pub(crate) mod recovery;
 mod renewal;
+pub(crate) mod run_settings;
 pub(crate) mod target;
 #[cfg(test)]
 mod testing;

@@ -5,8 +5,9 @@ use std::sync::Mutex;
 
 use tokio::time::{Instant, sleep};
 
-use crate::engine::context::{Context, RunSettings};
+use crate::engine::context::Context;
 use crate::engine::failure::{FailureTracker, Operation};
+use crate::engine::run_settings::RunSettings;
 use crate::engine::timing::STREAM_CALL_BACKOFF;
 use crate::lease::{LeaseKey, StoreError, StoreErrorKind};
 use crate::report::problem::Problem;

@@ -5,7 +5,6 @@
 //! before the last record that was read. If that record is still there, nothing after it was lost.
 
 mod horizon;
-pub(super) mod position;
 mod wanted;
 
 use std::fmt::Display;

@@ -13,7 +13,7 @@
 //! A batch that was delayed, and whose run then ended normally, has its crashes converted to ordinary attempts, except
 //! for one. The next run thus starts with it, and a slow batch gets a whole run.
 
-mod isolation;
+pub(super) mod isolation;
 
 use std::time::Duration;
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use super::ShardTable;
-use crate::engine::context::{Context, RunSettings};
+use crate::engine::context::Context;
 use crate::engine::coordinator::shard::{LineageWarning, Ownership};
 use crate::engine::failure::Operation;
 use crate::engine::gap;
+use crate::engine::run_settings::RunSettings;
 use crate::lease::{StoreError, StoreErrorKind};
 use crate::report::problem::{Cause, Problem};
 use crate::time::Timestamp;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::ShardTable;
-use crate::engine::context::RunSettings;
 use crate::engine::coordinator::shard::ShardState;
+use crate::engine::run_settings::RunSettings;
 use crate::engine::timing::TWO_TICKS;
 use crate::time::Timestamp;
 

@@ -1,8 +1,10 @@
 //! Chooses where to start reading a shard (§checkpoint-wins, §children-inherit).
 
+mod age;
+
 use std::time::Duration;
 
-use crate::engine::gap::position::{expired_position, waiting_since};
+use self::age::{expired_position, waiting_since};
 use crate::engine::gap::{GapTerms, WantedFrom};
 use crate::engine::timing::{CLOCK_RESOLUTION, LATE_VISIBILITY};
 use crate::lease::{Checkpoint, Progress, Resume, Row};

@@ -1,6 +1,6 @@
 //! The age of a shard's stored position, which decides whether a gap is suspected when the shard is opened. Pure.
 
-use crate::engine::reader::start::StartTerms;
+use super::StartTerms;
 use crate::engine::timing::CLOCK_RESOLUTION;
 use crate::lease::{Resume, Row};
 use crate::record::position::is_ahead;
@@ -8,7 +8,7 @@ use crate::source::profile::TipEvidence;
 use crate::time::Timestamp;
 
 /// The time up to which the shard is done, if its position is older than the retention.
-pub(crate) fn expired_position(
+pub(super) fn expired_position(
     row: &Row,
     resume: &Resume,
     terms: &StartTerms,
@@ -29,7 +29,7 @@ pub(crate) fn expired_position(
 ///
 /// That is normally now. If no row shows that an old shard was ever read, they have waited since the stream was opened.
 /// A shard that follows a lost parent takes that one's time, and so begins with a gap.
-pub(crate) fn waiting_since(row: &Row, since: Option<Timestamp>, terms: &StartTerms) -> Timestamp {
+pub(super) fn waiting_since(row: &Row, since: Option<Timestamp>, terms: &StartTerms) -> Timestamp {
     // The epoch stands for the trim horizon. Nothing arrived before the stream was created.
     let time = since.filter(|since| *since > Timestamp::default());
     let created_at = terms.created_at.filter(|at| time.is_some() && !is_ahead(*at, terms.now));
