@@ -28,7 +28,7 @@ const SHARDS: usize = 16;
 /// The function's memory setting, in MiB.
 const MEMORY_MB: &str = "128";
 /// The limit on its peak, in MiB.
-const MOST_MIB: f64 = 100.0;
+const MAX_MIB: f64 = 100.0;
 /// Kinesis's limit on a page's payload, which the stand-in does not enforce.
 const PAGE: usize = 10 << 20;
 /// Just under a MiB, and divisible by 3 so that its base64 has no padding.
@@ -131,10 +131,10 @@ async fn main() {
             continue;
         }
         let (records, seconds, peak) = play(scene, &binary).await;
-        println!("{:24} {records:>9} {seconds:>9.1} {peak:>9.1}   <= {MOST_MIB}", scene.name);
-        good &= peak <= MOST_MIB;
+        println!("{:24} {records:>9} {seconds:>9.1} {peak:>9.1}   <= {MAX_MIB}", scene.name);
+        good &= peak <= MAX_MIB;
     }
-    assert!(good, "a peak is over {MOST_MIB} MiB");
+    assert!(good, "a peak is over {MAX_MIB} MiB");
 }
 
 /// Runs one scenario. Returns the number of records, the seconds taken and the peak in MiB.

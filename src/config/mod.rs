@@ -56,7 +56,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 const ASSUMED_MEMORY_MB: u32 = 512;
 
 /// The smallest function that AWS offers, in MiB.
-const LEAST_MEMORY_MB: u32 = 128;
+const MIN_MEMORY_MB: u32 = 128;
 
 /// The variable in which Lambda reports the function's memory, in MiB.
 const FUNCTION_MEMORY: &str = "AWS_LAMBDA_FUNCTION_MEMORY_SIZE";
@@ -213,7 +213,7 @@ impl Config {
         let mut run_time = Duration::from_secs(60);
         vars.read_into(&mut run_time, RUN.name, |text| RUN.time(text));
         let memory = vars.other(FUNCTION_MEMORY).and_then(|text| text.parse().ok());
-        let function_mb = memory.map(|memory: u32| memory.max(LEAST_MEMORY_MB));
+        let function_mb = memory.map(|memory: u32| memory.max(MIN_MEMORY_MB));
         let mut memory_mb = function_mb.unwrap_or(ASSUMED_MEMORY_MB);
         vars.read_into(&mut memory_mb, MEMORY.name, |text| MEMORY.number(text));
 

@@ -44,7 +44,8 @@ impl Operation {
     /// Some limits shrink in a short run, which could otherwise never fail.
     fn has_lasted(self, evidence: Evidence<'_>, run: &RunSettings) -> bool {
         use Evidence::{Failures, Unanswered};
-        let [quarter, half] = [4, 2].map(|parts| run.scaled(LASTING_FAILURE, parts));
+        let quarter = run.scaled(LASTING_FAILURE, 4);
+        let half = run.scaled(LASTING_FAILURE, 2);
         match (self, evidence) {
             (Self::RowRead, Failures(streak)) => streak.span() >= quarter,
             // One failure does not last merely because its retry is waiting.

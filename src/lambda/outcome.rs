@@ -86,7 +86,10 @@ fn truncated(summary: &Summary) -> Summary {
     let mut kept = vec![false; shards.len()];
     for index in order {
         match room.checked_sub(size(&shards[index]) + 1) {
-            Some(left) => (room, kept[index]) = (left, true),
+            Some(left) => {
+                room = left;
+                kept[index] = true;
+            }
             None => break,
         }
     }

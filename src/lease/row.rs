@@ -101,21 +101,21 @@ impl Row {
     }
 
     /// Whether the shard's part of this bounded read is done.
-    pub(crate) fn is_read(&self, window: BoundedRead) -> bool {
-        self.read_so_far(window).is_some()
+    pub(crate) fn is_read(&self, bounds: BoundedRead) -> bool {
+        self.read_so_far(bounds).is_some()
     }
 
     /// Whether the shard's part of this bounded read is done, and its children may hold more of it.
-    pub(crate) fn is_read_and_goes_on(&self, window: BoundedRead) -> bool {
-        self.read_so_far(window).is_some_and(|resume| resume.goes_on)
+    pub(crate) fn is_read_and_goes_on(&self, bounds: BoundedRead) -> bool {
+        self.read_so_far(bounds).is_some_and(|resume| resume.goes_on)
     }
 
     /// The stored result of an earlier bounded read that covers this one. Without a checkpoint,
     /// both must have the same start, because an earlier start may find more records.
-    fn read_so_far(&self, window: BoundedRead) -> Option<Resume> {
+    fn read_so_far(&self, bounds: BoundedRead) -> Option<Resume> {
         let resume = self.progress().resume?;
-        let is_same = self.checkpoint.is_some() || resume.read_from == window.start_at.time();
-        (is_same && resume.read_until? >= window.until).then_some(resume)
+        let is_same = self.checkpoint.is_some() || resume.read_from == bounds.start_at.time();
+        (is_same && resume.read_until? >= bounds.until).then_some(resume)
     }
 
     /// The claim on the shard, unless it has expired at `now`. A claim that expires implausibly far ahead is ignored:

@@ -26,7 +26,7 @@ struct ShardFacts {
     /// Leasehold has started the shard.
     is_started: bool,
     /// The shard has been read to the end of a bounded read.
-    is_window_read: bool,
+    is_read_to_bound: bool,
     /// The shard closed so near the end of the bounded read that its children must be read too.
     continues_in_children: bool,
     /// The shard was not known to be finished when this run started one of its children.
@@ -55,10 +55,10 @@ impl ShardFacts {
             has_position: row.is_some_and(|row| row.checkpoint.is_some()),
             is_finished: row.is_some_and(Row::is_finished),
             is_started: is_started(shard, rows),
-            is_window_read: until.zip(row).is_some_and(|(window, row)| row.is_read(window)),
+            is_read_to_bound: until.zip(row).is_some_and(|(bounds, row)| row.is_read(bounds)),
             continues_in_children: until
                 .zip(row)
-                .is_some_and(|(window, row)| row.is_read_and_goes_on(window)),
+                .is_some_and(|(bounds, row)| row.is_read_and_goes_on(bounds)),
             is_bypassed: lineage.bypassed.contains(shard),
             must_exist: absence.is_some() && rows.stays(shard),
             is_expired: lineage.is_expired(shard, rows),
@@ -87,7 +87,7 @@ pub(super) struct ShardNode {
     has_unreadable_ancestor: bool,
     /// A bounded read needs nothing more from this shard. Either the shard was read to the end
     /// time, or an ancestor was and has further records, which arrived before any in this shard.
-    pub(super) is_past_window: bool,
+    pub(super) is_past_bound: bool,
 }
 
 impl ShardNode {
@@ -161,7 +161,7 @@ impl Marks {
             facts: ShardFacts::of(&id, lineage, rows, until),
             has_started_descendant: false,
             has_unreadable_ancestor: false,
-            is_past_window: false,
+            is_past_bound: false,
             id,
         };
         let absent = lineage.absent.keys().filter_map(|id| index(id)).collect();
@@ -208,17 +208,17 @@ impl Marks {
         let mut next = self.with(&touched, |shard| &shard.children);
         while let Some(index) = next.pop_first() {
             let shard = &self.shards[index];
-            let found = (self.has_unreadable_ancestor(shard), self.is_past_window(shard));
+            let found = (self.has_unreadable_ancestor(shard), self.is_past_bound(shard));
             let shard = &mut self.shards[index];
-            if (shard.has_unreadable_ancestor, shard.is_past_window) != found {
-                (shard.has_unreadable_ancestor, shard.is_past_window) = found;
+            if (shard.has_unreadable_ancestor, shard.is_past_bound) != found {
+                (shard.has_unreadable_ancestor, shard.is_past_bound) = found;
                 next.extend(&shard.children);
                 touched.insert(index);
             }
         }
         for index in self.with(&touched, |shard| &shard.children) {
             let shard = &self.shards[index];
-            let is_wanted = !shard.is_absent && !shard.is_finished() && !shard.is_past_window;
+            let is_wanted = !shard.is_absent && !shard.is_finished() && !shard.is_past_bound;
             let is_open = is_wanted && self.may_begin(shard);
             let has_ended = shard.facts.is_finished || shard.facts.continues_in_children;
             let is_childless = has_ended && !shard.has_all_its_children;
@@ -263,10 +263,10 @@ impl Marks {
         !shard.facts.has_position && self.parents(shard).any(has_unreadable_ancestor)
     }
 
-    fn is_past_window(&self, shard: &ShardNode) -> bool {
+    fn is_past_bound(&self, shard: &ShardNode) -> bool {
         let ends_above =
-            |parent: &ShardNode| parent.is_past_window && !parent.facts.continues_in_children;
-        shard.facts.is_window_read || self.parents(shard).any(ends_above)
+            |parent: &ShardNode| parent.is_past_bound && !parent.facts.continues_in_children;
+        shard.facts.is_read_to_bound || self.parents(shard).any(ends_above)
     }
 
     /// Whether the shard may be read: every parent is finished or expired, and its start position does not depend on an
@@ -296,8 +296,8 @@ impl Marks {
     /// even if no listing shows them yet.
     pub(crate) fn is_all_read(&self) -> bool {
         let is_read = |shard: &ShardNode| match shard.children.is_empty() {
-            true => shard.is_past_window && !shard.facts.continues_in_children,
-            false => shard.is_past_window || shard.is_finished(),
+            true => shard.is_past_bound && !shard.facts.continues_in_children,
+            false => shard.is_past_bound || shard.is_finished(),
         };
         let mut known = self.shards.iter().filter(|shard| !shard.is_forgotten).peekable();
         self.open.is_empty() && known.peek().is_some() && known.all(is_read)

@@ -26,8 +26,8 @@ use tokio::time::Instant;
 
 pub(crate) use self::marks::Marks;
 use crate::lease::Row;
-pub(crate) use crate::source::timing::LEAST_RETENTION;
 use crate::source::timing::LISTING_STALENESS;
+pub(crate) use crate::source::timing::MIN_RETENTION;
 use crate::source::{Shard, SourceProfile};
 use crate::time::Timestamp;
 
@@ -196,7 +196,7 @@ impl Lineage {
     /// first.
     fn proves_expiry(&self, shard: &str, absence: &Absence, rows: &impl Rows) -> bool {
         let needed =
-            if absence.was_open { LEAST_RETENTION } else { self.expiry_evidence.confirmed_after };
+            if absence.was_open { MIN_RETENTION } else { self.expiry_evidence.confirmed_after };
         absence.duration() >= needed && rows.is_known(shard) && !rows.stays(shard)
     }
 

@@ -42,8 +42,8 @@ impl Marks {
         self.marked(shard).is_finished()
     }
 
-    fn window_excludes(&self, shard: &str) -> bool {
-        self.marked(shard).is_past_window
+    fn bound_excludes(&self, shard: &str) -> bool {
+        self.marked(shard).is_past_bound
     }
 }
 
@@ -121,7 +121,7 @@ fn grandchildren_inherit_from_two_levels_up() {
     assert_eq!(diamond().inherited("a", &rows), Inherited::Nothing);
 }
 
-fn window(until: i64) -> BoundedRead {
+fn bounds(until: i64) -> BoundedRead {
     BoundedRead { start_at: Position::Latest, until: Timestamp::from_secs(until) }
 }
 
@@ -133,7 +133,7 @@ fn bounded_read_follows_a_shard_that_closed_near_its_end() {
         let value = Resume { read_until, goes_on, ..Resume::default() };
         Row { resume: Some(Behind { checkpoint: None, value }), ..Row::default() }
     };
-    let until = Some(window(9));
+    let until = Some(bounds(9));
     let open = |marks: &Marks| marks.open().iter().map(ToString::to_string).collect::<String>();
     let lineage = diamond();
     let mut rows = BTreeMap::from([("a", read(true))]);
@@ -149,7 +149,7 @@ fn bounded_read_follows_a_shard_that_closed_near_its_end() {
 #[test]
 fn a_read_up_to_a_time_is_over_when_each_line_of_shards_was_read_so_far() {
     // §ends-at-a-time
-    let until = window(9);
+    let until = bounds(9);
     let read = |checkpoint: &str| {
         let checkpoint = Some(checkpoint.parse().unwrap());
         let value = Resume { read_until: Some(until.until), ..Resume::default() };
@@ -160,9 +160,9 @@ fn a_read_up_to_a_time_is_over_when_each_line_of_shards_was_read_so_far() {
     let mut rows = BTreeMap::from([("a", at("SHARD_END")), ("b", read("7"))]);
     assert!(!Marks::new(&lineage, &rows, Some(until)).is_all_read(), "c is to be read");
     rows.insert("c", at("SHARD_END"));
-    assert!(Marks::new(&lineage, &rows, Some(until)).window_excludes("d"), "behind the rest of b");
+    assert!(Marks::new(&lineage, &rows, Some(until)).bound_excludes("d"), "behind the rest of b");
     assert!(Marks::new(&lineage, &rows, Some(until)).is_all_read());
-    assert!(!Marks::new(&lineage, &rows, Some(window(10))).is_all_read(), "a later end");
+    assert!(!Marks::new(&lineage, &rows, Some(bounds(10))).is_all_read(), "a later end");
     rows.insert("b", at("SHARD_END"));
     assert!(!Marks::new(&lineage, &rows, Some(until)).is_all_read(), "d is to be read");
     let childless = lineage_of(vec![shard("a", &[])]);
@@ -326,7 +326,7 @@ fn a_shard_that_was_listed_as_open_is_not_gone_before_the_retention_has_passed()
         lineage = listed_at(lineage, at, listing("bcd"), &rows);
         assert_eq!(may_begin(&lineage, &rows), "", "after {secs} s");
     }
-    lineage = listed_at(lineage, start + LEAST_RETENTION * 2, listing("bcd"), &rows);
+    lineage = listed_at(lineage, start + MIN_RETENTION * 2, listing("bcd"), &rows);
     assert_eq!(may_begin(&lineage, &rows), "bc");
 }
 
@@ -439,7 +439,7 @@ fn incremental_marks_equal_recomputed_marks() {
             let at = start + Duration::from_secs(secs);
             lineage = listed_at(lineage, at, shards.clone(), &rows);
         }
-        let until = rng.bool().then(|| window(9));
+        let until = rng.bool().then(|| bounds(9));
         let mut marks = Marks::new(&lineage, &rows, until);
         for step in 0..40 {
             let mut changed: BTreeSet<Arc<str>> = BTreeSet::new();

@@ -6,7 +6,8 @@
 pub(super) enum Continuation<T = ()> {
     /// Continue with this token.
     Next(T),
-    /// Continue after the last record kept. The page holds only a part of the reply, whose token points too far.
+    /// Continue after the last record kept. The reply has no token, or the page holds only a part of it, so that its
+    /// token points too far.
     Truncated,
     /// The reply has records but returns the request's iterator, which would yield the same records again.
     Circle,

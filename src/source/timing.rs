@@ -32,7 +32,7 @@ pub(crate) const ARRIVAL_SKEW: Duration = secs(60);
 /// [reported](https://github.com/aws/aws-sdk-java/issues/1522).
 pub(crate) const LATE_VISIBILITY: Duration = secs(3_600);
 /// The shortest [retention](https://docs.aws.amazon.com/kinesis/latest/APIReference/API_DecreaseStreamRetentionPeriod.html).
-pub(crate) const LEAST_RETENTION: Duration = secs(24 * 3_600);
+pub(crate) const MIN_RETENTION: Duration = secs(24 * 3_600);
 /// How stale a listing may be. A shard counts as unlisted once listings this far apart omit it.
 pub(crate) const LISTING_STALENESS: Duration = secs(5);
 /// `GetRecords` and `GetShardIterator`.

@@ -14,7 +14,7 @@ use crate::util::limit::{InvalidSetting, Limit};
 const DEFAULT_MARGIN: Duration = Duration::from_secs(5);
 
 /// The least time in which shards can be released.
-const LEAST_MARGIN_MS: u64 = 300;
+const MIN_MARGIN_MS: u64 = 300;
 
 /// The part of the margin that is kept for checkpoints and releases, unless there are very many.
 const RELEASING: Duration = Duration::from_millis(1_500);
@@ -27,7 +27,7 @@ const REPORTING: Duration = Duration::from_millis(300);
 const LONGEST_MS: u64 = 24 * 3600 * 1000;
 
 pub(crate) const MARGIN: Limit =
-    Limit::millis("MARGIN_MS", "Run::margin", LEAST_MARGIN_MS..=LONGEST_MS);
+    Limit::millis("MARGIN_MS", "Run::margin", MIN_MARGIN_MS..=LONGEST_MS);
 
 pub(crate) const RELAY: Limit = Limit::millis("RELAY_MS", "Run::relay", 1..=LONGEST_MS);
 

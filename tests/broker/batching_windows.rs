@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::{Fate, Scene, name};
+use crate::support::{Scene, WriteFault, name};
 use bytes::Bytes;
 use leasehold::{
     Aggregate, Batch, Discard, Filter, Handled, Handler, HandlerError, Outcome, Position, Run,
@@ -109,9 +109,9 @@ async fn second_run_without_time_for_a_batch_fails() {
     let broker = scene.broker().read_ahead(1 << 30).subscribe(subscription(0), target.clone());
     let late = || {
         let from = Instant::now() + secs(30);
-        scene
-            .table
-            .fail(move |_, _| if Instant::now() < from { Fate::Throttle } else { Fate::Pass });
+        scene.table.fail(move |_, _| {
+            if Instant::now() < from { WriteFault::Throttle } else { WriteFault::Pass }
+        });
     };
     late();
     let summary = broker.run(Run::lasting(secs(75))).await.unwrap();
@@ -351,7 +351,9 @@ async fn deferral_after_progress_is_not_reported_as_a_repeat() {
     let subscription = subscription(0).parallelization_factor(NonZeroUsize::new(2).unwrap());
     let broker = scene.broker().read_ahead(1 << 30).subscribe(subscription, handler);
     let late = Instant::now() + secs(30);
-    scene.table.fail(move |_, _| if Instant::now() < late { Fate::Throttle } else { Fate::Pass });
+    scene.table.fail(
+        move |_, _| if Instant::now() < late { WriteFault::Throttle } else { WriteFault::Pass },
+    );
     broker.run(Run::lasting(secs(75))).await.unwrap();
     let left_at = scene.table.row(&scene.shard(0)).await.attempts.unwrap().value.left_at;
     assert!(left_at.is_some(), "the first run deferred the batch");

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::{Fate, Scene, is_renewal, messages, name};
+use crate::support::{Scene, WriteFault, is_renewal, messages, name};
 use leasehold::{Batch, Error, Outcome, Position, Run, Subscription, Summary};
 use leasehold_testkit::wait;
 use tokio::runtime::{Builder, Runtime};
@@ -188,7 +188,7 @@ async fn blocked_handlers_do_not_delay_renewals() {
                 drop(go_on.lock().unwrap().take());
             }
         }
-        Fate::Pass
+        WriteFault::Pass
     });
     let broker = scene.broker().handlers_on(threads.handle().clone());
     let broker = broker.subscribe(subscription(), handler);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::support::scripted::Scripted;
 use crate::support::warnings::Warnings;
-use crate::support::{Fate, Scene, is_renewal, name};
+use crate::support::{Scene, WriteFault, is_renewal, name};
 use bytes::Bytes;
 use leasehold::stream::{SourceError, SourceErrorKind};
 use leasehold::{Batch, Cause, Error, Handled, Position, Run, Subscription, Summary};
@@ -423,7 +423,7 @@ async fn hanging_renewals_lose_no_lease() {
     let renewals = AtomicUsize::new(0);
     scene.table.fail(move |_, change| {
         let hangs = is_renewal(change) && renewals.fetch_add(1, Ordering::SeqCst).is_multiple_of(2);
-        if hangs { Fate::LoseReply(secs(3_600)) } else { Fate::Pass }
+        if hangs { WriteFault::LoseReply(secs(3_600)) } else { WriteFault::Pass }
     });
     scene.put(&scene.shard(0), 0..10);
     let summary = scene.noting(Position::TrimHorizon).run(Run::lasting(secs(60))).await.unwrap();
@@ -433,9 +433,9 @@ async fn hanging_renewals_lose_no_lease() {
 #[seeded::test]
 async fn lost_lease_logs_a_warning() {
     let (warnings, scene) = (Warnings::listen(), Scene::new(1));
-    scene.table.fail(
-        |_, change| if is_renewal(change) { Fate::LoseReply(secs(3_600)) } else { Fate::Pass },
-    );
+    scene.table.fail(|_, change| {
+        if is_renewal(change) { WriteFault::LoseReply(secs(3_600)) } else { WriteFault::Pass }
+    });
     let run = scene.noting(Position::TrimHorizon).run(Run::lasting(secs(14))).await;
     assert_eq!(run.unwrap().lost, 1);
     assert!(warnings.text().contains("no renewal was applied"), "{}", warnings.text());

@@ -11,7 +11,7 @@ use leasehold::{Batch, Broker, HandlerError, Outcome, Position, Run, StreamMetri
 use tokio::time::sleep;
 
 use crate::support::scripted::Scripted;
-use crate::support::{Fate, STREAM, Scene, is_acquisition, name};
+use crate::support::{STREAM, Scene, WriteFault, is_acquisition, name};
 
 fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -135,20 +135,24 @@ async fn a_relay_with_slower_ticks_tolerates_more() {
 }
 
 /// Makes all further acquisitions of this shard fail.
-fn fail_acquisitions(scene: &Scene, shard: String, fate: Fate) {
+fn fail_acquisitions(scene: &Scene, shard: String, fate: WriteFault) {
     scene.table.fail(move |key, change| {
-        if is_acquisition(change) && key.as_str().ends_with(&shard) { fate } else { Fate::Pass }
+        if is_acquisition(change) && key.as_str().ends_with(&shard) {
+            fate
+        } else {
+            WriteFault::Pass
+        }
     });
 }
 
 #[seeded::test]
 async fn shard_without_a_row_is_unread_until_acquired() {
-    for fate in [Fate::Throttle, Fate::Reject] {
+    for fate in [WriteFault::Throttle, WriteFault::Reject] {
         let scene = Scene::new(2);
         fail_acquisitions(&scene, scene.shard(1), fate);
         let repair = async {
             sleep(secs(190)).await;
-            scene.table.fail(|_, _| Fate::Pass);
+            scene.table.fail(|_, _| WriteFault::Pass);
         };
         let (found, ()) = tokio::join!(unread(reading(&scene), Run::lasting(secs(290))), repair);
         assert_eq!([found[0], found[2], found[4]], [0, 1, 0].map(Some), "{fate:?}");
@@ -160,7 +164,7 @@ async fn child_is_unread_two_ticks_after_its_parent_finishes() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), [1]);
     let [child, _] = scene.stream.split(&scene.shard(0));
-    fail_acquisitions(&scene, child, Fate::Throttle);
+    fail_acquisitions(&scene, child, WriteFault::Throttle);
     let slow =
         scene.broker().subscribe(from_the_start(STREAM), scene.notes.handler_after(secs(200)));
     assert_eq!(unread(slow, Run::lasting(secs(400))).await, [0, 0, 0, 0, 0, 1, 1].map(Some));
@@ -176,7 +180,7 @@ async fn expired_and_invalid_rows_are_unread_but_throttled_ones_are_not() {
     let scene = Scene::new(4);
     reading(&scene).run(scene.once()).await.unwrap();
     scene.table.hold_as_stranger(&scene.shard(0)).await;
-    fail_acquisitions(&scene, scene.shard(0), Fate::Throttle);
+    fail_acquisitions(&scene, scene.shard(0), WriteFault::Throttle);
     scene.table.leave_unread([scene.shard(1).as_str()]);
     scene.table.mark_invalid(&scene.shard(2));
     sleep(secs(140)).await;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::support::scripted::{Meets, Scripted};
-use crate::support::{Fate, STREAM, Scene, is_acquisition, is_renewal, name};
+use crate::support::{STREAM, Scene, WriteFault, is_acquisition, is_renewal, name};
 use leasehold::lease::{Change, Edit};
 use leasehold::stream::SourceErrorKind;
 use leasehold::{Batch, Error, Outcome, Position, Reason, Run, Subscription, Summary};
@@ -162,8 +162,8 @@ async fn manual_edit_after_a_lost_reply_is_detected() {
     scene.put(&shard, 1..=10);
     let renewals = AtomicUsize::new(0);
     scene.table.fail(move |_, change| match is_renewal(change) {
-        true if renewals.fetch_add(1, Ordering::SeqCst) == 3 => Fate::LoseReply(secs(1)),
-        _ => Fate::Pass,
+        true if renewals.fetch_add(1, Ordering::SeqCst) == 3 => WriteFault::LoseReply(secs(1)),
+        _ => WriteFault::Pass,
     });
     let broker = scene.noting(Position::TrimHorizon);
     let run = broker.run(Run::lasting(secs(60)));
@@ -187,9 +187,9 @@ async fn lost_reply_keeps_the_lease_when_rejections_omit_the_row() {
     let renewals = AtomicUsize::new(0);
     scene.table.fail(move |_, change| match is_renewal(change) {
         true if renewals.fetch_add(1, Ordering::SeqCst) % 4 == 1 => {
-            Fate::LoseReply(Duration::from_millis(200))
+            WriteFault::LoseReply(Duration::from_millis(200))
         }
-        _ => Fate::Pass,
+        _ => WriteFault::Pass,
     });
     let broker = scene.noting(Position::TrimHorizon);
     let summary = broker.run(Run::lasting(secs(60))).await.unwrap();
@@ -386,13 +386,13 @@ async fn child_keeps_its_inherited_position_during_a_slow_acquisition() {
     scene.table.fail(move |row, change| match row.as_str() == key {
         true if is_acquisition(change) && takes.fetch_add(1, Ordering::SeqCst) < 30 => {
             table.leave_unread([parent.as_str(), other.as_str()]);
-            Fate::Throttle
+            WriteFault::Throttle
         }
         true if is_renewal(change) => {
             table.leave_unread([]);
-            Fate::Pass
+            WriteFault::Pass
         }
-        _ => Fate::Pass,
+        _ => WriteFault::Pass,
     });
     let summary = scene.noting(Position::Latest).run(Run::lasting(secs(60))).await.unwrap();
     assert_eq!((scene.notes.all(), summary.gaps), (vec!["new".to_owned()], 1));

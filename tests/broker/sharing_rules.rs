@@ -490,7 +490,7 @@ async fn reading_continues_during_the_batching_window() {
 async fn denied_table_write_ends_the_run_at_once() {
     let scene = Scene::new(2);
     scene.noting(Position::TrimHorizon).run(scene.once()).await.unwrap();
-    scene.table.fail(|_, _| crate::support::Fate::Deny);
+    scene.table.fail(|_, _| crate::support::WriteFault::Deny);
     let began = tokio::time::Instant::now();
     let run = Run::lasting(Duration::from_secs(900));
     let error = scene.noting(Position::TrimHorizon).run(run).await.unwrap_err().to_string();

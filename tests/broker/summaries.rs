@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::support::warnings::Warnings;
-use crate::support::{Fate, STREAM, Scene, is_acquisition, is_release, name, stranger};
+use crate::support::{STREAM, Scene, WriteFault, is_acquisition, is_release, name, stranger};
 use leasehold::lease::{Change, Claim, Edit, LeaseKey, LeaseStore};
 use leasehold::time::{Clock, Timestamp};
 use leasehold::{Batch, Cause, Error, Outcome, Position, Reason, Run, Subscription, Summary};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 /// flight.
 async fn meddled_at_its_release(
     scene: &Scene,
-    fate: Fate,
+    fate: WriteFault,
     meddle: impl AsyncFnOnce(&str),
 ) -> Summary {
     let shard = scene.shard(0);
@@ -27,7 +27,7 @@ async fn meddled_at_its_release(
     let (notify, is_first) = (sent.clone(), AtomicBool::new(true));
     scene.table.fail(move |_, change| {
         if !is_release(change) || !is_first.swap(false, Ordering::SeqCst) {
-            return Fate::Pass;
+            return WriteFault::Pass;
         }
         notify.notify_one();
         fate
@@ -44,7 +44,7 @@ async fn meddled_at_its_release(
 #[seeded::test]
 async fn lease_stolen_just_before_its_release_is_reported_lost() {
     let scene = Scene::new(1);
-    let late = Fate::Delay(Duration::from_millis(100));
+    let late = WriteFault::Delay(Duration::from_millis(100));
     let table = scene.table.clone();
     let summary = meddled_at_its_release(&scene, late, async |shard| {
         let counter = table.row(shard).await.counter.unwrap() + 1;
@@ -67,7 +67,7 @@ async fn lease_stolen_just_before_its_release_is_reported_lost() {
 #[seeded::test]
 async fn release_with_a_lost_reply_is_reported_released() {
     let scene = Scene::new(1);
-    let unseen = Fate::LoseReply(Duration::from_millis(100));
+    let unseen = WriteFault::LoseReply(Duration::from_millis(100));
     let table = scene.table.clone();
     let take = async |shard: &str| table.hold_as_stranger(shard).await;
     let summary = meddled_at_its_release(&scene, unseen, take).await;
@@ -157,8 +157,8 @@ async fn full_run_does_not_fail_for_shards_it_did_not_need() {
             match unseen {
                 true => scene.table.leave_unread([other.as_str()]),
                 false => scene.table.fail(move |row, change| match row.as_str() == key {
-                    true if is_acquisition(change) => Fate::Refuse,
-                    _ => Fate::Pass,
+                    true if is_acquisition(change) => WriteFault::Refuse,
+                    _ => WriteFault::Pass,
                 }),
             }
             let run = Run::lasting(secs(60)).max_shards(NonZeroUsize::new(may_hold).unwrap());
@@ -181,7 +181,7 @@ async fn failed_scan_before_answering_a_claim_does_not_fail_the_run() {
         if matches!(change.claim, Edit::Set(_)) && is_first.swap(false, Ordering::SeqCst) {
             table.leave_unread(shards.iter().map(String::as_str));
         }
-        Fate::Pass
+        WriteFault::Pass
     });
     let two = NonZeroUsize::new(2).unwrap();
     let full = |seed| {
@@ -242,7 +242,7 @@ async fn failed_acquisition_is_excused_once_another_run_finishes_the_shard() {
         scene.table.fail(move |row, change| {
             let is_it = is_acquisition(change) && row.as_str() == key;
             let fails = is_it && is_first.swap(false, Ordering::SeqCst);
-            if fails { Fate::Refuse } else { Fate::Pass }
+            if fails { WriteFault::Refuse } else { WriteFault::Pass }
         });
         let broker = || {
             let subscription = Subscription::new(name()).start_at(Position::TrimHorizon);
@@ -335,7 +335,7 @@ async fn granted_shard_is_reacquired_when_the_claim_expires() {
         if *key == claimed {
             noted.lock().unwrap().push((began.elapsed(), change.clone()));
         }
-        Fate::Pass
+        WriteFault::Pass
     });
     fail_during_hand_over(&scene, 20, false, 110).await.unwrap();
 

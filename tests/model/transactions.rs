@@ -47,7 +47,7 @@ enum Blind {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Fate {
+enum Reply {
     Answered,
     ReplyLost,
     OnItsWay,
@@ -59,10 +59,10 @@ enum Action {
     Acquire(usize),
     /// A run handles so many records, and builds their transaction.
     Handle(usize, usize),
-    Send(usize, Fate),
+    Send(usize, Reply),
     /// The fate is that of the call's request with this index.
-    Renew(usize, usize, Fate),
-    Release(usize, usize, Fate),
+    Renew(usize, usize, Reply),
+    Release(usize, usize, Reply),
     Land(usize),
     /// An operator releases a parked key.
     RaiseCounter,
@@ -188,7 +188,7 @@ fn standing(done: Done) -> Standing {
 /// The table as one call of the protocol sees it.
 struct Wire {
     table: Mutex<(Table, usize)>,
-    fate: (usize, Fate),
+    fate: (usize, Reply),
     now: Timestamp,
     effect: Option<Effect>,
     blind: Option<Blind>,
@@ -198,13 +198,13 @@ impl Wire {
     /// Whether the request succeeded, or `None` if it was cancelled.
     fn send(&self, request: Request) -> Result<Option<bool>, StoreError> {
         let (table, sent) = &mut *self.table.lock().unwrap();
-        let fate = if *sent == self.fate.0 { self.fate.1 } else { Fate::Answered };
+        let fate = if *sent == self.fate.0 { self.fate.1 } else { Reply::Answered };
         *sent += 1;
         match fate {
-            Fate::Answered => return Ok(Some(table.land(&request, self.blind))),
-            Fate::Cancelled => return Ok(None),
-            Fate::ReplyLost => drop(table.land(&request, self.blind)),
-            Fate::OnItsWay => table.on_their_way.push(Hashed::new(request)),
+            Reply::Answered => return Ok(Some(table.land(&request, self.blind))),
+            Reply::Cancelled => return Ok(None),
+            Reply::ReplyLost => drop(table.land(&request, self.blind)),
+            Reply::OnItsWay => table.on_their_way.push(Hashed::new(request)),
         }
         Err(StoreError::new(StoreErrorKind::Unavailable, "no reply"))
     }
@@ -292,9 +292,9 @@ impl Commits {
         if may_fail && state.table.row.is_some() {
             actions.extend([Action::RaiseCounter, Action::ForgetTokens]);
         }
-        let faults = [Fate::ReplyLost, Fate::OnItsWay].into_iter().filter(|_| may_fail);
+        let faults = [Reply::ReplyLost, Reply::OnItsWay].into_iter().filter(|_| may_fail);
         let fates =
-            faults.clone().flat_map(|fate| [(0, fate), (1, fate)]).chain([(0, Fate::Answered)]);
+            faults.clone().flat_map(|fate| [(0, fate), (1, fate)]).chain([(0, Reply::Answered)]);
         for (run, holder) in state.runs.iter().enumerate() {
             if state.acquisitions < self.bounds.acquisitions && (run == 0 || state.acquisitions > 0)
             {
@@ -302,8 +302,8 @@ impl Commits {
             }
             let Some(holder) = holder else { continue };
             if holder.commit.is_some() {
-                let fates = faults.clone().chain(may_fail.then_some(Fate::Cancelled));
-                actions.extend(fates.chain([Fate::Answered]).map(|fate| Action::Send(run, fate)));
+                let fates = faults.clone().chain(may_fail.then_some(Reply::Cancelled));
+                actions.extend(fates.chain([Reply::Answered]).map(|fate| Action::Send(run, fate)));
             } else {
                 let sizes = 1..=(RECORDS.len() - holder.done).min(2);
                 actions.extend(sizes.map(|size| Action::Handle(run, size)));
@@ -320,7 +320,7 @@ impl Commits {
     fn call<T>(
         &self,
         state: &mut State,
-        (now, fate, effect): (Timestamp, (usize, Fate), Option<Effect>),
+        (now, fate, effect): (Timestamp, (usize, Reply), Option<Effect>),
         call: impl AsyncFnOnce(&Wire) -> T,
     ) -> T {
         let table = Mutex::new((std::mem::take(&mut state.table), 0));
@@ -328,7 +328,7 @@ impl Commits {
         let result = call(&wire).now_or_never().unwrap();
         let sent;
         (state.table, sent) = wire.table.into_inner().unwrap();
-        state.faults += usize::from(fate.1 != Fate::Answered && sent > fate.0);
+        state.faults += usize::from(fate.1 != Reply::Answered && sent > fate.0);
         result
     }
 
@@ -339,7 +339,7 @@ impl Commits {
         let (key, owner) = (LeaseKey::shard(None, "orders", "0"), OWNERS[run].into());
         let acquire =
             async |wire: &Wire| protocol::acquire(wire, &key, &owner, Some(&seen), None).await;
-        let acquired = self.call(state, (now, (0, Fate::Answered), None), acquire);
+        let acquired = self.call(state, (now, (0, Reply::Answered), None), acquire);
         let Ok(Acquire::Taken(taken)) = acquired else { panic!("{acquired:?}") };
         let (counter, done, lease) =
             (taken.row.counter, done_in(&taken.row), Hashed::new(taken.lease));
@@ -362,7 +362,7 @@ impl Commits {
         Ok(())
     }
 
-    fn send(&mut self, state: &mut State, run: usize, fate: Fate) -> Result<(), &'static str> {
+    fn send(&mut self, state: &mut State, run: usize, fate: Reply) -> Result<(), &'static str> {
         let mut holder = state.runs[run].take().unwrap();
         let (commit, effect) = holder.commit.take().unwrap();
         let (mut lease, mut commit) = ((*holder.lease.0).clone(), (*commit).clone());
@@ -396,7 +396,7 @@ impl Commits {
         Ok(())
     }
 
-    fn write(&mut self, state: &mut State, run: usize, fate: (usize, Fate), is_release: bool) {
+    fn write(&mut self, state: &mut State, run: usize, fate: (usize, Reply), is_release: bool) {
         let holder = state.runs[run].take().unwrap();
         let (mut lease, standing) = ((*holder.lease.0).clone(), standing(holder.done));
         // The first renewal repeats the acquisition's expiry, so that the expiry does not tell it from other writes.
@@ -422,8 +422,8 @@ impl Commits {
         state.runs[run] = Some(Holder { lease: Hashed::new(lease), counter, ..holder });
     }
 
-    fn counter_before_rewrite(&self, state: &State, fate: Fate) -> Option<u64> {
-        state.table.decoded().counter.map(|counter| counter - u64::from(fate == Fate::ReplyLost))
+    fn counter_before_rewrite(&self, state: &State, fate: Reply) -> Option<u64> {
+        state.table.decoded().counter.map(|counter| counter - u64::from(fate == Reply::ReplyLost))
     }
 
     fn step(&mut self, mut state: State, action: Action) -> Step<State> {

@@ -29,7 +29,7 @@ pub fn messages(failures: &[Failure]) -> String {
 
 /// The fault, if any, that is injected into a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum WriteFault {
     /// It is applied, and answered.
     Pass,
     /// It is applied, but the caller gets an error after this time.
@@ -46,7 +46,7 @@ pub enum Fate {
     Reject,
 }
 
-type Plan = dyn Fn(&LeaseKey, &Change) -> Fate + Send + Sync;
+type Plan = dyn Fn(&LeaseKey, &Change) -> WriteFault + Send + Sync;
 
 /// A table that several brokers share. Clones are the same table.
 #[derive(Clone)]
@@ -96,7 +96,7 @@ impl Table {
     }
 
     /// Decides the fate of each later write to a shard's row.
-    pub fn fail(&self, plan: impl Fn(&LeaseKey, &Change) -> Fate + Send + Sync + 'static) {
+    pub fn fail(&self, plan: impl Fn(&LeaseKey, &Change) -> WriteFault + Send + Sync + 'static) {
         *self.plan.lock().unwrap() = Some(Arc::new(plan));
     }
 
@@ -329,15 +329,19 @@ impl LeaseStore for Table {
             self.assert_no_livelock(key);
         }
         let plan = self.plan.lock().unwrap().clone();
-        let fate = plan.map_or(Fate::Pass, |plan| plan(key, change));
+        let fate = plan.map_or(WriteFault::Pass, |plan| plan(key, change));
         let down = |text: &str| StoreError::new(StoreErrorKind::Unavailable, text);
         match fate {
-            Fate::Throttle => return Err(StoreError::new(StoreErrorKind::Throttled, "throttled")),
-            Fate::Refuse => return Err(down("the service is down")),
-            Fate::Deny => return Err(StoreError::new(StoreErrorKind::Table, "not allowed")),
-            Fate::Reject => return Err(StoreError::new(StoreErrorKind::Row, "no such write")),
-            Fate::Delay(time) => tokio::time::sleep(time).await,
-            Fate::Pass | Fate::LoseReply(_) => {}
+            WriteFault::Throttle => {
+                return Err(StoreError::new(StoreErrorKind::Throttled, "throttled"));
+            }
+            WriteFault::Refuse => return Err(down("the service is down")),
+            WriteFault::Deny => return Err(StoreError::new(StoreErrorKind::Table, "not allowed")),
+            WriteFault::Reject => {
+                return Err(StoreError::new(StoreErrorKind::Row, "no such write"));
+            }
+            WriteFault::Delay(time) => tokio::time::sleep(time).await,
+            WriteFault::Pass | WriteFault::LoseReply(_) => {}
         }
         self.travel().await;
         let update = self.store.update(key, condition, change).await?;
@@ -351,7 +355,7 @@ impl LeaseStore for Table {
         if terse && matches!(update, Update::Refused(_)) {
             return Ok(Update::Refused(None));
         }
-        if let Fate::LoseReply(after) = fate {
+        if let WriteFault::LoseReply(after) = fate {
             tokio::time::sleep(after).await;
             return Err(down("the reply was lost"));
         }

@@ -12,7 +12,7 @@ use crate::engine::coordinator::opening::{known, same_stream};
 use crate::lease::consumption::Consumption;
 use crate::lease::extras::Extras;
 use crate::lease::{LeaseKey, Row, StreamRow};
-use crate::lineage::{LEAST_RETENTION, Lineage, Marks, Rows};
+use crate::lineage::{Lineage, MIN_RETENTION, Marks, Rows};
 use crate::source::{Shard, SourceProfile, StreamDescription};
 use crate::time::Timestamp;
 
@@ -170,7 +170,7 @@ impl Survey {
 
     /// Records that arrived before this time are past retention.
     pub(super) fn horizon(&self) -> Timestamp {
-        self.stream_time() - self.description.retention.unwrap_or(LEAST_RETENTION)
+        self.stream_time() - self.description.retention.unwrap_or(MIN_RETENTION)
     }
 
     /// A shard that the operator has named.
@@ -212,7 +212,7 @@ impl Survey {
     /// Whether the stream still has the shard: it is listed, or its row is too recent for it to be past retention.
     pub(super) fn is_in_stream(&self, shard: &str) -> bool {
         let is_recent =
-            |row: &Row| row.is_live(self.now) || row.done_to() >= Some(self.now - LEAST_RETENTION);
+            |row: &Row| row.is_live(self.now) || row.done_to() >= Some(self.now - MIN_RETENTION);
         self.shards.contains_key(shard) || self.row(shard).is_some_and(is_recent)
     }
 

@@ -23,7 +23,7 @@ const INVOCATION_BYTES: f64 = 30_000.0;
 pub(super) const LARGE_BATCH: usize = 1_000;
 
 /// A larger batch is advised if it saves this share of the CPU, and then leaves at most this use of the quota.
-const LEAST_SAVING: f64 = 0.1;
+const MIN_SAVING: f64 = 0.1;
 const MAX_PERCENT: f64 = 95.0;
 
 /// How a shard's records are divided into invocations of the target.
@@ -103,7 +103,7 @@ impl Demand {
         let renewals = renewal_work(self.observed);
         let saving = self.avoidable / (self.avoidable + self.needed + renewals);
         let left = percent as f64 * self.overload(period) * (1.0 - saving);
-        saving >= LEAST_SAVING && left <= MAX_PERCENT
+        saving >= MIN_SAVING && left <= MAX_PERCENT
     }
 }
 

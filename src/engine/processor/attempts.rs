@@ -216,7 +216,7 @@ impl AttemptLog {
                 self.recovery.iter_mut().for_each(CrashTracker::record_next);
                 self.set(lane, work, if done == 0 { undo.attempts } else { attempts });
             }
-            (CallEnd::Rejected { attempts, .. }, None) | (CallEnd::Failed(attempts), _) => {
+            (CallEnd::Rejected { attempts, .. }, None) | (CallEnd::Incomplete(attempts), _) => {
                 self.set(lane, work, attempts);
             }
         }

@@ -155,7 +155,7 @@ impl Host for LaneHost {
             self.attempts.set(&self.lane, work, attempts);
             return end;
         }
-        self.attempts.finish_call(&self.lane, work, call, CallEnd::Failed(before)).await;
+        self.attempts.finish_call(&self.lane, work, call, CallEnd::Incomplete(before)).await;
         // An earlier failure of these records is the more useful error.
         if self.blockage.is_failing() {
             return ProcessEnd::Stopped;

@@ -373,8 +373,8 @@ impl Renewer {
 
     fn edited(&self, row: Row) -> LeaseEnd {
         let done = self.shard.lease.snapshot().standing.checkpoint;
-        let [done, found] =
-            [&done, &row.checkpoint].map(|at| at.as_ref().map_or("none", Checkpoint::as_str));
+        let done = done.as_ref().map_or("none", Checkpoint::as_str);
+        let found = row.checkpoint.as_ref().map_or("none", Checkpoint::as_str);
         tracing::warn!(
             event = "row_edited",
             done,

@@ -123,7 +123,8 @@ impl WindowKeeper {
         mark_done: impl FnOnce(),
     ) {
         let mut kept = lock(&self.kept);
-        let [old, new] = [&kept.progress, &progress].map(|it| it.open.as_ref().map(|it| &it.state));
+        let old = kept.progress.open.as_ref().map(|open| &open.state);
+        let new = progress.open.as_ref().map(|open| &open.state);
         let has_changed = old != new;
         let is_closed = new.is_none();
         kept.version += u64::from(has_changed);

@@ -11,7 +11,7 @@ use crate::record::SequenceNumber;
 use crate::source::Shard;
 
 /// The service rejects a sequence number with fewer digits.
-const LEAST_DIGITS: usize = 21;
+const MIN_DIGITS: usize = 21;
 
 /// How long a listing is extended with new children instead of being fetched again. Only a full listing reveals a
 /// sibling that appeared late.
@@ -118,7 +118,7 @@ impl TableListing {
 
     /// A sequence number as the service writes it for this shard.
     pub(super) fn padded(&self, shard: &str, sequence: &SequenceNumber) -> String {
-        let width = self.shards.get(shard).map_or(0, |entry| entry.width).max(LEAST_DIGITS);
+        let width = self.shards.get(shard).map_or(0, |entry| entry.width).max(MIN_DIGITS);
         format!("{:0>width$}", sequence.as_str())
     }
 }

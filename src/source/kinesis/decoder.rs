@@ -102,7 +102,8 @@ impl PageDecoder {
             self.discard(&rest);
         } else if !self.text_fits() {
             self.oversized = Some(self.text_len());
-            (self.rest, self.payload) = Default::default();
+            self.rest = Default::default();
+            self.payload = Default::default();
         }
     }
 

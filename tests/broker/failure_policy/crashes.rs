@@ -124,7 +124,7 @@ async fn takeover_with_a_lost_reply_still_counts_the_attempt() {
     scene.table.fail(move |_, change| {
         let is_acquisition = matches!(change.owner, Edit::Set(_));
         let is_first = is_acquisition && takes.fetch_add(1, Ordering::SeqCst) == 0;
-        if is_first { Fate::LoseReply(Duration::from_millis(50)) } else { Fate::Pass }
+        if is_first { WriteFault::LoseReply(Duration::from_millis(50)) } else { WriteFault::Pass }
     });
     let handler = |_: Batch| std::future::pending::<()>();
     let broker =

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::support::warnings::Warnings;
-use crate::support::{Applied, Fate, Notes, Scene, name};
+use crate::support::{Applied, Notes, Scene, WriteFault, name};
 use leasehold::destination::{DestinationError, DestinationErrorKind, FailedBatch, GivenUp};
 use leasehold::lease::{Change, Edit, Row};
 use leasehold::{

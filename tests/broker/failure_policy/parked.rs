@@ -73,7 +73,7 @@ async fn key_released_in_a_quiet_child_stays_released() {
 
 #[seeded::test]
 async fn key_released_during_a_lease_is_handled_again() {
-    for fate in [Fate::Pass, Fate::Throttle] {
+    for fate in [WriteFault::Pass, WriteFault::Throttle] {
         let scene = Scene::new(1);
         let shard = scene.shard(0);
         let letters = Letters::default();
@@ -92,7 +92,7 @@ async fn key_released_during_a_lease_is_handled_again() {
         let writes = AtomicUsize::new(0);
         scene.table.fail(move |_, _| match writes.fetch_add(1, Ordering::SeqCst) {
             1 => fate,
-            _ => Fate::Pass,
+            _ => WriteFault::Pass,
         });
         sleep(secs(5)).await;
         scene.stream.put(&shard, "key", "15").unwrap();

@@ -7,7 +7,7 @@ use leasehold::lease::Edit;
 use super::analysis::{OwnerChange, part};
 use super::scene::{Case, Plan, case, owner};
 use super::stream::shard_id;
-use crate::support::Fate;
+use crate::support::WriteFault;
 
 /// The most seconds from a claim until the shard is read again: the claim's lifetime, then a read
 /// of the row, the acquisition and the first page.
@@ -20,8 +20,8 @@ fn owner_does_not_reacquire_a_shard_before_its_claimant() {
         let case = case(2, &[0.0, 20.0], seed);
         let played = case.play_while(async |stage| {
             stage.table.fail(|_, change| match &change.owner {
-                Edit::Set(taker) if *taker == owner(1) => Fate::Delay(Duration::from_secs(4)),
-                _ => Fate::Pass,
+                Edit::Set(taker) if *taker == owner(1) => WriteFault::Delay(Duration::from_secs(4)),
+                _ => WriteFault::Pass,
             });
         });
         let outcome = played.outcome(&case);

@@ -7,7 +7,7 @@ use leasehold::time::Timestamp;
 use super::scene::{Case, Played, Stage, case};
 use super::shipped;
 use super::stream::{shard_id, shard_index};
-use crate::support::{Applied, Fate, is_renewal};
+use crate::support::{Applied, WriteFault, is_renewal};
 
 /// The faulty shard, the last of four.
 const BROKEN: usize = 3;
@@ -121,12 +121,12 @@ fn hour(what: &str, script: impl AsyncFnOnce(&Stage)) -> (usize, [usize; 4], usi
 
 /// Applies `fate` to the matching writes to the faulty shard's row.
 fn broken_row(
-    fate: Fate,
+    fate: WriteFault,
     applies_to: impl Fn(&Change) -> bool + Send + Sync + 'static,
-) -> impl Fn(&LeaseKey, &Change) -> Fate + Send + Sync + 'static {
+) -> impl Fn(&LeaseKey, &Change) -> WriteFault + Send + Sync + 'static {
     move |key, change| {
         let is_broken = key.as_str().ends_with(&shard_id(BROKEN)) && applies_to(change);
-        if is_broken { fate } else { Fate::Pass }
+        if is_broken { fate } else { WriteFault::Pass }
     }
 }
 
@@ -142,7 +142,7 @@ fn unresponsive_table_or_row_does_not_accumulate_runs() {
             stage.table.leave_unread([shard_id(BROKEN).as_str()]);
         }),
         hour("acquisitions of one row unanswered", async |stage| {
-            stage.table.fail(broken_row(Fate::Refuse, is_acquisition));
+            stage.table.fail(broken_row(WriteFault::Refuse, is_acquisition));
         }),
         hour("the table down for half an hour", async |stage| {
             stage.at(600.0).await;
@@ -161,10 +161,10 @@ fn unresponsive_table_or_row_does_not_accumulate_runs() {
 fn row_that_rejects_writes_does_not_accumulate_runs() {
     let hours = [
         hour("acquisitions of one row rejected", async |stage| {
-            stage.table.fail(broken_row(Fate::Reject, is_acquisition));
+            stage.table.fail(broken_row(WriteFault::Reject, is_acquisition));
         }),
         hour("renewals of one row rejected", async |stage| {
-            stage.table.fail(broken_row(Fate::Reject, is_renewal));
+            stage.table.fail(broken_row(WriteFault::Reject, is_renewal));
         }),
     ];
     for (most, takes, failed) in hours {

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::support::scripted::{Meets, Scripted};
-use crate::support::{Fate, Scene, is_acquisition, is_release, is_renewal, name, stranger};
+use crate::support::{Scene, WriteFault, is_acquisition, is_release, is_renewal, name, stranger};
 use leasehold::lease::{Change, Edit, FENCE_AFTER};
 use leasehold::stream::SourceErrorKind;
 use leasehold::time::Timestamp;
@@ -198,7 +198,11 @@ async fn delayed_renewal_never_moves_the_checkpoint_back() {
     scene.table.fail(move |_, change| {
         let nth = if is_renewal(change) { renewals.fetch_add(1, Ordering::SeqCst) } else { 0 };
         // Every third renewal is delayed beyond its caller's timeout.
-        if nth % 3 == 1 { Fate::Delay(Duration::from_millis(2_500)) } else { Fate::Pass }
+        if nth % 3 == 1 {
+            WriteFault::Delay(Duration::from_millis(2_500))
+        } else {
+            WriteFault::Pass
+        }
     });
     let broker = scene.noting(HORIZON);
     let feed = async {
@@ -220,7 +224,11 @@ async fn lost_replies_cost_no_lease_and_no_record() {
     let writes = AtomicUsize::new(0);
     scene.table.fail(move |_, _| {
         let nth = writes.fetch_add(1, Ordering::SeqCst);
-        if nth.is_multiple_of(2) { Fate::LoseReply(Duration::from_millis(100)) } else { Fate::Pass }
+        if nth.is_multiple_of(2) {
+            WriteFault::LoseReply(Duration::from_millis(100))
+        } else {
+            WriteFault::Pass
+        }
     });
     for index in 0..2 {
         scene.put(&scene.shard(index), 0..10);
@@ -241,7 +249,11 @@ async fn failing_writes_of_one_shard_affect_no_other() {
     let refused = bad.clone();
     scene.table.fail(move |key, change| {
         let owners = is_renewal(change) || is_release(change);
-        if owners && key.as_str().ends_with(&refused) { Fate::Refuse } else { Fate::Pass }
+        if owners && key.as_str().ends_with(&refused) {
+            WriteFault::Refuse
+        } else {
+            WriteFault::Pass
+        }
     });
     for shard in [&bad, &good] {
         scene.put(shard, 0..10);
@@ -267,7 +279,7 @@ async fn owner_stops_at_its_fence_without_releasing() {
     let first = acquired_at.clone();
     scene.table.fail(move |_, change| {
         let is_first = is_acquisition(change) && first.set(Instant::now()).is_ok();
-        if is_first || is_release(change) { Fate::Pass } else { Fate::Refuse }
+        if is_first || is_release(change) { WriteFault::Pass } else { WriteFault::Refuse }
     });
     // The fence falls in the middle of a call.
     const CALL: Duration = Duration::from_millis(200);
@@ -361,7 +373,7 @@ async fn blocking_handler_does_not_delay_renewals() {
             if is_renewal(change) && renewals.fetch_add(1, Ordering::SeqCst) == 1 {
                 go_on.send(()).unwrap();
             }
-            Fate::Pass
+            WriteFault::Pass
         });
         let handler = move |_: Batch| {
             blocked.lock().unwrap().recv().unwrap();

@@ -85,7 +85,7 @@ async fn hanging_release_does_not_outlast_the_deadline() {
     let key = hung.clone();
     scene.table.fail(move |row, change| {
         let is_hung = is_release(change) && row.as_str().ends_with(&key);
-        if is_hung { Fate::Delay(secs(3_600)) } else { Fate::Pass }
+        if is_hung { WriteFault::Delay(secs(3_600)) } else { WriteFault::Pass }
     });
     let began = Instant::now();
     let (error, summary) = failed(scene.noting(HORIZON).run(Run::lasting(secs(20))).await);

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{millis, secs};
 use crate::support::scripted::Scripted;
-use crate::support::{Fate, STREAM, Scene, is_acquisition};
+use crate::support::{STREAM, Scene, WriteFault, is_acquisition};
 
 #[seeded::test]
 async fn shards_are_listed_about_once_a_minute() {
@@ -157,14 +157,14 @@ async fn relist_parent_during_acquisitions(throttled: usize) {
     let takes = AtomicUsize::new(0);
     scene.table.fail(move |row, change| {
         if !is_acquisition(change) || !keys.iter().any(|key| row.as_str() == key) {
-            return Fate::Pass;
+            return WriteFault::Pass;
         }
         if !is_back.swap(true, Ordering::SeqCst) {
             // The end of another shard triggers a new listing.
             comes_back.split(&other);
         }
         let is_throttled = takes.fetch_add(1, Ordering::SeqCst) < throttled;
-        if is_throttled { Fate::Throttle } else { Fate::Pass }
+        if is_throttled { WriteFault::Throttle } else { WriteFault::Pass }
     });
     stream.noting_from(&scene, Position::TrimHorizon).run(Run::lasting(secs(60))).await.unwrap();
     assert_eq!(scene.notes.sorted(), ["child", "parent"], "{throttled}");

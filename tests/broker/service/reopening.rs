@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::streams::{OTHER, Streams, noted, stopped};
 use super::{MINUTE, secs};
 use crate::support::warnings::Warnings;
-use crate::support::{Fate, STREAM, Scene, is_acquisition};
+use crate::support::{STREAM, Scene, WriteFault, is_acquisition};
 
 /// Both in a service and in a run with a distant deadline.
 #[seeded::test]
@@ -281,7 +281,7 @@ async fn failed_acquisition_stays_excused_after_a_pause() {
     let (key, is_first) = (format!("{STREAM}:{}", scene.shard(0)), AtomicBool::new(true));
     scene.table.fail(move |row, change| {
         let fails = is_acquisition(change) && row.as_str() == key && is_first.swap(false, SeqCst);
-        if fails { Fate::Refuse } else { Fate::Pass }
+        if fails { WriteFault::Refuse } else { WriteFault::Pass }
     });
     let (broker, other) = (streams.noting(&scene), scene.noting(Position::TrimHorizon));
     let other = async {

@@ -20,7 +20,7 @@ use super::instances::Service;
 use super::streams::OTHER;
 use super::troubles::{Producer, RETENTION, Trouble};
 use super::{number, secs};
-use crate::support::{Fate, STREAM, is_acquisition, messages, stranger};
+use crate::support::{STREAM, WriteFault, is_acquisition, messages, stranger};
 
 /// The settings and timing of the runs.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ const MODES: [Mode; 6] = {
 };
 
 /// The most working and standby runs in a fault-free period.
-const MOST_ALIVE: usize = 6;
+const MAX_ALIVE: usize = 6;
 
 /// A run that has ended.
 #[derive(Debug)]
@@ -267,12 +267,13 @@ impl RunFault {
             Self::Killed => schedule.kill(),
             Self::Throttled | Self::Unanswered => {
                 let fate = match self {
-                    Self::Throttled => Fate::Throttle,
-                    _ => Fate::LoseReply(Duration::from_secs_f64(rng.f64() * 2.0)),
+                    Self::Throttled => WriteFault::Throttle,
+                    _ => WriteFault::LoseReply(Duration::from_secs_f64(rng.f64() * 2.0)),
                 };
-                table.fail(move |_, _| if fastrand::f64() < part { fate } else { Fate::Pass });
+                table
+                    .fail(move |_, _| if fastrand::f64() < part { fate } else { WriteFault::Pass });
                 sleep(time).await;
-                table.fail(|_, _| Fate::Pass);
+                table.fail(|_, _| WriteFault::Pass);
             }
             Self::Unread => {
                 let open = service.open(STREAM).await;
@@ -342,7 +343,7 @@ impl History {
             self.note("quiet, read after", took);
             let alive = schedule.alive.lock().unwrap().len();
             self.note("quiet, alive", alive as f64);
-            if alive > MOST_ALIVE {
+            if alive > MAX_ALIVE {
                 schedule.report_violation(format!("{:.0}: {alive} runs are alive", schedule.now()));
             }
         }

@@ -11,7 +11,7 @@ from .common import at_once, equal, probe
 
 Page = dict[str, Any]
 
-MOST_EMPTY_PAGES = 60
+MAX_EMPTY_PAGES = 60
 READ_INTERVAL_SECONDS = 0.2
 SILENCE_SECONDS = 120
 # What a row of 1 KB leaves for AWS's iterator, with the names `orders` and no namespace.
@@ -69,7 +69,7 @@ class Shard:
         finally:
             self.streams.meta.events.unregister(event, add_time)
 
-    def pages(self, iterator: str | None, most: int = MOST_EMPTY_PAGES + 1) -> Iterator[Page]:
+    def pages(self, iterator: str | None, most: int = MAX_EMPTY_PAGES + 1) -> Iterator[Page]:
         for _ in range(most):
             if not iterator:
                 return
@@ -83,10 +83,10 @@ class Shard:
         for count, page in enumerate(self.pages(iterator)):
             if page["Records"]:
                 return count, page["Records"][0]["dynamodb"]
-        raise Unexpected(f"no record came within {MOST_EMPTY_PAGES + 1} pages")
+        raise Unexpected(f"no record came within {MAX_EMPTY_PAGES + 1} pages")
 
     def records_to_end(self, iterator: str) -> int:
-        pages = list(self.pages(iterator, 2 * (MOST_EMPTY_PAGES + 1)))
+        pages = list(self.pages(iterator, 2 * (MAX_EMPTY_PAGES + 1)))
         expect(not pages[-1].get("NextShardIterator"), f"the closed shard did not end within {len(pages)} pages")
         return sum(len(page["Records"]) for page in pages)
 

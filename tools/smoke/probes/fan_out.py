@@ -17,7 +17,7 @@ Event = dict[str, Any]
 
 # Kinesis refuses a second subscription to a shard for 5 s.
 COOLDOWN_SECONDS = 6
-MOST_EVENTS = 20
+MAX_EVENTS = 20
 # How long a continuation number is kept as a shard's bookmark.
 CONTINUATION_SECONDS = 240
 
@@ -34,7 +34,7 @@ def subscription(test: Scenario, shard: str, kind: str = "LATEST", **position: s
     time.sleep(COOLDOWN_SECONDS)
     with contextlib.closing(subscribe(test, shard, kind, **position)) as stream:
         events = (event["SubscribeToShardEvent"] for event in stream if "SubscribeToShardEvent" in event)
-        yield itertools.islice(events, MOST_EVENTS)
+        yield itertools.islice(events, MAX_EVENTS)
 
 
 def idle_events(test: Scenario) -> str:
@@ -52,7 +52,7 @@ def one_subscription(test: Scenario) -> None:
         equal(error_code(subscribe, test=test, shard=shard), "ResourceInUseException")
         with subscription(test, shard) as second, contextlib.suppress(EventStreamError):
             expect(next(second, None), "the later subscription got no event")
-            expect(len(list(first)) < MOST_EVENTS, "the earlier subscription went on")
+            expect(len(list(first)) < MAX_EVENTS, "the earlier subscription went on")
 
 
 def continuation(test: Scenario) -> None:

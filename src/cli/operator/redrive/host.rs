@@ -146,7 +146,7 @@ impl Host for StoredHost<'_> {
     }
 
     async fn finish(&mut self, work: &mut Work, (): (), end: CallEnd) -> RetryHints {
-        if let CallEnd::Failed(attempts) | CallEnd::Rejected { attempts, .. } = end {
+        if let CallEnd::Incomplete(attempts) | CallEnd::Rejected { attempts, .. } = end {
             work.set_attempts(attempts);
         }
         RetryHints::default()

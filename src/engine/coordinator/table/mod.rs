@@ -15,7 +15,7 @@ use super::shard::{Eligibility, LineageWarning, Ownership, ShardState};
 use super::succession::without_superseded_failure;
 use crate::engine::context::Context;
 use crate::engine::open_stream::OpenStream;
-use crate::engine::timing::LEAST_RETENTION;
+use crate::engine::timing::MIN_RETENTION;
 use crate::lease::extras::Extras;
 use crate::lease::{OwnerId, Row, StoreError};
 use crate::lineage::{ExpiryEvidence, Inherited, Lineage, Marks, Rows};
@@ -63,7 +63,7 @@ impl Rows for SeenRows<'_> {
     }
 
     fn stays(&self, shard: &str) -> bool {
-        let is_recent = |at: Timestamp| at + LEAST_RETENTION >= self.1 && !is_ahead(at, self.1);
+        let is_recent = |at: Timestamp| at + MIN_RETENTION >= self.1 && !is_ahead(at, self.1);
         self.is_read(shard) || self.row(shard).and_then(Row::done_to).is_some_and(is_recent)
     }
 

@@ -110,7 +110,7 @@ pub(crate) enum CallEnd {
     /// All of its records are done.
     Done,
     /// The records that are left have had these attempts.
-    Failed(Attempts),
+    Incomplete(Attempts),
     /// It was rejected after `done` records. That is no attempt, so the rest keep their `attempts`.
     Rejected { attempts: Attempts, done: usize },
 }

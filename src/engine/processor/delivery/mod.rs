@@ -113,7 +113,7 @@ impl Delivery {
             && let Some(len) = self.free_retry(work, &batch, done, failure, cancellation.as_ref())
         {
             work.cut(u32::try_from(len).ok());
-            host.finish(work, call, CallEnd::Failed(before)).await;
+            host.finish(work, call, CallEnd::Incomplete(before)).await;
             return Ok(());
         }
         if let Err(failure) = host.complete(work, &batch, done) {

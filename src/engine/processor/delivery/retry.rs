@@ -85,7 +85,7 @@ impl Delivery {
             (work.attempts().unwrap_or(before), Remedy::Again(work.records().len()))
         } else {
             let (attempts, remedy) = self.rules.policy.failed(failure.kind, before, failure.begun);
-            hints = host.finish(work, call, CallEnd::Failed(attempts)).await;
+            hints = host.finish(work, call, CallEnd::Incomplete(attempts)).await;
             (attempts, remedy)
         };
         self.rules.counters.failed_records.add(failure.records as u64);

@@ -112,8 +112,8 @@ impl StartPosition {
 /// A recent iterator is preferred to these positions, as is a time up to which no record follows the position. Kinesis
 /// may return hours of inactivity as a long series of empty pages, which a run may not get through.
 pub(crate) fn begin(row: &Row, inherited: Inherited, terms: &StartTerms) -> Option<StartPosition> {
-    let bounded = terms.until.map(|until| BoundedRead { start_at: terms.start_at, until });
-    if row.is_finished() || bounded.is_some_and(|bounded| row.is_read(bounded)) {
+    let bounds = terms.until.map(|until| BoundedRead { start_at: terms.start_at, until });
+    if row.is_finished() || bounds.is_some_and(|bounds| row.is_read(bounds)) {
         return None;
     }
     let stored = stored(row, inherited, terms);
