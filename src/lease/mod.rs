@@ -42,6 +42,8 @@ pub use claim::{Claim, ReleasePlan};
 pub use condition::{Condition, Test};
 #[cfg(feature = "dynamodb-lease")]
 pub use dynamo::DynamoLeaseStore;
+#[cfg(feature = "cli")]
+pub(crate) use dynamo::codec::row as row_of_item;
 #[cfg(any(feature = "lambda", feature = "cli"))]
 pub(crate) use dynamo::json as item_json;
 pub use edit::Edit;

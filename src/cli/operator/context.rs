@@ -31,25 +31,25 @@ pub(crate) enum ScanLimit {
     Pages(usize),
 }
 
-/// The keys that a scan has found.
+/// The rows that a scan has found, by key.
 #[derive(Debug, Default)]
-pub(crate) struct ScannedKeys {
-    pub(crate) keys: Vec<String>,
+pub(crate) struct ScannedRows {
+    pub(crate) rows: BTreeMap<String, Attributes>,
     /// Whether the scan stopped at its limit.
     pub(crate) is_cut_short: bool,
 }
 
 /// Finds rows whose keys are not known. Runs never do that, so it is not part of a lease store.
 #[async_trait]
-pub(crate) trait KeyScan: Send + Sync {
-    async fn keys_with(&self, prefix: &str, limit: ScanLimit) -> Result<ScannedKeys, ToolError>;
+pub(crate) trait RowScan: Send + Sync {
+    async fn rows_with(&self, prefix: &str, limit: ScanLimit) -> Result<ScannedRows, ToolError>;
 }
 
 /// One stream, and its rows in a lease table.
 #[derive(Clone)]
 pub(crate) struct StreamContext {
     pub(crate) store: Arc<dyn LeaseStore>,
-    pub(crate) scan: Arc<dyn KeyScan>,
+    pub(crate) scan: Arc<dyn RowScan>,
     pub(crate) source: Arc<dyn KinesisApi>,
     pub(crate) stream: StreamName,
     pub(crate) namespace: Option<String>,
@@ -73,7 +73,13 @@ impl StreamContext {
 
     /// The keys of all rows of this stream but its own.
     pub(crate) async fn all_keys(&self) -> Result<Vec<String>, ToolError> {
-        Ok(self.scan.keys_with(self.shard_key("").as_str(), ScanLimit::Whole).await?.keys)
+        Ok(self
+            .scan
+            .rows_with(self.shard_key("").as_str(), ScanLimit::Whole)
+            .await?
+            .rows
+            .into_keys()
+            .collect())
     }
 
     /// Reads the stream's own row, which is empty if it does not exist.

@@ -8,15 +8,17 @@ use super::moves::Move;
 use super::seek::{self, Oldest};
 use super::survey::Survey;
 use super::{SHARDS_AT_ONCE, ScanLimit, StreamContext, ToolError, receipts};
-use crate::lease::receipt::RECEIPT_PREFIX;
+use crate::lease::LeaseKey;
 use crate::lease::receipt::range::RecordRange;
 use crate::lease::receipt::rewinds::{Coverage, ReplayStart};
+use crate::lease::receipt::{RECEIPT_PREFIX, Receipt};
 use crate::source::timing::ARRIVAL_SKEW;
 use crate::time::Timestamp;
 
 /// A stored batch with records that no redrive has applied or deleted.
 #[derive(Clone, Debug)]
 pub(crate) struct OwedBatch {
+    receipt: LeaseKey,
     pub(crate) shard: String,
     pub(crate) records: usize,
     /// `None` if an older release gave it up.
@@ -38,17 +40,18 @@ impl Owed {
     /// Scans the lease table for receipts. It reads no shard's row, and writes nothing.
     pub(crate) async fn read(context: &StreamContext, limit: ScanLimit) -> Result<Self, ToolError> {
         let prefix = context.shard_key(RECEIPT_PREFIX);
-        let found = context.scan.keys_with(prefix.as_str(), limit).await?;
-        let (shards, keys): (Vec<_>, Vec<_>) =
-            receipts::among(context, &found.keys).into_iter().unzip();
+        let found = context.scan.rows_with(prefix.as_str(), limit).await?;
+        let keys: Vec<_> = found.rows.keys().cloned().collect();
         let mut rewinds = BTreeMap::new();
         let mut batches = Vec::new();
-        for (shard, receipt) in shards.into_iter().zip(receipts::read_all(context, &keys).await?) {
+        for (shard, key) in receipts::among(context, &keys) {
+            let receipt = Receipt::read(&found.rows[key.as_str()]).unwrap_or_default();
             let Some(issue) = receipt.issue().filter(|_| receipt.owed() > 0) else { continue };
             if !rewinds.contains_key(shard) {
                 rewinds.insert(shard, receipts::rewinds(context, shard).await?);
             }
             batches.push(OwedBatch {
+                receipt: key,
                 shard: shard.to_owned(),
                 records: receipt.owed() as usize,
                 range: receipt.range.clone(),
@@ -71,6 +74,11 @@ impl Owed {
         self.batches.iter().filter(|batch| batch.is_in_doubt).map(|batch| batch.records).sum()
     }
 
+    /// The keys of the batches' receipts.
+    pub(crate) fn receipts(&self) -> impl Iterator<Item = &LeaseKey> {
+        self.batches.iter().map(|batch| &batch.receipt)
+    }
+
     /// When the oldest batch was given up.
     pub(crate) fn since(&self) -> Option<Timestamp> {
         self.batches.iter().map(|batch| batch.given_up_at).min()
@@ -88,13 +96,16 @@ impl Owed {
 }
 
 /// Narrows each replay that reaches past the retention to the records that its shard still has, so that the expired ones
-/// stay pending for a redrive. Only shards that may have `owed` records are read. If that fails, they end up in doubt.
+/// stay pending for a redrive. Only shards that may have `owed` records are read.
+///
+/// # Errors
+/// If a shard could not be read. The other moves are narrowed all the same.
 pub(crate) async fn exclude_expired(
     context: &StreamContext,
     survey: &Survey,
     owed: Option<&Owed>,
     moves: &mut [Move],
-) {
+) -> Result<(), ToolError> {
     let may_cover_expired = |planned: &&mut Move| {
         let covers = |owed: &Owed| !owed.covered_by(std::slice::from_ref(planned)).is_empty();
         planned.replay.is_some()
@@ -102,12 +113,12 @@ pub(crate) async fn exclude_expired(
             && owed.is_none_or(covers)
     };
     let narrow = async |planned: &mut Move| {
-        if let Ok(oldest) = seek::oldest(context, &planned.shard).await {
-            planned.replay = planned.replay.take().and_then(|start| narrowed(start, &oldest));
-        }
+        let oldest = seek::oldest(context, &planned.shard).await?;
+        planned.replay = planned.replay.take().and_then(|start| narrowed(start, &oldest));
+        Ok(())
     };
-    let moves = stream::iter(moves.iter_mut().filter(may_cover_expired));
-    moves.for_each_concurrent(SHARDS_AT_ONCE, |planned| narrow(planned)).await;
+    let reads = stream::iter(moves.iter_mut().filter(may_cover_expired)).map(|it| narrow(it));
+    reads.buffered(SHARDS_AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
 }
 
 /// Where a replay from `start` really begins, or `None` if there is nothing to replay.

@@ -56,12 +56,16 @@ pub(crate) struct StreamStatus {
     pub(crate) shards: Vec<ShardStatus>,
 }
 
+const RECEIPTS_LISTED: usize = 100;
+
 /// The records that await a redrive.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct OwedStatus {
     pub(crate) records: usize,
     pub(crate) in_doubt: usize,
     pub(crate) since: Option<Timestamp>,
+    /// The keys of their receipts in the lease table, up to [`RECEIPTS_LISTED`].
+    pub(crate) receipts: Vec<String>,
     /// Whether all receipts were seen.
     pub(crate) exact: bool,
     /// Why none was seen.
@@ -75,6 +79,7 @@ impl From<Result<Owed, ToolError>> for OwedStatus {
                 records: owed.records(),
                 in_doubt: owed.in_doubt(),
                 since: owed.since(),
+                receipts: owed.receipts().take(RECEIPTS_LISTED).map(ToString::to_string).collect(),
                 exact: !owed.is_cut_short,
                 error: None,
             },

@@ -110,7 +110,7 @@ async fn survey_of(
     let is_newer = stored.created_at.zip(found.created_at).is_some_and(|(old, new)| old != new);
     let recreated = (is_newer || old_arn.is_some()).then(|| Recreation {
         old: stored.created_at.unwrap_or_default(),
-        new: found.created_at.unwrap_or(now),
+        new: found.created_at.unwrap_or_default(),
         old_arn,
     });
     let pinned = context.stream.pinned(&description.arn);

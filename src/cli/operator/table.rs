@@ -6,10 +6,10 @@ use async_trait::async_trait;
 use aws_sdk_dynamodb::Client;
 use aws_sdk_dynamodb::types::AttributeValue;
 
-use super::context::{KeyScan, ScanLimit, ScannedKeys};
+use super::context::{RowScan, ScanLimit, ScannedRows};
 use super::survey::Recreation;
 use super::{Exit, ToolError};
-use crate::lease::{Checkpoint, LeaseKey};
+use crate::lease::{Checkpoint, LeaseKey, row_of_item};
 use crate::time::Timestamp;
 
 /// An item of any table.
@@ -105,24 +105,25 @@ impl RawTable {
 }
 
 #[async_trait]
-impl KeyScan for RawTable {
-    async fn keys_with(&self, prefix: &str, limit: ScanLimit) -> Result<ScannedKeys, ToolError> {
+impl RowScan for RawTable {
+    async fn rows_with(&self, prefix: &str, limit: ScanLimit) -> Result<ScannedRows, ToolError> {
         let request = self
             .client
             .scan()
             .table_name(&self.name)
             .consistent_read(limit == ScanLimit::Whole)
-            .projection_expression("lease_key")
             .filter_expression("begins_with(lease_key, :prefix)")
             .expression_attribute_values(":prefix", AttributeValue::S(prefix.to_owned()));
         let failed =
             |error| ToolError::of_call("dynamodb:Scan", format!("table {}", self.name), &error);
         let mut pages = request.into_paginator().send();
-        let mut found = ScannedKeys::default();
+        let mut found = ScannedRows::default();
         let mut read = 0;
         while let Some(page) = pages.try_next().await.map_err(failed)? {
-            let keys = page.items().iter().filter_map(|item| item.get("lease_key")?.as_s().ok());
-            found.keys.extend(keys.cloned());
+            for item in page.items() {
+                let key = item.get("lease_key").and_then(|key| key.as_s().ok());
+                found.rows.extend(key.map(|key| (key.clone(), row_of_item(item))));
+            }
             read += 1;
             if limit == ScanLimit::Pages(read) {
                 found.is_cut_short = page.last_evaluated_key.is_some();

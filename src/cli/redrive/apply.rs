@@ -4,8 +4,7 @@ use super::RedriveArguments;
 use super::handler::RedriveTarget;
 use super::report::Report;
 use crate::cli::operator::redrive::{
-    Handling, HandlingSettings, KeepGoing, RecordState, Redrive, RedriveSource, Uncertainty,
-    Unconfirmed, Worklist,
+    Handling, HandlingSettings, KeepGoing, Redrive, RedriveSource, Unconfirmed, Worklist,
 };
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
@@ -88,58 +87,33 @@ fn check_transactions(
     Ok(())
 }
 
-/// Warns if the redrive could lose writes or count records twice, and then asks on a terminal.
-pub(super) async fn confirm_losses(
-    redrive: &mut Redrive<'_>,
+/// Warns if the redrive could lose writes or count records twice, and then asks on a terminal. That comes before any
+/// batch is collected, because a question that is left open would hide a queue's messages.
+pub(super) fn confirm_losses(
     from: &RedriveSource,
     arguments: &RedriveArguments,
-    settings: &HandlingSettings,
+    target: &RedriveTarget,
+    has_receipts: bool,
 ) -> Result<(), ToolError> {
-    let with_receipts = redrive.list.batches.iter().filter(|batch| batch.receipt.is_some());
-    let owed: usize = with_receipts.map(|batch| batch.records).sum();
     let is_deleted = matches!(from, RedriveSource::Destination(_));
-    let warning = match &settings.output {
-        Some(file) if owed > 0 && is_deleted => format!(
-            "this DELETES {} from {from} and commits none of their writes, because jsonl: only copies them to \
-             {file:?}; --export copies them and deletes nothing",
-            count(owed, "record")
+    let warning = match (target.file(), arguments.unconfirmed.into()) {
+        (Some(file), _) if has_receipts && is_deleted => format!(
+            "this DELETES the batches from {from} and commits none of their writes, because jsonl: only copies them \
+             to {file:?}; --export copies them and deletes nothing"
         ),
-        _ if !settings.transactions.is_on() || settings.unconfirmed == Unconfirmed::Keep => {
-            return Ok(());
+        (Some(_), _) | (None, Unconfirmed::Keep) => return Ok(()),
+        (None, Unconfirmed::Delete) => {
+            "this DELETES the records in doubt, which a dry run lists, without applying them: if no run has handled \
+             them, their writes are lost"
+                .to_owned()
         }
-        _ => {
-            let records = match in_doubt(redrive).await? {
-                // A FIFO queue shows only its first batches.
-                _ if super::is_fifo(from) => "all records".to_owned(),
-                0 => return Ok(()),
-                records => count(records, "record"),
-            };
-            match settings.unconfirmed {
-                Unconfirmed::Delete => format!(
-                    "this DELETES {records} in doubt without applying them: if no run has handled them, their writes \
-                     are lost"
-                ),
-                _ => format!(
-                    "this APPLIES {records} in doubt: if a run has handled them, they count twice"
-                ),
-            }
+        (None, Unconfirmed::Apply) => {
+            "this APPLIES the records in doubt, which a dry run lists: if a run has handled them, they count twice"
+                .to_owned()
         }
     };
     warn(warning);
     if arguments.yes { Ok(()) } else { confirm("Redrive anyway?") }
-}
-
-/// How many records `--unconfirmed` decides. A batch that cannot be loaded is reported when its turn comes.
-async fn in_doubt(redrive: &mut Redrive<'_>) -> Result<usize, ToolError> {
-    let is_decided = |state: &RecordState| matches!(state, RecordState::InDoubt(why) if *why != Uncertainty::Unread);
-    let mut records = 0;
-    for batch in &redrive.list.batches.clone() {
-        match redrive.states(batch).await {
-            Err(error) if error.exit == Exit::NotFound => {}
-            states => records += states?.iter().filter(|(_, state)| is_decided(state)).count(),
-        }
-    }
-    Ok(records)
 }
 
 pub(super) async fn handle(

@@ -22,6 +22,7 @@ use super::text::{
     say_table, unapplied, warn, with_progress,
 };
 use crate::cli::operator::files::{NewFile, is_dash};
+use crate::cli::operator::receipts::has_receipts;
 use crate::cli::operator::redrive::{
     Redrive, RedriveSource, Selection, StoreAccess, StoredBatch, Worklist,
 };
@@ -53,6 +54,9 @@ pub(super) async fn run(
     let kept = kept_file(context, &arguments, &from)?;
     // The batches of a deleted stream must be redriven before the reset that deletes their receipts.
     let survey = Survey::read_allowing_recreation(context).await?;
+    if arguments.apply {
+        apply::confirm_losses(&from, &arguments, &target, has_receipts(context, &survey))?;
+    }
     let bucket_owner = session.bucket_owner(arguments.bucket_owner.clone());
     let access = StoreAccess { aws: &session.aws, from: &from, bucket_owner, kept: kept.clone() };
     let shards = arguments.shard.clone();
@@ -72,7 +76,6 @@ pub(super) async fn run(
             None if arguments.apply => {
                 let settings =
                     apply::settings(session, &survey, &redrive.list, &arguments, &target).await?;
-                apply::confirm_losses(&mut redrive, &from, &arguments, &settings).await?;
                 apply::handle(&mut redrive, &target, settings, &mut report).await
             }
             None => list(session, &mut redrive, &from, &arguments, &mut report).await,

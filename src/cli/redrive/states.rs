@@ -68,9 +68,11 @@ impl Finding {
     pub(super) fn of_stored(states: &[(Record, RecordState)], reason: &str) -> Vec<Self> {
         let finding = |run: &[(Record, RecordState)]| {
             let finding = match run[0].1 {
-                RecordState::Applied => {
-                    Self::new(State::Applied, "redriven", "an earlier redrive has settled them")
-                }
+                RecordState::Applied => Self::new(
+                    State::Applied,
+                    "redriven",
+                    "an earlier redrive has applied or deleted them",
+                ),
                 RecordState::Failed => Self::new(State::Failed, "given_up", reason),
                 RecordState::FailedAgain => Self::new(
                     State::Failed,

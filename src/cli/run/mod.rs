@@ -27,9 +27,11 @@ use crate::broker::Broker;
 use crate::cli::operator::{Exit, ToolError};
 use crate::config::Config;
 use crate::environment::Environment;
-use crate::lease::MemoryLeaseStore;
+use crate::lease::consumption::Consumption;
+use crate::lease::{LeaseKey, MemoryLeaseStore, rows};
 use crate::report::error::Error;
 use crate::report::summary::Reason;
+use crate::subscription::Subscription;
 use crate::subscription::run::Run;
 use crate::subscription::transactions::TransactionSettings;
 use crate::util::signals::Signals;
@@ -73,7 +75,7 @@ async fn run_with(
     banner::announce(&settings, global.function.as_deref())?;
     logs::init(options.verbose);
     let environment = Environment::with(config.clone(), account.aws).await.map_err(tool_error)?;
-    let broker = broker(&environment, &program, failures).map_err(tool_error)?;
+    let broker = broker(&environment, &program, failures).await.map_err(tool_error)?;
     let run = Run { is_local: true, ..environment.run() }
         .named("local")
         .stopped_by(program.stop().clone());
@@ -107,12 +109,31 @@ fn dry_run_of(config: &Config) -> Option<&TransactionSettings> {
     (transactions.is_on() && config.table.is_none()).then_some(transactions)
 }
 
-fn broker(
+/// Unpacks aggregates if the stream's transactional reader does. Its position may lie within one, and the program
+/// would commit the user records before that again.
+async fn follow_reader(environment: &Environment, subscription: &mut Subscription) {
+    let read = &mut subscription.read;
+    if environment.config().table.is_none() || !read.transactions.is_on() {
+        return;
+    }
+    let key =
+        LeaseKey::stream(environment.config().namespace.as_deref(), subscription.stream.name());
+    // The run reports a table that cannot be read.
+    let row = rows::read_one(&*environment.store(), &key).await.ok().flatten();
+    if row.as_ref().and_then(Consumption::of).is_some_and(|entry| entry.deaggregates) {
+        read.deaggregate.get_or_insert(true);
+    }
+}
+
+async fn broker(
     environment: &Environment,
     program: &Program,
     failures: Option<&FailureTarget>,
 ) -> Result<Broker, Error> {
     let mut subscriptions = environment.subscriptions()?;
+    for subscription in &mut subscriptions {
+        follow_reader(environment, subscription).await;
+    }
     if let Some(local) = failures.and_then(|target| target.local_destination(program.printer())) {
         subscriptions = subscriptions.into_iter().map(|it| it.on_failure(local.clone())).collect();
     }

@@ -118,15 +118,12 @@ impl Settings {
         }
         // The program takes a target function's place, so it has the settings of one.
         let defaults = [("HANDLER", "lambda:local"), ("MARGIN_MS", DEFAULT_MARGIN_MS)];
-        // A function without a target has its Rust handler inside. Its checkpoint may lie within an aggregate.
-        let has_own_handler = has_function && !variables.contains_key("LEASEHOLD_HANDLER");
-        let defaults =
-            defaults.into_iter().chain(has_own_handler.then_some(("DEAGGREGATE", "true")));
         let variable = |(name, value): (&str, &str)| (format!("{PREFIX}{name}"), value.to_owned());
         let given = overrides.0.iter().map(|it| variable((it.name, &it.value)));
-        let mut function =
-            FunctionConfig::from_vars(defaults.map(variable).chain(kept.clone()).chain(given))
-                .map_err(|error| ToolError::new(Exit::Usage, error.to_string()))?;
+        let mut function = FunctionConfig::from_vars(
+            defaults.map(variable).into_iter().chain(kept.clone()).chain(given),
+        )
+        .map_err(|error| ToolError::new(Exit::Usage, error.to_string()))?;
 
         let shares_rows = has_function && has_same_rows(&function.config, variables);
         if has_function && !shares_rows && options.read_share.is_none() {

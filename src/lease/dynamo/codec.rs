@@ -13,7 +13,7 @@ pub(super) const KEY: &str = "lease_key";
 pub(super) type Item = HashMap<String, AttributeValue>;
 
 /// An item as a row, without its key.
-pub(super) fn row(item: &Item) -> Attributes {
+pub(crate) fn row(item: &Item) -> Attributes {
     let mut row = attributes(item);
     row.remove(KEY);
     row

@@ -6,7 +6,7 @@
 
 pub(super) mod actions;
 mod batch;
-mod codec;
+pub(super) mod codec;
 mod expression;
 mod fault;
 #[cfg(any(feature = "lambda", feature = "cli"))]

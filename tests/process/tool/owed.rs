@@ -91,6 +91,7 @@ async fn owed_records_are_shown_until_a_rust_reader_has_redriven_them() {
     let rows = world.dynamo.rows(TABLE).await;
     assert!(tool.ok("status").await.contains("10 records AWAIT A REDRIVE since 20"));
     assert_eq!(world.dynamo.rows(TABLE).await, rows);
+    assert!(failed.owed().await["receipts"][0].as_str().unwrap().starts_with("orders:receipt:"));
     assert!(tool.run("positions", 0).await[1].contains("past 10 records awaiting a redrive"));
     let [_, warnings] = tool.run("reset --to trim_horizon", 0).await;
     assert!(warnings.contains("covers 10 records awaiting a redrive (shard 0: "), "{warnings}");
@@ -99,8 +100,7 @@ async fn owed_records_are_shown_until_a_rust_reader_has_redriven_them() {
     let [_, notes] = tool.run(&failed.redrive("--apply"), 0).await;
     assert!(notes.contains("10 records applied"), "{notes}");
     assert!(tool.ok(&failed.redrive("")).await.contains("applied: 10 records from "));
-    let expected =
-        json!({ "records": 0, "in_doubt": 0, "since": null, "exact": true, "error": null });
+    let expected = json!({ "records": 0, "in_doubt": 0, "since": null, "receipts": [], "exact": true, "error": null });
     assert_eq!((failed.total().await, failed.owed().await), (10, expected));
 
     put(world, br#"{"account": "alice", "amount": 5}"#).await;
@@ -129,7 +129,7 @@ async fn deleting_records_in_doubt_warns_and_asks() {
     assert_eq!(tool.typing(&delete, "[y/N]", "\n").await, Some(5));
     assert_eq!(failed.owed().await["in_doubt"], 10);
     let [_, notes] = tool.run(&delete, 0).await;
-    assert!(notes.contains("DELETES 10 records in doubt"), "{notes}");
+    assert!(notes.contains("DELETES the records in doubt"), "{notes}");
     assert!(notes.contains("0 records applied, 10 deleted unapplied"), "{notes}");
     assert_eq!(failed.owed().await["records"], 0);
 }

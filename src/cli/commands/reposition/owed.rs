@@ -30,15 +30,22 @@ pub(super) async fn prepare_moves(
     context: &StreamContext,
     survey: &Survey,
     moves: &mut [Move],
-) -> Option<String> {
-    let owed = read(context, survey).await?;
+) -> Vec<String> {
+    let Some(owed) = read(context, survey).await else { return Vec::new() };
+    let mut warnings = Vec::new();
     if survey.recreated.is_none() {
         let narrowing = exclude_expired(context, survey, owed.as_ref().ok(), moves);
-        with_progress("Looking for records that have expired", narrowing).await;
+        if let Err(error) = with_progress("Looking for records that have expired", narrowing).await
+        {
+            warnings.push(format!(
+                "cannot see which records have expired ({error}), so stored ones will be in doubt although no \
+                 run can replay them"
+            ));
+        }
     }
     let rewinds = survey.rewinds(moves);
     let deletes_receipts = survey.recreated.is_some() && context.stream.table().is_none();
-    match owed {
+    warnings.extend(match owed {
         Err(error) => (deletes_receipts || !rewinds.is_empty()).then(|| unseen(&error)),
         Ok(owed) if deletes_receipts => (owed.records() > 0).then(|| {
             format!(
@@ -48,7 +55,8 @@ pub(super) async fn prepare_moves(
             )
         }),
         Ok(owed) => covered(&owed.covered_by(&rewinds)),
-    }
+    });
+    warnings
 }
 
 fn covered(batches: &[(&OwedBatch, Coverage)]) -> Option<String> {
@@ -60,7 +68,8 @@ fn covered(batches: &[(&OwedBatch, Coverage)]) -> Option<String> {
     }
     (records > 0).then(|| {
         format!(
-            "the replay {} {} awaiting a redrive ({}): {REDRIVE_FIRST}, or they will be in doubt",
+            "the replay {} {} awaiting a redrive ({}): {REDRIVE_FIRST}, before you restore the tables. Otherwise \
+             leave them to the replay, and then redrive with --unconfirmed delete",
             if is_certain { "covers" } else { "may cover up to" },
             count(records, "record"),
             names.join("; ")

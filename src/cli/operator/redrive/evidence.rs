@@ -38,9 +38,9 @@ impl Evidence {
             return Ok(());
         }
         let prefix = context.shard_key(&format!("{RECEIPT_PREFIX}{shard}:"));
-        let scanned = match context.scan.keys_with(prefix.as_str(), ScanLimit::Whole).await {
+        let scanned = match context.scan.rows_with(prefix.as_str(), ScanLimit::Whole).await {
             Err(error) if error.exit == Exit::Denied => Vec::new(),
-            scanned => scanned?.keys,
+            scanned => scanned?.rows.into_keys().collect(),
         };
         let mut ranges = BTreeMap::<_, Vec<_>>::new();
         ranges.extend(receipts::among(context, &scanned).into_iter().map(|(_, key)| (key, vec![])));

@@ -104,6 +104,8 @@ impl<'a> Ledger<'a> {
         ledger.refresh().await?;
         if records.iter().any(|record| ledger.is_in_doubt(record)) {
             ledger.evidence.read_copies(context, list, shard, ledger.unread.as_ref()).await?;
+            // A receipt that was issued meanwhile is among the copies, and must not supersede itself.
+            ledger.refresh().await?;
         }
         if records.iter().any(|record| ledger.is_in_doubt(record) && ledger.is_unread(record)) {
             ledger.evidence.read_oldest(context, shard).await;

@@ -20,7 +20,7 @@ use super::document::FailureDocument;
 use super::evidence::Evidence;
 use super::ledger::{Ledger, Unconfirmed, Verdict};
 use super::worklist::Worklist;
-use crate::cli::operator::context::{KeyScan, ScannedKeys};
+use crate::cli::operator::context::{RowScan, ScannedRows};
 use crate::cli::operator::failures::{documents, failed_batch};
 use crate::cli::operator::{ScanLimit, StreamContext, ToolError, receipts};
 use crate::handler::testing::{SHARD, plain};
@@ -146,11 +146,12 @@ impl LeaseStore for Wire {
 }
 
 #[async_trait]
-impl KeyScan for Wire {
-    async fn keys_with(&self, prefix: &str, _: ScanLimit) -> Result<ScannedKeys, ToolError> {
+impl RowScan for Wire {
+    async fn rows_with(&self, prefix: &str, _: ScanLimit) -> Result<ScannedRows, ToolError> {
         let rows = self.rows.lock().unwrap();
-        let keys = rows.keys().map(ToString::to_string).filter(|key| key.starts_with(prefix));
-        Ok(ScannedKeys { keys: keys.collect(), is_cut_short: false })
+        let rows = rows.iter().map(|(key, row)| (key.to_string(), row.clone()));
+        let rows = rows.filter(|(key, _)| key.starts_with(prefix)).collect();
+        Ok(ScannedRows { rows, is_cut_short: false })
     }
 }
 

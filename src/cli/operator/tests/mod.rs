@@ -20,7 +20,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::sleep;
 
-use super::context::{KeyScan, ScannedKeys};
+use super::context::{RowScan, ScannedRows};
 use super::moves;
 use super::owed::{Owed, exclude_expired};
 use super::reset::ResetTo;
@@ -129,10 +129,14 @@ impl LeaseStore for TableLink {
 }
 
 #[async_trait]
-impl KeyScan for MemoryLeaseStore {
-    async fn keys_with(&self, prefix: &str, _: ScanLimit) -> Result<ScannedKeys, ToolError> {
-        let keys = self.keys().into_iter().filter(|key| key.starts_with(prefix)).collect();
-        Ok(ScannedKeys { keys, is_cut_short: false })
+impl RowScan for MemoryLeaseStore {
+    async fn rows_with(&self, prefix: &str, _: ScanLimit) -> Result<ScannedRows, ToolError> {
+        let mut found = ScannedRows::default();
+        for key in self.keys().into_iter().filter(|key| key.starts_with(prefix)) {
+            let row = crate::lease::rows::read_one(self, &LeaseKey::stream(None, &key)).await?;
+            found.rows.extend(row.map(|row| (key, row)));
+        }
+        Ok(found)
     }
 }
 
@@ -219,7 +223,9 @@ impl Site {
         let survey = self.survey().await;
         let shards = shards.iter().copied().map(id).collect::<Vec<_>>();
         let mut moves = super::reset::plan(&self.context, &survey, &shards, &to).await?;
-        exclude_expired(&self.context, &survey, Some(&self.owed().await), &mut moves).await;
+        exclude_expired(&self.context, &survey, Some(&self.owed().await), &mut moves)
+            .await
+            .unwrap();
         moves::apply(&self.context, &survey, &moves).await.map(drop)
     }
 
