@@ -1,7 +1,7 @@
 //! Finds a table's stream, and lists its shards.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aws_sdk_dynamodbstreams::types::{self, ShardFilter, ShardFilterType, StreamStatus};
@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::client::StreamsClient;
 use super::listing::TableListing;
+use super::turns::ListingTurns;
 use crate::source::{Shard, SourceError, SourceErrorKind, StreamName};
 use crate::util::backoff::{Backoff, Waits};
 use crate::util::sync::lock;
@@ -26,11 +27,17 @@ pub(super) struct StreamCatalog {
     /// The newest stream of each table, as of its last description.
     latest: Mutex<HashMap<StreamName, StreamName>>,
     listings: Mutex<HashMap<StreamName, TableListing>>,
+    turns: Mutex<HashMap<StreamName, Arc<ListingTurns>>>,
 }
 
 impl StreamCatalog {
     pub(super) fn new(client: StreamsClient) -> Self {
-        Self { client, latest: Mutex::default(), listings: Mutex::default() }
+        Self {
+            client,
+            latest: Mutex::default(),
+            listings: Mutex::default(),
+            turns: Mutex::default(),
+        }
     }
 
     /// The stream with its ARN. The methods below take only such a name.
@@ -79,8 +86,17 @@ impl StreamCatalog {
         read(lock(&self.listings).entry(stream.clone()).or_default())
     }
 
-    /// Lists all shards. Only a page without `LastEvaluatedShardId` is the last, however short it is.
+    fn turns(&self, stream: &StreamName) -> Arc<ListingTurns> {
+        lock(&self.turns).entry(stream.clone()).or_default().clone()
+    }
+
+    /// All shards, from a listing that begins after this call.
     pub(super) async fn list(&self, stream: &StreamName) -> Result<Vec<Shard>, SourceError> {
+        self.turns(stream).wait().await.share_or(self.list_pages(stream)).await
+    }
+
+    /// Only a page without `LastEvaluatedShardId` is the last, however short it is.
+    async fn list_pages(&self, stream: &StreamName) -> Result<Vec<Shard>, SourceError> {
         let call = self.client.call("DescribeStream", stream, None);
         let mut listing = TableListing::begin();
         let mut after = None;
@@ -133,6 +149,11 @@ impl StreamCatalog {
         if shows_end() {
             return true;
         }
+        let turns = self.turns(stream);
+        let turn = turns.wait().await;
+        if shows_end() || turn.shared().is_some() {
+            return shows_end();
+        }
         let filter =
             ShardFilter::builder().r#type(ShardFilterType::ChildShards).shard_id(shard).build();
         if let Ok((page, _)) =
@@ -143,7 +164,7 @@ impl StreamCatalog {
             });
         }
         // After a failure the poller lists the shards itself, and reports that error.
-        shows_end() || (self.list(stream).await.is_ok() && shows_end())
+        shows_end() || (turn.share_or(self.list_pages(stream)).await.is_ok() && shows_end())
     }
 }
 

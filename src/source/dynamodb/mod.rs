@@ -6,6 +6,7 @@ mod decoder;
 mod fault;
 mod listing;
 mod router;
+mod turns;
 
 use std::collections::HashSet;
 use std::sync::Mutex;
