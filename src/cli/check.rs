@@ -7,9 +7,10 @@ use super::args::CheckArguments;
 use super::session::Session;
 use super::text::{reserve_stdout, say, say_json, say_table, warn};
 use crate::cli::operator::check::{self, Access, Probe};
-use crate::cli::operator::{Exit, ToolError, clean};
+use crate::cli::operator::{Exit, StreamContext, ToolError, clean, recreated};
 use crate::config::HandlerSetting;
 use crate::destination::Service;
+use crate::filter::Filter;
 use crate::source::DynamoStreamsSource;
 
 pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<(), ToolError> {
@@ -17,6 +18,7 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
     let has_windows = session.has_windows();
     let mut probes = Vec::new();
     let mut sentences = Vec::new();
+    let mut ended = None;
     for context in &session.contexts {
         if context.stream.table().is_some() {
             let source = DynamoStreamsSource::new(&session.aws_for_streams);
@@ -27,6 +29,7 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
             probes.extend(check::stream(context).await);
         }
         probes.extend(check::table(context).await);
+        ended = ended.or(recreated::why_runs_fail(context).await);
         if has_windows {
             probes.push(clean::check_state_deletion(context).await);
         }
@@ -63,8 +66,8 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
     if !denied.is_empty() {
         return Err(ToolError::new(Exit::Denied, format!("not permitted: {}", denied.join(", "))));
     }
-    match failed.into_iter().next() {
-        Some((_, error)) => Err(error.clone()),
+    match failed.map(|(_, error)| error.clone()).next().or(ended) {
+        Some(error) => Err(error),
         None => say("No call was denied to the credentials that this tool runs with."),
     }
 }
@@ -72,14 +75,9 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
 /// Warns about settings that are valid but harmful. The exit code stays that of the permissions.
 async fn check_settings(session: &Session) {
     let filter = session.setting("LEASEHOLD_FILTER").filter;
-    let streams = session.contexts.iter().map(|context| &context.stream);
-    let warnings =
-        streams.filter_map(|stream| filter.as_ref().map(|filter| filter.for_stream(stream)));
-    let warnings = warnings.flat_map(|filter| match filter {
-        Ok(filter) => filter.warnings(),
-        Err(why) => vec![format!("runs refuse LEASEHOLD_FILTER, because {why}")],
-    });
-    warnings.collect::<BTreeSet<_>>().into_iter().for_each(warn);
+    let of_stream =
+        |context| filter.iter().flat_map(move |filter| filter_warnings(context, filter));
+    session.contexts.iter().flat_map(of_stream).collect::<BTreeSet<_>>().into_iter().for_each(warn);
     if let HandlerSetting::Lambda(function) = &session.handler {
         match check::target_timeout(&session.aws, function).await {
             Ok(actual) => timeout_warning(session.target_timeout, actual).iter().for_each(warn),
@@ -89,6 +87,15 @@ async fn check_settings(session: &Session) {
             )),
         }
     }
+}
+
+fn filter_warnings(context: &StreamContext, filter: &Filter) -> Vec<String> {
+    let filter = match filter.for_stream(&context.stream) {
+        Ok(filter) => filter,
+        Err(why) => return vec![format!("runs refuse LEASEHOLD_FILTER, because {why}")],
+    };
+    let view_type = context.source.table_facts(&context.stream).and_then(|facts| facts.view_type);
+    [filter.warnings(), filter.view_type_warnings(&view_type.unwrap_or_default())].concat()
 }
 
 fn timeout_warning(setting: Option<Duration>, actual: Duration) -> Option<String> {

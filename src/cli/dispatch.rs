@@ -79,10 +79,11 @@ async fn choose_streams(session: &mut Session, command: &StreamCommand) -> Resul
         };
         if let Some(previous) = previous {
             progress(format!(
-                "note: the table has a new stream, but this command works on {previous:?}; once runs have read \
-                 that to its end, reset moves to the new one"
+                "note: this command works on the table's previous stream {previous:?}; once runs have read that \
+                 to its end, reset moves to a new one"
             ));
             context.stream = previous;
+            context.is_previous = true;
         }
     }
     Ok(())

@@ -83,6 +83,7 @@ impl Session {
             source: source.clone(),
             stream: subscription.stream.clone(),
             namespace: subscription.read.namespace.clone(),
+            is_previous: false,
             is_transactional: TransactionSettings::of_variables(&variables).is_on(),
         });
         let destination = match config.on_failure {

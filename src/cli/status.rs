@@ -121,7 +121,7 @@ fn heading(stream: &StreamStatus) -> Vec<String> {
     ]
 }
 
-/// Lines about a pause, owed records and blocked shards, with the commands that help.
+/// Lines about a pause, a disabled stream, owed records and blocked shards, with the commands that help.
 fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
     let hint = |command| match screen.is_one_of_several {
         true => Hint::new(command).on_stream(&stream.stream),
@@ -138,6 +138,9 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
         _ => None,
     };
     let mut lines = Vec::from_iter(warning.map(|it| style(printable(&it)).yellow().bold()));
+    // The remedy has a line of its own, because a narrow screen cuts lines off.
+    let disabled = stream.disabled.iter().flat_map(|text| text.splitn(2, ": "));
+    lines.extend(disabled.map(|line| style(printable(line)).red().bold()));
     let owed = stream.owed.as_ref().and_then(|owed| owed_line(owed, &hint("redrive")));
     lines.extend(owed.map(|line| style(printable(&line)).yellow().bold()));
     let mut blocked = stream.shards.iter().filter_map(|it| Some((&it.shard, it.blocked.as_ref()?)));
@@ -356,6 +359,7 @@ mod tests {
             paused: false,
             editing: false,
             consumption: None,
+            disabled: None,
             owed: None,
             shards,
         }

@@ -1,10 +1,10 @@
 //! Patterns for the changes of a DynamoDB table (<https://docs.aws.amazon.com/lambda/latest/dg/with-ddb-filtering.html>).
 
-use super::pattern::{Child, Node, Rule, matches_one};
+use super::pattern::{Child, Node};
 use super::{Filter, FilterError};
 use crate::source::StreamName;
 
-const IS_ON: bool = cfg!(feature = "dynamodb-streams");
+pub(super) const IS_ON: bool = cfg!(feature = "dynamodb-streams");
 
 /// The fields that only changes have, and those that Kinesis records have too.
 const OWN_FIELDS: [&str; 2] = ["dynamodb", "userIdentity"];
@@ -19,7 +19,7 @@ pub(super) fn is_field(name: &str) -> bool {
     IS_ON && OWN_FIELDS.contains(&name)
 }
 
-fn top_fields(patterns: &[Node]) -> impl Iterator<Item = &(String, Child)> {
+pub(super) fn top_fields(patterns: &[Node]) -> impl Iterator<Item = &(String, Child)> {
     patterns.iter().flat_map(Node::fields)
 }
 
@@ -67,41 +67,6 @@ impl Filter {
     }
 }
 
-/// Describes the rules that no change can match.
-pub(super) fn warnings(patterns: &[Node]) -> Vec<String> {
-    let is_unknown_event = |(name, child): &(String, Child)| {
-        let matches = |rules| {
-            ["INSERT", "MODIFY", "REMOVE"].iter().any(|&kind| matches_one(rules, kind.into()))
-        };
-        name == "eventName" && matches!(child, Child::Rules(rules) if !matches(rules))
-    };
-    let all = [
-        (
-            top_fields(patterns).any(is_unknown_event),
-            "a filter pattern on eventName can never match, because a change is an INSERT, a MODIFY or a REMOVE",
-        ),
-        (
-            patterns.iter().any(compares_attribute_with_number),
-            "a filter pattern on a number attribute can never match, because its value is a string: give exact \
-             values in quotes, as in {\"N\": [\"100\"]}, or compare in the handler",
-        ),
-    ];
-    all.into_iter()
-        .filter(|(applies, _)| IS_ON && *applies)
-        .map(|(_, text)| text.to_owned())
-        .collect()
-}
-
-fn compares_attribute_with_number(pattern: &Node) -> bool {
-    pattern.fields().iter().any(|(name, child)| match child {
-        Child::Rules(rules) => {
-            matches!(name.as_str(), "N" | "NS") && !rules.iter().any(Rule::can_match_text)
-        }
-        Child::Node(node) => compares_attribute_with_number(node),
-        Child::Absent => false,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -128,7 +93,7 @@ mod tests {
             (r#"{"dynamodb.OldImage.cents.N": ["100"]}"#, true, 0),
             (r#"{"dynamodb.OldImage.cents.N": [{"numeric": [">", 5]}]}"#, false, 1),
             (r#"{"dynamodb.OldImage.cents.N": [{"exists": true}]}"#, true, 0),
-            (r#"{"dynamodb.OldImage.cents": [{"exists": true}]}"#, false, 0),
+            (r#"{"dynamodb.OldImage.cents": [{"exists": true}]}"#, false, 1),
             (
                 r#"{"userIdentity": {"type": ["Service"], "principalId": ["dynamodb.amazonaws.com"]}}"#,
                 true,

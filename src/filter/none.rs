@@ -23,6 +23,10 @@ impl Filter {
         match *self {}
     }
 
+    pub(crate) fn view_type_warnings(&self, _: &str) -> Vec<String> {
+        match *self {}
+    }
+
     pub(crate) fn warnings(&self) -> Vec<String> {
         match *self {}
     }

@@ -8,7 +8,7 @@ impl Filter {
     /// suggests a correction. A pattern with such a field skips every record.
     pub fn warnings(&self) -> Vec<String> {
         if self.is_for_changes {
-            return super::changes::warnings(&self.patterns);
+            return super::change_warnings::warnings(&self.patterns);
         }
         let fields = self.alternatives.iter().flat_map(|alternative| &alternative.metadata);
         let impossible: Vec<_> = fields

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 
 use super::bound::{BoundedPage, PageBound, PageBuilder};
 use super::fan_out::api::{ConsumerId, Interruption, RegisteredConsumer, ShardEvents, unsupported};
-use super::{SourceError, SourceProfile, StreamName};
+use super::{SourceError, SourceProfile, StreamName, TableFacts};
 use crate::record::{HashRange, Record, SequenceNumber};
 use crate::time::Timestamp;
 
@@ -152,6 +152,12 @@ pub trait KinesisApi: Send + Sync + 'static {
         false
     }
 
+    /// What the last description of a table's stream showed.
+    #[doc(hidden)]
+    fn table_facts(&self, _stream: &StreamName) -> Option<TableFacts> {
+        None
+    }
+
     /// Returns an iterator that starts with this record (`AT_SEQUENCE_NUMBER`). By default it starts after the
     /// preceding number, which suits a source that accepts numbers without a record.
     #[doc(hidden)]
@@ -236,6 +242,10 @@ impl<K: KinesisApi + ?Sized> KinesisApi for Arc<K> {
 
     fn is_disabled(&self, stream: &StreamName) -> bool {
         (**self).is_disabled(stream)
+    }
+
+    fn table_facts(&self, stream: &StreamName) -> Option<TableFacts> {
+        (**self).table_facts(stream)
     }
 
     async fn iterator_at(

@@ -54,7 +54,7 @@ pub use self::name::{InvalidStreamName, StreamName};
 pub(crate) use self::name::{is_name, is_table_stream};
 use self::polling::Polling;
 use self::polling::pace::Pace;
-pub(crate) use self::profile::SourceProfile;
+pub(crate) use self::profile::{SourceProfile, TableFacts};
 pub(crate) use self::tracker::tip::Tip;
 use crate::util::ticks::Ticks;
 

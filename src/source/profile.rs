@@ -77,6 +77,16 @@ impl Default for SourceProfile {
     }
 }
 
+/// The properties of one table's stream. It is `pub` for the same reason as [`SourceProfile`].
+#[derive(Clone, Debug)]
+pub struct TableFacts {
+    /// Which images its changes have, such as `NEW_AND_OLD_IMAGES`.
+    pub(crate) view_type: Option<String>,
+    /// The name of the table's partition key.
+    #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the tool uses it"))]
+    pub(crate) partition_key: Option<String>,
+}
+
 /// How replies show that a shard has no more records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TipEvidence {

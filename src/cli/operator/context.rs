@@ -52,6 +52,8 @@ pub(crate) struct StreamContext {
     pub(crate) scan: Arc<dyn RowScan>,
     pub(crate) source: Arc<dyn KinesisApi>,
     pub(crate) stream: StreamName,
+    /// Whether `stream` is one that its table had before, which runs read to its end.
+    pub(crate) is_previous: bool,
     pub(crate) namespace: Option<String>,
     /// Whether the settings name transaction tables.
     pub(crate) is_transactional: bool,

@@ -44,6 +44,14 @@ pub(crate) async fn undrained_predecessor(
     Ok(survey.shards.keys().any(|shard| !survey.is_finished(shard)).then_some(previous.stream))
 }
 
+/// Why runs fail on this stream now, or once they have read it to its end. Calls that fail are left to other checks.
+pub(crate) async fn why_runs_fail(context: &StreamContext) -> Option<ToolError> {
+    match Survey::read(context).await {
+        Ok(survey) => survey.ending(context).map(|text| ToolError::new(Exit::Refused, text)),
+        Err(error) => (error.exit == Exit::Refused).then_some(error),
+    }
+}
+
 /// Replaces all rows of the deleted stream by these positions.
 ///
 /// Rows of shards that the new stream lacks are deleted too, because a later split would reuse their ids. A table's

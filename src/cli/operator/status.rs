@@ -49,6 +49,8 @@ pub(crate) struct StreamStatus {
     pub(crate) opened_at: Option<Timestamp>,
     pub(crate) paused: bool,
     pub(crate) editing: bool,
+    /// Set if a table's stream is disabled: what to do.
+    pub(crate) disabled: Option<String>,
     #[serde(serialize_with = "consumption_fields")]
     pub(crate) consumption: Option<Consumption>,
     /// `None` without transactions.
@@ -163,6 +165,7 @@ impl StreamStatus {
             opened_at: survey.opened_at,
             paused: survey.pause != PauseState::Running,
             editing: survey.pause.is_editing(),
+            disabled: survey.ending(context),
             consumption: survey.consumption.clone(),
             owed: None,
             shards: survey.shards.values().map(|shard| of_shard(survey, shard)).collect(),

@@ -8,7 +8,7 @@ use super::context::RowsByShard;
 use super::paused::{Pause, PauseState};
 use super::retry::retry;
 use super::{Exit, StreamContext, ToolError};
-use crate::engine::coordinator::opening::{known, same_stream};
+use crate::engine::coordinator::opening::{disabled_remedy, known, same_stream};
 use crate::lease::consumption::Consumption;
 use crate::lease::extras::Extras;
 use crate::lease::{LeaseKey, Row, StreamRow};
@@ -142,9 +142,10 @@ async fn survey_of(
 
 /// The error of every command but the recovery.
 fn recreation_refusal(context: &StreamContext, recreation: &Recreation) -> ToolError {
-    let Recreation { old, new, .. } = recreation;
+    let Recreation { old, new, old_arn } = recreation;
+    let what = if old_arn.is_some() { "replaced" } else { "deleted and recreated" };
     let text = format!(
-        "stream {} was deleted and recreated at {new}, but its rows in {} belong to the stream created at {old}: run \
+        "stream {} was {what} at {new}, but its rows in {} belong to the stream created at {old}: run \
          `leasehold reset --to trim_horizon --apply` to read the new stream from its first record",
         context.stream_key(),
         context.store.name()
@@ -159,6 +160,20 @@ impl Rows for Survey {
 }
 
 impl Survey {
+    /// Explains a stream that is disabled, with the remedy.
+    pub(crate) fn ending(&self, context: &StreamContext) -> Option<String> {
+        let remedy = match context.is_previous {
+            true => {
+                "once the table has a new stream, run `leasehold reset --to trim_horizon --apply`"
+                    .to_owned()
+            }
+            false => disabled_remedy(&context.stream),
+        };
+        let key = &self.key;
+        self.is_disabled
+            .then(|| format!("stream {key} is DISABLED, and runs fail at its end: {remedy}"))
+    }
+
     pub(crate) fn has_parked_keys(&self) -> bool {
         self.shards.keys().any(|shard| self.row(shard).is_some_and(|row| row.parked.is_some()))
     }

@@ -69,7 +69,17 @@ pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenS
         opened_at: row.opened_at.or(found.opened_at),
         ..row
     };
-    Ok(OpenStream::new(stream, context.store.clone(), &description, row, described))
+    let stream = OpenStream::new(stream, context.store.clone(), &description, row, described);
+    warn_of_missing_images(context, &stream.name);
+    Ok(stream)
+}
+
+fn warn_of_missing_images(context: &Context, stream: &StreamName) {
+    let view_type = context.source.catalog.view_type(stream);
+    let Some((filter, view_type)) = context.read.filter.as_ref().zip(view_type) else { return };
+    for warning in filter.view_type_warnings(&view_type) {
+        tracing::warn!(event = "filter_cannot_match", "{warning}");
+    }
 }
 
 fn lacks_stream(problem: &Problem) -> bool {

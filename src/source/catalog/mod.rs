@@ -43,6 +43,11 @@ impl Catalog {
         self.api.is_disabled(stream)
     }
 
+    /// The view type that the last description of a table's stream showed.
+    pub(crate) fn view_type(&self, stream: &StreamName) -> Option<String> {
+        self.api.table_facts(stream)?.view_type
+    }
+
     pub(crate) async fn list_shards(&self, stream: &StreamName) -> Result<Vec<Shard>, SourceError> {
         self.api.list_shards(stream).await
     }

@@ -8,12 +8,13 @@ mod listing;
 mod router;
 mod turns;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use aws_config::SdkConfig;
+use aws_sdk_dynamodbstreams::types::KeyType;
 
 use self::catalog::StreamCatalog;
 use self::client::{IteratorStart, RecordsReply, StreamsClient};
@@ -21,6 +22,7 @@ use super::bound::{BoundedPage, PageBound, PageBuilder};
 use super::sdk::timestamp;
 use super::{
     KinesisApi, Page, Shard, SourceError, SourceErrorKind, Start, StreamDescription, StreamName,
+    TableFacts,
 };
 use crate::aws::Meaning;
 use crate::record::SequenceNumber;
@@ -55,6 +57,8 @@ pub struct DynamoStreamsSource {
     catalog: StreamCatalog,
     /// The shards whose position was reported as expired, and that have not been opened at the horizon since.
     expired: Mutex<HashSet<String>>,
+    /// By the name that a stream was described by, and by its own ARN.
+    facts: Mutex<HashMap<StreamName, TableFacts>>,
 }
 
 impl DynamoStreamsSource {
@@ -71,7 +75,7 @@ impl DynamoStreamsSource {
         tables: &aws_sdk_dynamodb::Client,
     ) -> Self {
         let catalog = StreamCatalog::new(StreamsClient::new(streams, tables));
-        Self { catalog, expired: Mutex::default() }
+        Self { catalog, expired: Mutex::default(), facts: Mutex::default() }
     }
 
     /// The stream with its own ARN.
@@ -151,10 +155,16 @@ fn wrap(shard: &str, iterator: &str) -> String {
 
 #[async_trait]
 impl KinesisApi for DynamoStreamsSource {
-    async fn describe(&self, stream: &StreamName) -> Result<StreamDescription, SourceError> {
-        let stream = self.catalog.resolve_again(stream).await?;
+    async fn describe(&self, named: &StreamName) -> Result<StreamDescription, SourceError> {
+        let stream = self.catalog.resolve_again(named).await?;
         let described = self.catalog.client.describe(&stream, |request| request.limit(1));
         let (found, server_time) = described.await?;
+        let key = found.key_schema().iter().find(|key| key.key_type == KeyType::Hash);
+        let facts = TableFacts {
+            view_type: found.stream_view_type().map(|view| view.as_str().to_owned()),
+            partition_key: key.map(|key| key.attribute_name.clone()),
+        };
+        lock(&self.facts).extend([named, &stream].map(|name| (name.clone(), facts.clone())));
         Ok(StreamDescription {
             arn: stream.arn().unwrap_or_default().to_owned(),
             created_at: found.creation_request_date_time.as_ref().and_then(timestamp),
@@ -174,6 +184,10 @@ impl KinesisApi for DynamoStreamsSource {
 
     fn is_disabled(&self, stream: &StreamName) -> bool {
         self.catalog.with_listing(stream, |listing| listing.is_disabled)
+    }
+
+    fn table_facts(&self, stream: &StreamName) -> Option<TableFacts> {
+        lock(&self.facts).get(stream).cloned()
     }
 
     async fn iterator(

@@ -6,7 +6,9 @@ use super::DynamoStreamsSource;
 use crate::record::SequenceNumber;
 use crate::source::bound::{BoundedPage, PageBound};
 use crate::source::fan_out::api::{ConsumerId, Interruption, RegisteredConsumer, ShardEvents};
-use crate::source::{KinesisApi, Page, Shard, SourceError, Start, StreamDescription, StreamName};
+use crate::source::{
+    KinesisApi, Page, Shard, SourceError, Start, StreamDescription, StreamName, TableFacts,
+};
 
 /// Reads tables with one source, and all other streams with another.
 struct Router<K> {
@@ -39,6 +41,10 @@ impl<K: KinesisApi> KinesisApi for Router<K> {
 
     fn is_disabled(&self, stream: &StreamName) -> bool {
         self.of(stream).is_disabled(stream)
+    }
+
+    fn table_facts(&self, stream: &StreamName) -> Option<TableFacts> {
+        self.of(stream).table_facts(stream)
     }
 
     async fn iterator(

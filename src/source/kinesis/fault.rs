@@ -85,10 +85,15 @@ impl Call<'_> {
                  it is enabled ({failure})"
             ),
             Meaning::MissingShard => format!("{self} failed: {failure}"),
-            Meaning::Missing => format!(
-                "stream {stream} does not exist in {region}: create it, or set LEASEHOLD_STREAMS \
-                 (or Subscription::new) to one that does"
-            ),
+            Meaning::Missing => {
+                let may_be_table = cfg!(feature = "dynamodb-streams") && stream.arn().is_none();
+                let hint = may_be_table.then(|| format!(" (for a table, write dynamodb:{stream})"));
+                format!(
+                    "stream {stream} does not exist in {region}{}: create it, or set LEASEHOLD_STREAMS \
+                     (or Subscription::new) to one that does",
+                    hint.unwrap_or_default()
+                )
+            }
             Meaning::Credentials => format!(
                 "{self} found no valid AWS credentials: give the function a role, or set \
                  AWS_PROFILE or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; if they are set, \
@@ -153,10 +158,17 @@ mod tests {
             "GetShardIterator on shard shardId-000000000009 of stream orders in here failed: Code: told"
         );
         let error = call.failed(&failure(Meaning::Missing, "told"));
+        let hint = if cfg!(feature = "dynamodb-streams") {
+            " (for a table, write dynamodb:orders)"
+        } else {
+            ""
+        };
         assert_eq!(
             error.to_string(),
-            "stream orders does not exist in here: create it, or set LEASEHOLD_STREAMS (or \
-             Subscription::new) to one that does"
+            format!(
+                "stream orders does not exist in here{hint}: create it, or set LEASEHOLD_STREAMS (or \
+                 Subscription::new) to one that does"
+            )
         );
     }
 }

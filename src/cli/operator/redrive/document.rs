@@ -65,13 +65,17 @@ impl FailureDocument {
 
     /// The mapping knows no namespaces, so its documents belong to all.
     pub(super) fn is_of(&self, stream_arn: &str, namespace: Option<&str>) -> bool {
-        let arn = batch_info(&self.json)["streamArn"].as_str().unwrap_or_default();
+        let arn = self.stream_arn();
         // Changes stay those of their table when it gets a new stream.
         let is_of_table =
             StreamName::parse(stream_arn).is_ok_and(|stream| stream.pinned(arn).is_some());
         (arn == stream_arn || is_of_table)
             && (self.batch.is_of_mapping
                 || self.json["leasehold"]["namespace"].as_str() == namespace)
+    }
+
+    pub(super) fn stream_arn(&self) -> &str {
+        batch_info(&self.json)["streamArn"].as_str().unwrap_or_default()
     }
 
     pub(super) fn shard(&self) -> &str {

@@ -233,14 +233,17 @@ impl<'a> Redrive<'a> {
         let document = FailureDocument::parse(&body).ok_or_else(|| damaged(stored))?;
         let shard = &stored.shard;
         let first = &stored.sequence;
+        // The table may have a newer stream by now.
+        let mut context = self.context.clone();
+        context.stream = context.stream.pinned(document.stream_arn()).unwrap_or(context.stream);
         let records = if document.has_payload() {
             document.records()
         } else if stored.is_of_mapping {
             // It names only a range, which may also hold records that its filter or its other lanes took.
             let last = document.last().ok_or_else(|| damaged(stored))?;
-            return Ok((document, seek::records_between(self.context, shard, first, &last).await?));
+            return Ok((document, seek::records_between(&context, shard, first, &last).await?));
         } else {
-            let record = seek::record(self.context, shard, first).await?;
+            let record = seek::record(&context, shard, first).await?;
             user_record(record, stored.sub_sequence).map(|record| vec![record])
         };
         let records = records.filter(|records| records.len() == stored.records);

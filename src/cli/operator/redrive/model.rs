@@ -184,6 +184,7 @@ impl Repairs {
             source,
             stream,
             namespace: None,
+            is_previous: false,
             is_transactional: true,
         };
         let batch = failed_batch(&context, "arn", SHARD, records(0..1));

@@ -178,6 +178,7 @@ impl Site {
                 source,
                 stream: name,
                 namespace: None,
+                is_previous: false,
                 is_transactional: false,
             },
         }

@@ -18,6 +18,7 @@ fn context(source: &TestSource) -> StreamContext {
         source,
         stream: TestSource::name(),
         namespace: None,
+        is_previous: false,
         is_transactional: false,
     }
 }

@@ -1,0 +1,217 @@
+//! Finds patterns that are valid but can never match a change of a DynamoDB table.
+
+use serde_json::{Value, json};
+
+use super::Filter;
+use super::changes::{IS_ON, top_fields};
+use super::leaf::Number;
+use super::pattern::{Child, Node, Rule, matches_one};
+
+/// The members of `dynamodb` that hold an item's attributes, and the others.
+const ITEMS: [&str; 3] = ["Keys", "NewImage", "OldImage"];
+const DETAILS: [&str; 4] =
+    ["ApproximateCreationDateTime", "SequenceNumber", "SizeBytes", "StreamViewType"];
+
+/// The descriptors of DynamoDB's types.
+const TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "SS", "NS", "BS", "M", "L"];
+
+/// Describes the rules that no change can match.
+pub(super) fn warnings(patterns: &[Node]) -> Vec<String> {
+    let is_unknown_event = |(name, child): &(String, Child)| {
+        let matches = |rules| {
+            ["INSERT", "MODIFY", "REMOVE"].iter().any(|&kind| matches_one(rules, kind.into()))
+        };
+        name == "eventName" && matches!(child, Child::Rules(rules) if !matches(rules))
+    };
+    let all = [
+        (
+            top_fields(patterns).any(is_unknown_event),
+            "a filter pattern on eventName can never match, because a change is an INSERT, a MODIFY or a REMOVE",
+        ),
+        (
+            patterns.iter().any(compares_attribute_with_number),
+            "a filter pattern on a number attribute can never match, because its value is a string: give exact \
+             values in quotes, as in {\"N\": [\"100\"]}, or compare in the handler",
+        ),
+    ];
+    all.into_iter()
+        .filter(|(applies, _)| IS_ON && *applies)
+        .map(|(_, text)| text.to_owned())
+        .chain(conditions(patterns).iter().filter_map(Condition::warning))
+        .collect()
+}
+
+fn compares_attribute_with_number(pattern: &Node) -> bool {
+    pattern.fields().iter().any(|(name, child)| match child {
+        Child::Rules(rules) => {
+            matches!(name.as_str(), "N" | "NS") && !rules.iter().any(Rule::can_match_text)
+        }
+        Child::Node(node) => compares_attribute_with_number(node),
+        Child::Absent => false,
+    })
+}
+
+/// Rules that need a value somewhere below `dynamodb`.
+struct Condition<'a> {
+    path: Vec<&'a str>,
+    rules: &'a [Rule],
+}
+
+fn conditions(patterns: &[Node]) -> Vec<Condition<'_>> {
+    fn collect<'a>(path: Vec<&'a str>, child: &'a Child, found: &mut Vec<Condition<'a>>) {
+        match child {
+            Child::Rules(rules) => found.push(Condition { path, rules }),
+            Child::Node(node) => {
+                for (name, child) in node.fields() {
+                    collect([&path[..], &[name.as_str()]].concat(), child, found);
+                }
+            }
+            Child::Absent => {}
+        }
+    }
+    let mut found = Vec::new();
+    for (_, child) in top_fields(patterns).filter(|(name, _)| name == "dynamodb") {
+        collect(Vec::new(), child, &mut found);
+    }
+    // The alternatives of a pattern repeat the fields that they share.
+    found.sort_by(|one, other| one.path.cmp(&other.path));
+    found.dedup_by(|one, other| one.path == other.path);
+    found
+}
+
+fn spelled(names: &[&'static str], written: &str) -> Option<&'static str> {
+    names.iter().copied().find(|name| name.eq_ignore_ascii_case(written))
+}
+
+impl<'a> Condition<'a> {
+    fn warning(&self) -> Option<String> {
+        let written = [&["dynamodb"], &self.path[..]].concat().join(".");
+        let remedy = match self.corrected_path() {
+            Some(path) if path == self.path => return None,
+            Some(path) => format!("write {}", self.pattern_at(&path)),
+            None => format!("name an attribute in {}", ITEMS.join(", ")),
+        };
+        Some(format!("a filter pattern on {written} can never match: {remedy}"))
+    }
+
+    /// The path as changes spell it, with a type's descriptor after each attribute. `None` if it leads to no value.
+    fn corrected_path(&self) -> Option<Vec<&'a str>> {
+        let (member, rest) = self.path.split_first()?;
+        if let Some(detail) = spelled(&DETAILS, member) {
+            return Some(vec![detail]);
+        }
+        let mut path = vec![spelled(&ITEMS, member)?];
+        let mut rest = rest.iter().copied().peekable();
+        let mut descriptor = "M";
+        while matches!(descriptor, "M" | "L") {
+            if descriptor == "M" {
+                path.push(rest.next()?);
+            }
+            descriptor = match rest.peek() {
+                None => self.likely_type(),
+                Some(next) => spelled(&TYPES, next).inspect(|_| _ = rest.next()).unwrap_or("M"),
+            };
+            path.push(descriptor);
+        }
+        Some(path)
+    }
+
+    fn likely_type(&self) -> &'static str {
+        match self.rules.first() {
+            Some(Rule::Number(_) | Rule::Numeric(_)) => "N",
+            Some(Rule::Bool(_)) => "BOOL",
+            Some(Rule::Null) => "NULL",
+            _ => "S",
+        }
+    }
+
+    /// These rules at another path. Those that are long to write are shown as `...`.
+    fn pattern_at(&self, path: &[&str]) -> String {
+        let is_text = path.last() == Some(&"N");
+        let written = |rule: &Rule| {
+            let value = match rule {
+                Rule::Text(text) => json!(text),
+                Rule::Number(Number::Whole(number)) if is_text => json!(number.to_string()),
+                Rule::Number(Number::Real(number)) if is_text => json!(number.to_string()),
+                Rule::Bool(value) => json!(value),
+                Rule::Null if path.last() == Some(&"NULL") => json!(true),
+                Rule::Prefix(text) => json!({ "prefix": text }),
+                Rule::Suffix(text) => json!({ "suffix": text }),
+                Rule::Exists => json!({ "exists": true }),
+                _ => return "...".to_owned(),
+            };
+            value.to_string()
+        };
+        let rules: Vec<_> = self.rules.iter().map(written).collect();
+        let enclose = |inner, name: &&str| format!("{{{}:{inner}}}", Value::from(*name));
+        path.iter().rev().chain(&["dynamodb"]).fold(format!("[{}]", rules.join(",")), enclose)
+    }
+}
+
+impl Filter {
+    /// Describes the conditions on an image that a stream of this view type lacks.
+    pub(crate) fn view_type_warnings(&self, view_type: &str) -> Vec<String> {
+        let missing: &[&str] = match view_type {
+            "KEYS_ONLY" => &["NewImage", "OldImage"],
+            "NEW_IMAGE" => &["OldImage"],
+            "OLD_IMAGE" => &["NewImage"],
+            _ => &[],
+        };
+        let conditions = conditions(&self.patterns);
+        let is_named = |image: &&&str| conditions.iter().any(|it| it.path.first() == Some(*image));
+        let warning = |image| {
+            format!(
+                "a filter pattern on dynamodb.{image} can never match, because the stream's view type is \
+                 {view_type}: filter on Keys, or use a stream with NEW_AND_OLD_IMAGES"
+            )
+        };
+        missing.iter().filter(is_named).map(warning).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filter(pattern: &str) -> Filter {
+        Filter::parse(pattern).unwrap()
+    }
+
+    #[test]
+    fn a_misspelled_path_is_corrected() {
+        for (written, corrected) in [
+            (r#""NewImage":{"status":["paid"]}"#, r#""NewImage":{"status":{"S":["paid"]}}"#),
+            (r#""newImage":{"status":{"S":["paid"]}}"#, r#""NewImage":{"status":{"S":["paid"]}}"#),
+            (r#""Keys":{"id":{"s":[{"prefix":"a"}]}}"#, r#""Keys":{"id":{"S":[{"prefix":"a"}]}}"#),
+            (r#""OldImage":{"cents":[100]}"#, r#""OldImage":{"cents":{"N":["100"]}}"#),
+            (r#""NewImage":{"a":{"b":[true]}}"#, r#""NewImage":{"a":{"M":{"b":{"BOOL":[true]}}}}"#),
+            (r#""NewImage":{"a":{"L":["x"]}}"#, r#""NewImage":{"a":{"L":{"S":["x"]}}}"#),
+        ] {
+            let corrected = format!(r#"{{"dynamodb":{{{corrected}}}}}"#);
+            let warnings = filter(&format!(r#"{{"dynamodb":{{{written}}}}}"#)).warnings();
+            assert!(matches!(&warnings[..], [one] if one.ends_with(&corrected)), "{warnings:?}");
+            assert_eq!(filter(&corrected).warnings(), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn only_paths_that_lead_to_no_value_are_reported() {
+        for (pattern, warnings) in [
+            (r#"{"dynamodb.Image.status.S": ["paid"]}"#, 1),
+            (r#"{"dynamodb.NewImage": [{"exists": true}]}"#, 1),
+            (r#"{"dynamodb.SizeBytes": [{"numeric": [">", 5]}]}"#, 0),
+            (r#"{"dynamodb.NewImage.status": [{"exists": false}]}"#, 0),
+            (r#"{"dynamodb.NewImage.S.S": ["an attribute named S"]}"#, 0),
+        ] {
+            assert_eq!(filter(pattern).warnings().len(), warnings, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn an_image_that_the_stream_lacks_is_reported_with_the_view_type() {
+        let filter = filter(r#"{"dynamodb.NewImage.status.S": ["paid"]}"#);
+        assert!(filter.view_type_warnings("KEYS_ONLY")[0].contains("view type is KEYS_ONLY"));
+        assert_eq!(filter.view_type_warnings("OLD_IMAGE").len(), 1);
+        assert_eq!(filter.view_type_warnings("NEW_IMAGE").len(), 0);
+    }
+}
