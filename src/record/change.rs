@@ -85,6 +85,17 @@ pub(crate) fn is_change(record: &Record) -> bool {
         && sequence_text(record).is_some_and(|text| text.parse().as_ref() == Ok(&record.sequence))
 }
 
+/// Whether the key attribute `name` of a change has one of these values. Without a name, any key attribute may.
+#[cfg(feature = "cli")]
+pub(crate) fn has_key_value(record: &Record, name: Option<&str>, values: &[String]) -> bool {
+    let Ok(outline) = serde_json::from_slice::<Outline<'_>>(&record.data) else { return false };
+    outline.dynamodb.keys.iter().any(
+        |(key, KeyValue::S(text) | KeyValue::N(text) | KeyValue::B(text))| {
+            name.is_none_or(|name| name == key) && values.iter().any(|value| value == text)
+        },
+    )
+}
+
 /// The whole primary key as `{"NAME":"VALUE",…}`, ordered by name.
 fn item_key(keys: &BTreeMap<Cow<'_, str>, KeyValue<'_>>) -> Result<String, serde_json::Error> {
     let texts = keys

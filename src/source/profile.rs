@@ -109,3 +109,11 @@ pub(crate) struct ReadQuota {
     #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the tool uses it"))]
     pub(crate) is_shared: bool,
 }
+
+impl ReadQuota {
+    /// The part that the tool uses unless it is told otherwise: `shared` if other readers need the rest.
+    #[cfg(feature = "cli")]
+    pub(crate) fn default_share(&self, shared: f64) -> f64 {
+        if self.is_shared { shared } else { 1.0 }
+    }
+}

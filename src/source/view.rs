@@ -32,6 +32,9 @@ const PAGES_AT_ONCE: usize = 8;
 /// The records requested from a shard at first, when their size is unknown.
 const FIRST_LIMIT: u32 = 10;
 
+/// The wait between two reads at the confirmed tip, where each read is billed.
+const BILLED_POLL: Duration = Duration::from_secs(1);
+
 /// Where a view begins.
 #[derive(Clone, Debug)]
 pub(crate) enum ViewStart {
@@ -130,8 +133,10 @@ impl Viewer {
         retry_limits: RetryLimits,
     ) -> Self {
         let profile = api.profile(stream);
-        let share = if profile.quota.is_shared { share } else { 1.0 };
-        let poll = profile.quota.call_interval.div_f64(share);
+        let mut poll = profile.quota.call_interval.div_f64(share);
+        if !profile.quota.is_shared {
+            poll = poll.max(BILLED_POLL);
+        }
         let pace = Pace::new(&PageSettings { poll, share, ..Default::default() }, profile, true);
         Self {
             stream: stream.clone(),

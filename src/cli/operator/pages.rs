@@ -41,7 +41,8 @@ pub(super) async fn visit(
     use SourceErrorKind::{InvalidPosition, Trimmed};
     let api = context.source.clone();
     let now = context.store.now();
-    let viewer = Viewer::new(api, &context.stream, READ_SHARE, now, RETRY_LIMITS);
+    let share = context.profile().quota.default_share(READ_SHARE);
+    let viewer = Viewer::new(api, &context.stream, share, now, RETRY_LIMITS);
     let mut view = viewer.open(shard, start).expecting(expected);
     for pages in 1..=MAX_PAGES {
         let page = match view.next(|_, _| {}).await {

@@ -6,7 +6,11 @@ use super::start::RecordPlace;
 use crate::cli::parse::{NamedRecord, position, record, shard, time};
 use crate::filter::Filter;
 use crate::record::position::Position;
+use crate::source::SourceProfile;
 use crate::time::Timestamp;
+
+/// The part of a shared read quota that is used by default.
+pub(super) const DEFAULT_SHARE: f64 = 0.25;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(group(ArgGroup::new("start")))]
@@ -41,7 +45,7 @@ pub(in crate::cli) struct TailArguments {
     /// Read only these shards, by id or number, and those that succeed them
     #[arg(long, value_delimiter = ',', value_parser = shard)]
     pub(super) shard: Vec<String>,
-    /// Print only records with this partition key; may be repeated
+    /// Print only records with this partition key, or a table's whole key as JSON; may be repeated
     #[arg(long, allow_hyphen_values = true)]
     pub(super) key: Vec<String>,
     /// Print only records that match, as with LEASEHOLD_FILTER
@@ -53,15 +57,22 @@ pub(in crate::cli) struct TailArguments {
     /// Print only each payload and a line feed
     #[arg(long, conflicts_with = "json")]
     pub(super) payload: bool,
-    /// The part of each shard's read quota to use, from 0.01 to 1
-    #[arg(long, value_name = "SHARE", default_value = "0.25", value_parser = read_share)]
-    pub(super) read_share: f64,
+    /// The part of each shard's read quota to use, from 0.01 to 1 [default: 0.25, or 1 for a table]
+    #[arg(long, value_name = "SHARE", value_parser = read_share)]
+    pub(super) read_share: Option<f64>,
     /// Whether the output is a terminal, on which even `--payload` is escaped.
     #[arg(skip)]
     pub(super) is_terminal: bool,
+    /// The name of a table's partition key.
+    #[arg(skip)]
+    pub(super) key_name: Option<String>,
 }
 
 impl TailArguments {
+    pub(super) fn share(&self, profile: SourceProfile) -> f64 {
+        self.read_share.unwrap_or(profile.quota.default_share(DEFAULT_SHARE))
+    }
+
     /// The place that `--at` or `--after` gives, if it is in this shard.
     pub(super) fn first_place(&self, shard: &str) -> Option<RecordPlace> {
         let place = self.at.as_ref().map(RecordPlace::at);

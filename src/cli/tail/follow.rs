@@ -31,9 +31,11 @@ enum TailEvent {
     Listed(Vec<Shard>),
 }
 
+/// A read that `starts_now` leaves out the shards that ended long ago.
 pub(super) async fn follow(
     source: ShardSource<'_>,
     printer: Printer<'_, impl Write>,
+    starts_now: bool,
 ) -> Result<(), ToolError> {
     let source = &source;
     let printer = &RefCell::new(printer);
@@ -44,6 +46,9 @@ pub(super) async fn follow(
         let missing = short_shard(missing);
         let text = format!("the stream {stream} has no shard {missing}: check --shard");
         return Err(ToolError::new(Exit::NotFound, text));
+    }
+    if starts_now {
+        order.pass_grandparents();
     }
     let mut tasks = FuturesUnordered::new();
     let mut is_listing = false;
@@ -143,6 +148,15 @@ impl ReadingOrder {
             !(self.lineage.has_all_its_children(shard)
                 || has_child && *listings >= SIBLING_LISTINGS)
         });
+    }
+
+    /// Counts each shard with a grandchild as finished. A parent may have ended just now, and have wanted records.
+    fn pass_grandparents(&mut self) {
+        let lineage = &self.lineage;
+        let has_child = |shard| lineage.children(shard).next().is_some();
+        let grandparents = lineage.listed().filter(|shard| lineage.children(shard).any(has_child));
+        self.rows.finished.extend(grandparents.cloned());
+        self.marks = Marks::new(lineage, &self.rows, None);
     }
 
     /// Notes that nothing more is wanted of a shard. If it `has_ended`, it must have children.

@@ -5,19 +5,24 @@
 mod args;
 mod follow;
 mod last;
+mod newest;
 mod printer;
+mod reader;
 mod shard;
 mod start;
 #[cfg(test)]
 mod tests;
 mod waiting;
 
-use std::io::{self, BufWriter, IsTerminal, Write, stdout};
+use std::io::{BufWriter, IsTerminal, Write, stdout};
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(super) use self::args::TailArguments;
-use self::last::{FIRST_PERIOD, Newest, period_starts};
+use self::last::Search;
+use self::newest::Last;
 use self::printer::Printer;
+use self::reader::StreamReader;
 use self::start::SkippedPrefixes;
 use super::global::GlobalArguments;
 use super::session::Account;
@@ -26,9 +31,11 @@ use crate::cli::operator::{Exit, ToolError};
 use crate::environment;
 use crate::filter::Filter;
 use crate::record::position::Position;
-use crate::source::view::Viewer;
-use crate::source::{KinesisApi, SourceProfile, StreamDescription, StreamName};
+use crate::source::{KinesisApi, SourceProfile, StreamName, TableFacts, Tip};
 use crate::time::{Clock, SystemClock, Timestamp};
+
+/// A record can appear after its arrival time, so following begins this long before the search for `--last` did.
+const OVERLAP: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(global: &GlobalArguments, options: TailArguments) -> Result<(), ToolError> {
     let options = TailArguments { is_terminal: stdout().is_terminal(), ..options };
@@ -62,17 +69,50 @@ async fn tail(
     let now = description.server_time.unwrap_or_else(|| clock.wall());
     options.start_note().iter().for_each(|note| progress(format!("note: {note}")));
 
-    let reader = StreamReader { kinesis, stream, now };
     let mut options = options.clone();
+    if let Some(TableFacts { view_type, partition_key }) = kinesis.table_facts(stream) {
+        let filter = options.filter.as_ref().zip(view_type);
+        filter.iter().flat_map(|(filter, view)| filter.view_type_warnings(view)).for_each(warn);
+        options.key_name = partition_key;
+    }
+    let reader = StreamReader { kinesis, stream, now };
     if let Some(wanted) = options.last {
-        let message = format!("Looking for the last {}", count(wanted, "record"));
-        let search = reader.find_last(wanted, &options, &description);
-        (options.since, skipped) = with_progress(message, search).await?;
-    } else if options.at.is_some() || options.after.is_some() {
+        let horizon = description.retention.map(|retention| now - retention);
+        let oldest = horizon.max(description.created_at).unwrap_or_default();
+        return print_last(Search { reader: &reader, options: &options, wanted }, oldest, output)
+            .await;
+    }
+    if options.at.is_some() || options.after.is_some() {
         // The shard's descendants are read in full.
         options.since = Position::TrimHorizon;
     }
-    reader.read(&options, Printer::new(stream, &options, output).skipping(skipped)).await
+    let printer = Printer::new(stream, &options, output).skipping(skipped);
+    reader.read_to(Tip::Confirmed, &options, printer).await
+}
+
+/// Prints the last records, and then the new ones. None arrived before `oldest`.
+async fn print_last(
+    search: Search<'_>,
+    oldest: Timestamp,
+    output: impl Write,
+) -> Result<(), ToolError> {
+    let Search { reader, options, wanted } = search;
+    let message = format!("Looking for the last {}", count(wanted, "record"));
+    let since = |time| TailArguments { since: Position::AtTimestamp(time), ..options.clone() };
+    let mut printer = Printer::new(reader.stream, options, output);
+    match with_progress(message, search.run(oldest)).await? {
+        (Last::From { start, older }, _) => {
+            reader.read_to(Tip::Confirmed, &since(start), printer.skipping(older)).await
+        }
+        (Last::Kept { records, seen }, read_from) => {
+            let is_over =
+                options.no_follow || options.until.is_some_and(|until| until <= reader.now);
+            if printer.print_again(&records)?.is_break() || is_over {
+                return Ok(());
+            }
+            reader.go_on(&since(read_from.max(reader.now - OVERLAP)), printer.skipping(seen)).await
+        }
+    }
 }
 
 /// The options as they apply to this kind of stream.
@@ -88,55 +128,4 @@ fn for_stream(
         since => since,
     };
     Ok(TailArguments { filter, since, ..options.clone() })
-}
-
-struct StreamReader<'a> {
-    kinesis: Arc<dyn KinesisApi>,
-    stream: &'a StreamName,
-    /// The service's time when the command began.
-    now: Timestamp,
-}
-
-impl StreamReader<'_> {
-    async fn read(
-        &self,
-        options: &TailArguments,
-        printer: Printer<'_, impl Write>,
-    ) -> Result<(), ToolError> {
-        let Self { kinesis, stream, now } = self;
-        let range = shard::ArrivalRange::new(options, *now).ok_or_else(|| {
-            ToolError::new(Exit::Usage, "--until must be later than --since, which defaults to now")
-        })?;
-        let limits = waiting::while_reading(options);
-        let waits = Default::default();
-        let viewer = Viewer::new(kinesis.clone(), stream, options.read_share, *now, limits);
-        let source =
-            shard::ShardSource { kinesis: &**kinesis, viewer, stream, options, range, waits };
-        follow::follow(source, printer).await
-    }
-
-    /// Where a read must start, and what it must drop, to begin with the last `wanted` selected records.
-    async fn find_last(
-        &self,
-        wanted: usize,
-        options: &TailArguments,
-        description: &StreamDescription,
-    ) -> Result<(Position, SkippedPrefixes), ToolError> {
-        let end = options.until.map_or(self.now, |until| until.min(self.now));
-        let horizon = description.retention.map(|retention| self.now - retention);
-        let oldest = horizon.max(description.created_at).unwrap_or_default();
-        let mut newest = Newest::new(wanted);
-        let starts = period_starts(end, oldest).map(Position::AtTimestamp);
-        for since in starts.chain([Position::TrimHorizon]) {
-            let search = TailArguments { since, no_follow: true, limit: None, ..options.clone() };
-            newest = Newest::new(wanted);
-            let printer = Printer::new(self.stream, &search, io::sink()).counting(&mut newest);
-            self.read(&search, printer).await?;
-            if newest.is_complete() {
-                break;
-            }
-        }
-        let (start, skipped) = newest.into_start();
-        Ok((Position::AtTimestamp(start.unwrap_or(end - FIRST_PERIOD)), skipped))
-    }
 }

@@ -1,5 +1,6 @@
 //! Unpacks, selects and prints records.
 
+use std::cell::RefCell;
 use std::collections::HashSet;
 use std::io::{self, Write};
 use std::ops::ControlFlow;
@@ -8,7 +9,8 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::TailArguments;
-use super::last::Newest;
+use super::args::DEFAULT_SHARE;
+use super::newest::Newest;
 use super::start::SkippedPrefixes;
 use crate::cli::change::{self, shown};
 use crate::cli::escape::{write_json_escaped, write_text_escaped};
@@ -17,6 +19,7 @@ use crate::cli::payload::{Compression, Decoded, Decompressor, UnpackedJson, user
 use crate::cli::text::{progress, short_shard};
 use crate::esm::Base64;
 use crate::filter::Verdict;
+use crate::record::change::has_key_value;
 use crate::record::{Record, SequenceNumber};
 use crate::source::StreamName;
 use crate::time::Timestamp;
@@ -60,7 +63,7 @@ pub(super) struct Printer<'a, W> {
     noted: HashSet<Note>,
     skipped: SkippedPrefixes,
     /// During the search for `--last`, this takes the selected records instead of the output.
-    newest: Option<&'a mut Newest>,
+    newest: Option<&'a RefCell<Newest>>,
     has_read: bool,
 }
 
@@ -74,7 +77,7 @@ impl<'a, W: Write> Printer<'a, W> {
         Self { skipped, ..self }
     }
 
-    pub(super) fn counting(self, newest: &'a mut Newest) -> Self {
+    pub(super) fn counting(self, newest: &'a RefCell<Newest>) -> Self {
         Self { newest: Some(newest), ..self }
     }
 
@@ -85,6 +88,22 @@ impl<'a, W: Write> Printer<'a, W> {
         mut records: impl Iterator<Item = &'r Record>,
     ) -> Result<ControlFlow<()>, ToolError> {
         let printed = records.try_for_each(|record| self.unpack(shard, record));
+        self.flush(printed)
+    }
+
+    /// Like [`Self::print`], for user records that an earlier read has selected, each with its shard.
+    pub(super) fn print_again(
+        &mut self,
+        records: &[(String, Record)],
+    ) -> Result<ControlFlow<()>, ToolError> {
+        if records.iter().any(|(_, record)| record.sub_sequence.is_some()) {
+            self.note_aggregates();
+        }
+        let printed = records.iter().try_for_each(|(shard, record)| self.select(shard, record));
+        self.flush(printed)
+    }
+
+    fn flush(&mut self, printed: io::Result<()>) -> Result<ControlFlow<()>, ToolError> {
         match printed.and_then(|()| self.output.flush()) {
             Ok(()) if !self.is_full() => Ok(ControlFlow::Continue(())),
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
@@ -93,12 +112,13 @@ impl<'a, W: Write> Printer<'a, W> {
     }
 
     pub(super) fn note_lag(&mut self, shard: &str) {
-        if self.options.read_share < 1.0 && self.stream.table().is_none() {
+        let share = self.options.read_share.unwrap_or(DEFAULT_SHARE);
+        if share < 1.0 && self.stream.table().is_none() {
             self.note(Note::Lag, || {
                 format!(
                     "{shard} has a backlog, which is read with {:.0} % of the shard's quota; --read-share reads \
                      faster, at the expense of other consumers",
-                    self.options.read_share * 100.0
+                    share * 100.0
                 )
             });
         }
@@ -107,6 +127,12 @@ impl<'a, W: Write> Printer<'a, W> {
     pub(super) fn note_expired(&mut self, shard: &str) {
         self.note(Note::Expired(shard.to_owned()), || {
             format!("records of {shard} are past the stream's retention; continuing at the oldest that remains")
+        });
+    }
+
+    fn note_aggregates(&mut self) {
+        self.note(Note::Aggregate, || {
+            "KPL aggregates are unpacked; their user records are numbered SEQUENCE.N".into()
         });
     }
 
@@ -127,12 +153,11 @@ impl<'a, W: Write> Printer<'a, W> {
         {
             progress(format!("note: {shard} has no record {}; starting at the next one", place.0));
         }
+        self.newest.iter().for_each(|newest| newest.borrow_mut().note_read(record));
         match user_records(record) {
             Ok(None) => self.select(shard, record),
             Ok(Some(mut users)) => {
-                self.note(Note::Aggregate, || {
-                    "KPL aggregates are unpacked; their user records are numbered SEQUENCE.N".into()
-                });
+                self.note_aggregates();
                 users.try_for_each(|user| self.select(shard, &user))
             }
             Err(problem) => {
@@ -142,10 +167,15 @@ impl<'a, W: Write> Printer<'a, W> {
         }
     }
 
+    fn has_wanted_key(&self, record: &Record) -> bool {
+        let TailArguments { key: keys, key_name, .. } = self.options;
+        keys.is_empty()
+            || record.partition_key.as_ref().is_some_and(|key| keys.contains(key))
+            || (self.stream.table().is_some() && has_key_value(record, key_name.as_deref(), keys))
+    }
+
     fn select(&mut self, shard: &str, stored: &Record) -> io::Result<()> {
-        let keys = &self.options.key;
-        let has_key = stored.partition_key.as_ref().is_some_and(|key| keys.contains(key));
-        if self.is_full() || !(keys.is_empty() || has_key) || self.skipped.contains(shard, stored) {
+        if self.is_full() || !self.has_wanted_key(stored) || self.skipped.contains(shard, stored) {
             return Ok(());
         }
         let decoded = Decompressor::new().decode(stored.clone());
@@ -171,8 +201,8 @@ impl<'a, W: Write> Printer<'a, W> {
             }
         }
         self.printed += 1;
-        match &mut self.newest {
-            Some(newest) => newest.add(shard, record),
+        match self.newest {
+            Some(newest) => newest.borrow_mut().add(shard, stored),
             None if self.options.json => self.json(shard, stored, &decoded)?,
             None if self.options.payload => self.payload(&shown(record))?,
             None => self.text(shard, &shown(record))?,

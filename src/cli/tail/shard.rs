@@ -82,6 +82,8 @@ pub(super) struct ShardSource<'a> {
     pub(super) stream: &'a StreamName,
     pub(super) options: &'a TailArguments,
     pub(super) range: ArrivalRange,
+    /// The evidence of the tip at which a read that does not follow ends.
+    pub(super) final_tip: Tip,
     pub(super) waits: WaitNotes,
 }
 
@@ -138,7 +140,7 @@ impl ShardSource<'_> {
 
     /// Whether empty pages show that no wanted record can follow.
     fn is_past_range(&self, page: &Retrieved) -> bool {
-        let is_at_tip = page.tip == Tip::Confirmed;
+        let is_at_tip = page.tip >= self.final_tip;
         let read_to = page.read_to.filter(|_| page.records.is_empty()).map(|read| read.time);
         let read_to = read_to.or(is_at_tip.then_some(page.at));
         (self.options.no_follow && is_at_tip)

@@ -133,7 +133,10 @@ impl Pace {
             (_, Some(behind)) => {
                 behind > 0 || self.ends_at_tip || (page.is_at_tip() && !page.follows_tip)
             }
-            (TipEvidence::EmptyPages(_), None) => page.is_closed || page.tip == Tip::NotReached,
+            (TipEvidence::EmptyPages(_), None) => {
+                let wanted = if self.ends_at_tip { Tip::Confirmed } else { Tip::Presumed };
+                page.is_closed || page.tip < wanted
+            }
             // The missing lag may be 0, and an idle shard must not be read five times a second.
             (TipEvidence::Lag, None) => false,
         }

@@ -1,0 +1,65 @@
+//! One read of a stream, from a start to an end.
+
+use std::io::Write;
+use std::sync::Arc;
+
+use super::printer::Printer;
+use super::shard::{ArrivalRange, ShardSource};
+use super::{TailArguments, follow, waiting};
+use crate::cli::operator::{Exit, ToolError};
+use crate::record::position::Position;
+use crate::source::view::Viewer;
+use crate::source::{KinesisApi, SourceProfile, StreamName, Tip};
+use crate::time::Timestamp;
+
+pub(super) struct StreamReader<'a> {
+    pub(super) kinesis: Arc<dyn KinesisApi>,
+    pub(super) stream: &'a StreamName,
+    /// The service's time when the command began.
+    pub(super) now: Timestamp,
+}
+
+impl StreamReader<'_> {
+    pub(super) fn profile(&self) -> SourceProfile {
+        self.kinesis.profile(self.stream)
+    }
+
+    /// Reads what `options` select. A read that does not follow ends at this evidence of the tip.
+    pub(super) async fn read_to(
+        &self,
+        final_tip: Tip,
+        options: &TailArguments,
+        printer: Printer<'_, impl Write>,
+    ) -> Result<(), ToolError> {
+        let source = ShardSource { final_tip, ..self.source(options)? };
+        follow::follow(source, printer, options.since == Position::Latest).await
+    }
+
+    /// Reads from a moment ago, when an earlier read has had all older records.
+    pub(super) async fn go_on(
+        &self,
+        options: &TailArguments,
+        printer: Printer<'_, impl Write>,
+    ) -> Result<(), ToolError> {
+        follow::follow(self.source(options)?, printer, true).await
+    }
+
+    fn source<'a>(&'a self, options: &'a TailArguments) -> Result<ShardSource<'a>, ToolError> {
+        let Self { kinesis, stream, now } = self;
+        let range = ArrivalRange::new(options, *now).ok_or_else(|| {
+            ToolError::new(Exit::Usage, "--until must be later than --since, which defaults to now")
+        })?;
+        let limits = waiting::while_reading(options);
+        let viewer =
+            Viewer::new(kinesis.clone(), stream, options.share(self.profile()), *now, limits);
+        Ok(ShardSource {
+            kinesis: &**kinesis,
+            viewer,
+            stream,
+            options,
+            range,
+            final_tip: Tip::Confirmed,
+            waits: Default::default(),
+        })
+    }
+}
