@@ -9,7 +9,7 @@ use crate::cli::operator::redrive::{
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::cli::session::Session;
-use crate::cli::text::{ProgressDisplay, confirm, count, progress, warn};
+use crate::cli::text::{ProgressDisplay, confirm, progress, warn};
 use crate::config::HandlerSetting;
 use crate::destination::GivenUp;
 use crate::subscription::transactions::{TransactionSettings, check_table};

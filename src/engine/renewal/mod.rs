@@ -317,6 +317,7 @@ impl Renewer {
         self.lease.extras = ExtraChange {
             blocked: position.bind(blocked),
             load: context.load().into(),
+            reset: Edit::Leave,
             expires: row_expiry(
                 profile.finished_row_life,
                 position.checkpoint.as_ref(),

@@ -1,6 +1,7 @@
 //! How `run` treats output, signals, child processes and file descriptors.
 
 use leasehold_testkit::producer::Producer;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::*;
 use crate::processes::assert_unowned;
@@ -83,6 +84,8 @@ async fn an_interrupted_drain_exits_with_1() {
 
 #[tokio::test]
 async fn hangups_finish_the_batch_and_release_the_lease() {
+    // Under nohup the tool would inherit that the signal is ignored. It does not inherit a handler.
+    let _hangups = signal(SignalKind::hangup()).unwrap();
     let (laptop, all) = Laptop::with_records(&["a"]).await;
     let tool = laptop
         .start(FOLLOW, "cat >/dev/null; echo > started; until [ -e go ]; do sleep 0.05; done");
