@@ -269,8 +269,8 @@ sweep: ## Run the tests on a paused clock with other seeds (FROM=1 SEEDS=30; TES
 		test -z "$$failed" || { echo "Tests failed with these seeds:$$failed"; exit 1; }
 
 .PHONY: simulate-repairs
-simulate-repairs: ## The same for histories in which an operator repairs a stream with transactions
-	SEED=$(SEED) FROM=$(FROM) SEEDS=$(SEEDS) $(TEST) --lib no_history_of_repairs -- --nocapture
+simulate-repairs: ## The same for histories with an operator: repairs with transactions, and gaps after outages
+	SEED=$(SEED) FROM=$(FROM) SEEDS=$(SEEDS) $(TEST) --lib no_history_of_ -- --nocapture
 
 # The function as it is deployed. The stand-ins beside it need not be as fast.
 RELEASED := $(TARGET)/release/shard-processor

@@ -101,6 +101,14 @@ impl MemoryStream {
         [state.add(&[shard], half(0)), state.add(&[shard], half(1))]
     }
 
+    /// Closes a shard as a table does, and returns the id of its only child.
+    #[cfg(all(test, feature = "cli"))]
+    pub(crate) fn roll_over(&self, shard: &str) -> String {
+        let mut state = self.state();
+        let range = state.close(shard);
+        state.add(&[shard], range)
+    }
+
     /// Merges two shards, and returns the id of their child.
     pub fn merge(&self, one: &str, other: &str) -> String {
         let mut state = self.state();

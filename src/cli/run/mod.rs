@@ -116,8 +116,7 @@ async fn follow_reader(environment: &Environment, subscription: &mut Subscriptio
     if environment.config().table.is_none() || !read.transactions.is_on() {
         return;
     }
-    let key =
-        LeaseKey::stream(read.namespace.as_deref(), subscription.stream.name());
+    let key = LeaseKey::stream(read.namespace.as_deref(), subscription.stream.name());
     // The run reports a table that cannot be read.
     let row = rows::read_one(&*environment.store(), &key).await.ok().flatten();
     if row.as_ref().and_then(Consumption::of).is_some_and(|entry| entry.deaggregates) {

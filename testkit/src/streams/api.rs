@@ -44,9 +44,10 @@ fn trimmed() -> Reply {
 fn describe_table(state: &State, request: &Value) -> Answer {
     let name = request["TableName"].as_str().and_then(|name| name.rsplit('/').next());
     let latest = state.streams.iter().rfind(|stream| Some(stream.table.as_str()) == name);
-    let stream = latest.ok_or_else(|| not_found("Table not found"))?;
+    let stream =
+        latest.filter(|stream| stream.has_table).ok_or_else(|| not_found("Table not found"))?;
     let mut table = json!({ "TableName": name, "TableStatus": "ACTIVE" });
-    if !stream.is_gone {
+    if stream.is_named && !stream.is_gone {
         table["LatestStreamArn"] = json!(stream.arn);
     }
     Ok(Reply::ok(json!({ "Table": table })))
@@ -74,7 +75,8 @@ fn describe_stream(state: &State, request: &Value) -> Answer {
     let limit = request["Limit"].as_u64().map_or(SHARDS_PER_PAGE, |limit| limit as usize);
     let mut listed = stream.shards.iter().filter(|shard| {
         let is_wanted = parent.is_none_or(|parent| shard.parent.as_deref() == Some(parent));
-        is_wanted && !shard.is_gone && Some(shard.id.as_str()) > after
+        let exists = !shard.is_gone || shard.listing == Listing::Lingering;
+        is_wanted && exists && Some(shard.id.as_str()) > after
     });
     // Omitted shards count towards the limit, so a page may be short, or even empty, and not be the last.
     let page: Vec<_> = listed.by_ref().take(limit.min(SHARDS_PER_PAGE)).collect();
@@ -82,7 +84,8 @@ fn describe_stream(state: &State, request: &Value) -> Answer {
     Ok(Reply::ok(json!({ "StreamDescription": {
         "StreamArn": stream.arn,
         "StreamStatus": if stream.is_enabled { "ENABLED" } else { "DISABLED" },
-        "StreamViewType": "NEW_AND_OLD_IMAGES",
+        "StreamViewType": stream.view_type,
+        "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
         "CreationRequestDateTime": stream.created.as_millis() as f64 / 1e3,
         "TableName": stream.table,
         "Shards": shown.map(|shard| listing_entry(shard)).collect::<Vec<_>>(),

@@ -17,6 +17,8 @@ pub enum Listing {
     Omitted,
     /// As open, even if it is closed.
     Open,
+    /// Even after it is removed.
+    Lingering,
 }
 
 /// One step of a shard's iterator.
@@ -58,6 +60,10 @@ pub(super) struct Stream {
     pub(super) created: Duration,
     pub(super) is_enabled: bool,
     pub(super) is_gone: bool,
+    /// Whether the table exists, and whether it still names this stream.
+    pub(super) has_table: bool,
+    pub(super) is_named: bool,
+    pub(super) view_type: &'static str,
     /// In the order of their ids, which is the order of creation.
     pub(super) shards: Vec<Shard>,
     /// The table's items by the JSON of their keys, for old images.

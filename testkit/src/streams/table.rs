@@ -34,6 +34,9 @@ impl Streams {
             created: state.now(),
             is_enabled: true,
             is_gone: false,
+            has_table: true,
+            is_named: true,
+            view_type: "NEW_AND_OLD_IMAGES",
             shards: Vec::new(),
             items: Default::default(),
             pads_sequences: state.options.pads_sequences,
@@ -170,6 +173,29 @@ impl Table {
             }
             stream.is_enabled = false;
         });
+    }
+
+    /// Deletes the table. Its stream is disabled.
+    pub fn delete_table(&self) {
+        self.disable();
+        self.with(|stream, _| stream.has_table = false);
+    }
+
+    /// Replaces the table by one without a stream, as a restore does. The old one's stream is disabled.
+    pub fn restore(&self) {
+        self.disable();
+        self.with(|stream, _| stream.is_named = false);
+    }
+
+    /// Reports the creation time of another stream, as MiniStack does for all streams of a table.
+    pub fn report_creation_time_of(&self, other: &Self) {
+        let created = other.with(|stream, _| stream.created);
+        self.with(|stream, _| stream.created = created);
+    }
+
+    /// Sets the view type that descriptions report.
+    pub fn report_view_type(&self, view_type: &'static str) {
+        self.with(|stream, _| stream.view_type = view_type);
     }
 
     /// Removes a disabled stream, as happens a day later.

@@ -294,3 +294,23 @@ async fn a_new_child_that_is_missing_for_a_while_is_not_finished() {
     let gaps = scene.run_during(120, events).await.gaps;
     assert_eq!((&*scene.handled(), gaps), ("a", 0));
 }
+
+#[seeded::test]
+async fn shards_that_roll_over_together_share_a_listing() {
+    let scene = Scene::new(64);
+    let letters: String = ('\u{100}'..'\u{300}').collect();
+    let rolled_at = Instant::now() + secs(10);
+    let roll_over = async {
+        tokio::time::sleep_until(rolled_at).await;
+        scene.table.open_shards().iter().for_each(|shard| drop(scene.table.roll_over(shard)));
+        scene.put(&letters);
+    };
+    scene.run_during(25, roll_over).await;
+    let handled = scene.handled.lock().unwrap();
+    let took = handled.iter().map(|(_, at)| *at - rolled_at).max().unwrap();
+    let calls =
+        scene.service.calls("DescribeStream").iter().filter(|it| it.at >= rolled_at).count();
+    println!("{calls} calls of DescribeStream, and {took:?} until the last child's change");
+    assert_eq!(handled.len(), letters.chars().count());
+    assert!(calls < 100 && took < secs(3), "{calls} calls in {took:?}");
+}

@@ -1,6 +1,9 @@
 //! Runs over DynamoDB Streams: the real source and SDK call the stand-in, without a network and on a paused clock.
 
+mod gaps;
 mod handlers;
+#[path = "../../support/in_process.rs"]
+mod in_process;
 mod lineage;
 mod positions;
 mod tip;
@@ -8,18 +11,10 @@ mod tip;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
-use aws_smithy_runtime_api::client::http::{
-    HttpConnector, HttpConnectorFuture, SharedHttpConnector, http_client_fn,
-};
-use aws_smithy_runtime_api::client::orchestrator::{HttpRequest, HttpResponse};
-use aws_smithy_types::DateTime;
-use aws_smithy_types::date_time::Format;
 use leasehold::dynamodb::ItemChange;
 use leasehold::lease::{
     Annotation, Attributes, Change, Checkpoint, Condition, LeaseKey, Row, StoreError, Update,
 };
-use leasehold::sdk::config::{BehaviorVersion, Region, SdkConfig};
-use leasehold::sdk::dynamodb::config::{Credentials, SharedCredentialsProvider};
 use leasehold::stream::DynamoStreamsSource;
 use leasehold::time::{Clock, TestClock, Timestamp};
 use leasehold::{
@@ -35,26 +30,6 @@ const STREAM: &str = "orders@dynamodb";
 
 fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
-}
-
-/// Hands the SDK's requests to the stand-in.
-#[derive(Clone, Debug)]
-struct InProcess(Streams);
-
-impl HttpConnector for InProcess {
-    fn call(&self, request: HttpRequest) -> HttpConnectorFuture {
-        let service = self.0.clone();
-        HttpConnectorFuture::new(async move {
-            sleep(Duration::from_millis(10)).await;
-            let target = request.headers().get("x-amz-target").unwrap();
-            let reply = service.answer(target, request.body().bytes().unwrap());
-            let mut response =
-                HttpResponse::new(reply.status.try_into().unwrap(), reply.body.into());
-            let now = DateTime::from_secs(DateTime::from(service.now()).secs());
-            response.headers_mut().insert("date", now.fmt(Format::HttpDate).unwrap());
-            Ok(response)
-        })
-    }
 }
 
 /// One lease table for several brokers.
@@ -166,17 +141,12 @@ impl Scene {
 
     /// A broker as in a new process.
     fn broker(&self, subscription: Subscription, handler: impl Handler) -> Broker {
-        let connector = SharedHttpConnector::new(InProcess(self.service.clone()));
-        let credentials = Credentials::new("id", "secret", None, None, "test");
-        let config = SdkConfig::builder()
-            .behavior_version(BehaviorVersion::latest())
-            .region(Region::new("us-east-1"))
-            .endpoint_url("http://127.0.0.1:1")
-            .credentials_provider(SharedCredentialsProvider::new(credentials))
-            .http_client(http_client_fn(move |_, _| connector.clone()));
-        Broker::new(DynamoStreamsSource::new(&config.build()), self.leases.clone())
-            .clock(self.clock.clone())
-            .subscribe(subscription, handler)
+        Broker::new(
+            DynamoStreamsSource::new(&in_process::config(&self.service)),
+            self.leases.clone(),
+        )
+        .clock(self.clock.clone())
+        .subscribe(subscription, handler)
     }
 
     /// A run whose handler takes `time` for its first batch.

@@ -168,3 +168,24 @@ async fn nightly_job_catches_up_across_several_reshards() {
         keys.check(night).await;
     }
 }
+
+#[seeded::test]
+async fn a_merged_shard_is_read_when_two_runs_finish_its_parents_together() {
+    for case in 0..20 {
+        let mut scene = Scene::new(2);
+        scene.table = scene.table.with_latency(case);
+        let brokers = [(); 2].map(|()| scene.noting(Position::TrimHorizon));
+        let run = |index: usize| {
+            let seed = seed::of_case(2 * case + index as u64);
+            brokers[index]
+                .run(Run::lasting(secs(60)).max_shards(std::num::NonZeroUsize::MIN).seed(seed))
+        };
+        let merge = async {
+            sleep(secs(30)).await;
+            scene.put(&scene.stream.merge(&scene.shard(0), &scene.shard(1)), ["a"]);
+        };
+        let (first, second, ()) = tokio::join!(run(0), run(1), merge);
+        first.and(second).unwrap();
+        assert_eq!(scene.notes.all(), ["a"], "case {case}");
+    }
+}

@@ -8,6 +8,7 @@ use aws_sdk_dynamodb::types::{
 };
 use leasehold_testkit::client;
 use leasehold_testkit::function::Function;
+use leasehold_testkit::local::Local;
 use leasehold_testkit::moto::Moto;
 use leasehold_testkit::streams::{Options, Streams, StreamsServer, Table};
 use leasehold_testkit::target::{Reply, Target};
@@ -104,6 +105,59 @@ async fn changes_are_shown_as_plain_json() {
 }
 
 #[tokio::test]
+async fn a_filter_that_drops_every_change_is_explained() {
+    let Orders { table, tool, .. } = &Orders::start().await;
+    table.report_view_type("KEYS_ONLY");
+    let filter = r#"{"dynamodb":{"NewImage":{"status":["paid"]}}}"#;
+    let tool = tool.clone().with("LEASEHOLD_FILTER", filter);
+    for command in ["check", "run --no-follow -- cat"] {
+        let [_, warnings] = tool.run(command, 0).await;
+        assert!(warnings.contains(r#"{"NewImage":{"status":{"S":["paid"]}}}"#), "{warnings}");
+        assert!(warnings.contains("view type is KEYS_ONLY"), "{warnings}");
+    }
+}
+
+#[tokio::test]
+async fn a_table_that_is_named_like_a_stream_is_pointed_out() {
+    let Orders { tool, .. } = &Orders::start().await;
+    tool.fails("tail payments", 3, "for a table, write dynamodb:payments").await;
+}
+
+#[tokio::test]
+async fn a_mappings_batch_is_read_from_the_stream_that_it_names() {
+    let Orders { service, table, tool, .. } = &Orders::start().await;
+    let shard = table.open_shards().remove(0);
+    let sequence = table.put(order("a", 1));
+    table.disable();
+    let tool = tool.clone().with("LEASEHOLD_STREAMS", service.enable("orders", 1).stream_arn());
+    let document = json!({
+        "requestContext": { "requestId": "1", "condition": "RetryAttemptsExhausted" },
+        "timestamp": "2023-11-14T22:13:20.400Z",
+        "DDBStreamBatchInfo": {
+            "shardId": shard, "startSequenceNumber": sequence, "endSequenceNumber": sequence,
+            "batchSize": 1, "streamArn": table.stream_arn(),
+        },
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, document.to_string()).unwrap();
+    let line = format!("redrive --from {} --include-mapping --apply -- cat", file.path().display());
+    assert!(tool.ok(&line).await.contains("alice"));
+}
+
+#[tokio::test]
+async fn the_local_environment_has_a_table_with_a_stream() {
+    let local = Local::start(Default::default(), Default::default()).await;
+    let put = local.dynamo.client().put_item().table_name("orders");
+    put.item("id", AttributeValue::S("o-1".into())).send().await.unwrap();
+    let endpoints = include_str!("../../../tools/local.env").lines().filter_map(|line| {
+        Some((line.strip_suffix("=http://127.0.0.1:8000")?, local.dynamo.url()))
+    });
+    let tool = Tool(client::env()).with("AWS_ENDPOINT_URL", "http://127.0.0.1:1");
+    let tool = endpoints.fold(tool, |tool, (name, url)| tool.with(name, url));
+    assert!(tool.ok("tail dynamodb:orders --since 1m --limit 1").await.contains("o-1"));
+}
+
+#[tokio::test]
 async fn a_run_without_following_reads_past_empty_pages() {
     let Orders { table, tool, .. } = &Orders::start().await;
     table.idle(&table.open_shards()[0], 10);
@@ -147,10 +201,14 @@ async fn a_reset_moves_to_a_new_stream_only_after_the_old_one_is_read() {
     let tool = &tool.clone().with("LEASEHOLD_STREAMS", new.stream_arn());
     for command in ["status", "reset --to trim_horizon"] {
         let [_, notes] = tool.run(command, 0).await;
-        assert!(notes.contains(&format!("works on {}", table.stream_arn())), "{notes}");
+        assert!(notes.contains(&format!("previous stream {}", table.stream_arn())), "{notes}");
     }
     assert!(changed_items(tool).await.unwrap_err().contains("leasehold reset"));
+    tool.fails("check", 5, "was replaced at").await;
+    let status = tool.ok("status").await;
+    assert!(status.contains("is DISABLED") && status.contains("leasehold reset"), "{status}");
     tool.ok("reset --to trim_horizon --apply").await;
+    tool.ok("check").await;
     assert_eq!(changed_items(tool).await.unwrap(), "c");
 }
 
@@ -162,6 +220,8 @@ async fn a_disabled_stream_that_is_named_by_its_arn_needs_a_deployment_before_a_
     service.enable("orders", 1);
     let error = changed_items(tool).await.unwrap_err();
     assert!(error.contains("deploy its ARN in LEASEHOLD_STREAMS"), "{error}");
+    tool.fails("check", 5, "deploy its ARN in LEASEHOLD_STREAMS").await;
+    assert!(tool.ok("status").await.contains("deploy its ARN"));
     let [_, warning] = tool.run("reset --to trim_horizon", 0).await;
     assert!(warning.contains("is DISABLED, and this reset only moves within it"), "{warning}");
 }
@@ -174,13 +234,7 @@ async fn a_replaced_stream_is_told_by_its_arn_and_keeps_its_receipts() {
     changed_items(tool).await.unwrap_err();
     let new = service.enable("orders", 1);
     new.put(order("b", 1));
-    let request = json!({ "StreamArn": new.stream_arn() }).to_string();
-    let described = service.answer("DescribeStream", request.as_bytes()).body;
-    let described: Value = serde_json::from_slice(&described).unwrap();
-    let created = described["StreamDescription"]["CreationRequestDateTime"].as_f64().unwrap();
-    let mut row = world.dynamo.row(TABLE, "orders@dynamodb").await.unwrap();
-    row.insert("stream_created_at".into(), AttributeValue::N((created * 1e3).round().to_string()));
-    world.dynamo.put_row(TABLE, "orders@dynamodb", row).await;
+    new.report_creation_time_of(table);
     let kept = ["orders@dynamodb:receipt:shardId-1-a:1", "orders@dynamodb:rewinds:shardId-1-a"];
     for key in kept {
         world.dynamo.put_row(TABLE, key, Default::default()).await;

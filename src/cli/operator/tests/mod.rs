@@ -3,6 +3,7 @@
 mod bank;
 mod effects;
 mod import;
+mod outages;
 mod owed;
 mod reading;
 mod receipts;
@@ -13,6 +14,7 @@ mod skip;
 mod steering;
 mod tumbling;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -246,6 +248,28 @@ impl Site {
         let change = Change { parked: Edit::Add([key.to_owned()].into()), ..Change::default() };
         self.table.update(&self.key(shard), &Condition::Always, &change).await.unwrap();
     }
+}
+
+/// Plays the histories that `SEED`, or `FROM` and `SEEDS`, select. Returns the situations that arose, if there were
+/// enough histories to expect all.
+fn play_seeds<F>(history: impl Fn(u64) -> F) -> Option<BTreeSet<&'static str>>
+where
+    F: Future<Output = BTreeSet<&'static str>>,
+{
+    const ENOUGH: u64 = 40;
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
+    let from = number("SEED").or(number("FROM")).unwrap_or(0);
+    let count = number("SEED").map(|_| 1).or(number("SEEDS")).unwrap_or(ENOUGH);
+    let mut sights = BTreeSet::new();
+    for seed in from..from + count {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+        let play = std::panic::AssertUnwindSafe(|| runtime.block_on(history(seed)));
+        sights
+            .extend(std::panic::catch_unwind(play).unwrap_or_else(|_| panic!("SEED={seed} fails")));
+    }
+    println!("{count} histories from {from} hold; they had {sights:?}");
+    (count >= ENOUGH).then_some(sights)
 }
 
 fn sorted(letters: String) -> String {

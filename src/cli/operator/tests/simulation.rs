@@ -389,22 +389,6 @@ impl History {
 
 #[test]
 fn no_history_of_repairs_counts_a_payment_twice_or_loses_one() {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let from = number("SEED").or(number("FROM")).unwrap_or(0);
-    let count = number("SEED").map(|_| 1).or(number("SEEDS")).unwrap_or(40);
-    let mut sights = BTreeSet::new();
-    for seed in from..from + count {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .unwrap();
-        let play = std::panic::AssertUnwindSafe(|| {
-            runtime.block_on(async { History::new(seed).play().await })
-        });
-        sights
-            .extend(std::panic::catch_unwind(play).unwrap_or_else(|_| panic!("SEED={seed} fails")));
-    }
-    println!("{count} histories from {from}: every payment counts once");
-    assert!(count < 40 || sights == SIGHTS.into(), "{sights:?}");
+    let sights = play_seeds(|seed| async move { History::new(seed).play().await });
+    assert!(sights.is_none_or(|sights| sights == SIGHTS.into()), "some situations never arose");
 }

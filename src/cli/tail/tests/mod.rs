@@ -1,5 +1,6 @@
 //! `tail` on a stream in memory and the paused clock.
 
+mod cost;
 mod starts;
 
 use std::io::{self, Write};

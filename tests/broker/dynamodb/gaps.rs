@@ -1,0 +1,158 @@
+//! Which expired shards are gaps, and what is read before it expires (§gap-is-wanted).
+
+use std::collections::VecDeque;
+
+use leasehold::OnGap;
+use leasehold_testkit::streams::Listing;
+
+use super::*;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// Ages a table whose shards roll over every four hours.
+struct Aging {
+    table: Table,
+    hour: u64,
+    /// The shards that have not expired, each with the hour in which it was opened.
+    shards: VecDeque<(u64, String)>,
+}
+
+impl Aging {
+    fn of(scene: &Scene) -> Self {
+        let shards = scene.table.open_shards().into_iter().map(|shard| (0, shard)).collect();
+        Self { table: scene.table.clone(), hour: 0, shards }
+    }
+
+    /// All changes must be made at the start of a shard's life.
+    async fn wait(&mut self, hours: u64) {
+        for _ in 0..hours {
+            sleep(HOUR).await;
+            self.hour += 1;
+            for shard in self.table.open_shards().iter().filter(|_| self.hour.is_multiple_of(4)) {
+                self.shards.push_back((self.hour, self.table.roll_over(shard)));
+            }
+            for (opened, shard) in &self.shards {
+                match self.hour - opened {
+                    24 => self.table.trim(shard),
+                    28 => self.table.remove(shard),
+                    _ => {}
+                }
+            }
+            self.shards.retain(|(opened, _)| self.hour - opened < 28);
+        }
+    }
+
+    /// The ids of the oldest shards, as a command names them.
+    fn oldest(&self) -> String {
+        let oldest = self.shards.iter().filter(|(opened, _)| *opened == self.shards[0].0);
+        oldest.map(|(_, shard)| shard.as_str()).collect::<Vec<_>>().join(",")
+    }
+}
+
+fn failing() -> Subscription {
+    orders().on_gap(OnGap::Fail)
+}
+
+#[seeded::test]
+async fn runs_keep_failing_after_an_outage_and_name_the_waiting_shards() {
+    for hours in [25, 29, 60] {
+        let scene = Scene::new(2);
+        let mut aging = Aging::of(&scene);
+        scene.put("a");
+        scene.run(failing(), until_caught_up()).await.unwrap();
+        scene.put("a");
+        aging.wait(hours).await;
+        scene.put("a");
+        for _ in 0..3 {
+            let error = scene.run(failing(), until_caught_up()).await.unwrap_err().to_string();
+            let command = format!("reset --shard {} --to trim_horizon --apply", aging.oldest());
+            assert!(error.contains(&command), "after {} h: {error}", aging.hour);
+            assert_eq!(scene.handled(), "a");
+            aging.wait(4).await;
+        }
+    }
+}
+
+#[seeded::test]
+async fn a_gap_that_runs_have_passed_does_not_stop_later_ones() {
+    let scene = Scene::new(1);
+    let mut aging = Aging::of(&scene);
+    scene.put("a");
+    scene.catch_up().await;
+    aging.wait(29).await;
+    assert!(scene.catch_up().await.gaps > 0);
+    scene.put("b");
+    aging.wait(4).await;
+    assert_eq!(scene.run(failing(), until_caught_up()).await.unwrap().gaps, 0);
+    assert_eq!(scene.handled(), "ab");
+}
+
+#[seeded::test]
+async fn a_parent_that_expires_soon_after_the_first_run_stops_its_child() {
+    let scene = Scene::new(1);
+    let parent = scene.shard();
+    scene.put("a");
+    let until = scene.now() + secs(5);
+    sleep(secs(10)).await;
+    scene.put("b");
+    scene.table.roll_over(&parent);
+    sleep(23 * HOUR).await;
+    scene.put("c");
+    scene.run(failing().until(until), until_caught_up()).await.unwrap();
+    sleep(2 * HOUR).await;
+    scene.table.remove(&parent);
+    let error = scene.run(failing(), until_caught_up()).await.unwrap_err().to_string();
+    assert!(error.contains(&format!("--shard {} ", scene.shard())), "{error}");
+    assert_eq!(scene.handled(), "a");
+}
+
+#[seeded::test]
+async fn a_lost_change_is_reported_although_no_later_one_exists() {
+    let scene = Scene::new(1);
+    scene.put("a");
+    scene.catch_up().await;
+    scene.put("b");
+    sleep(25 * HOUR).await;
+    scene.table.trim(&scene.shard());
+    assert_eq!(scene.run_during(30, async {}).await.gaps, 1);
+    scene.put("c");
+    assert_eq!((scene.catch_up().await.gaps, &*scene.handled()), (0, "ac"));
+}
+
+#[seeded::test]
+async fn a_new_reader_has_no_gap_in_a_listed_shard_that_has_just_expired() {
+    for (start, expected) in [(Position::Latest, "c"), (Position::TrimHorizon, "bc")] {
+        let scene = Scene::new(1);
+        let oldest = scene.shard();
+        scene.put("a");
+        scene.table.roll_over(&oldest);
+        sleep(24 * HOUR).await;
+        scene.put("b");
+        sleep(secs(10)).await;
+        scene.table.remove(&oldest);
+        scene.table.list(&oldest, Listing::Lingering);
+        for change in ["", "c"] {
+            scene.put(change);
+            let summary = scene.run(failing().start_at(start), until_caught_up()).await.unwrap();
+            assert_eq!(summary.gaps, 0);
+        }
+        assert_eq!(scene.handled(), expected);
+    }
+}
+
+#[seeded::test]
+async fn the_stream_of_a_deleted_or_restored_table_is_read_to_its_end() {
+    for end in [Table::delete_table, Table::restore] {
+        let scene = Scene::new(1);
+        scene.put("a");
+        scene.catch_up().await;
+        scene.put("b");
+        end(&scene.table);
+        let error = scene.run(orders(), until_caught_up()).await.unwrap_err().to_string();
+        assert!(error.contains("was read to its end"), "{error}");
+        assert_eq!(scene.handled(), "ab");
+        scene.table.remove_stream();
+        let error = scene.run(orders(), until_caught_up()).await.unwrap_err().to_string();
+        assert!(error.contains("table orders"), "{error}");
+    }
+}
