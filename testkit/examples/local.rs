@@ -1,5 +1,5 @@
 //! Local stand-ins for development: Kinesis on port 4567, DynamoDB on port 8000, with the stream
-//! `orders` (four shards) and the lease table `leases`.
+//! `orders` (four shards), the table `orders` with a stream, and the lease table `leases`.
 //!
 //! ```text
 //! make local                                        # an empty stream
@@ -21,7 +21,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Local stand-ins for Kinesis and DynamoDB, with the stream `orders` and the table `leases`.
+/// Local stand-ins for Kinesis and DynamoDB, with the stream `orders` and the tables `orders` and `leases`.
 #[derive(Debug, Parser)]
 #[command(name = "local")]
 struct Options {

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, HashMap};
 
 use aws_sdk_dynamodb::Client;
+use aws_sdk_dynamodb::operation::create_table::builders::CreateTableFluentBuilder;
 use aws_sdk_dynamodb::types::{
     AttributeDefinition, AttributeValue, BillingMode, KeySchemaElement, KeyType,
-    ScalarAttributeType,
+    ScalarAttributeType, StreamSpecification, StreamViewType,
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -86,6 +87,22 @@ impl Dynamo {
     /// # Panics
     /// If the call fails.
     pub async fn create_table(&self, table: &str, hash: &str, sort: Option<&str>) {
+        self.creation(table, hash, sort).send().await.expect("create the table");
+    }
+
+    /// Creates a table with a string hash key, and a stream of new and old images.
+    ///
+    /// # Panics
+    /// If the call fails.
+    pub async fn create_table_with_stream(&self, table: &str, hash: &str) {
+        let stream = StreamSpecification::builder().stream_enabled(true);
+        let stream = stream.stream_view_type(StreamViewType::NewAndOldImages).build();
+        let request =
+            self.creation(table, hash, None).stream_specification(stream.expect("a stream"));
+        request.send().await.expect("create the table");
+    }
+
+    fn creation(&self, table: &str, hash: &str, sort: Option<&str>) -> CreateTableFluentBuilder {
         let mut request =
             self.client.create_table().table_name(table).billing_mode(BillingMode::PayPerRequest);
         for (name, kind) in [(Some(hash), KeyType::Hash), (sort, KeyType::Range)] {
@@ -100,7 +117,7 @@ impl Dynamo {
                 .expect("a key");
             request = request.attribute_definitions(definition).key_schema(key);
         }
-        request.send().await.expect("create the table");
+        request
     }
 
     /// Every row by its key.

@@ -1,5 +1,5 @@
-//! The environment of `make demo` and `make local`: one stream, one lease table and a steady
-//! producer.
+//! The environment of `make demo` and `make local`: a stream, a table with a stream of its
+//! own, a lease table and a steady producer.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
@@ -11,7 +11,7 @@ use crate::dynamo::{self, Dynamo, Row};
 use crate::kinesis::{self, Kinesis};
 use crate::producer::{Number, Producer, Put};
 
-/// The stream's name.
+/// The name of the stream, and of the table whose changes can be read.
 pub const STREAM: &str = "orders";
 /// The lease table's name.
 pub const TABLE: &str = "leases";
@@ -48,7 +48,7 @@ pub struct ShardStatus {
 }
 
 impl Local {
-    /// Starts both services, and creates the stream and the table.
+    /// Starts both services, and creates the stream and the tables.
     ///
     /// # Panics
     /// If a port is taken.
@@ -56,6 +56,7 @@ impl Local {
         let (kinesis, dynamo) = (Kinesis::start(kinesis).await, Dynamo::start(dynamo).await);
         kinesis.create_stream(STREAM, SHARDS).await;
         dynamo.create_lease_table(TABLE).await;
+        dynamo.create_table_with_stream(STREAM, "id").await;
         Self { kinesis, dynamo, put: Mutex::default() }
     }
 
