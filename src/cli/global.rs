@@ -5,7 +5,7 @@ use clap::Args;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Stream, table and account")]
 pub(super) struct GlobalArguments {
-    /// The stream's name or ARN (default: LEASEHOLD_STREAMS)
+    /// The Kinesis stream's name, dynamodb:TABLE for a DynamoDB table, or an ARN (default: LEASEHOLD_STREAMS)
     #[arg(long, global = true)]
     pub(super) stream: Option<String>,
     /// The lease table's name or ARN (default: LEASEHOLD_TABLE)

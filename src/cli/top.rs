@@ -16,7 +16,7 @@ use super::timeline::TimelineArguments;
 const EXIT_CODES: &str =
     "Exit codes: 0 done, 1 failed, 2 malformed input, 3 not found, 4 not permitted, 5 refused";
 
-/// Read a Kinesis stream, and inspect and steer its readers through their lease table
+/// Read a Kinesis stream or a DynamoDB table's changes, and inspect and steer its readers through their lease table
 #[derive(Debug, Parser)]
 #[command(name = "leasehold", version, after_help = EXIT_CODES)]
 pub(super) struct Arguments {
@@ -34,7 +34,7 @@ pub(super) enum Command {
     Tail(TailArguments),
     /// Write records to a stream, from files or standard input
     Put(PutArguments),
-    /// List the streams of the account and region
+    /// List the Kinesis streams of the account and region
     Streams(StreamsArguments),
     /// Consume a stream with a local program as the handler
     Run(RunArguments),

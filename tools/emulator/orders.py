@@ -49,7 +49,7 @@ def prepare_table(emulator: Emulator) -> None:
     )
     for command in manual.block_with(TABLE_GUIDE, "aws dynamodb update-table"):
         emulator.run(command)
-    create_target(emulator, "order-totals", ROOT / "examples/order-totals/app.py")
+    emulator.run("\n".join(manual.block_with(TABLE_GUIDE, "aws lambda create-function")))
 
 
 def stream_deployment() -> str:

@@ -15,7 +15,7 @@ pub(super) const DEFAULT_SHARE: f64 = 0.25;
 #[derive(Clone, Debug, clap::Args)]
 #[command(group(ArgGroup::new("start")))]
 pub(in crate::cli) struct TailArguments {
-    /// The stream's name or ARN (default: --stream or LEASEHOLD_STREAMS)
+    /// The Kinesis stream's name, dynamodb:TABLE for a DynamoDB table, or an ARN (default: --stream or LEASEHOLD_STREAMS)
     #[arg(value_name = "STREAM", conflicts_with = "stream")]
     pub(super) name: Option<String>,
     /// Start at an age (10m), a time, trim_horizon or latest
