@@ -116,19 +116,19 @@ fn every_log_line_has_an_event() {
     assert!(lines > 30, "{lines}");
 }
 
-/// The modules are in the first column of the page's table.
+/// The page draws them as a tree, with a slash after each folder.
 #[test]
 fn documented_modules_exist() {
     let texts = texts();
     let map = page(&texts, "docs/internals/architecture.md");
-    let rows = map.lines().filter(|line| line.starts_with("| `"));
-    let cells = rows.filter_map(|row| row.split('|').nth(1));
-    let modules: Vec<_> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
+    let tree = map.split("```").find(|block| block.contains("entry points ")).unwrap();
+    let words = tree.split([' ', ',', ';', '\n']);
+    let modules: Vec<_> = words.filter(|it| it.ends_with('/') || it.ends_with(".rs")).collect();
     assert!(modules.len() > 20, "{modules:?}");
     for module in modules {
-        let file = PathBuf::from(format!("src/{module}.rs"));
-        let folder = Path::new("src").join(module).join("mod.rs");
-        let is_there = texts.iter().any(|(path, _)| [&file, &folder].contains(&path));
+        let file = Path::new(module).join(if module.ends_with('/') { "mod.rs" } else { "" });
+        let is_there =
+            texts.iter().any(|(path, _)| path.starts_with("src") && path.ends_with(&file));
         assert!(is_there, "docs/internals/architecture.md names {module}, which is not in src");
     }
 }
