@@ -109,11 +109,17 @@ impl<'a> Condition<'a> {
             }
             descriptor = match rest.peek() {
                 None => self.likely_type(),
-                Some(next) => spelled(&TYPES, next).inspect(|_| _ = rest.next()).unwrap_or("M"),
+                Some(next) => self.descriptor(next).inspect(|_| _ = rest.next()).unwrap_or("M"),
             };
             path.push(descriptor);
         }
         Some(path)
+    }
+
+    /// The descriptor that a name stands for. In another case it is more likely a nested attribute, unless it fits.
+    fn descriptor(&self, name: &str) -> Option<&'static str> {
+        let fits = |found: &&str| *found == name || [self.likely_type(), "M", "N"].contains(found);
+        spelled(&TYPES, name).filter(fits)
     }
 
     fn likely_type(&self) -> &'static str {

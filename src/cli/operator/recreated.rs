@@ -16,6 +16,9 @@ use crate::source::StreamName;
 
 /// The stream that the rows belong to, if it is still retained, and the table has a newer one or none.
 pub(crate) async fn predecessor(context: &StreamContext) -> Result<Option<StreamName>, ToolError> {
+    if context.stream.table().is_none() {
+        return Ok(None);
+    }
     let Some(stored) = context.own_row().await?.row.arn else { return Ok(None) };
     let describe = || async {
         match context.source.describe(&context.stream).await {
@@ -41,11 +44,15 @@ pub(crate) async fn undrained_predecessor(
     let Some(stream) = predecessor(context).await? else { return Ok(None) };
     let previous = StreamContext { stream, ..context.clone() };
     let survey = Survey::read(&previous).await?;
-    Ok(survey.shards.keys().any(|shard| !survey.is_finished(shard)).then_some(previous.stream))
+    Ok((!survey.is_drained()).then_some(previous.stream))
 }
 
 /// Why runs fail on this stream now, or once they have read it to its end. Calls that fail are left to other checks.
 pub(crate) async fn why_runs_fail(context: &StreamContext) -> Option<ToolError> {
+    let context = &match predecessor(context).await {
+        Ok(Some(stream)) => StreamContext { stream, is_previous: true, ..context.clone() },
+        _ => context.clone(),
+    };
     match Survey::read(context).await {
         Ok(survey) => survey.ending(context).map(|text| ToolError::new(Exit::Refused, text)),
         Err(error) => (error.exit == Exit::Refused).then_some(error),

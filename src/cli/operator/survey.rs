@@ -164,14 +164,21 @@ impl Survey {
     pub(crate) fn ending(&self, context: &StreamContext) -> Option<String> {
         let remedy = match context.is_previous {
             true => {
-                "once the table has a new stream, run `leasehold reset --to trim_horizon --apply`"
+                "move to the table's new stream with `leasehold reset --to trim_horizon --apply`"
                     .to_owned()
             }
             false => disabled_remedy(&context.stream),
         };
+        // Until then, a reset would replay this stream.
+        let first =
+            if self.is_drained() { "" } else { "wait until they have read it all, and only then " };
         let key = &self.key;
         self.is_disabled
-            .then(|| format!("stream {key} is DISABLED, and runs fail at its end: {remedy}"))
+            .then(|| format!("stream {key} is DISABLED, and runs fail at its end: {first}{remedy}"))
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.shards.keys().all(|shard| self.is_finished(shard))
     }
 
     pub(crate) fn has_parked_keys(&self) -> bool {

@@ -41,7 +41,8 @@ impl StreamReader<'_> {
         options: &TailArguments,
         printer: Printer<'_, impl Write>,
     ) -> Result<(), ToolError> {
-        follow::follow(self.source(options)?, printer, true).await
+        // Kinesis may be resharded twice within the time that the earlier read took.
+        follow::follow(self.source(options)?, printer, self.stream.table().is_some()).await
     }
 
     fn source<'a>(&'a self, options: &'a TailArguments) -> Result<ShardSource<'a>, ToolError> {

@@ -87,9 +87,13 @@ pub(super) fn name_waiting_shards(shards: &mut [ShardSummary]) {
         shard.error.as_ref().is_some_and(|error| error.text().contains(&command))
     };
     let mut waiting: Vec<_> = shards.iter_mut().filter(waits).collect();
+    let all = waiting.len();
     for group in waiting.chunks_mut(SHARDS_PER_COMMAND) {
         let ids: Vec<_> = group.iter().map(|shard| shard.shard.as_str()).collect();
-        let joint = accepting_command(&ids.join(","));
+        let mut joint = accepting_command(&ids.join(","));
+        if ids.len() < all {
+            joint += &format!(" and repeat that for the other {} waiting shards", all - ids.len());
+        }
         for shard in group {
             let own = accepting_command(&shard.shard);
             let joined = |error: &Problem| error.with_text(error.text().replace(&own, &joint));

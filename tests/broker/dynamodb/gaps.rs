@@ -93,7 +93,7 @@ async fn a_parent_that_expires_soon_after_the_first_run_stops_its_child() {
     let parent = scene.shard();
     scene.put("a");
     let until = scene.now() + secs(5);
-    sleep(secs(10)).await;
+    sleep(secs(600)).await;
     scene.put("b");
     scene.table.roll_over(&parent);
     sleep(23 * HOUR).await;
@@ -103,6 +103,19 @@ async fn a_parent_that_expires_soon_after_the_first_run_stops_its_child() {
     scene.table.remove(&parent);
     let error = scene.run(failing(), until_caught_up()).await.unwrap_err().to_string();
     assert!(error.contains(&format!("--shard {} ", scene.shard())), "{error}");
+    assert_eq!(scene.handled(), "a");
+}
+
+#[seeded::test]
+async fn a_bounded_read_that_has_ended_does_not_fail_when_its_shards_expire() {
+    let scene = Scene::new(1);
+    let mut aging = Aging::of(&scene);
+    scene.put("a");
+    let bounded = failing().until(scene.now() + secs(5));
+    for _ in 0..3 {
+        scene.run(bounded.clone(), Run::lasting(secs(100))).await.unwrap();
+        aging.wait(20).await;
+    }
     assert_eq!(scene.handled(), "a");
 }
 

@@ -203,8 +203,9 @@ async fn a_reset_moves_to_a_new_stream_only_after_the_old_one_is_read() {
         let [_, notes] = tool.run(command, 0).await;
         assert!(notes.contains(&format!("previous stream {}", table.stream_arn())), "{notes}");
     }
+    tool.fails("check", 5, "wait until they have read it all, and only then move").await;
     assert!(changed_items(tool).await.unwrap_err().contains("leasehold reset"));
-    tool.fails("check", 5, "was replaced at").await;
+    tool.fails("check", 5, "at its end: move to the table's new stream").await;
     let status = tool.ok("status").await;
     assert!(status.contains("is DISABLED") && status.contains("leasehold reset"), "{status}");
     tool.ok("reset --to trim_horizon --apply").await;

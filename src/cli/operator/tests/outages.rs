@@ -39,8 +39,6 @@ struct Week {
     puts: Vec<Put>,
     /// The reader has had every wanted change up to this time.
     done_to: Timestamp,
-    /// Whether a reset has skipped a loss, which the next run may still report.
-    has_skipped_loss: bool,
     is_reset_to_horizon: bool,
     sights: BTreeSet<&'static str>,
 }
@@ -61,7 +59,6 @@ impl Week {
             subscription,
             closed: Vec::new(),
             puts: Vec::new(),
-            has_skipped_loss: false,
             is_reset_to_horizon: false,
             sights: BTreeSet::new(),
         }
@@ -151,7 +148,7 @@ impl Week {
             self.see("failed again", result.is_err());
         }
         let has_loss = self.has_loss();
-        let may_have_loss = self.done_to < self.horizon() || self.has_skipped_loss;
+        let may_have_loss = self.done_to < self.horizon();
         let is_reported = result != Ok(0);
         assert!(is_reported || !has_loss, "a gap was missed");
         assert!(may_have_loss || !is_reported, "a false gap: {result:?}");
@@ -170,17 +167,16 @@ impl Week {
         let horizon = self.horizon();
         assert!(self.puts.iter().all(|put| !put.is_owed || put.arrived_at < horizon));
         self.want_from(self.now());
-        self.has_skipped_loss = false;
         self.is_reset_to_horizon = false;
     }
 
     /// Resets all shards, and leaves the stream unread for a while.
     async fn reset_and_pause(&mut self) {
-        self.has_skipped_loss = self.done_to < self.horizon();
         self.is_reset_to_horizon = self.rng.bool();
+        let time = self.now() - HOUR * if self.rng.bool() { 1 } else { 23 };
         let (to, from) = match self.is_reset_to_horizon {
             true => (Position::TrimHorizon, self.now()),
-            false => (Position::AtTimestamp(self.now() - HOUR), self.now() - HOUR),
+            false => (Position::AtTimestamp(time), time),
         };
         self.reset(&[], to).await;
         self.want_from(from);

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use super::ShardTable;
 use crate::engine::context::Context;
 use crate::engine::gap::WantedFrom;
+use crate::engine::timing::MIN_RETENTION;
+use crate::lease::Row;
+use crate::record::position::OnGap;
 use crate::source::StreamFacts;
 
 impl ShardTable {
@@ -12,15 +15,26 @@ impl ShardTable {
     fn loss(&self, context: &Context, shard: &str) -> Option<WantedFrom> {
         let stream = self.stream.as_ref()?;
         let state = self.get(shard).filter(|_| !self.is_done(shard))?;
-        let from =
-            WantedFrom::of(state.row()?, state.reset_at, context.read.start_at, stream.opened_at);
-        from.is_past(stream.retention(), stream.now(None)).then_some(from)
+        let row = state.row()?;
+        let from = WantedFrom::of(row, state.reset_at, context.read.start_at, stream.opened_at);
+        // A shard that existed at its position and is gone disproves a longer retention, which may have been raised since.
+        let retention = row.done_to().map(|_| MIN_RETENTION).or(stream.retention());
+        from.is_past(retention, stream.now(None)).then_some(from)
     }
 
-    /// The lost shards that no run has gone past.
+    /// The lost shards that no run has gone past, unless their children will report the gap.
     pub(super) fn newly_lost(&self, context: &Context) -> Vec<Arc<str>> {
         let mut shards = self.marks.newly_expired();
-        shards.retain(|shard| self.loss(context, shard).is_some());
+        // A reset has accepted the loss, or the child is wanted from the same time.
+        let reports_itself = |child: &str| match self.row(child) {
+            Some(row) if row.checkpoint.is_some() => false,
+            row => row.is_some_and(Row::is_newly_reset) || context.read.on_gap == OnGap::Fail,
+        };
+        let is_left_to_children = |shard: &str| {
+            let mut children = self.lineage.children(shard).peekable();
+            children.peek().is_some() && children.all(reports_itself)
+        };
+        shards.retain(|shard| self.loss(context, shard).is_some() && !is_left_to_children(shard));
         shards
     }
 

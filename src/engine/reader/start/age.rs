@@ -34,7 +34,13 @@ pub(super) fn waiting_since(row: &Row, since: Option<Timestamp>, terms: &StartTe
     let time = since.filter(|since| *since > Timestamp::default());
     let created_at = terms.created_at.filter(|at| time.is_some() && !is_ahead(*at, terms.now));
     if row.is_newly_reset() {
-        return time.max(created_at).or(terms.reset_at).unwrap_or(terms.now);
+        let wanted_from = time.max(created_at).or(terms.reset_at);
+        // A young shard has lost nothing, however long ago that was.
+        let has_expired =
+            |from: &Timestamp| terms.retention.is_some_and(|all| *from < terms.now - all);
+        return wanted_from
+            .filter(|from| !(terms.is_young && has_expired(from)))
+            .unwrap_or(terms.now);
     }
     let since = since.max(created_at);
     let Some(retention) = terms.retention else { return terms.now };

@@ -127,11 +127,15 @@ pub(crate) fn begin(row: &Row, inherited: Inherited, terms: &StartTerms) -> Opti
     let mut resume = progress.resume.clone().unwrap_or_default();
     let past_retention = expired_position(row, &resume, terms);
     let not_before = stored.not_before.map(|time| terms.profile.arrival_at(time));
-    // Where shards expire all the time, one without a row is the ordinary result of a long outage.
-    let is_row_expected = terms.profile.finished_row_life.is_none() || terms.has_finished_parent;
+    // Where shards expire all the time, one without a row is the ordinary result of a long outage. A bounded read that
+    // has ended long ago leaves such shards too.
+    let is_over =
+        terms.until.zip(terms.retention).is_some_and(|(until, all)| until < terms.now - all);
+    let is_excused =
+        terms.profile.finished_row_life.is_none() || terms.has_finished_parent || is_over;
     let gap_terms = GapTerms {
         wanted_from: WantedFrom(row.passed_at().max(resume.empty_at).max(resume.waits_since)),
-        may_have_lost_row: is_row_expected
+        may_have_lost_row: is_excused
             && terms.lost_parent.is_none()
             && past_retention == Some(terms.opened_at),
     };
