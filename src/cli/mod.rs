@@ -22,6 +22,7 @@ mod session;
 mod status;
 mod streams;
 mod tail;
+mod target;
 mod text;
 mod timeline;
 mod top;

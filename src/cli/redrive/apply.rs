@@ -1,7 +1,6 @@
 //! `redrive --apply`: its settings, and the loop over the stored batches.
 
 use super::RedriveArguments;
-use super::handler::RedriveTarget;
 use super::report::Report;
 use crate::cli::operator::redrive::{
     Handling, HandlingSettings, KeepGoing, Redrive, RedriveSource, Unconfirmed, Worklist,
@@ -9,6 +8,7 @@ use crate::cli::operator::redrive::{
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::cli::session::Session;
+use crate::cli::target::Target;
 use crate::cli::text::{ProgressDisplay, confirm, progress, warn};
 use crate::config::HandlerSetting;
 use crate::destination::GivenUp;
@@ -19,7 +19,7 @@ pub(super) async fn settings(
     survey: &Survey,
     list: &Worklist,
     arguments: &RedriveArguments,
-    target: &RedriveTarget,
+    target: &Target,
 ) -> Result<HandlingSettings, ToolError> {
     let context = session.context()?;
     // A file target has no writes to commit, and may intentionally treat aggregates differently from the function.
@@ -41,8 +41,7 @@ pub(super) async fn settings(
     }
     let configured = session.setting("LEASEHOLD_DEAGGREGATE").deaggregate;
     // A function gets aggregates whole unless the setting says otherwise, as in a run.
-    let by_row =
-        entry.filter(|_| !matches!(target, RedriveTarget::Setting(HandlerSetting::Lambda(_), _)));
+    let by_row = entry.filter(|_| !matches!(target, Target::Setting(HandlerSetting::Lambda(_), _)));
     let holds_keys = || {
         session.setting("LEASEHOLD_PARK_FAILING_KEYS").failure.parks
             || survey.has_parked_keys()
@@ -92,7 +91,7 @@ fn check_transactions(
 pub(super) fn confirm_losses(
     from: &RedriveSource,
     arguments: &RedriveArguments,
-    target: &RedriveTarget,
+    target: &Target,
     has_receipts: bool,
 ) -> Result<(), ToolError> {
     let is_deleted = matches!(from, RedriveSource::Destination(_));
@@ -118,7 +117,7 @@ pub(super) fn confirm_losses(
 
 pub(super) async fn handle(
     redrive: &mut Redrive<'_>,
-    target: &RedriveTarget,
+    target: &Target,
     settings: HandlingSettings,
     report: &mut Report,
 ) -> Result<(), ToolError> {

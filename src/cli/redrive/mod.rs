@@ -8,10 +8,7 @@ mod states;
 
 use std::path::{Path, PathBuf};
 
-use tokio_util::sync::CancellationToken;
-
 pub(super) use self::args::RedriveArguments;
-use self::handler::RedriveTarget;
 use self::report::{Report, describe_left, totals};
 use self::states::Finding;
 use super::commands::records::{record_json, record_lines};
@@ -28,7 +25,6 @@ use crate::cli::operator::redrive::{
 };
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
-use crate::util::signals::Signals;
 
 pub(super) async fn run(
     session: &Session,
@@ -45,7 +41,7 @@ pub(super) async fn run(
             "no queue, bucket or file is given: use --from, --function or LEASEHOLD_ON_FAILURE";
         return Err(ToolError::new(Exit::Usage, text));
     };
-    let target = RedriveTarget::choose(session, global, &arguments, &from)?;
+    let target = handler::choose(session, global, &arguments, &from)?;
     let export =
         arguments.export.as_deref().map(|path| Export::create(path, arguments.json)).transpose()?;
     if arguments.json {
@@ -64,7 +60,7 @@ pub(super) async fn run(
     let selection = Selection { shards, skip, includes_mapping: arguments.include_mapping };
     let mut redrive = Redrive::open(context, &survey, access, selection)?;
     redrive.list.stop = target.stop();
-    stop_on_signal(&target, redrive.list.stop.clone())?;
+    target.stop_on_signal(redrive.list.stop.clone())?;
     let to = arguments.export.as_ref().map_or_else(|| target.name(), |to| format!("{to:?}"));
     progress(format!("Redrive of {}: from {from} to {to}", context.stream_key()));
     let mut report = Report::new(context, &from, kept, &arguments);
@@ -107,24 +103,6 @@ fn kept_file(
     let is_needed =
         arguments.apply && arguments.keep_going && matches!(from, RedriveSource::File(_));
     Ok(is_needed.then(|| arguments.kept.clone().unwrap_or_else(default)))
-}
-
-/// Stops the redrive gracefully on a signal. A cancelled call would keep running in the target, and the messages of a
-/// cancelled receive would stay invisible in the queue.
-fn stop_on_signal(target: &RedriveTarget, stop: CancellationToken) -> Result<(), ToolError> {
-    let mut signals = Signals::listen_with_hangup().map_err(|error| {
-        ToolError::new(Exit::Failed, format!("cannot listen for signals: {error}"))
-    })?;
-    let abort = target.abort();
-    tokio::spawn(async move {
-        let name = signals.next().await.name;
-        progress(format!("{name}: stopping after the current batch; repeat it to quit at once."));
-        stop.cancel();
-        let second = signals.next().await;
-        // A program's processes would outlive this one.
-        abort.map_or_else(|| second.exit(), |abort| abort.cancel());
-    });
-    Ok(())
 }
 
 fn warn_of_batches(session: &Session, list: &Worklist) {
