@@ -1,26 +1,27 @@
 //! Chooses which records of a stored batch to deliver, and passes them through the engine's retry loop.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
 use super::document::{FailureDocument, StoredBatch};
 use super::evidence::Evidence;
-use super::host::{Failures, Halt, StoredHost};
+use super::host::{Failures, Halt, StoredHost, delivery};
 use super::ledger::{Ledger, Uncertainty, Unconfirmed, Verdict};
 use super::outcome::{BatchOutcome, KeptBecause, RecordOutcome, StoredRecord};
 use super::settings::HandlingSettings;
 use super::worklist::Worklist;
 use crate::cli::operator::files::sync;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
-use crate::destination::{Discard, GivenUp};
-use crate::engine::processor::delivery::{Delivery, Rules, Work};
-use crate::engine::processor::item::{Disposition, Items};
+use crate::destination::GivenUp;
+use crate::engine::processor::delivery::Delivery;
+use crate::engine::processor::item::Disposition;
 use crate::engine::unpack;
-use crate::handler::Handler;
 use crate::record::{Record, SequenceNumber};
-use crate::subscription::failure::FailurePolicy;
+
+/// How long a handler or a table that rejects calls is retried. Someone is waiting, and can repeat the command.
+const MAX_REJECTION: Duration = Duration::from_secs(5);
 
 /// The deliveries of one redrive.
 pub(crate) struct Handling {
@@ -84,13 +85,15 @@ impl Handling {
             failures,
             ledger,
             entries,
+            invocation: "redrive",
+            max_rejection: MAX_REJECTION,
             rejected_since: None,
         };
         // A malformed aggregate was given up because it cannot be unpacked.
         let deaggregates = settings.deaggregates && document.reason() != GivenUp::BrokenAggregate;
         let halt = loop {
             choose(&mut host, deaggregates, &shard.seen, drops_copies);
-            match deliver_open(&mut shard.delivery, &mut host).await {
+            match host.deliver_open(&mut shard.delivery).await {
                 Err(Halt::Outdated) => {}
                 result => break result.err(),
             }
@@ -121,30 +124,14 @@ impl Handling {
 
 impl ShardHandling {
     fn new(settings: &HandlingSettings, id: &str, list: &Worklist) -> Self {
-        let keeps_going = settings.keep_going.is_some();
-        // The host keeps what is given up, but a policy without a destination would retry for ever.
-        let policy = FailurePolicy {
-            retries: Some(keeps_going.into()),
-            bisect: keeps_going,
-            destination: Some(Arc::new(Discard)),
-            ..FailurePolicy::default()
-        };
-        let delivery = Delivery::new(Rules {
-            shard: id.into(),
-            handler: Arc::new(settings.handler.clone()),
-            is_remote: settings.handler.function_arn(&list.stream_arn).is_some(),
-            policy,
-            transactions: settings.transactions.clone(),
-            redacts_errors: false,
-            counters: Arc::default(),
-        });
+        let delivery = delivery(settings, id, &list.stream_arn);
         Self { id: id.to_owned(), delivery, evidence: Evidence::default(), seen: HashMap::new() }
     }
 }
 
 /// Unpacks the open records that need it, and closes those that must not be delivered.
 fn choose(
-    host: &mut StoredHost<'_>,
+    host: &mut StoredHost<'_, Ledger<'_>>,
     deaggregates: bool,
     seen: &HashMap<RecordIdentity, RecordOutcome>,
     drops_copies: bool,
@@ -200,7 +187,7 @@ fn choose(
 }
 
 /// Marks the records that are settled without a commit, so that their receipt can become complete.
-async fn write_off(host: &StoredHost<'_>) -> Result<(), ToolError> {
+async fn write_off(host: &StoredHost<'_, Ledger<'_>>) -> Result<(), ToolError> {
     let Some(ledger) = &host.ledger else { return Ok(()) };
     let is_unmarked = |entry: &&StoredRecord| match entry.outcome {
         RecordOutcome::Delivered => entry.item.what == Disposition::Pass,
@@ -210,26 +197,6 @@ async fn write_off(host: &StoredHost<'_>) -> Result<(), ToolError> {
     };
     let unmarked = host.entries.iter().filter(is_unmarked);
     ledger.write_off(&Vec::from_iter(unmarked.map(|entry| entry.item.record.clone()))).await
-}
-
-/// Delivers the open records, in batches.
-async fn deliver_open(delivery: &mut Delivery, host: &mut StoredHost<'_>) -> Result<(), Halt> {
-    let mut next = 0;
-    loop {
-        let mut items = Items::default();
-        let size = delivery.batch_size(host.settings.batch_size);
-        while let Some(entry) = host.entries.get(next).filter(|_| items.len() < size) {
-            if entry.outcome == RecordOutcome::Open && items.push(entry.item.clone()).is_some() {
-                break;
-            }
-            next += 1;
-        }
-        if items.len() == 0 {
-            return Ok(());
-        }
-        let mut work = Work::new(items, |records| host.batch_of(records));
-        delivery.deliver(host, &mut work).await?;
-    }
 }
 
 fn error_of(halt: Halt, done: usize, all: usize) -> Option<ToolError> {

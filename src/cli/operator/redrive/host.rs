@@ -7,24 +7,23 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::ledger::{Entered, Ledger};
+use super::journal::{Entered, Journal};
 use super::outcome::{KeptBecause, RecordOutcome, StoredRecord};
 use super::settings::HandlingSettings;
 use super::worklist::{Worklist, interrupted};
 use crate::cli::operator::{Exit, StreamContext, ToolError};
-use crate::destination::GivenUp;
+use crate::destination::{Discard, GivenUp};
 use crate::engine::processor::call::{BatchFailure, Called, call};
 use crate::engine::processor::delivery::{
-    CallEnd, CommitOutcome, Failed, Host, Prepared, RetryHints, Unfinished, Work,
+    CallEnd, CommitOutcome, Delivery, Failed, Host, Prepared, RetryHints, Rules, Unfinished, Work,
 };
+use crate::engine::processor::item::Items;
 use crate::engine::processor::parked::cut_at_parked;
-use crate::handler::{Batch, BatchContext, FailureKind, Writes, WritesFault};
+use crate::handler::{Batch, BatchContext, FailureKind, Handler, Writes, WritesFault};
 use crate::lease::Attempts;
 use crate::record::Record;
 use crate::report::problem::{Cause, Problem};
-
-/// How long a handler or a table that rejects calls is retried. Someone is waiting, and can repeat the command.
-const MAX_REJECTION: Duration = Duration::from_secs(5);
+use crate::subscription::failure::FailurePolicy;
 
 /// Why a delivery ends early.
 pub(super) enum Halt {
@@ -44,27 +43,52 @@ pub(super) struct Failures {
     in_a_row: usize,
 }
 
-pub(super) struct StoredHost<'a> {
+pub(super) struct StoredHost<'a, J> {
     pub(super) context: &'a StreamContext,
     pub(super) list: &'a Worklist,
     pub(super) shard: &'a str,
     pub(super) settings: &'a HandlingSettings,
     pub(super) failures: &'a mut Failures,
     /// Set if transactions are on.
-    pub(super) ledger: Option<Ledger<'a>>,
+    pub(super) ledger: Option<J>,
     /// The batch's records. A [`Work`]'s marks are indexes into it.
     pub(super) entries: Vec<StoredRecord>,
+    /// The name that batches have in place of a run's.
+    pub(super) invocation: &'static str,
+    /// How long a handler or a table that rejects calls is retried.
+    pub(super) max_rejection: Duration,
     /// Since when every call or commit has been rejected.
     pub(super) rejected_since: Option<Instant>,
 }
 
-impl StoredHost<'_> {
-    pub(super) fn batch_of(&self, records: Vec<Record>) -> Batch {
+impl<J: Journal> StoredHost<'_, J> {
+    /// Delivers the open records, in batches.
+    pub(super) async fn deliver_open(&mut self, delivery: &mut Delivery) -> Result<(), Halt> {
+        let mut next = 0;
+        loop {
+            let mut items = Items::default();
+            let size = delivery.batch_size(self.settings.batch_size);
+            while let Some(entry) = self.entries.get(next).filter(|_| items.len() < size) {
+                if entry.outcome == RecordOutcome::Open && items.push(entry.item.clone()).is_some()
+                {
+                    break;
+                }
+                next += 1;
+            }
+            if items.len() == 0 {
+                return Ok(());
+            }
+            let mut work = Work::new(items, |records| self.batch_of(records));
+            delivery.deliver(self, &mut work).await?;
+        }
+    }
+
+    fn batch_of(&self, records: Vec<Record>) -> Batch {
         let batch =
             Batch::of_records(records).stream(self.context.stream.clone(), &self.list.stream_arn);
         let is_transactional = self.ledger.is_some();
         let context = BatchContext { fencing_token: None, is_transactional, is_redrive: true };
-        batch.shard(self.shard).invocation("redrive").build().with_context(context)
+        batch.shard(self.shard).invocation(self.invocation).build().with_context(context)
     }
 
     /// Sets the outcome of the first `count` records of the current part.
@@ -74,6 +98,27 @@ impl StoredHost<'_> {
         }
         work.done(count);
     }
+}
+
+/// The retry loop for one shard's stored records.
+pub(super) fn delivery(settings: &HandlingSettings, shard: &str, stream_arn: &str) -> Delivery {
+    let keeps_going = settings.keep_going.is_some();
+    // The host keeps what is given up, but a policy without a destination would retry for ever.
+    let policy = FailurePolicy {
+        retries: Some(keeps_going.into()),
+        bisect: keeps_going,
+        destination: Some(Arc::new(Discard)),
+        ..FailurePolicy::default()
+    };
+    Delivery::new(Rules {
+        shard: shard.into(),
+        handler: Arc::new(settings.handler.clone()),
+        is_remote: settings.handler.function_arn(stream_arn).is_some(),
+        policy,
+        transactions: settings.transactions.clone(),
+        redacts_errors: false,
+        counters: Arc::default(),
+    })
 }
 
 /// Fails if further calls could do harm: a handler that returns no writes may be applying them by itself.
@@ -90,7 +135,7 @@ fn ended_by(problem: &Problem) -> Halt {
     Halt::Error(ToolError::new(Exit::Failed, format!("the handler failed: {}", problem.text())))
 }
 
-impl Host for StoredHost<'_> {
+impl<J: Journal> Host for StoredHost<'_, J> {
     type End = Halt;
     type Call = ();
 
@@ -172,7 +217,7 @@ impl Host for StoredHost<'_> {
         if is_attempt {
             self.rejected_since = None;
         } else if self.rejected_since.get_or_insert_with(Instant::now).elapsed() + wait
-            > MAX_REJECTION
+            > self.max_rejection
         {
             return Err(match problem.cause() {
                 Cause::Handler(_) => ended_by(problem),

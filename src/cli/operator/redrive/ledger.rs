@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::document::FailureDocument;
 use super::evidence::Evidence;
+use super::journal::{Entered, Journal};
 use super::worklist::Worklist;
 use crate::cli::operator::retry::retry;
 use crate::cli::operator::{Exit, StreamContext, ToolError, receipts};
@@ -44,14 +45,6 @@ pub(super) enum Verdict {
     /// It is an aggregate that was begun as user records, and must be finished as such.
     Unpack,
     Unconfirmed(Uncertainty),
-}
-
-/// The answer to a commit.
-pub(super) enum Entered {
-    Committed,
-    Cancelled(Cancellation),
-    /// Another redrive or a rewind has taken some of the records, and nothing was committed.
-    Outdated,
 }
 
 /// A stored batch's receipt and its shard's rewinds, as last read.
@@ -185,14 +178,12 @@ impl<'a> Ledger<'a> {
     fn contested(&self) -> String {
         format!("another redrive keeps changing the receipt {}", self.key)
     }
+}
 
+impl Journal for Ledger<'_> {
     /// Commits `writes` and marks their `records`, if all are still pending. Every request is built from a fresh read
     /// and is conditional on it, so a request whose reply was lost is either seen or can no longer be applied.
-    pub(super) async fn commit(
-        &mut self,
-        records: &[Record],
-        writes: &Writes,
-    ) -> Result<Entered, ToolError> {
+    async fn commit(&mut self, records: &[Record], writes: &Writes) -> Result<Entered, ToolError> {
         self.refresh().await?;
         let all_are = |verdict| records.iter().all(|record| self.verdict(record) == verdict);
         if all_are(Verdict::Applied) {

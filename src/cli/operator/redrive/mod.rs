@@ -10,6 +10,7 @@ mod evidence;
 mod file;
 mod handling;
 mod host;
+mod journal;
 mod ledger;
 #[cfg(test)]
 mod model;
