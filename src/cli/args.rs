@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 
+use super::backfill::BackfillArguments;
 use super::parse::{NamedRecord, account, position, record, records, seconds, shard, trimmed};
 use super::redrive::RedriveArguments;
 use crate::destination::DestinationArn;
@@ -30,7 +31,7 @@ pub(super) enum StreamCommand {
     },
     /// End a pause
     Resume {
-        /// Even if a reset or an import was interrupted
+        /// Even if a reset or an import was interrupted; it abandons a backfill
         #[arg(long)]
         force: bool,
     },
@@ -52,6 +53,8 @@ pub(super) enum StreamCommand {
     },
     /// List or export given-up records, or hand them to the handler again (dry run by default)
     Redrive(RedriveArguments),
+    /// Deliver a DynamoDB table's existing items, so that its changes continue them exactly (dry run by default)
+    Backfill(BackfillArguments),
     /// Take over the checkpoints of a KCL application (dry run by default)
     Import(ImportArguments),
     /// Delete the rows of finished shards that are past retention (dry run by default)

@@ -6,7 +6,9 @@ use std::time::Duration;
 use super::args::CheckArguments;
 use super::session::Session;
 use super::text::{reserve_stdout, say, say_json, say_table, warn};
+use crate::cli::operator::backfill::DynamoTables;
 use crate::cli::operator::check::{self, Access, Probe};
+use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError, clean, recreated};
 use crate::config::HandlerSetting;
 use crate::destination::Service;
@@ -78,6 +80,9 @@ async fn check_settings(session: &Session) {
     let of_stream =
         |context| filter.iter().flat_map(move |filter| filter_warnings(context, filter));
     session.contexts.iter().flat_map(of_stream).collect::<BTreeSet<_>>().into_iter().for_each(warn);
+    for context in &session.contexts {
+        warn_of_existing_items(session, context).await;
+    }
     if let HandlerSetting::Lambda(function) = &session.handler {
         match check::target_timeout(&session.aws, function).await {
             Ok(actual) => timeout_warning(session.target_timeout, actual).iter().for_each(warn),
@@ -86,6 +91,20 @@ async fn check_settings(session: &Session) {
                  check with your own credentials for that, because the function's role must not read it"
             )),
         }
+    }
+}
+
+/// Before the first run. A call that fails leaves the warning out, because the function's role may not scan.
+async fn warn_of_existing_items(session: &Session, context: &StreamContext) {
+    let is_new =
+        async || Survey::read(context).await.is_ok_and(|survey| survey.opened_at.is_none());
+    let Some(table) = context.stream.table().filter(|_| context.is_transactional) else { return };
+    let tables = DynamoTables::new(&session.aws, &session.aws_for_streams, &context.stream);
+    if is_new().await && tables.source_has_items().await == Ok(true) {
+        warn(format!(
+            "the table {table} has items, which its stream does not deliver, so totals would be wrong: run \
+             `leasehold backfill --apply` before the first run"
+        ));
     }
 }
 

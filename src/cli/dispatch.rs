@@ -6,8 +6,8 @@ use super::global::GlobalArguments;
 use super::session::Session;
 use super::text::progress;
 use super::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
-use super::{check, commands, redrive, watch};
-use crate::cli::operator::{Exit, ToolError, recreated};
+use super::{backfill, check, commands, redrive, watch};
+use crate::cli::operator::{Exit, ToolError, backfills, recreated};
 
 pub(super) async fn on_stream(
     global: &GlobalArguments,
@@ -21,6 +21,11 @@ pub(super) async fn on_stream(
     let mut session = Session::open(global, handler, &used_settings(&command)).await?;
     choose_streams(&mut session, &command).await?;
     let session = &session;
+    if conflicts_with_backfill(&command) {
+        for context in &session.contexts {
+            backfills::require_none(context).await?;
+        }
+    }
     match command {
         StreamCommand::Status(arguments) => watch::status(session, &arguments).await,
         StreamCommand::Inspect(arguments) => blocked::inspect(session, arguments).await,
@@ -34,9 +39,20 @@ pub(super) async fn on_stream(
         StreamCommand::Release(arguments) => commands::release(session, arguments).await,
         StreamCommand::Parked { release } => commands::parked(session, release).await,
         StreamCommand::Redrive(arguments) => redrive::run(session, global, arguments).await,
+        StreamCommand::Backfill(arguments) => backfill::run(session, global, arguments).await,
         StreamCommand::Import(arguments) => reposition::import(session, arguments).await,
         StreamCommand::Clean { apply, .. } => commands::clean(session, apply).await,
         StreamCommand::Check(arguments) => check::run(session, arguments).await,
+    }
+}
+
+/// Whether a command would move a backfill's position, end its pause, or write to the view that it fills.
+fn conflicts_with_backfill(command: &StreamCommand) -> bool {
+    match command {
+        StreamCommand::Reset(_) | StreamCommand::Import(_) => true,
+        StreamCommand::Resume { force } => !force,
+        StreamCommand::Redrive(arguments) => arguments.apply,
+        _ => false,
     }
 }
 
@@ -45,6 +61,7 @@ fn used_settings(command: &StreamCommand) -> Vec<&'static str> {
     match command {
         StreamCommand::Skip(arguments) if arguments.output.is_some() => vec![HANDLER],
         StreamCommand::Skip(_) => vec![HANDLER, ON_FAILURE],
+        StreamCommand::Backfill(_) => vec![HANDLER, TARGET_TIMEOUT],
         StreamCommand::Release(arguments) if arguments.force && arguments.grace.is_none() => {
             vec![HANDLER, TARGET_TIMEOUT]
         }
@@ -72,7 +89,9 @@ async fn choose_streams(session: &mut Session, command: &StreamCommand) -> Resul
                 );
                 return Err(ToolError::new(Exit::Usage, text));
             }
-            StreamCommand::Check(_) | StreamCommand::Resume { .. } => None,
+            StreamCommand::Backfill(_) | StreamCommand::Check(_) | StreamCommand::Resume { .. } => {
+                None
+            }
             StreamCommand::Reset(_) => recreated::undrained_predecessor(context).await?,
             // The command reports the errors of the calls that it needs.
             _ => recreated::predecessor(context).await.ok().flatten(),

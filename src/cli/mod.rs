@@ -3,6 +3,7 @@
 //! `docs/tool.md` in the source tree describes the commands.
 
 mod args;
+mod backfill;
 mod change;
 mod check;
 mod commands;

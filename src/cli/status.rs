@@ -9,7 +9,7 @@ use super::commands::consumption;
 use super::hint::Hint;
 use super::text::{count, printable, root_error, short_shard, span, table};
 use crate::cli::operator::status::{
-    BlockedStatus, LeaseState, OwedStatus, ShardStatus, StreamStatus,
+    BackfillStatus, BlockedStatus, LeaseState, OwedStatus, ShardStatus, StreamStatus,
 };
 use crate::lease::blocked::BlockedBy;
 use crate::lease::{LEASE_DURATION, LeaseKey};
@@ -128,6 +128,13 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
         false => Hint::new(command),
     };
     let warning = match stream {
+        StreamStatus { backfill: Some(BackfillStatus { items, delivered, .. }), .. } => {
+            let progress = match delivered {
+                Some(delivered) => format!("{delivered} of {items} items delivered"),
+                None => format!("{} scanned", count(*items as usize, "item")),
+            };
+            Some(format!("PAUSED by a backfill: {progress}; if it was interrupted, run it again"))
+        }
         StreamStatus { editing: true, .. } => {
             Some("PAUSED by a reset or an import; if that was interrupted, run it again".to_owned())
         }
@@ -360,6 +367,7 @@ mod tests {
             editing: false,
             consumption: None,
             disabled: None,
+            backfill: None,
             owed: None,
             shards,
         }

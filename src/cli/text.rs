@@ -51,6 +51,23 @@ impl ProgressDisplay {
         display
     }
 
+    /// Starts a bar with the time left, of which so much is `done` already.
+    pub(super) fn bar(done: u64) -> Self {
+        let style =
+            ProgressStyle::with_template("{wide_bar} {human_pos} of {human_len}, {eta} left");
+        let bar = ProgressBar::new(done)
+            .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+        let display = Self(DISPLAYS.add(bar.with_position(done)));
+        display.0.reset_eta();
+        display
+    }
+
+    /// Shows that so much of `all` is `done`.
+    pub(super) fn advance(&self, done: u64, all: u64) {
+        self.0.set_length(all);
+        self.0.set_position(done);
+    }
+
     /// Replaces the message, for example with a new count.
     pub(super) fn set(&self, message: impl AsRef<str>) {
         self.0.set_message(printable(message.as_ref()));
@@ -208,6 +225,11 @@ pub(super) fn count(number: usize, noun: &str) -> String {
 pub(super) fn short_shard(id: &str) -> String {
     let number = id.strip_prefix("shardId-").unwrap_or(id).parse::<u64>();
     number.map_or_else(|_| printable(id), |number| number.to_string())
+}
+
+/// Like [`span`].
+pub(super) fn duration(time: Duration) -> String {
+    span(i64::try_from(time.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Milliseconds in the two largest units.

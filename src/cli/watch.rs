@@ -12,9 +12,9 @@ use super::session::Session;
 use super::status::{Screen, render};
 use super::text::{printable, progress, say_json};
 use crate::cli::operator::owed::Owed;
-use crate::cli::operator::status::{OwedStatus, StreamStatus};
+use crate::cli::operator::status::{BackfillStatus, OwedStatus, StreamStatus};
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{ScanLimit, ToolError, receipts};
+use crate::cli::operator::{ScanLimit, ToolError, backfills, receipts};
 
 /// The shards are listed only this often: the runs share the account's limit for `DescribeStreamSummary`.
 const LISTING: Duration = Duration::from_secs(10);
@@ -78,10 +78,15 @@ async fn show(
         }
         let streams = session.contexts.iter().zip(&surveys);
         let streams = streams.map(|(context, survey)| StreamStatus::of(context, survey));
-        let streams: Vec<_> = streams
+        let mut streams: Vec<_> = streams
             .zip(owed.clone())
             .map(|(status, owed)| StreamStatus { owed, ..status })
             .collect();
+        for (status, context) in
+            streams.iter_mut().zip(&session.contexts).filter(|(it, _)| it.editing)
+        {
+            status.backfill = backfills::read(context).await.ok().and_then(BackfillStatus::of);
+        }
         match failure.take() {
             failure if redraws => redraw(&terminal, &streams, arguments.all, failure)?,
             Some(error) => progress(format!("leasehold: {error}")),

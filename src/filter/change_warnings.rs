@@ -155,6 +155,23 @@ impl<'a> Condition<'a> {
 }
 
 impl Filter {
+    /// Those of its fields that tell an item's past, and not its value.
+    #[cfg(feature = "cli")]
+    pub(crate) fn fields_of_history(&self) -> Vec<&'static str> {
+        let top = top_fields(&self.patterns);
+        let names = top.flat_map(|(name, child)| match child {
+            Child::Node(node) if name == "dynamodb" => {
+                node.fields().iter().map(|(name, _)| name).collect()
+            }
+            _ => vec![name],
+        });
+        let names: Vec<_> = names.map(String::as_str).collect();
+        ["OldImage", "eventName", "userIdentity"]
+            .into_iter()
+            .filter(|it| names.contains(it))
+            .collect()
+    }
+
     /// Describes the conditions on an image that a stream of this view type lacks.
     pub(crate) fn view_type_warnings(&self, view_type: &str) -> Vec<String> {
         let missing: &[&str] = match view_type {

@@ -8,6 +8,8 @@
 
 pub(crate) mod attribute;
 mod attributes;
+#[cfg(feature = "cli")]
+pub(crate) mod backfill;
 pub(crate) mod blocked;
 mod claim;
 mod condition;

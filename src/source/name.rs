@@ -108,7 +108,7 @@ impl StreamName {
     }
 
     /// The ARN, without the label that tells the streams of one table apart.
-    fn owner_arn(&self) -> Option<&str> {
+    pub(crate) fn owner_arn(&self) -> Option<&str> {
         let arn = self.arn()?;
         Some(arn.match_indices('/').nth(1).map_or(arn, |(end, _)| &arn[..end]))
     }

@@ -12,11 +12,13 @@ use futures_util::future::try_join_all;
 
 use super::args::ReleaseArguments;
 use super::session::Session;
-use super::text::{count, dry_run, plan, progress, report, say, say_table, with_progress};
+use super::text::{count, dry_run, plan, progress, report, say, say_table, warn, with_progress};
+use crate::cli::operator::backfill::spool;
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::tumbling::remove_void_window;
-use crate::cli::operator::{StreamContext, ToolError, clean, leases, pause, receipts};
+use crate::cli::operator::{StreamContext, ToolError, backfills, clean, leases, pause, receipts};
+use crate::lease::backfill::BackfillRow;
 
 /// A survey before an edit.
 async fn survey(context: &StreamContext) -> Result<Survey, ToolError> {
@@ -56,6 +58,10 @@ pub(super) async fn pause(session: &Session, wait: Option<Duration>) -> Result<(
 pub(super) async fn resume(session: &Session, force: bool) -> Result<(), ToolError> {
     let surveys = try_join_all(session.contexts.iter().map(survey)).await?;
     for (context, survey) in session.contexts.iter().zip(surveys) {
+        if force && let Some(row) = backfills::abandon(context).await? {
+            warn(abandoned(&row));
+            spool::remove(&std::env::temp_dir(), &row.id);
+        }
         pause::resume(context, force).await?;
         report(match survey.pause {
             PauseState::Running => format!("{} was not paused.", context.stream_key()),
@@ -63,6 +69,14 @@ pub(super) async fn resume(session: &Session, force: bool) -> Result<(), ToolErr
         });
     }
     Ok(())
+}
+
+fn abandoned(row: &BackfillRow) -> String {
+    let result = match row.position {
+        None => "before it changed anything",
+        Some(_) => "after it moved the shards, so the view is INCOMPLETE until a backfill finishes",
+    };
+    format!("abandoned the backfill {} {result}", row.id)
 }
 
 pub(super) async fn release(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::check::{Access, Probe};
-use super::receipts::is_receipt_row;
+use super::receipts::is_for_redrives;
 use super::retry::retry;
 use super::survey::Survey;
 use super::{StreamContext, ToolError};
@@ -37,7 +37,8 @@ pub(crate) async fn plan(
 ) -> Result<Vec<Leftover>, ToolError> {
     let prefix = context.shard_key("");
     let shards = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str()));
-    let shards = shards.filter(|name| !name.starts_with(STATE_ROW_PREFIX) && !is_receipt_row(name));
+    let shards =
+        shards.filter(|name| !name.starts_with(STATE_ROW_PREFIX) && !is_for_redrives(name));
     let mut unlisted = shards.filter(|id| !first.shards.contains_key(*id)).peekable();
     if unlisted.peek().is_none() {
         return Ok(Vec::new());

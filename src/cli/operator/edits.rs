@@ -145,6 +145,10 @@ pub(super) fn unpark(row: &Row, key: &str) -> Option<Change> {
     Some(Change { parked: exactly(Some(keys).filter(|keys| !keys.is_empty())), ..counted(row) })
 }
 
+pub(super) fn unpark_all(row: &Row) -> Option<Change> {
+    row.parked.is_some().then(|| Change { parked: Edit::Remove, ..counted(row) })
+}
+
 fn counted(row: &Row) -> Change {
     Change { counter: Edit::Set(next(row.counter)), ..Change::default() }
 }

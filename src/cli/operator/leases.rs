@@ -105,6 +105,15 @@ pub(crate) async fn unpark<'a>(
     Ok(shards)
 }
 
+/// Releases every key of a stream that is paused.
+pub(super) async fn unpark_all(context: &StreamContext, survey: &Survey) -> Result<(), ToolError> {
+    for shard in survey.rows.keys() {
+        let row = survey.row(shard).cloned().unwrap_or_default();
+        edit_row(context, shard, row, edits::unpark_all).await?;
+    }
+    Ok(())
+}
+
 /// Edits a row that its owner keeps renewing, until that is applied or there is nothing to do; returns the row.
 async fn edit_row(
     context: &StreamContext,

@@ -7,12 +7,14 @@
 //!      ├─────▶ leases: release, unpark ────────┼─▶ edits (pure) ──▶ write: one row, conditionally
 //!      ├─────▶ blockage ──▶ skip ──────────────┤
 //!      ├─────▶ pause ──────────────────────────┘
-//!      └─────▶ clean, redrive                    check: the function's calls, without their effects
+//!      └─────▶ clean, redrive, backfill          check: the function's calls, without their effects
 //! ```
 //!
 //! Each command is a function or a type in its own module. It is given a [`StreamContext`], and most are also given
 //! the [`Survey`](survey::Survey) that they decide by. Nothing here prints, or knows of arguments: `cli` does.
 
+pub(crate) mod backfill;
+pub(crate) mod backfills;
 mod backlog;
 pub(crate) mod blockage;
 pub(crate) mod check;

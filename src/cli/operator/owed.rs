@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use super::moves::Move;
 use super::seek::{self, Oldest};
 use super::survey::Survey;
-use super::{SHARDS_AT_ONCE, ScanLimit, StreamContext, ToolError, receipts};
+use super::{SHARDS_AT_ONCE, ScanLimit, StreamContext, ToolError, backfills, receipts};
 use crate::lease::LeaseKey;
 use crate::lease::receipt::range::RecordRange;
 use crate::lease::receipt::rewinds::{Coverage, ReplayStart};
@@ -42,11 +42,16 @@ impl Owed {
         let prefix = context.shard_key(RECEIPT_PREFIX);
         let found = context.scan.rows_with(prefix.as_str(), limit).await?;
         let keys: Vec<_> = found.rows.keys().cloned().collect();
+        let backfill = backfills::read(context).await?;
         let mut rewinds = BTreeMap::new();
         let mut batches = Vec::new();
         for (shard, key) in receipts::among(context, &keys) {
             let receipt = Receipt::read(&found.rows[key.as_str()]).unwrap_or_default();
-            let Some(issue) = receipt.issue().filter(|_| receipt.owed() > 0) else { continue };
+            let Some(issue) =
+                receipt.issue().filter(|issue| receipt.owed() > 0 && !backfill.covers(issue.at))
+            else {
+                continue;
+            };
             if !rewinds.contains_key(shard) {
                 rewinds.insert(shard, receipts::rewinds(context, shard).await?);
             }

@@ -83,10 +83,26 @@ pub(super) async fn quiesce(
     timeout: Duration,
 ) -> Result<Survey, ToolError> {
     let deadline = Instant::now() + timeout;
+    until_noticed(context).await?;
+    until_free(context, survey, shards, deadline).await
+}
+
+/// Waits until every run has noticed the pause, and acquires no further shard.
+pub(super) async fn until_noticed(context: &StreamContext) -> Result<(), ToolError> {
     // A run writes `opened_at` before it first reads the pause: without it, no run can have missed this one.
     if context.own_row().await?.row.opened_at.is_some() {
         sleep(NOTICED).await;
     }
+    Ok(())
+}
+
+/// The rows of a paused stream, once these shards are free.
+pub(super) async fn until_free(
+    context: &StreamContext,
+    survey: &Survey,
+    shards: &[&str],
+    deadline: Instant,
+) -> Result<Survey, ToolError> {
     loop {
         let fresh = survey.reread(context).await?;
         match fresh.require_free(shards) {
@@ -140,6 +156,15 @@ impl<'a> Editor<'a> {
         Self { context, id: OwnerId::unique("") }
     }
 
+    /// An edit that several commands in a row may carry out.
+    pub(super) fn named(context: &'a StreamContext, name: &str) -> Self {
+        Self { context, id: name.into() }
+    }
+
+    pub(super) async fn owns_pause(&self) -> Result<bool, ToolError> {
+        Ok(Pause::of(&self.context.own_row().await?).is_by(&self.id))
+    }
+
     /// Pauses the stream for this edit. Returns whether another edit was unfinished.
     pub(super) async fn begin(&self) -> Result<bool, ToolError> {
         let mut was_editing = false;
@@ -153,7 +178,7 @@ impl<'a> Editor<'a> {
 
     /// Fails unless this edit still owns the pause.
     pub(super) async fn require_pause(&self) -> Result<(), ToolError> {
-        if Pause::of(&self.context.own_row().await?).is_by(&self.id) {
+        if self.owns_pause().await? {
             return Ok(());
         }
         let text = format!(

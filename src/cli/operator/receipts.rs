@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::edits::Place;
 use super::retry::retry;
 use super::survey::Survey;
-use super::{Exit, StreamContext, ToolError};
+use super::{Exit, StreamContext, ToolError, backfills};
+use crate::lease::backfill::BACKFILL_ROW;
 use crate::lease::receipt::rewinds::{REWINDS_PREFIX, ReplayStart, Rewind, Rewinds};
 use crate::lease::receipt::{RECEIPT_PREFIX, Receipt};
 use crate::lease::{Attributes, Change, Condition, LeaseKey, Odd, Partial, Row, Update, rows};
@@ -13,9 +14,10 @@ use crate::lease::{Attributes, Change, Condition, LeaseKey, Odd, Partial, Row, U
 /// A complete receipt is kept for as long as a queue can keep a second copy of its document.
 const RECEIPT_LIFETIME: Duration = Duration::from_secs(14 * 86_400);
 
-/// Whether a row of a stream, named by what follows the stream's key, is a receipt or a log of rewinds.
-pub(super) fn is_receipt_row(name: &str) -> bool {
-    name.starts_with(RECEIPT_PREFIX) || name.starts_with(REWINDS_PREFIX)
+/// Whether a row of a stream, named by what follows the stream's key, is one that redrives go by: a receipt, a log of
+/// rewinds or the backfill's row.
+pub(super) fn is_for_redrives(name: &str) -> bool {
+    name.starts_with(RECEIPT_PREFIX) || name.starts_with(REWINDS_PREFIX) || name == BACKFILL_ROW
 }
 
 /// Whether the stream is read with transactions, by the tool's settings or by the stream's row.
@@ -109,7 +111,7 @@ pub(super) async fn log_rewind(
     }
 }
 
-/// The receipts, among these keys of the table, whose records were all applied long ago. Without its receipt, a
+/// The receipts, among these keys of the table, whose records were all applied or backfilled long ago. Without its receipt, a
 /// document is kept and not applied again.
 pub(crate) async fn spent(
     context: &StreamContext,
@@ -118,6 +120,10 @@ pub(crate) async fn spent(
     let now = context.store.now();
     let keys: Vec<_> = among(context, keys).into_iter().map(|(_, key)| key).collect();
     let receipts = read_all(context, &keys).await?;
-    let is_spent = |it: &Receipt| it.complete_since().is_some_and(|at| at + RECEIPT_LIFETIME < now);
+    let backfill = backfills::read(context).await?;
+    let is_spent = |receipt: &Receipt| {
+        let covered = receipt.issue().map(|issue| issue.at).filter(|at| backfill.covers(*at));
+        receipt.complete_since().or(covered).is_some_and(|at| at + RECEIPT_LIFETIME < now)
+    };
     Ok(keys.into_iter().zip(receipts).filter(|(_, it)| is_spent(it)).map(|(key, _)| key).collect())
 }

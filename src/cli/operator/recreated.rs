@@ -71,22 +71,43 @@ pub(crate) async fn adopt(
     recreation: &Recreation,
 ) -> Result<PauseState, ToolError> {
     // Before the pause, so that a missing permission changes nothing.
-    let mut keys = context.all_keys().await?;
-    if context.stream.table().is_some() {
-        let prefix = context.shard_key("");
-        keys.retain(|key| !key.strip_prefix(prefix.as_str()).is_some_and(receipts::is_receipt_row));
-    }
+    let keys = obsolete_keys(context).await?;
     let editor = Editor::new(context);
     let replace = async {
         editor.begin().await?;
         // Runs that opened the old stream may still be alive.
         pause::quiesce(context, survey, &[], std::time::Duration::ZERO).await?;
         editor.require_pause().await?;
-        let deletions = stream::iter(&keys).map(|key| table.delete_free(key, context.store.now()));
-        deletions.buffered(SHARDS_AT_ONCE).try_collect::<()>().await?;
-        moves::write_all(context, survey, moves).await?;
-        table.replace_stream(&survey.key, recreation, &survey.description.arn).await?;
+        replace_rows(context, survey, table, &keys, moves, recreation).await?;
         editor.end(|state| state.editing(false)).await
     };
     replace.await.map_err(|error| error.and("run this command again to finish the recovery"))
+}
+
+/// The keys of the rows that must not outlive the old stream.
+pub(super) async fn obsolete_keys(context: &StreamContext) -> Result<Vec<String>, ToolError> {
+    let mut keys = context.all_keys().await?;
+    if context.stream.table().is_some() {
+        let prefix = context.shard_key("");
+        keys.retain(|key| {
+            !key.strip_prefix(prefix.as_str()).is_some_and(receipts::is_for_redrives)
+        });
+    }
+    Ok(keys)
+}
+
+/// The writes of [`adopt`], for a stream that is paused already.
+pub(super) async fn replace_rows(
+    context: &StreamContext,
+    survey: &Survey,
+    table: &RawTable,
+    keys: &[String],
+    moves: &[Move],
+    recreation: &Recreation,
+) -> Result<(), ToolError> {
+    let deletions = stream::iter(keys).map(|key| table.delete_free(key, context.store.now()));
+    deletions.buffered(SHARDS_AT_ONCE).try_collect::<()>().await?;
+    moves::write_all(context, survey, moves).await?;
+    table.replace_stream(&survey.key, recreation, &survey.description.arn).await?;
+    Ok(())
 }

@@ -7,6 +7,7 @@ use super::paused::PauseState;
 use super::survey::Survey;
 use super::{StreamContext, ToolError};
 use crate::lease::Row;
+use crate::lease::backfill::{BackfillRow, Phase};
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::lease::consumption::Consumption;
 use crate::lineage::Rows;
@@ -55,7 +56,34 @@ pub(crate) struct StreamStatus {
     pub(crate) consumption: Option<Consumption>,
     /// `None` without transactions.
     pub(crate) owed: Option<OwedStatus>,
+    /// Set while one is unfinished.
+    pub(crate) backfill: Option<BackfillStatus>,
     pub(crate) shards: Vec<ShardStatus>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct BackfillStatus {
+    pub(crate) id: String,
+    pub(crate) phase: &'static str,
+    pub(crate) position: Option<Timestamp>,
+    /// How many were scanned, or are to be delivered.
+    pub(crate) items: u64,
+    /// `None` while it prepares.
+    pub(crate) delivered: Option<u64>,
+}
+
+impl BackfillStatus {
+    pub(crate) fn of(row: BackfillRow) -> Option<Self> {
+        let phase = row.phase.filter(|_| row.is_unfinished())?;
+        let delivered = (phase == Phase::Delivering).then_some(row.delivered);
+        Some(Self {
+            id: row.id,
+            phase: phase.name(),
+            position: row.position,
+            items: row.items,
+            delivered,
+        })
+    }
 }
 
 const RECEIPTS_LISTED: usize = 100;
@@ -168,6 +196,7 @@ impl StreamStatus {
             disabled: survey.ending(context),
             consumption: survey.consumption.clone(),
             owed: None,
+            backfill: None,
             shards: survey.shards.values().map(|shard| of_shard(survey, shard)).collect(),
         }
     }

@@ -32,7 +32,7 @@ pub(crate) struct Recreation {
 #[derive(Clone, Debug)]
 pub(crate) struct Survey {
     pub(super) key: LeaseKey,
-    pub(super) description: StreamDescription,
+    pub(crate) description: StreamDescription,
     pub(super) profile: SourceProfile,
     /// Whether this stream of a table gets no more changes.
     pub(crate) is_disabled: bool,

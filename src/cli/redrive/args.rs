@@ -56,7 +56,7 @@ pub(in crate::cli) struct RedriveArguments {
     pub(super) export: Option<PathBuf>,
     /// Handle the batches, and delete each from its queue or bucket when it is done
     #[arg(long)]
-    pub(super) apply: bool,
+    pub(in crate::cli) apply: bool,
     /// Change nothing, which is the default
     #[arg(long, conflicts_with_all = ["apply", "export"])]
     dry_run: bool,

@@ -98,7 +98,10 @@ impl Report {
     /// Adds a batch that was handled, and prints what became of it.
     pub(super) fn handled(&mut self, outcome: &BatchOutcome) {
         let BatchOutcome { batch, delivered, repeated, .. } = outcome;
-        if outcome.error.is_none() {
+        if outcome.is_covered {
+            let records = count(batch.records, "record");
+            progress(format!("{}  {records} dropped: a later backfill covers them", batch.shard));
+        } else if outcome.error.is_none() {
             progress(format!(
                 "{}  {} from {}",
                 batch.shard,

@@ -73,6 +73,9 @@ impl Finding {
                     "redriven",
                     "an earlier redrive has applied or deleted them",
                 ),
+                RecordState::Covered => {
+                    Self::new(State::Applied, "backfilled", "a later backfill covers them")
+                }
                 RecordState::Failed => Self::new(State::Failed, "given_up", reason),
                 RecordState::FailedAgain => Self::new(
                     State::Failed,

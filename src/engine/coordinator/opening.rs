@@ -199,7 +199,7 @@ fn note_error(context: &Context, error: &SourceError) -> bool {
 
 /// The row of a stream that is opened `now`, given the `stored` one. A stream that was named by its ARN has that ARN,
 /// even if the reply omits it.
-fn row_of(
+pub(crate) fn row_of(
     stream: &StreamName,
     description: &StreamDescription,
     stored: &StreamRow,

@@ -48,6 +48,11 @@ impl Handling {
         self.settings.keep_going.is_some()
     }
 
+    /// Whether the records only go to a file.
+    pub(super) fn only_copies(&self) -> bool {
+        self.settings.output.is_some()
+    }
+
     pub(super) fn is_transactional(&self) -> bool {
         self.settings.transactions.is_on()
     }

@@ -7,6 +7,7 @@ mod access;
 mod bucket;
 mod document;
 mod evidence;
+mod feed;
 mod file;
 mod handling;
 mod host;
@@ -27,7 +28,9 @@ pub(crate) use self::access::{RedriveSource, StoreAccess};
 use self::document::FailureDocument;
 pub(crate) use self::document::StoredBatch;
 use self::evidence::Evidence;
+pub(super) use self::feed::{Feed, FeedEnd};
 pub(crate) use self::handling::Handling;
+pub(super) use self::journal::{Entered, Journal};
 use self::ledger::{Ledger, Verdict};
 pub(crate) use self::ledger::{Uncertainty, Unconfirmed};
 pub(crate) use self::outcome::{BatchOutcome, Kept, KeptBecause, RecordState};
@@ -36,8 +39,9 @@ use self::store::{FailureStore, Remainder};
 pub(crate) use self::worklist::{Selection, Worklist};
 use super::failures::{documents, failed_batch};
 use super::survey::Survey;
-use super::{Exit, StreamContext, ToolError, seek};
+use super::{Exit, StreamContext, ToolError, backfills, seek};
 use crate::destination::FailedBatch;
+use crate::lease::backfill::BackfillRow;
 use crate::record::Record;
 use crate::record::kpl::{self, Unpacked};
 
@@ -53,6 +57,8 @@ pub(crate) struct Redrive<'a> {
     overlapped: Vec<String>,
     /// The evidence that [`Self::states`] has read, by shard.
     evidence: HashMap<String, Evidence>,
+    /// Read with the batches.
+    backfill: BackfillRow,
 }
 
 impl<'a> Redrive<'a> {
@@ -73,10 +79,12 @@ impl<'a> Redrive<'a> {
             shard: None,
             overlapped: Vec::new(),
             evidence: HashMap::new(),
+            backfill: BackfillRow::default(),
         })
     }
 
     pub(crate) async fn collect(&mut self) -> Result<(), ToolError> {
+        self.backfill = backfills::read(self.context).await?;
         self.store.collect(&mut self.list).await?;
         // After a typo, the batch that was meant would be handled and deleted.
         let Some(id) = self.list.selection.skip.first() else { return Ok(()) };
@@ -104,7 +112,20 @@ impl<'a> Redrive<'a> {
         let id = &batch.id;
         let shard = &batch.shard;
         let all_kept = format!("batch {id} of {shard} and all after it were kept (see --skip)");
-        let (document, records) = match self.load(&batch).await {
+        let document = self.document(&batch).await;
+        if let Ok(document) = &document
+            && self.is_covered(document)
+            && !handling.only_copies()
+        {
+            let mut outcome = BatchOutcome::covered(batch);
+            outcome.error = self.settle(document, &outcome, false).await.err();
+            return Ok(Some(outcome));
+        }
+        let loaded = match document {
+            Ok(document) => self.with_records(&batch, document).await,
+            Err(error) => Err(error),
+        };
+        let (document, records) = match loaded {
             Ok(loaded) => loaded,
             Err(error) if error.exit == Exit::NotFound && handling.keeps_going() => {
                 self.overlapped.clear();
@@ -193,6 +214,9 @@ impl<'a> Redrive<'a> {
         stored: &StoredBatch,
     ) -> Result<Vec<(Record, RecordState)>, ToolError> {
         let (document, records) = self.load(stored).await?;
+        if self.is_covered(&document) {
+            return Ok(records.into_iter().map(|record| (record, RecordState::Covered)).collect());
+        }
         let evidence = self.evidence.entry(stored.shard.clone()).or_default();
         let keep = Unconfirmed::Keep;
         let ledger =
@@ -229,9 +253,26 @@ impl<'a> Redrive<'a> {
         &mut self,
         stored: &StoredBatch,
     ) -> Result<(FailureDocument, Vec<Record>), ToolError> {
+        let document = self.document(stored).await?;
+        self.with_records(stored, document).await
+    }
+
+    async fn document(&mut self, stored: &StoredBatch) -> Result<FailureDocument, ToolError> {
         self.list.check_interrupt()?;
         let body = self.store.body(&stored.id).await?;
-        let document = FailureDocument::parse(&body).ok_or_else(|| damaged(stored))?;
+        FailureDocument::parse(&body).ok_or_else(|| damaged(stored))
+    }
+
+    /// Whether a later backfill has delivered what the batch would change (§backfill-covers).
+    fn is_covered(&self, document: &FailureDocument) -> bool {
+        self.backfill.covers(document.given_up().1)
+    }
+
+    async fn with_records(
+        &self,
+        stored: &StoredBatch,
+        document: FailureDocument,
+    ) -> Result<(FailureDocument, Vec<Record>), ToolError> {
         let shard = &stored.shard;
         let first = &stored.sequence;
         // The table may have a newer stream by now.

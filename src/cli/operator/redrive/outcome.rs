@@ -41,6 +41,8 @@ pub(crate) struct BatchOutcome {
     pub(crate) repeated: usize,
     /// How many of those were in doubt, and dropped on the operator's word.
     pub(crate) deleted: usize,
+    /// Whether all were dropped because a backfill covers them.
+    pub(crate) is_covered: bool,
     pub(crate) kept: Vec<Kept>,
     /// Set if the records could not be loaded. The batch is then kept.
     pub(crate) unreadable: Option<ToolError>,
@@ -55,10 +57,15 @@ impl BatchOutcome {
             delivered: 0,
             repeated: 0,
             deleted: 0,
+            is_covered: false,
             kept: Vec::new(),
             unreadable: None,
             error: None,
         }
+    }
+
+    pub(super) fn covered(batch: StoredBatch) -> Self {
+        Self { repeated: batch.records, is_covered: true, ..Self::of(batch) }
     }
 
     pub(super) fn unreadable(batch: StoredBatch, error: ToolError) -> Self {
@@ -92,6 +99,8 @@ impl BatchOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecordState {
     Applied,
+    /// A later backfill has delivered its item.
+    Covered,
     Failed,
     /// It failed again later, and only that batch is applied.
     FailedAgain,

@@ -1,0 +1,150 @@
+//! What a backfill is given, and the checks that all of its steps share.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::table::Tables;
+use crate::cli::operator::pause::Editor;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::table::RawTable;
+use crate::cli::operator::{Exit, StreamContext, ToolError, backfills};
+use crate::filter::Filter;
+use crate::lease::backfill::BackfillRow;
+use crate::lineage::Rows;
+use crate::time::{SharedClock, Timestamp};
+
+/// How often a backfill looks whether it still has its pause.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The part of the limit after which the stream is not resumed. Runs need the rest to read the oldest changes.
+const USABLE_PART: f64 = 0.9;
+
+/// The advice when a backfill cannot be completed.
+pub(super) const START_OVER: &str = "abandon it with `leasehold resume --force`, and run `leasehold backfill --apply` for a new one";
+
+pub(crate) struct BackfillSettings {
+    pub(crate) key_names: Vec<String>,
+    pub(crate) view_type: String,
+    pub(crate) filter: Option<Filter>,
+    /// The tables that must be empty.
+    pub(crate) views: Vec<String>,
+    /// How long before the scan the position is, and how long after it the stream is read.
+    pub(crate) margin: Duration,
+    /// The age at which changes expire, or runs give them up.
+    pub(crate) limit: Duration,
+    pub(crate) units_per_second: f64,
+    pub(crate) spool_directory: PathBuf,
+}
+
+/// What a backfill is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Pausing,
+    Scanning { items: u64 },
+    ReadingChanges,
+    Delivering { delivered: u64, items: u64 },
+}
+
+pub(crate) struct Backfill<'a> {
+    pub(crate) context: &'a StreamContext,
+    pub(crate) tables: &'a dyn Tables,
+    /// For adopting a stream that was replaced.
+    pub(crate) lease_table: &'a RawTable,
+    pub(crate) settings: &'a BackfillSettings,
+    pub(crate) clock: SharedClock,
+    /// Ends the backfill between two calls of the handler.
+    pub(crate) stop: CancellationToken,
+    /// Is told of each advance, and of the time that is left before the limit.
+    pub(crate) on_progress: &'a dyn Fn(Step, Duration),
+}
+
+/// The shard id of a backfill's events, and the name that it pauses the stream by.
+pub(super) fn name_of(row: &BackfillRow) -> String {
+    format!("backfill-{}", row.id)
+}
+
+pub(super) fn refusal(text: impl Into<String>) -> ToolError {
+    ToolError::new(Exit::Refused, text)
+}
+
+pub(super) fn superseded() -> ToolError {
+    refusal(
+        "another command has abandoned this backfill, or started a new one: see `leasehold status`",
+    )
+}
+
+pub(super) fn interrupted() -> ToolError {
+    ToolError::new(Exit::Failed, "interrupted")
+}
+
+impl Backfill<'_> {
+    pub(super) fn editor(&self, row: &BackfillRow) -> Editor<'_> {
+        Editor::named(self.context, &name_of(row))
+    }
+
+    /// Writes `new` in place of `row`, which it then becomes.
+    pub(super) async fn advance(
+        &self,
+        row: &mut BackfillRow,
+        new: BackfillRow,
+    ) -> Result<(), ToolError> {
+        if !backfills::replace(self.context, row, &new).await? {
+            return Err(superseded());
+        }
+        *row = new;
+        Ok(())
+    }
+
+    pub(super) fn time_left(&self, row: &BackfillRow) -> Duration {
+        let usable = self.settings.limit.mul_f64(USABLE_PART);
+        let now = self.context.store.now();
+        row.position.map_or(usable, |position| (position + usable).since(now))
+    }
+
+    pub(super) fn report(&self, row: &BackfillRow, step: Step) {
+        (self.on_progress)(step, self.time_left(row));
+    }
+
+    /// Fails if runs could no longer deliver every change since the position.
+    pub(super) fn require_time(&self, row: &BackfillRow) -> Result<(), ToolError> {
+        match row.position.filter(|_| self.time_left(row).is_zero()) {
+            None => Ok(()),
+            Some(position) => Err(refusal(format!(
+                "the changes since {position} are about to expire, or to exceed the maximum record age, so the view \
+                 could not become exact: {START_OVER}"
+            ))),
+        }
+    }
+
+    /// Fails unless the backfill still has its pause, and time to finish.
+    pub(super) async fn require_pause(&self, row: &BackfillRow) -> Result<(), ToolError> {
+        if !self.editor(row).owns_pause().await? {
+            return Err(superseded());
+        }
+        self.require_time(row)
+    }
+
+    /// Fails unless every shard is still at the position, in a stream that is still enabled. An older tool may have
+    /// moved one, or let runs read it.
+    pub(super) async fn require_position(&self, row: &BackfillRow) -> Result<Survey, ToolError> {
+        let survey = Survey::read_allowing_recreation(self.context).await?;
+        if survey.recreated.is_some() || survey.is_disabled {
+            return Err(refusal(format!(
+                "the table's stream was disabled during the backfill: {START_OVER}"
+            )));
+        }
+        match survey.shards.keys().find(|shard| !is_at(&survey, shard, row.position)) {
+            Some(shard) => {
+                Err(refusal(format!("{shard} was moved or read during the backfill: {START_OVER}")))
+            }
+            None => Ok(survey),
+        }
+    }
+}
+
+/// A shard that is younger than the move has no row, and follows its parent.
+fn is_at(survey: &Survey, shard: &str, position: Option<Timestamp>) -> bool {
+    survey.row(shard).is_none_or(|row| row.is_newly_reset() && row.start_at == position)
+}

@@ -1,0 +1,138 @@
+//! The table whose items a backfill reads.
+
+use std::collections::HashMap;
+
+use async_trait::async_trait;
+use aws_config::SdkConfig;
+use aws_sdk_dynamodb::Client;
+use aws_sdk_dynamodb::types::{AttributeValue, ReturnConsumedCapacity};
+use serde_json::{Map, Value};
+
+use crate::aws::{Meaning, SdkFailure};
+use crate::cli::operator::{Exit, ToolError, in_region};
+use crate::lease::item_json;
+use crate::source::StreamName;
+
+/// Where a segment's scan continues.
+pub(crate) type ScanKey = HashMap<String, AttributeValue>;
+
+/// A table as DynamoDB describes it. The sizes are up to six hours old.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TableDescription {
+    pub(crate) key_names: Vec<String>,
+    pub(crate) items: u64,
+    pub(crate) bytes: u64,
+    /// `None` for an on-demand table.
+    pub(crate) read_capacity: Option<u64>,
+    pub(crate) stream_arn: Option<String>,
+}
+
+/// One request of a parallel scan.
+#[derive(Clone, Debug)]
+pub(crate) struct ScanRequest {
+    pub(crate) segment: u16,
+    pub(crate) segments: u16,
+    pub(crate) after: Option<ScanKey>,
+    pub(crate) limit: u16,
+}
+
+#[derive(Debug)]
+pub(crate) struct ScanPage {
+    /// In DynamoDB's JSON.
+    pub(crate) items: Vec<Map<String, Value>>,
+    pub(crate) next: Option<ScanKey>,
+    /// The read units that it took, if they were reported.
+    pub(crate) units: Option<f64>,
+}
+
+/// The reads that a backfill makes outside the lease table and the stream.
+#[async_trait]
+pub(crate) trait Tables: Sync {
+    /// Reads a page of the source table consistently.
+    async fn scan(&self, request: &ScanRequest) -> Result<ScanPage, ToolError>;
+
+    /// Whether a table that transactions write to has any item.
+    async fn view_has_items(&self, table: &str) -> Result<bool, ToolError>;
+}
+
+/// The tables in DynamoDB.
+pub(crate) struct DynamoTables {
+    source: Client,
+    name: String,
+    views: Client,
+}
+
+impl DynamoTables {
+    /// `for_streams` has the credentials that read the table's `stream`.
+    pub(crate) fn new(aws: &SdkConfig, for_streams: &SdkConfig, stream: &StreamName) -> Self {
+        Self {
+            source: Client::new(&in_region(for_streams, stream.region())),
+            name: stream.owner_arn().or(stream.table()).unwrap_or_default().to_owned(),
+            views: Client::new(aws),
+        }
+    }
+
+    pub(crate) async fn describe(&self) -> Result<TableDescription, ToolError> {
+        let resource = format!("table {}", self.name);
+        let reply = self.source.describe_table().table_name(&self.name).send().await;
+        let reply = reply
+            .map_err(|error| ToolError::of_call("dynamodb:DescribeTable", &resource, &error))?;
+        let table = reply.table.filter(|table| !table.key_schema().is_empty());
+        let table =
+            table.ok_or_else(|| ToolError::new(Exit::Failed, format!("{resource} has no key")))?;
+        let positive =
+            |number: Option<i64>| number.and_then(|it| u64::try_from(it).ok()).filter(|it| *it > 0);
+        Ok(TableDescription {
+            key_names: table.key_schema().iter().map(|key| key.attribute_name.clone()).collect(),
+            items: positive(table.item_count).unwrap_or_default(),
+            bytes: positive(table.table_size_bytes).unwrap_or_default(),
+            read_capacity: positive(
+                table.provisioned_throughput().and_then(|it| it.read_capacity_units),
+            ),
+            stream_arn: table.latest_stream_arn,
+        })
+    }
+
+    pub(crate) async fn source_has_items(&self) -> Result<bool, ToolError> {
+        has_items(&self.source, &self.name).await
+    }
+}
+
+async fn has_items(client: &Client, table: &str) -> Result<bool, ToolError> {
+    let reply = client.scan().table_name(table).consistent_read(true).limit(1).send().await;
+    let failed = |error| ToolError::of_call("dynamodb:Scan", format!("table {table}"), &error);
+    Ok(!reply.map_err(failed)?.items().is_empty())
+}
+
+#[async_trait]
+impl Tables for DynamoTables {
+    async fn scan(&self, request: &ScanRequest) -> Result<ScanPage, ToolError> {
+        let sent = self
+            .source
+            .scan()
+            .table_name(&self.name)
+            .consistent_read(true)
+            .segment(request.segment.into())
+            .total_segments(request.segments.into())
+            .set_exclusive_start_key(request.after.clone())
+            .limit(request.limit.into())
+            .return_consumed_capacity(ReturnConsumedCapacity::Total)
+            .send();
+        let reply = sent.await.map_err(|error| ToolError {
+            is_transient: matches!(
+                SdkFailure::of(&error).meaning,
+                Meaning::Throttled | Meaning::Unavailable
+            ),
+            ..ToolError::of_call("dynamodb:Scan", format!("table {}", self.name), &error)
+        })?;
+        Ok(ScanPage {
+            items: reply.items().iter().map(item_json::item).collect(),
+            units: reply.consumed_capacity.and_then(|consumed| consumed.capacity_units),
+            next: reply.last_evaluated_key.filter(|key| !key.is_empty()),
+        })
+    }
+
+    async fn view_has_items(&self, table: &str) -> Result<bool, ToolError> {
+        has_items(&self.views, table).await
+    }
+}
