@@ -237,6 +237,10 @@ bench-transactions: ## Compare exactly-once writes with a bare loop of the same 
 fan-out-bench: ## Measure the delay and throughput of enhanced fan-out against a bare subscriber, over HTTP/2
 	$(TEST) --config profile.dev.package.leasehold.opt-level=2 --test aws_clients fan_out::bench -- --ignored --nocapture
 
+.PHONY: backfill-bench
+backfill-bench: ## Measure a backfill of 100,000 and of 1,000,000 items against a bare loop (ITEMS=50000 for others)
+	$(TEST) --config profile.dev.package.leasehold.opt-level=2 --test process backfill::bench -- --ignored --nocapture
+
 .PHONY: memory
 memory: ## Measure the peak memory with 16 shards, pages of 10 MiB and 128 MB (MEMORY="-- lambda": those scenes)
 	MALLOC_MMAP_THRESHOLD_=1048576 MALLOC_TRIM_THRESHOLD_=8388608 $(CARGO) bench --locked --all-features --bench memory $(MEMORY)
@@ -269,7 +273,7 @@ sweep: ## Run the tests on a paused clock with other seeds (FROM=1 SEEDS=30; TES
 		test -z "$$failed" || { echo "Tests failed with these seeds:$$failed"; exit 1; }
 
 .PHONY: simulate-repairs
-simulate-repairs: ## The same for histories with an operator: repairs with transactions, and gaps after outages
+simulate-repairs: ## The same for histories with an operator: repairs with transactions, gaps after outages, and backfills
 	SEED=$(SEED) FROM=$(FROM) SEEDS=$(SEEDS) $(TEST) --lib no_history_of_ -- --nocapture
 
 # The function as it is deployed. The stand-ins beside it need not be as fast.

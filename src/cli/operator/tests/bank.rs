@@ -43,13 +43,17 @@ pub(super) fn text(record: &Record) -> String {
 
 /// Adds 1 to the item of each record's text.
 pub(super) fn increments(records: &[Record]) -> Writes {
-    let increment = |record| {
+    increments_of(records.iter().map(text))
+}
+
+/// Adds 1 to each of these items.
+pub(super) fn increments_of(ids: impl Iterator<Item = String>) -> Writes {
+    let increment = |id| {
         let update = aws_sdk_dynamodb::types::Update::builder().table_name(COUNTS);
-        let update =
-            update.key("id", AttributeValue::S(text(record))).update_expression("ADD n :one");
+        let update = update.key("id", AttributeValue::S(id)).update_expression("ADD n :one");
         TransactWriteItem::builder().update(update.build().unwrap()).build()
     };
-    records.iter().map(increment).collect()
+    ids.map(increment).collect()
 }
 
 impl Bank {
@@ -86,6 +90,10 @@ impl Bank {
         ids.into_iter().for_each(|id| {
             counts.remove(&id);
         });
+    }
+
+    pub(super) fn counts(&self) -> BTreeMap<String, u32> {
+        self.counts.lock().unwrap().clone()
     }
 
     pub(super) fn has(&self, id: &str) -> bool {

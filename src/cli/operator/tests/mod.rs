@@ -1,5 +1,6 @@
 //! The operator beside real runs, on a stream and a table in memory and a clock that is paused.
 
+mod backfill;
 mod bank;
 mod effects;
 mod import;
