@@ -39,7 +39,7 @@ RUN_EXAMPLE := $(CARGO) run --locked --profile quick --package leasehold-testkit
 
 .PHONY: demo
 demo: ## Run the function locally in overlapping invocations, kill one, and count the records (1 min after the build; DEMO=--help)
-	$(RUN_EXAMPLE) demo $(if $(EXACTLY_ONCE),--features repair) -- $(if $(EXACTLY_ONCE),--exactly-once) $(if $(SOURCE),--source $(SOURCE)) $(DEMO)
+	$(RUN_EXAMPLE) demo $(if $(EXACTLY_ONCE)$(filter dynamodb,$(SOURCE)),--features repair) -- $(if $(EXACTLY_ONCE),--exactly-once) $(if $(SOURCE),--source $(SOURCE)) $(DEMO)
 
 STACK_PORT ?= 4566
 

@@ -4,6 +4,8 @@
 //! process: this same binary, acting as a Lambda function. Its handler appends every record to a
 //! file, and the result depends only on that file and the producer's list.
 
+#[cfg(feature = "repair")]
+mod backfill;
 mod balances;
 mod files;
 mod orders;
@@ -66,13 +68,15 @@ struct Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Source {
     Kinesis,
-    /// Keep a view of a table exactly once, through two roll-overs, a split and two kills
+    /// Backfill a view of a table, and keep it exact through two roll-overs, a split and two kills
     Dynamodb,
 }
 
 fn main() -> ExitCode {
     #[cfg(feature = "repair")]
-    if std::env::var_os(repair::TOOL_VARIABLE).is_some() {
+    if std::env::var_os(repair::TOOL_VARIABLE).is_some()
+        && std::env::args().nth(1).as_deref() != Some(backfill::AS_HANDLER)
+    {
         return repair::tool();
     }
     demo_or_function()

@@ -1,4 +1,4 @@
-//! `--source dynamodb`: a view of a table is kept through two roll-overs, a split and two kills.
+//! `--source dynamodb`: a view of a full table is backfilled, and then kept through two roll-overs, a split and two kills.
 //!
 //! The handler is that of `examples/order-totals`. The verdict compares its view with a scan of the table.
 
@@ -46,6 +46,8 @@ pub struct OrdersDemo {
     options: Options,
     stream: Table,
     _server: StreamsServer,
+    #[cfg(feature = "repair")]
+    variables: Vec<(&'static str, String)>,
     reader: Reader,
     began: Instant,
     /// The numbers of inserts, updates and deletes.
@@ -56,18 +58,86 @@ pub struct OrdersDemo {
 impl OrdersDemo {
     pub async fn start(options: Options) -> Result<Self> {
         let streams = Streams::new(Default::default());
-        let (server, stream) = (streams.serve().await, streams.enable(TABLE, PARTITIONS));
+        let server = streams.serve().await;
         let variables = [
             ("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", &*server.url()),
-            ("LEASEHOLD_STREAMS", &stream.stream_arn()),
+            ("LEASEHOLD_STREAMS", &format!("dynamodb:{TABLE}")),
             ("LEASEHOLD_TRANSACTION_TABLES", handler::TABLE),
             (ORDERS_VARIABLE, "1"),
         ];
         let reader = Reader::start("order-totals", &variables, &options.out).await?;
-        reader.dynamo.create_table(TABLE, "id", None).await;
+        reader.dynamo.create_table_with_stream(TABLE, "id").await;
         reader.dynamo.create_table(handler::TABLE, "customer", None).await;
-        let (began, exists) = (Instant::now(), vec![false; ORDERS as usize]);
-        Ok(Self { options, stream, _server: server, reader, began, changes: [0; 3], exists })
+        // The table's own stream cannot roll over, so another stand-in serves one of the same name.
+        let described = reader.dynamo.client().describe_table().table_name(TABLE).send().await?;
+        let arn = described
+            .table
+            .and_then(|table| table.latest_stream_arn)
+            .ok_or("the table has no stream")?;
+        Ok(Self {
+            options,
+            stream: streams.enable_as(TABLE, &arn, PARTITIONS),
+            _server: server,
+            #[cfg(feature = "repair")]
+            variables: variables
+                .map(|(name, value)| (name, value.to_owned()))
+                .into_iter()
+                .chain([("AWS_ENDPOINT_URL_DYNAMODB", reader.dynamo.url())])
+                .collect(),
+            reader,
+            began: Instant::now(),
+            changes: [0; 3],
+            exists: vec![false; ORDERS as usize],
+        })
+    }
+
+    /// Fills the table, and then backfills the view while the table changes. The first two attempts are killed.
+    #[cfg(feature = "repair")]
+    async fn backfill(&mut self, rate: u64) -> Result {
+        use std::time::Duration;
+
+        use crate::backfill::{Backfill, MARGIN_SECONDS};
+        const LIMIT: Duration = Duration::from_secs(180);
+
+        while self.total() < 2 * ORDERS {
+            self.change().await?;
+        }
+        self.stream.open_shards().iter().for_each(|shard| self.stream.trim(shard));
+        let orders = self.exists.iter().filter(|exists| **exists).count();
+        self.say(&format!("the table has {orders} orders, and its stream has none of them"))?;
+        sleep(Duration::from_secs(MARGIN_SECONDS + 1)).await;
+        let began = Instant::now();
+        let before = self.total();
+        for (awaited, step) in
+            [("Scanning", Some("scan")), ("Delivering", Some("delivery")), ("Delivered", None)]
+        {
+            let mut backfill = Backfill::start(&self.variables, &self.options.out)?;
+            let line = loop {
+                let due = before + (rate as f64 * began.elapsed().as_secs_f64()) as u64;
+                while self.total() < due {
+                    self.change().await?;
+                }
+                sleep(FRAME).await;
+                match backfill.said(awaited)? {
+                    Some(line)
+                        if awaited == "Scanning"
+                            || !self.totals(handler::TABLE).await?.is_empty() =>
+                    {
+                        break line;
+                    }
+                    _ if began.elapsed() > LIMIT => {
+                        return Err("the backfill takes too long".into());
+                    }
+                    _ => {}
+                }
+            };
+            let Some(step) = step else {
+                return self.say(&format!("the same command again: {line}"));
+            };
+            backfill.kill().await?;
+            self.say(&format!("`leasehold backfill` is KILLED during its {step}"))?;
+        }
+        Ok(())
     }
 
     /// Plays the demo to its verdict.
@@ -80,9 +150,13 @@ impl OrdersDemo {
              of its\nstream keeps each customer's total in another table. Every {every} s it starts a run, and every \
              {LOST_EVERY}th\ntransaction and lease write loses its reply.\n"
         )?;
+        #[cfg(feature = "repair")]
+        self.backfill(rate).await?;
+        let began = Instant::now();
+        let before = self.total();
         let (busy, mut events, mut ticks) = (seconds - QUIET_SECONDS, self.events(), 0);
-        while self.total() < rate * busy || !events.is_empty() {
-            let now = self.began.elapsed().as_secs();
+        while self.total() < before + rate * busy || !events.is_empty() {
+            let now = began.elapsed().as_secs();
             if now < busy && now >= ticks * every {
                 ticks += 1;
                 self.reader.invoke(run.min(seconds - now), false).await;
@@ -90,8 +164,8 @@ impl OrdersDemo {
             if let Some((_, event)) = events.pop_if(|(at, _)| *at <= now) {
                 self.happen(event).await?;
             }
-            let due = (rate as f64 * self.began.elapsed().as_secs_f64()) as u64;
-            while self.total() < due.min(rate * busy) {
+            let due = (rate as f64 * began.elapsed().as_secs_f64()) as u64;
+            while self.total() < before + due.min(rate * busy) {
                 self.change().await?;
             }
             self.reader.collect().await?;
