@@ -82,6 +82,17 @@ class Probes(unittest.TestCase):
         run("missing-shard", opening=refusal("ResourceNotFoundException"))
         self.assertRaises(Unexpected, run, "missing-shard", opening=refusal("ValidationException"))
 
+    def test_a_change_must_become_readable_within_the_margin(self):
+        self.assertIn("readable after", run("visibility", [EMPTY, FULL]))
+        self.assertRaises(Unexpected, run, "visibility", [EMPTY] * 300 + [FULL])
+
+    def test_the_times_of_a_shard_must_not_decrease(self):
+        def page(times):
+            return EMPTY | {"Records": [{"dynamodb": {"ApproximateCreationDateTime": time}} for time in times]}
+
+        run("time-order", [page(range(10)), page([9] * 10)])
+        self.assertRaises(Unexpected, run, "time-order", [page(range(10)), page([8] * 10)])
+
     def test_the_time_is_sent_with_that_one_request(self):
         shard, bodies = Shard(scenario(LocalAws(self).client), "time"), []
         shard.streams.meta.events.register("before-send", lambda request, **_: bodies.append(json.loads(request.body)))

@@ -41,12 +41,21 @@ def prepare_stream(emulator: Emulator) -> None:
 
 def prepare_table(emulator: Emulator) -> None:
     """Creates the guide's tables `orders` and `totals`, and its function `order-totals`."""
+    create_orders(emulator)
+    prepare_view(emulator)
+
+
+def create_orders(emulator: Emulator) -> None:
     emulator.client("dynamodb").create_table(
         TableName="orders",
         BillingMode="PAY_PER_REQUEST",
         AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
         KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
     )
+
+
+def prepare_view(emulator: Emulator) -> None:
+    """Follows the guide up to its deployment."""
     for command in manual.block_with(TABLE_GUIDE, "aws dynamodb update-table"):
         emulator.run(command)
     emulator.run("\n".join(manual.block_with(TABLE_GUIDE, "aws lambda create-function")))

@@ -16,6 +16,8 @@ READ_INTERVAL_SECONDS = 0.2
 SILENCE_SECONDS = 120
 # What a row of 1 KB leaves for AWS's iterator, with the names `orders` and no namespace.
 ITERATOR_BYTES = 500
+BACKFILL_MARGIN_SECONDS = 60
+WRITES = 20
 THROTTLED = {"LimitExceededException", "ThrottlingException"}
 
 
@@ -47,6 +49,15 @@ class Shard:
     def put(self) -> None:
         self.tables.put_item(TableName=self.table, Item={"id": {"S": "item"}})
         self.cloud.idle(5)  # Empty pages before the change is visible would be no evidence.
+
+    def changes(self, iterator: str, count: int, seconds: float) -> list[Page]:
+        """Reads `count` changes, which must be there within so many `seconds`."""
+        found: list[Page] = []
+        for page in self.pages(iterator, int(seconds / READ_INTERVAL_SECONDS)):
+            found += [record["dynamodb"] for record in page["Records"]]
+            if len(found) >= count:
+                return found
+        raise Unexpected(f"only {len(found)} of {count} changes came within {seconds} s")
 
     def close(self) -> None:
         self.tables.update_table(TableName=self.table, StreamSpecification={"StreamEnabled": False})
@@ -159,6 +170,27 @@ def streams_missing_shard(test: Scenario) -> None:
     equal(code, "ResourceNotFoundException")
 
 
+def streams_visibility(test: Scenario) -> str:
+    shard = Shard(test, "visibility")
+    iterator = shard.iterator("LATEST")
+    shard.tables.put_item(TableName=shard.table, Item={"id": {"S": "item"}})
+    began = time.monotonic()
+    shard.changes(iterator, 1, BACKFILL_MARGIN_SECONDS)
+    took = time.monotonic() - began
+    expect(took < BACKFILL_MARGIN_SECONDS, f"a change became readable after {took:.0f} s")
+    return f"readable after {took:.1f} s"
+
+
+def streams_time_order(test: Scenario) -> None:
+    shard = Shard(test, "time-order")
+    iterator = shard.iterator("LATEST")
+    for number in range(WRITES):
+        shard.tables.put_item(TableName=shard.table, Item={"id": {"S": f"item-{number}"}})
+        test.cloud.idle(0.7)  # Not a whole second, so that writes fall on both sides of a second's start.
+    times = [change["ApproximateCreationDateTime"] for change in shard.changes(iterator, WRITES, 60)]
+    equal(times, sorted(times))
+
+
 # Not as a decorator: `probe` has no annotations, and would erase theirs.
 for function in (
     streams_empty_pages,
@@ -168,5 +200,7 @@ for function in (
     streams_iterator_size,
     streams_read_rate,
     streams_missing_shard,
+    streams_visibility,
+    streams_time_order,
 ):
     probe(function)
