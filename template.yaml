@@ -1880,7 +1880,7 @@ Resources:
           /aws/lambda/${AWS::StackName} names the shard and both positions. ${Remedy}
         - Remedy: !If
             - HasSourceTable
-            - Rebuild what depends on them from a scan of the table.
+            - Rebuild what depends on them with `leasehold backfill`.
             - Only the producer can send them again. Raise the stream's retention.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: Gaps

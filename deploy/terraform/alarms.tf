@@ -311,7 +311,7 @@ resource "aws_cloudwatch_metric_alarm" "paused_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "gaps_alarm" {
   alarm_name          = "${var.name}-GapsAlarm"
-  alarm_description   = "Records expired from the stream before they were read. The WARN line in the log group /aws/lambda/${var.name} names the shard and both positions. ${local.has_source_table ? "Rebuild what depends on them from a scan of the table." : "Only the producer can send them again. Raise the stream's retention."}"
+  alarm_description   = "Records expired from the stream before they were read. The WARN line in the log group /aws/lambda/${var.name} names the shard and both positions. ${local.has_source_table ? "Rebuild what depends on them with `leasehold backfill`." : "Only the producer can send them again. Raise the stream's retention."}"
   namespace           = "leasehold/${var.name}"
   metric_name         = "Gaps"
   statistic           = "Sum"
