@@ -1,4 +1,4 @@
-// A minimal runtime client for async handlers: `leasehold run --runtime -- node bootstrap.mjs index.handler`.
+// A minimal runtime client: `leasehold run --runtime -- node bootstrap.mjs index.handler`.
 
 import { existsSync } from "node:fs";
 import { request } from "node:http";
@@ -16,6 +16,17 @@ const loaded = await import(pathToFileURL(file));
 const handler = loaded[name] ?? loaded.default?.[name];
 if (typeof handler !== "function") throw new Error(`${file} exports no function ${name}`);
 
+// A handler with three parameters may report through the callback. As on Lambda, it is done when nothing is left to wait for.
+function invoke(event, context) {
+  if (handler.length < 3) return handler(event, context);
+  let finish;
+  return new Promise((resolve, reject) => {
+    process.once("beforeExit", (finish = () => resolve(null)));
+    const result = handler(event, context, (error, value) => (error == null ? resolve(value) : reject(error)));
+    result?.then?.(resolve, reject);
+  }).finally(() => process.off("beforeExit", finish));
+}
+
 for (;;) {
   const next = await call("GET", "next");
   const event = JSON.parse(await text(next));
@@ -25,12 +36,13 @@ for (;;) {
     functionName: process.env.AWS_LAMBDA_FUNCTION_NAME,
     getRemainingTimeInMillis: () => next.headers["lambda-runtime-deadline-ms"] - Date.now(),
   };
+  process.env._X_AMZN_TRACE_ID = next.headers["lambda-runtime-trace-id"];
   let outcome, reply;
   try {
-    [outcome, reply] = ["response", JSON.stringify((await handler(event, context)) ?? null)];
+    [outcome, reply] = ["response", JSON.stringify((await invoke(event, context)) ?? null)];
   } catch (error) {
     console.error(error);
-    [outcome, reply] = ["error", JSON.stringify({ errorType: error?.name, errorMessage: error?.message })];
+    [outcome, reply] = ["error", JSON.stringify({ errorType: error?.name, errorMessage: error?.message ?? String(error) })];
   }
   await text(await call("POST", `${context.awsRequestId}/${outcome}`, reply));
 }

@@ -3,6 +3,7 @@
 import http.client
 import importlib
 import json
+import logging
 import os
 import sys
 import time
@@ -31,12 +32,19 @@ def context_of(headers: http.client.HTTPMessage) -> SimpleNamespace:
     )
 
 
+# As on Lambda, the root logger has a handler, so that a function only needs to set the level.
+logging.basicConfig(
+    stream=sys.stdout,
+    format="[%(levelname)s]\t%(asctime)s\t%(message)s",
+    level=os.environ.get("AWS_LAMBDA_LOG_LEVEL", "WARNING").replace("TRACE", "DEBUG"),
+)
 sys.path.insert(0, os.getcwd())
 module, name = sys.argv[1].rsplit(".", 1)
 handler = getattr(importlib.import_module(module.replace("/", ".")), name)
 while True:
     headers, event = call("next")
     context = context_of(headers)
+    os.environ["_X_AMZN_TRACE_ID"] = headers.get("Lambda-Runtime-Trace-Id", "")
     try:
         outcome, reply = "response", json.dumps(handler(json.loads(event), context))
     except Exception as error:

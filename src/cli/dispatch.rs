@@ -18,7 +18,8 @@ pub(super) async fn on_stream(
         StreamCommand::Check(arguments) => &arguments.handler,
         _ => &None,
     };
-    let mut session = Session::open(global, handler, &used_settings(&command)).await?;
+    let is_local = matches!(&command, StreamCommand::Redrive(arguments) if arguments.is_local());
+    let mut session = Session::open(global, handler, &used_settings(&command), is_local).await?;
     choose_streams(&mut session, &command).await?;
     let session = &session;
     if conflicts_with_backfill(&command) {

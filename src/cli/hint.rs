@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::OnceLock;
 
 use super::global::GlobalArguments;
+use super::program::ProgramArguments;
 
 /// How a suggested command begins in a message.
 const OPENING: &str = "`leasehold ";
@@ -57,6 +58,12 @@ impl Hint {
 
     pub(super) fn option(mut self, flag: &str, value: impl fmt::Display) -> Self {
         self.words.push(option(flag, &value.to_string()));
+        self
+    }
+
+    /// Appends a program, which must come last.
+    pub(super) fn program(mut self, program: &ProgramArguments) -> Self {
+        self.words.extend(program.words().iter().map(|word| quoted(word)));
         self
     }
 

@@ -20,7 +20,7 @@ use crate::environment;
 use crate::environment::credentials::with_credentials;
 use crate::environment::stream_role::aws_for_streams;
 use crate::handler::FunctionName;
-use crate::lease::DynamoLeaseStore;
+use crate::lease::{DynamoLeaseStore, LeaseStore, MemoryLeaseStore};
 use crate::source::StreamName;
 use crate::subscription::transactions::TransactionSettings;
 
@@ -38,6 +38,7 @@ pub(super) struct Session {
     pub(super) aws_for_streams: SdkConfig,
     /// One for each stream.
     pub(super) contexts: Vec<StreamContext>,
+    /// Empty if the command works without one.
     pub(super) lease_table: String,
     /// `Count` if none is set.
     pub(super) handler: HandlerSetting,
@@ -50,11 +51,13 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// `used` names the handler's and the destination's settings that must be valid for the command.
+    /// `used` names the handler's and the destination's settings that must be valid for the command. One that
+    /// `is_local` needs a lease table only for transactions.
     pub(super) async fn open(
         global: &GlobalArguments,
         handler: &Option<String>,
         used: &[&str],
+        is_local: bool,
     ) -> Result<Self, ToolError> {
         let (aws, mut variables) = match &global.function {
             Some(function) => {
@@ -65,15 +68,19 @@ impl Session {
             None => (None, own_variables()),
         };
         drop_unused_invalid(&mut variables, used);
+        let needs_table = !is_local || TransactionSettings::of_variables(&variables).is_on();
         let (settings, lease_table) =
-            settings(global, handler, |name| variables.get(name).cloned())?;
+            settings(global, handler, needs_table, |name| variables.get(name).cloned())?;
         let aws = match aws {
             Some(aws) => aws,
             None => connect(global).await?,
         };
         let FunctionConfig { config, handler, target_timeout } = settings;
         let client = aws_sdk_dynamodb::Client::new(&aws);
-        let store = Arc::new(DynamoLeaseStore::new(client.clone(), &lease_table));
+        let store: Arc<dyn LeaseStore> = match lease_table.is_empty() {
+            true => Arc::new(MemoryLeaseStore::new()),
+            false => Arc::new(DynamoLeaseStore::new(client.clone(), &lease_table)),
+        };
         let scan = Arc::new(RawTable { client, name: lease_table.clone() });
         let aws_for_streams = with_stream_role(&config, &aws).await?;
         let source = Arc::new(environment::source(&aws_for_streams));
@@ -198,6 +205,7 @@ async fn with_stream_role(config: &Config, aws: &SdkConfig) -> Result<SdkConfig,
 fn settings(
     global: &GlobalArguments,
     handler: &Option<String>,
+    needs_table: bool,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<(FunctionConfig, String), ToolError> {
     let value = |name: &str, option: &Option<String>| option.clone().or_else(|| variable(name));
@@ -210,7 +218,10 @@ fn settings(
         (Some(chosen), Some(configured)) => as_configured(chosen, &configured),
         _ => streams,
     };
-    let table = required("LEASEHOLD_TABLE", &global.table, "table")?;
+    let table = match needs_table {
+        true => Some(required("LEASEHOLD_TABLE", &global.table, "table")?),
+        false => value("LEASEHOLD_TABLE", &global.table),
+    };
     let flags = [
         Flag { name: "--stream", variable: "LEASEHOLD_STREAMS", is_given: global.stream.is_some() },
         Flag { name: "--table", variable: "LEASEHOLD_TABLE", is_given: global.table.is_some() },
@@ -226,7 +237,7 @@ fn settings(
     let timeout = variable("LEASEHOLD_TARGET_TIMEOUT_MS").filter(|_| is_function);
     let all = [
         ("LEASEHOLD_STREAMS", Some(streams)),
-        ("LEASEHOLD_TABLE", Some(table.clone())),
+        ("LEASEHOLD_TABLE", table.clone()),
         ("LEASEHOLD_NAMESPACE", value("LEASEHOLD_NAMESPACE", &global.namespace)),
         ("LEASEHOLD_HANDLER", Some(handler)),
         ("LEASEHOLD_TARGET_TIMEOUT_MS", timeout),
@@ -236,7 +247,7 @@ fn settings(
     ];
     let set = all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     let config = FunctionConfig::from_vars(set).map_err(|error| naming_flags(&error, &flags))?;
-    Ok((config, table.trim().to_owned()))
+    Ok((config, table.unwrap_or_default().trim().to_owned()))
 }
 
 /// Replaces each name by the ARN that it is configured with: alone, it would mean this account's and region's stream.
@@ -317,7 +328,8 @@ mod tests {
         let matches = command.get_matches_from(["tool", "--table", "leases", "--stream", option]);
         let global = GlobalArguments::from_arg_matches(&matches).unwrap();
         let variable = |name: &str| (name == "LEASEHOLD_STREAMS").then(|| configured.to_owned());
-        let subscriptions = settings(&global, &None, variable).unwrap().0.config.subscriptions;
+        let subscriptions =
+            settings(&global, &None, true, variable).unwrap().0.config.subscriptions;
         let streams = subscriptions.iter().map(|subscription| &subscription.stream);
         streams.map(|stream| stream.arn().unwrap_or(stream.name()).to_owned()).collect()
     }

@@ -19,6 +19,16 @@ pub(in crate::cli) struct ProgramArguments {
     pub(super) command: Vec<OsString>,
 }
 
+impl ProgramArguments {
+    /// The words that give the same program to another command.
+    pub(in crate::cli) fn words(&self) -> Vec<String> {
+        let flags =
+            [self.runtime.then_some("--runtime"), self.debug.then_some("--debug"), Some("--")];
+        let command = self.command.iter().map(|word| word.to_string_lossy().into_owned());
+        flags.into_iter().flatten().map(str::to_owned).chain(command).collect()
+    }
+}
+
 /// The settings that a program has in common with a `lambda:` function.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::cli) struct ProgramSettings {

@@ -115,6 +115,29 @@ pub(super) fn confirm_losses(
     if arguments.yes { Ok(()) } else { confirm("Redrive anyway?") }
 }
 
+/// Warns if a trial's records would reach production, and then asks on a terminal.
+pub(super) fn confirm_trial(
+    list: &Worklist,
+    arguments: &RedriveArguments,
+    target: &Target,
+    settings: &HandlingSettings,
+) -> Result<(), ToolError> {
+    let effect = match target {
+        _ if !list.batches.iter().any(|batch| batch.is_of_trial) => return Ok(()),
+        Target::Setting(HandlerSetting::Lambda(function), _) => {
+            format!(
+                "SENDS them to the deployed function {function}; add -- PROGRAM to keep them local"
+            )
+        }
+        _ if settings.transactions.is_on() => "COMMITS their writes to the real tables".to_owned(),
+        _ => return Ok(()),
+    };
+    warn(format!(
+        "a trial gave these records up, so the stream's reader gets them anyway, but this {effect}"
+    ));
+    if arguments.yes { Ok(()) } else { confirm("Redrive anyway?") }
+}
+
 pub(super) async fn handle(
     redrive: &mut Redrive<'_>,
     target: &Target,

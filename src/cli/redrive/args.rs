@@ -70,6 +70,13 @@ pub(in crate::cli) struct RedriveArguments {
     pub(super) program: ProgramArguments,
 }
 
+impl RedriveArguments {
+    /// Whether it stays on this machine, so that it may need no lease table.
+    pub(in crate::cli) fn is_local(&self) -> bool {
+        matches!(self.from, Some(RedriveSource::File(_))) && self.program.is_given()
+    }
+}
+
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum UnconfirmedAction {
     /// Report them, and leave them stored

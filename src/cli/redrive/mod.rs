@@ -60,18 +60,32 @@ pub(super) async fn run(
     let selection = Selection { shards, skip, includes_mapping: arguments.include_mapping };
     let mut redrive = Redrive::open(context, &survey, access, selection)?;
     redrive.list.stop = target.stop();
-    target.stop_on_signal(redrive.list.stop.clone())?;
+    // Until a file is delivered there is nothing to give back, and Ctrl-C must be able to end a question.
+    let is_file = matches!(from, RedriveSource::File(_));
+    if !is_file {
+        target.stop_on_signal(redrive.list.stop.clone())?;
+    }
     let to = arguments.export.as_ref().map_or_else(|| target.name(), |to| format!("{to:?}"));
     progress(format!("Redrive of {}: from {from} to {to}", context.stream_key()));
     let mut report = Report::new(context, &from, kept, &arguments);
     let work = async {
         with_progress("Collecting the batches", redrive.collect()).await?;
+        if session.lease_table.is_empty()
+            && redrive.list.batches.iter().any(|it| it.receipt.is_some())
+        {
+            let text = "these batches have receipts in a lease table: use --table, --function or LEASEHOLD_TABLE";
+            return Err(ToolError::new(Exit::Usage, text));
+        }
         warn_of_batches(session, &redrive.list);
         match export {
             Some(export) => export.write(&mut redrive, &from, &mut report).await,
             None if arguments.apply => {
                 let settings =
                     apply::settings(session, &survey, &redrive.list, &arguments, &target).await?;
+                if is_file {
+                    apply::confirm_trial(&redrive.list, &arguments, &target, &settings)?;
+                    target.stop_on_signal(redrive.list.stop.clone())?;
+                }
                 apply::handle(&mut redrive, &target, settings, &mut report).await
             }
             None => list(session, &mut redrive, &from, &arguments, &mut report).await,

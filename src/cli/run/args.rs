@@ -27,11 +27,14 @@ pub(in crate::cli) struct RunArguments {
     /// --function)
     #[arg(long, value_name = "SHARE")]
     pub(super) read_share: Option<f64>,
+    /// Give a batch up after this many retries (default: LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS, or never)
+    #[arg(long, value_name = "COUNT")]
+    pub(super) retries: Option<u32>,
     /// Where given-up records go: a file, - for standard output, an ARN or discard (default: LEASEHOLD_ON_FAILURE, but a
-    /// new file in a trial of --function)
+    /// new file in a trial of --function, or if --retries needs one)
     #[arg(long, value_name = "FILE|ARN", value_parser = FailureTarget::parse)]
     pub(super) on_failure: Option<FailureTarget>,
-    /// Log every lease that is acquired or released
+    /// Log every lease that is acquired or released, and each failure in full
     #[arg(long, short)]
     pub(super) verbose: bool,
     /// Refused, with an explanation

@@ -1,6 +1,5 @@
 //! The last line of a run, and its exit code.
 
-use super::failures::FailureTarget;
 use crate::cli::hint::Hint;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::text::{count, progress};
@@ -37,13 +36,9 @@ impl Tally {
         self.left = summary.left;
     }
 
-    /// Prints the last line, or returns it as the error.
-    pub(super) fn conclude(
-        &self,
-        ending: Ending,
-        failures: Option<&FailureTarget>,
-    ) -> Result<(), ToolError> {
-        let line = |why: &str| format!("stopped after {}: {why}", self.counts(failures));
+    /// Prints the last line, or returns it as the error. `redrive` handles the given-up records, if they went to a file.
+    pub(super) fn conclude(&self, ending: Ending, redrive: Option<&Hint>) -> Result<(), ToolError> {
+        let line = |why: &str| format!("stopped after {}: {why}", self.counts(redrive));
         match ending {
             Ending::Completed(reason) => progress(line(&self.explain(reason))),
             Ending::Interrupted { signal, is_bounded: false } => {
@@ -68,14 +63,13 @@ impl Tally {
         Ok(())
     }
 
-    fn counts(&self, failures: Option<&FailureTarget>) -> String {
+    fn counts(&self, redrive: Option<&Hint>) -> String {
         let mut text = format!("{} handled", count(self.records as usize, "record"));
         if self.filtered > 0 {
             text += &format!(", {} filtered out", self.filtered);
         }
         text += &format!(", {} given up", self.given_up);
-        if let Some(FailureTarget::File(path)) = failures.filter(|_| self.given_up > 0) {
-            let redrive = Hint::new("redrive").option("--from", path.display());
+        if let Some(redrive) = redrive.filter(|_| self.given_up > 0) {
             text += &format!(" (see {redrive})");
         }
         text

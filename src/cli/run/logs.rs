@@ -1,21 +1,133 @@
-//! Shows the broker's log on standard error.
+//! Shows the broker's log on standard error. On a terminal, a failed batch takes one short line.
 
-use std::io::{self, Write};
+use std::collections::HashMap;
+use std::fmt::{self, Debug};
+use std::io::{self, IsTerminal, Write, stderr};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use tracing::Level;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::{Format, Writer};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::cli::text::progress;
+use crate::cli::text::{progress, root_error, short_shard};
+use crate::util::sync::lock;
+
+#[derive(Clone, Copy)]
+pub(super) struct LogSettings {
+    pub(super) is_verbose: bool,
+    pub(super) has_table: bool,
+    pub(super) retries_for_ever: bool,
+}
 
 /// Logs warnings and errors, or also INFO. Only this crate's lines are shown: the SDK's can contain payloads.
-pub(super) fn init(is_verbose: bool) {
-    let level = if is_verbose { Level::INFO } else { Level::WARN };
-    let lines = tracing_subscriber::fmt::layer().with_target(false).with_writer(|| EscapedStderr);
+pub(super) fn init(settings: LogSettings) {
+    let level = if settings.is_verbose { Level::INFO } else { Level::WARN };
+    let format = LocalFormat {
+        full: Format::default().with_target(false),
+        short: (stderr().is_terminal() && !settings.is_verbose).then(Mutex::default),
+        has_table: settings.has_table,
+        owes_note: settings.retries_for_ever.into(),
+    };
+    let lines = tracing_subscriber::fmt::layer().event_format(format).with_writer(|| EscapedStderr);
     let only_ours = Targets::new().with_target("leasehold", level);
     // It fails only if the calling program has a subscriber, which is then used.
     let _ = tracing_subscriber::registry().with(lines).with(only_ours).try_init();
+}
+
+struct LocalFormat {
+    full: Format,
+    /// Set if failures are shortened.
+    short: Option<Mutex<Failures>>,
+    has_table: bool,
+    /// Whether the next failure is the first, and no limit ends its retries.
+    owes_note: AtomicBool,
+}
+
+impl<S, N> FormatEvent<S, N> for LocalFormat
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut out: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+        match (fields.event.as_str(), &self.short) {
+            ("batch_failed", Some(failures)) => {
+                lock(failures).line(&fields.problem, fields.tries).iter().for_each(progress);
+            }
+            // The failures show it, and its advice needs a lease table.
+            ("shard_blocked", Some(_)) if !self.has_table => {}
+            _ => self.full.format_event(context, out.by_ref(), event)?,
+        }
+        if fields.event == "batch_failed"
+            && fields.tries > 0
+            && self.owes_note.swap(false, Ordering::Relaxed)
+        {
+            progress(
+                "note: a batch is retried until it succeeds; --retries COUNT gives it up instead",
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The fields of an event that its short form needs.
+#[derive(Default)]
+struct Fields {
+    event: String,
+    problem: String,
+    tries: u64,
+}
+
+impl Visit for Fields {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        match field.name() {
+            "event" => value.clone_into(&mut self.event),
+            "problem" => value.clone_into(&mut self.problem),
+            _ => {}
+        }
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        if field.name() == "tries" {
+            self.tries = value;
+        }
+    }
+
+    fn record_debug(&mut self, _: &Field, _: &dyn Debug) {}
+}
+
+/// The last error of each shard, and how often it has come in a row.
+#[derive(Default)]
+struct Failures(HashMap<String, (String, u32)>);
+
+impl Failures {
+    /// The line for a failure. Of those with the same error, only the first, second, fourth and so on get one.
+    fn line(&mut self, problem: &str, tries: u64) -> Option<String> {
+        let error = root_error(problem);
+        let which =
+            problem.strip_prefix("the handler failed on ").and_then(|rest| rest.split_once(": "));
+        let shard = which.and_then(|(which, _)| which.rsplit(' ').next()).map(short_shard);
+        let (last, repeats) = self.0.entry(shard.clone().unwrap_or_default()).or_default();
+        *repeats = if last == error { *repeats + 1 } else { 1 };
+        error.clone_into(last);
+        let error = if *repeats == 1 { error } else { "the same error" };
+        repeats.is_power_of_two().then(|| match shard {
+            Some(shard) => format!("shard {shard}, attempt {tries}: {error}"),
+            None => format!("retrying: {error}"),
+        })
+    }
 }
 
 /// Receives one whole log line in each write.
@@ -29,5 +141,27 @@ impl Write for EscapedStderr {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeats_of_an_error_are_folded() {
+        let mut failures = Failures::default();
+        let errors = ["KeyError: 'a'"; 5].into_iter().chain(["TypeError"]);
+        let lines = errors.zip(1..).filter_map(|(error, tries)| {
+            let records = "the handler failed on 3 records from 7 to 9 of shardId-000000000002";
+            failures.line(&format!("{records}: the function f failed: {error}"), tries)
+        });
+        let expected = [
+            "shard 2, attempt 1: KeyError: 'a'",
+            "shard 2, attempt 2: the same error",
+            "shard 2, attempt 4: the same error",
+            "shard 2, attempt 6: TypeError",
+        ];
+        assert_eq!(lines.collect::<Vec<_>>(), expected);
     }
 }

@@ -17,6 +17,7 @@ pub(super) use self::args::RunArguments;
 use self::dry_run::DryRun;
 use self::ending::{Ending, Tally, tool_error};
 use self::failures::FailureTarget;
+use self::logs::LogSettings;
 use self::settings::{Overrides, Settings};
 use super::global::GlobalArguments;
 use super::hint::Hint;
@@ -24,6 +25,7 @@ use super::program::{Program, ProgramSettings};
 use super::session::Account;
 use super::text::progress;
 use crate::broker::Broker;
+use crate::cli::operator::redrive::TRIAL;
 use crate::cli::operator::{Exit, ToolError};
 use crate::config::Config;
 use crate::environment::Environment;
@@ -73,11 +75,15 @@ async fn run_with(
     };
     let program = options.program.handler(global, &account.aws, program_settings)?;
     banner::announce(&settings, global.function.as_deref())?;
-    logs::init(options.verbose);
+    logs::init(LogSettings {
+        is_verbose: options.verbose,
+        has_table: config.table.is_some(),
+        retries_for_ever: config.subscriptions.iter().any(|it| it.read.failure.retries.is_none()),
+    });
     let environment = Environment::with(config.clone(), account.aws).await.map_err(tool_error)?;
     let broker = broker(&environment, &program, failures).await.map_err(tool_error)?;
     let run = Run { is_local: true, ..environment.run() }
-        .named("local")
+        .named(if settings.is_trial { TRIAL } else { "local" })
         .stopped_by(program.stop().clone());
     let is_bounded =
         run.stop_when_caught_up || config.subscriptions.iter().any(|it| it.read.until.is_some());
@@ -100,7 +106,21 @@ async fn run_with(
         (Ok(_), Some(signal)) => Ending::Interrupted { signal, is_bounded },
         (Ok(reason), None) => Ending::Completed(reason),
     };
-    tally.conclude(ending, failures)
+    tally.conclude(ending, redrive_hint(&settings, options).as_ref())
+}
+
+/// The command that passes a file of given-up records to the same program. With transactions it only lists them,
+/// because a trial has committed nothing, and a redrive would.
+fn redrive_hint(settings: &Settings, options: &RunArguments) -> Option<Hint> {
+    let Some(FailureTarget::File(path)) = &settings.failures else { return None };
+    let action =
+        if dry_run_of(&settings.function.config).is_some() { "--records" } else { "--apply" };
+    Some(
+        Hint::new("redrive")
+            .option("--from", path.display())
+            .word(action)
+            .program(&options.program),
+    )
 }
 
 /// The transaction settings, if they are on and there is no lease table to commit with.

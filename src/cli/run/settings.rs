@@ -58,6 +58,11 @@ impl Overrides {
             ("--since/--start-at", "START_AT", options.start_at.map(setting_of)),
             ("--batch-size", "BATCH_SIZE", options.batch_size.map(|size| size.to_string())),
             ("--read-share", "READ_SHARE", options.read_share.map(|share| share.to_string())),
+            (
+                "--retries",
+                "MAXIMUM_RETRY_ATTEMPTS",
+                options.retries.map(|retries| retries.to_string()),
+            ),
             ("--on-failure", "ON_FAILURE", on_failure),
         ];
         Self(
@@ -97,6 +102,8 @@ pub(super) struct Settings {
     pub(super) inherited: BTreeMap<String, String>,
     /// Whether this run competes with the deployed function for the same shards.
     pub(super) shares_rows: bool,
+    /// Whether its positions count for no deployed reader, which therefore gets the same records.
+    pub(super) is_trial: bool,
     /// The replacement for the configured on-failure destination, if there is one.
     pub(super) failures: Option<FailureTarget>,
 }
@@ -116,6 +123,13 @@ impl Settings {
         for name in UNUSED.into_iter().chain(not_inherited).chain(replaced).chain(table) {
             kept.remove(&format!("{PREFIX}{name}"));
         }
+        let mut failures = options.on_failure.clone();
+        let has_destination =
+            kept.get("LEASEHOLD_ON_FAILURE").is_some_and(|value| !value.trim().is_empty());
+        if options.retries.is_some() && failures.is_none() && !has_destination {
+            let file = failures.insert(FailureTarget::File(default_path()));
+            kept.insert("LEASEHOLD_ON_FAILURE".to_owned(), file.setting().to_owned());
+        }
         // The program takes a target function's place, so it has the settings of one.
         let defaults = [("HANDLER", "lambda:local"), ("MARGIN_MS", DEFAULT_MARGIN_MS)];
         let variable = |(name, value): (&str, &str)| (format!("{PREFIX}{name}"), value.to_owned());
@@ -129,7 +143,6 @@ impl Settings {
         if has_function && !shares_rows && options.read_share.is_none() {
             limit_read_share(&mut function.config, &mut kept);
         }
-        let mut failures = options.on_failure.clone();
         if has_function
             && !shares_rows
             && failures.is_none()
@@ -137,13 +150,16 @@ impl Settings {
         {
             // The function still gets these records, so a redrive from its destination would repeat them.
             failures = Some(FailureTarget::File(default_path()));
+        }
+        if failures.is_some() {
             kept.retain(|name, _| !name.starts_with("LEASEHOLD_ON_FAILURE"));
         }
         let inherited =
             kept.into_iter().filter(|(_, value)| has_function && !value.trim().is_empty());
         let inherited = inherited
             .filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?.to_owned(), value)));
-        Ok(Self { function, inherited: inherited.collect(), shares_rows, failures })
+        let is_trial = function.config.table.is_none() || (has_function && !shares_rows);
+        Ok(Self { function, inherited: inherited.collect(), shares_rows, is_trial, failures })
     }
 }
 

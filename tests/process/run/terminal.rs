@@ -11,7 +11,7 @@ const ON_TERMINAL: &str =
 const PROMPT: &str =
     r#"cat >/dev/null; printf 'Name? ' >&2; read -r name </dev/tty; echo "hello $name""#;
 
-fn on_terminal(laptop: &Laptop, line: &str, program: &[&str]) -> Running {
+pub(super) fn on_terminal(laptop: &Laptop, line: &str, program: &[&str]) -> Running {
     let mut command = laptop.command(&format!("{ROOT}/.venv/bin/python"));
     command
         .args(["-c", ON_TERMINAL, TOOL])

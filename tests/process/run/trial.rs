@@ -47,8 +47,13 @@ async fn given_up_records_go_to_a_file_that_redrive_reads() {
             &error,
             "0 records handled, 3 given up (see `leasehold --function reader ",
         );
-        assert_last_line(&error, &format!("redrive --from {file}`"));
+        assert_last_line(&error, &format!("redrive --from {file} --apply -- sh -c 'exit 2'`"));
         assert!(!error.contains(QUEUE) && !error.contains("will not get the records"), "{error}");
+
+        let deployed =
+            laptop.tool(&format!("--function reader redrive {redrive} --from {file} --apply"));
+        let [_, warning] = Running::start(deployed).ends(1).await;
+        assert!(warning.contains("SENDS them to the deployed function orders"), "{warning}");
 
         let line = format!(
             "--function reader redrive {redrive} --from {file} --handler jsonl:redriven --apply"

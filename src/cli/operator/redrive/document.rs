@@ -30,7 +30,12 @@ pub(crate) struct StoredBatch {
     pub(crate) receipt: Option<ReceiptId>,
     /// Whether Lambda's event source mapping gave it up.
     pub(crate) is_of_mapping: bool,
+    /// Whether a [trial](TRIAL) gave it up.
+    pub(crate) is_of_trial: bool,
 }
+
+/// The name of a local run whose positions count for no deployed reader.
+pub(crate) const TRIAL: &str = "trial";
 
 /// The document of a batch that was given up.
 pub(super) struct FailureDocument {
@@ -52,6 +57,7 @@ impl FailureDocument {
             sequence: info["startSequenceNumber"].as_str()?.parse().ok()?,
             sub_sequence: json["leasehold"]["startSubSequenceNumber"].as_u64(),
             id: String::new(),
+            is_of_trial: json["requestContext"]["requestId"] == TRIAL,
             records: info["batchSize"].as_u64()?.try_into().ok()?,
             reason: json["requestContext"]["condition"].as_str()?.to_owned(),
             receipt: match json["leasehold"].get("receipt") {

@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::time::Timestamp;
+use crate::time::{Clock, SystemClock, Timestamp};
 use crate::util::sync::lock;
 
 /// The most bytes of a function's reply, as in Lambda.
@@ -147,8 +147,13 @@ impl Routes {
             return std::future::pending().await;
         };
         *lock(&self.current) = Some(id.clone());
+        // X-Ray's clients warn if there is no trace, and send nothing for one that is not sampled.
+        let digits = id.replace('-', "");
+        let second = SystemClock.wall().as_millis() / 1_000;
+        let trace = format!("Root=1-{second:08x}-{digits:.24};Parent={digits:.16};Sampled=0");
         Response::builder()
             .header("content-type", "application/json")
+            .header("lambda-runtime-trace-id", trace)
             .header("lambda-runtime-aws-request-id", id)
             .header("lambda-runtime-deadline-ms", deadline.as_millis())
             .header("lambda-runtime-invoked-function-arn", function_arn)

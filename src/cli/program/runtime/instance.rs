@@ -152,8 +152,14 @@ fn read_reply(launcher: &Launcher, id: &str, step: InstanceStep) -> Result<Vec<u
         InstanceStep::Sent(
             Message::Reply(RuntimeReply::Error(document)) | Message::InitError(document),
         ) => {
-            let error = function_error(name, UNHANDLED, Some(id), &document);
             let fields: Value = serde_json::from_slice(&document).unwrap_or_default();
+            let error = match fields["errorType"].as_str() {
+                // Python's debugger quits like this if it cannot read a command.
+                Some("BdbQuit") => {
+                    HandlerError::new("BdbQuit: breakpoint() needs the terminal: add --debug")
+                }
+                _ => function_error(name, UNHANDLED, Some(id), &document),
+            };
             return Err(error.with_error_type(fields["errorType"].as_str().unwrap_or_default()));
         }
         InstanceStep::TimedOut => return Err(launcher.timed_out()),

@@ -1,10 +1,12 @@
 //! `--runtime`: keeps the program running, and invokes it as Lambda invokes an execution environment.
 //!
 //! Each process has its own Runtime API and handles one invocation at a time. Another is started when all are busy.
+//! When a batch fails again, the idle ones are ended, so that the next call runs the code as it is then.
 
 mod api;
 mod instance;
 
+use std::collections::HashSet;
 use std::sync::Mutex;
 
 use self::instance::Instance;
@@ -13,22 +15,30 @@ use crate::cli::operator::{Exit, ToolError};
 use crate::handler::delivery::{self, InvokedFunction};
 use crate::handler::reply::ReplyReader;
 use crate::handler::{Batch, Handled, HandlerError};
+use crate::record::SequenceNumber;
 use crate::util::sync::lock;
 
-/// The idle processes. A busy one belongs to its call, so it is killed if that call is dropped.
+/// How many failed batches are remembered. Forgetting one only delays a restart by one attempt.
+const MAX_FAILED: usize = 1_000;
+
 #[derive(Default)]
-pub(super) struct RuntimePool(Mutex<Vec<Instance>>);
+pub(super) struct RuntimePool {
+    /// A busy process belongs to its call, so it is killed if that call is dropped.
+    idle: Mutex<Vec<Instance>>,
+    /// The batches that have failed, by their shard and the record at which the retry begins.
+    failed: Mutex<HashSet<(String, SequenceNumber)>>,
+}
 
 impl RuntimePool {
     pub(super) async fn warm_up(&self, launcher: &Launcher) -> Result<(), ToolError> {
         let instance = Instance::start(launcher).await;
         let instance = instance.map_err(|error| ToolError::new(Exit::Failed, error.text()))?;
-        lock(&self.0).push(instance);
+        lock(&self.idle).push(instance);
         Ok(())
     }
 
     pub(super) async fn shut_down(&self) {
-        let idle = std::mem::take(&mut *lock(&self.0));
+        let idle = std::mem::take(&mut *lock(&self.idle));
         futures_util::future::join_all(idle.into_iter().map(Instance::shut_down)).await;
     }
 
@@ -38,13 +48,31 @@ impl RuntimePool {
         replies: &ReplyReader,
         batch: &Batch,
     ) -> Result<Handled, HandlerError> {
-        delivery::deliver(&LocalFunction { pool: self, launcher }, replies, batch).await
+        let result =
+            delivery::deliver(&LocalFunction { pool: self, launcher }, replies, batch).await;
+        let retried_from = match &result {
+            Ok(Handled::Failed(failed)) => failed.iter().min(),
+            Ok(_) => None,
+            Err(_) => batch.first().map(|record| &record.sequence),
+        };
+        if retried_from.is_some_and(|sequence| self.has_failed_before(batch.shard(), sequence)) {
+            self.shut_down().await;
+        }
+        result
+    }
+
+    fn has_failed_before(&self, shard: &str, sequence: &SequenceNumber) -> bool {
+        let mut failed = lock(&self.failed);
+        if failed.len() >= MAX_FAILED {
+            failed.clear();
+        }
+        !failed.insert((shard.to_owned(), sequence.clone()))
     }
 
     /// A process that is waiting for an event. One that has ended between two calls is replaced, at no batch's cost.
     async fn ready_instance(&self, launcher: &Launcher) -> Result<Instance, HandlerError> {
         loop {
-            let idle = lock(&self.0).pop();
+            let idle = lock(&self.idle).pop();
             let Some(mut instance) = idle else { return Instance::start(launcher).await };
             if instance.wait_until_ready(launcher, launcher.timeout).await.is_ok() {
                 return Ok(instance);
@@ -72,7 +100,7 @@ impl InvokedFunction for LocalFunction<'_> {
     ) -> Result<Vec<u8>, HandlerError> {
         let instance = self.pool.ready_instance(self.launcher).await?;
         let (reply, survivor) = instance.invoke(self.launcher, batch, event).await;
-        lock(&self.pool.0).extend(survivor);
+        lock(&self.pool.idle).extend(survivor);
         reply
     }
 }

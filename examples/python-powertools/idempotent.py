@@ -1,0 +1,29 @@
+"""The same handler, with an effect that must not repeat. It needs boto3, and Powertools' idempotency table.
+
+The key is the record's id. A hash of the whole event would differ after a hand-over, because `fencingToken` does.
+"""
+
+import os
+from typing import Any
+
+from aws_lambda_powertools.utilities.batch import BatchProcessor, EventType, process_partial_response
+from aws_lambda_powertools.utilities.batch.types import PartialItemFailureResponse
+from aws_lambda_powertools.utilities.data_classes.kinesis_stream_event import KinesisStreamRecord
+from aws_lambda_powertools.utilities.idempotency import DynamoDBPersistenceLayer, IdempotencyConfig, idempotent_function
+from aws_lambda_powertools.utilities.typing import LambdaContext
+
+processor = BatchProcessor(EventType.KinesisDataStreams)
+config = IdempotencyConfig(event_key_jmespath="eventID")
+store = DynamoDBPersistenceLayer(table_name=os.environ["IDEMPOTENCY_TABLE"])
+
+
+def handle_record(record: KinesisStreamRecord) -> None:
+    print(f"handled {record.kinesis.sequence_number}: {record.kinesis.data_as_text()}")
+
+
+handle_once = idempotent_function(handle_record, data_keyword_argument="record", config=config, persistence_store=store)
+
+
+def handler(event: dict[str, Any], context: LambdaContext) -> PartialItemFailureResponse:
+    config.register_lambda_context(context)
+    return process_partial_response(event, handle_once, processor, context)
