@@ -183,12 +183,19 @@ pub(crate) fn causes(error: &(dyn Error + 'static)) -> String {
     let mut texts: Vec<String> = Vec::new();
     for cause in chain(error) {
         // The SDK lists its providers on lines of their own.
-        let text = cause.to_string().lines().map(str::trim).collect::<Vec<_>>().join("; ");
+        let mut text = cause.to_string().lines().map(str::trim).collect::<Vec<_>>().join("; ");
+        text.extend(refused_address(cause).map(|address| format!(" at {address}")));
         if !texts.iter().any(|known| known.contains(&text)) {
             texts.push(text);
         }
     }
     cut(without_tokens(&texts.join(": ")), ONE_ERROR)
+}
+
+/// The address of a connection that failed. The HTTP client has it only in the debug form of its error.
+fn refused_address(cause: &dyn Error) -> Option<std::net::SocketAddr> {
+    let debug = (cause.to_string() == "tcp connect error").then(|| format!("{cause:?}"))?;
+    debug.split([',', ' ']).find_map(|word| word.parse().ok())
 }
 
 /// The lowercase names that precede a secret: a header, and members of a credentials provider's response.

@@ -6,9 +6,11 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::backfill::BackfillArguments;
-use super::parse::{NamedRecord, account, position, record, records, seconds, shard, trimmed};
+use super::parse::{
+    NamedRecord, account, on_failure, position, record, records, seconds, shard, trimmed,
+};
 use super::redrive::RedriveArguments;
-use crate::destination::DestinationArn;
+use crate::destination::OnFailure;
 use crate::record::position::Position;
 
 // The commands that call AWS.
@@ -93,9 +95,9 @@ pub(super) struct CheckArguments {
     /// The handler (default: LEASEHOLD_HANDLER)
     #[arg(long)]
     pub(super) handler: Option<String>,
-    /// The destination of given-up batches (default: LEASEHOLD_ON_FAILURE)
-    #[arg(long, value_name = "ARN", value_parser = trimmed::<DestinationArn>)]
-    pub(super) on_failure: Option<DestinationArn>,
+    /// The destination of given-up batches, or discard (default: LEASEHOLD_ON_FAILURE)
+    #[arg(long, value_name = "ARN", value_parser = on_failure)]
+    pub(super) on_failure: Option<OnFailure>,
     /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
     #[arg(long, value_name = "ACCOUNT", value_parser = account)]
     pub(super) bucket_owner: Option<String>,

@@ -11,12 +11,12 @@ use crate::cli::operator::check::{self, Access, Probe};
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError, clean, recreated};
 use crate::config::HandlerSetting;
-use crate::destination::Service;
+use crate::destination::{OnFailure, Service};
 use crate::filter::Filter;
 use crate::source::DynamoStreamsSource;
 
 pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<(), ToolError> {
-    let CheckArguments { on_failure: destination, bucket_owner, json, .. } = arguments;
+    let CheckArguments { on_failure, bucket_owner, json, .. } = arguments;
     let has_windows = session.has_windows();
     let mut probes = Vec::new();
     let mut sentences = Vec::new();
@@ -42,7 +42,12 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
     if let HandlerSetting::Lambda(function) = &session.handler {
         probes.push(check::target(&session.aws, function).await);
     }
-    if let Some(arn) = destination.as_ref().or(session.destination.as_ref()) {
+    let destination = match &on_failure {
+        Some(OnFailure::Destination(arn)) => Some(arn),
+        Some(OnFailure::Discard) => None,
+        None => session.destination.as_ref(),
+    };
+    if let Some(arn) = destination {
         // Only S3 has a separate location for each stream, so any other destination is checked once.
         let streams = if arn.service() == Service::S3 { usize::MAX } else { 1 };
         for context in session.contexts.iter().take(streams) {

@@ -3,6 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::destination::{DestinationArn, OnFailure};
 use crate::record::SequenceNumber;
 use crate::record::position::Position;
 use crate::source::is_name;
@@ -54,6 +55,14 @@ pub(super) fn record(text: &str) -> Result<NamedRecord, String> {
     let user =
         user.map_err(|_| "after the dot, give the number of a user record, counted from 0")?;
     Ok(NamedRecord { sequence: sequence.map_err(|error| error.to_string())?, user })
+}
+
+/// Parses `discard` or a destination's ARN.
+pub(super) fn on_failure(text: &str) -> Result<OnFailure, <DestinationArn as FromStr>::Err> {
+    match text.trim().eq_ignore_ascii_case("discard") {
+        true => Ok(OnFailure::Discard),
+        false => trimmed(text).map(OnFailure::Destination),
+    }
 }
 
 /// Parses an AWS account id.

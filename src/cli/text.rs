@@ -1,8 +1,10 @@
 //! Lines, tables and short forms for a terminal.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, IsTerminal, Write, stderr, stdin, stdout};
 use std::sync::LazyLock;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use serde::Serialize;
 use super::escape::{is_control, write_json_escaped};
 use super::hint::with_typed_options;
 use crate::cli::operator::{Exit, ToolError};
+use crate::util::sync::lock;
 
 /// The progress displays on standard error. They are hidden while a line is printed.
 static DISPLAYS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
@@ -160,6 +163,14 @@ pub(super) fn warn(line: impl AsRef<str>) {
     let label = style("warning:").for_stderr().yellow().bold();
     let line = printable(&with_typed_options(line.as_ref()));
     let _ = DISPLAYS.suspend(|| writeln!(stderr(), "{label} {line}"));
+}
+
+/// Like [`warn`], for an input that is read twice.
+pub(super) fn warn_once(line: String) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if lock(&PRINTED).insert(line.clone()) {
+        warn(line);
+    }
 }
 
 /// Prints a line to standard error. A failure is ignored, so that it interrupts no work.

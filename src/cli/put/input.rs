@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
+use super::doubts::Doubts;
 use super::key::KeySource;
 use crate::cli::operator::files::{decode_text, is_dash, open_input};
 use crate::cli::operator::put::NewRecord;
 use crate::cli::operator::{Exit, ToolError};
+use crate::cli::text::warn_once;
 
 /// The size limit of an input with `--format json`, which is parsed in memory.
 const JSON_MIB: u64 = 64;
@@ -95,6 +97,7 @@ impl RecordReader {
     fn lines(&self, input: impl Read, name: &str, sink: RecordSink<'_>) -> Result<(), ToolError> {
         let mut input = BufReader::new(input);
         let mut is_first = true;
+        let mut doubts = Doubts::default();
         // A longer line is refused as too large, without reading the rest of it.
         let limit = (self.largest + BYTE_ORDER_MARK.len() + "\r\n".len()) as u64;
         for number in 1_u64.. {
@@ -118,6 +121,11 @@ impl RecordReader {
                 return Err(ToolError::new(Exit::Usage, text));
             }
             is_first = false;
+            if let Some(doubt) = self.format.is_none().then(|| doubts.of(data)).flatten() {
+                warn_once(format!(
+                    "{origin} {doubt}; --format lines keeps the lines without this warning"
+                ));
+            }
             sink(self.record(data.to_vec(), origin)?)?;
         }
         Ok(())
@@ -132,7 +140,9 @@ impl RecordReader {
         let invalid = |why: String| ToolError::new(Exit::Usage, format!("{name} {why}"));
         let text = read_beyond(input, JSON_MIB << 20, name)?;
         if text.len() as u64 > JSON_MIB << 20 {
-            return Err(invalid(format!("exceeds {JSON_MIB} MiB: convert it to lines (`jq -c`)")));
+            return Err(invalid(format!(
+                "exceeds {JSON_MIB} MiB: convert it to lines, with `jq -c 'if type == \"array\" then .[] else . end'`"
+            )));
         }
         let not_json = |error| invalid(format!("is not valid JSON: {error}"));
         let mut number = 0;

@@ -1,5 +1,6 @@
 //! `leasehold put`: writes records from files or standard input to a stream (docs/reading.md).
 
+mod doubts;
 mod feed;
 mod input;
 mod key;
@@ -61,6 +62,14 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
         options;
     if global.stream.is_some() || name.as_deref().is_some_and(is_dash) {
         files.splice(..0, name.take());
+    }
+    let is_json =
+        |path: &&PathBuf| path.to_string_lossy().starts_with(['{', '[']) && !path.exists();
+    if files.iter().chain(&name).any(|path| is_json(&path)) {
+        return Err(ToolError::new(
+            Exit::Usage,
+            "an operand names a file: give a record's text in --data",
+        ));
     }
     let inputs = inputs(files, data)?;
     let keys = KeySource::new(key, key_field);

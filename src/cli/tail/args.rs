@@ -90,10 +90,8 @@ impl TailArguments {
                 "tail starts now, so --no-follow shows no older record: add --since 10m, --since trim_horizon or \
                  --last 10",
             ),
-            Some(_) if self.is_terminal => {
-                Some("waiting for new records; --last COUNT shows the latest existing ones")
-            }
-            _ => None,
+            Some(_) => Some("waiting for new records; --last COUNT shows the latest existing ones"),
+            None => None,
         }
     }
 }

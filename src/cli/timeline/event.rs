@@ -247,7 +247,7 @@ pub(super) fn time(value: &Value) -> Option<i64> {
     value.as_i64().filter(|at| PLAUSIBLE.contains(at)).or_else(|| written_time(value.as_str()?))
 }
 
-/// Epoch milliseconds, RFC 3339, or the form of Logs Insights: `2026-01-31 08:00:00.000`, in UTC.
+/// Epoch milliseconds, any time with a zone that options accept, or the form of Logs Insights: `2026-01-31 08:00:00.000`, in UTC.
 pub(super) fn written_time(text: &str) -> Option<i64> {
     let rfc =
         |text: &str| DateTime::from_str(text, Format::DateTimeWithOffset).ok()?.to_millis().ok();
@@ -256,5 +256,6 @@ pub(super) fn written_time(text: &str) -> Option<i64> {
         .ok()
         .or_else(|| rfc(text))
         .or_else(without_zone)
+        .or_else(|| text.parse().ok().map(crate::time::Timestamp::as_millis))
         .filter(|at| PLAUSIBLE.contains(at))
 }

@@ -88,6 +88,7 @@ async fn payload_is_exact_except_on_a_terminal() {
 #[test]
 fn no_follow_without_a_start_gets_a_note() {
     assert!(options("--no-follow").start_note().unwrap().contains("--since"));
+    assert!(options("-n 5").start_note().unwrap().contains("--last"));
     for line in
         ["", ALL, "--no-follow --last 1", "--no-follow --follow", "-f --no-follow --since 1m"]
     {

@@ -1,0 +1,83 @@
+//! Notices lines that are put as they are, although the input probably has another format. Pure.
+
+use serde::de::IgnoredAny;
+
+/// Follows the lines of one input.
+#[derive(Default)]
+pub(super) struct Doubts {
+    lines: usize,
+    /// The separators of the first line, if it could be the header of a table.
+    header: Option<(u8, usize)>,
+    has_warned: bool,
+}
+
+impl Doubts {
+    /// What is doubtful about the next line. An input gets one such remark at most.
+    pub(super) fn of(&mut self, line: &[u8]) -> Option<&'static str> {
+        self.lines += 1;
+        let doubt = (!self.has_warned).then(|| self.judge(line.trim_ascii())).flatten();
+        self.has_warned |= doubt.is_some();
+        doubt
+    }
+
+    fn judge(&mut self, line: &[u8]) -> Option<&'static str> {
+        if matches!(line, [b'{' | b'[', ..]) {
+            return match serde_json::from_slice::<IgnoredAny>(line) {
+                Ok(_) if self.lines == 1 && line.starts_with(b"[") => {
+                    Some("is a JSON array, and becomes one record: --format json puts each element")
+                }
+                Err(error) if error.is_eof() => Some(
+                    "begins JSON that spans several lines, and each line becomes a record: --format json keeps it whole",
+                ),
+                _ => None,
+            };
+        }
+        let count = |separator: u8| line.iter().filter(|byte| **byte == separator).count();
+        if self.lines == 1 {
+            self.header = [b',', b';', b'\t']
+                .map(|it| (it, count(it)))
+                .into_iter()
+                .find(|(_, count)| *count > 0);
+            return None;
+        }
+        let is_row =
+            self.header.take().is_some_and(|(separator, columns)| count(separator) >= columns);
+        is_row.then_some(
+            "looks like CSV, and each line becomes a record, the header too: --format whole puts the file as one",
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn doubts(input: &str) -> Vec<&'static str> {
+        let mut doubts = Doubts::default();
+        input.lines().filter_map(|line| doubts.of(line.as_bytes())).collect()
+    }
+
+    #[test]
+    fn other_formats_are_pointed_out_once() {
+        for (input, part) in [
+            (r#"[{"id": 1}, {"id": 2}]"#, "is a JSON array"),
+            ("{\"id\": 1\n  , \"name\": \"a\"\n}", "spans several lines"),
+            ("{\"id\": 1}\n{\n  \"id\": 2\n}\n{\n}", "spans several lines"),
+            ("id,name\n1,\"a, b\"\n2,c", "looks like CSV"),
+            ("id;name\n1;a", "looks like CSV"),
+        ] {
+            assert!(matches!(doubts(input)[..], [doubt] if doubt.contains(part)), "{input}");
+        }
+    }
+
+    #[test]
+    fn json_lines_and_plain_text_are_not() {
+        for input in [
+            "{\"a\": 1, \"b\": 2}\n{\"a\": 3, \"b\": 4}",
+            "[INFO] one\n[WARN] two",
+            "one, two\nthree",
+        ] {
+            assert_eq!(doubts(input), [""; 0], "{input}");
+        }
+    }
+}
