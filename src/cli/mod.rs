@@ -11,6 +11,7 @@ mod deployed;
 mod dispatch;
 mod escape;
 mod global;
+mod help;
 mod hint;
 mod operator;
 mod parse;
@@ -27,21 +28,24 @@ mod target;
 mod text;
 mod timeline;
 mod top;
+mod usage;
 mod variables;
 mod watch;
 
+use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::process::ExitCode;
 
+use clap::FromArgMatches;
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser};
 
 use self::top::{Arguments, Command};
 use crate::cli::operator::{Exit, ToolError};
 
 /// Runs the tool with the arguments of this process, and returns its exit code.
 pub fn main() -> ExitCode {
-    let result = match Arguments::try_parse() {
+    let words: Vec<_> = std::env::args_os().collect();
+    let result = match parse(&words) {
         Ok(arguments) => run(arguments),
         Err(help)
             if !help.use_stderr()
@@ -49,7 +53,11 @@ pub fn main() -> ExitCode {
         {
             help.exit()
         }
-        Err(error) => Err(usage(&error)),
+        Err(error) => {
+            let words: Vec<_> =
+                words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+            Err(usage::explain(&error, &words))
+        }
     };
     let Err(error) = result else { return ExitCode::SUCCESS };
     if !error.message.is_empty() {
@@ -58,15 +66,11 @@ pub fn main() -> ExitCode {
     ExitCode::from(error.exit as u8)
 }
 
-/// clap's message and its tips in one line, without the usage that follows them.
-fn usage(error: &clap::Error) -> ToolError {
-    let text = error.to_string();
-    let paragraphs = text.trim_start_matches("error: ").split("\n\n");
-    let message =
-        paragraphs.take_while(|text| !text.starts_with("Usage:") && !text.starts_with("For more"));
-    let message: Vec<_> =
-        message.map(|text| text.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
-    ToolError::new(Exit::Usage, message.join("; "))
+fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
+    let matches = help::command().try_get_matches_from(words)?;
+    let mut arguments = Arguments::from_arg_matches(&matches)?;
+    arguments.global.stream = help::stream_operand(&matches).or(arguments.global.stream);
+    Ok(arguments)
 }
 
 fn block_on(command: impl Future<Output = Result<(), ToolError>>) -> Result<(), ToolError> {
@@ -92,15 +96,15 @@ fn run(arguments: Arguments) -> Result<(), ToolError> {
         Command::Completions { shell } => {
             // Generate into a buffer, because `clap_complete` panics if it writes to a closed pipe.
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Arguments::command(), "leasehold", &mut script);
+            clap_complete::generate(shell, &mut help::command(), "leasehold", &mut script);
             Ok(stdout().write_all(&script)?)
         }
         Command::Man { directory: None } => {
-            Ok(clap_mangen::Man::new(Arguments::command()).render(&mut stdout())?)
+            Ok(clap_mangen::Man::new(help::command()).render(&mut stdout())?)
         }
         Command::Man { directory: Some(directory) } => {
             std::fs::create_dir_all(&directory)?;
-            Ok(clap_mangen::generate_to(Arguments::command(), directory)?)
+            Ok(clap_mangen::generate_to(help::command(), directory)?)
         }
     }
 }

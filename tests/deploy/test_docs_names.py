@@ -59,7 +59,7 @@ def tool_help(*command):
 
 @cache
 def flags_by_command():
-    listed = tool_help().partition("Commands:")[2].partition("\n\n")[0]
+    listed = tool_help().partition("Options:")[0]
     commands = set(re.findall(r"^  (\w+)", listed, re.M)) - {"help"}
     return {command: set(re.findall(FLAG, tool_help(command))) for command in commands}
 

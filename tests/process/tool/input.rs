@@ -196,3 +196,22 @@ async fn a_partition_key_does_not_control_the_terminal() {
         assert!(text.contains("2J") && !text.contains(['\x1b', '\u{9b}', '\u{202e}']), "{text:?}");
     }
 }
+
+#[tokio::test]
+async fn what_people_type_is_accepted_or_gets_a_pointer() {
+    let world = world(1).await;
+    let mut tool = Tool::of(&world);
+    tool.0.retain(|(name, _)| name != "LEASEHOLD_STREAMS");
+    assert!(tool.ok("status orders").await.contains("1 shard"));
+    tool.ok("check orders --on-failure discard").await;
+    tool.fails(r#"put orders {"id":1}"#, 2, "in --data").await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, r#"[{"id": 1}, {"id": 2}]"#).unwrap();
+    let [report, warning] = tool.run(&format!("put orders {}", file.path().display()), 0).await;
+    assert!(
+        report.contains("Put 1 record") && warning.matches("--format json").count() == 1,
+        "{warning}"
+    );
+    let refused = tool.with("AWS_ENDPOINT_URL_KINESIS", "http://127.0.0.1:1");
+    refused.fails("streams", 1, "at 127.0.0.1:1").await;
+}
