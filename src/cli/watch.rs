@@ -82,9 +82,7 @@ async fn show(
             .zip(owed.clone())
             .map(|(status, owed)| StreamStatus { owed, ..status })
             .collect();
-        for (status, context) in
-            streams.iter_mut().zip(&session.contexts).filter(|(it, _)| it.editing)
-        {
+        for (status, context) in streams.iter_mut().zip(&session.contexts) {
             status.backfill = backfills::read(context).await.ok().and_then(BackfillStatus::of);
         }
         match failure.take() {

@@ -14,7 +14,9 @@ use super::hint::Hint;
 use super::session::Session;
 use super::target::Target;
 use super::text::{confirm, count, dry_run, plan, report, warn};
-use crate::cli::operator::backfill::{Backfill, Completed, DynamoTables, must_continue};
+use crate::cli::operator::backfill::{
+    Backfill, Completed, DynamoTables, filled_view, must_continue,
+};
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::redrive::{HandlingSettings, Unconfirmed};
 use crate::cli::operator::survey::Survey;
@@ -43,7 +45,8 @@ pub(super) async fn run(
     let row = backfills::read(context).await?;
     plan(format!("Backfill of {key} to {}", target.name()))?;
     let mut warnings = Vec::new();
-    if must_continue(context, &row).await? {
+    let continues = must_continue(context, &row).await?;
+    if continues {
         plan(format!(
             "It continues: {} of {} are delivered.",
             row.delivered,
@@ -52,10 +55,8 @@ pub(super) async fn run(
     } else {
         planned.lines().iter().try_for_each(plan)?;
         planned.require_room()?;
-        warnings.extend(planned.warnings());
-        warnings.extend(row.covered_to.map(|time| {
-            format!("a backfill of {key} was made at {time}: another one delivers every item AGAIN")
-        }));
+        planned.filled_views.iter().for_each(|view| warn(filled_view(view)));
+        warnings = planned.warnings(&survey, &row);
     }
     warnings.iter().for_each(warn);
     if !arguments.apply {
@@ -64,9 +65,9 @@ pub(super) async fn run(
     if !(warnings.is_empty() || arguments.yes) {
         confirm("Backfill anyway?")?;
     }
-    let completed = apply(session, &tables, &planned, &target, row).await;
+    let completed = apply(session, &tables, &planned, &target, row, continues).await;
     let finished = target.finish().await;
-    let Completed { items, excluded, pause } = match completed {
+    let Completed { items, excluded, pause, deadline } = match completed {
         Ok(completed) => completed,
         Err(error) => return Err(with_state(session, error).await),
     };
@@ -81,6 +82,7 @@ pub(super) async fn run(
         count(items as usize, "item"),
         excluded.unwrap_or_default()
     ));
+    report(format!("Runs must have caught up by {deadline}, or the view will miss changes."));
     finished
 }
 
@@ -106,6 +108,7 @@ async fn apply(
     planned: &Plan,
     target: &Target,
     row: BackfillRow,
+    continues: bool,
 ) -> Result<Completed, ToolError> {
     let stop = target.stop();
     target.stop_on_signal(stop.clone())?;
@@ -130,7 +133,7 @@ async fn apply(
         unconfirmed: Unconfirmed::Keep,
         keep_going: None,
     };
-    backfill.run(row, handling).await
+    backfill.run(row, continues, handling).await
 }
 
 /// Adds what a failed backfill has left behind, unless the error already says what to do.

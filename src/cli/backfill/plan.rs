@@ -6,13 +6,14 @@ use indicatif::{HumanBytes, HumanCount};
 
 use super::BackfillArguments;
 use crate::cli::operator::backfill::{
-    BackfillSettings, DynamoTables, Estimate, TableDescription, spool,
+    BackfillSettings, DynamoTables, Estimate, TableDescription, Tables, spool,
 };
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{Exit, StreamContext, ToolError};
+use crate::cli::operator::{Exit, StreamContext, ToolError, recreated};
 use crate::cli::session::Session;
 use crate::cli::text::duration;
 use crate::filter::Filter;
+use crate::lease::backfill::BackfillRow;
 use crate::lineage::MIN_RETENTION;
 
 const EXACT_VIEW_TYPE: &str = "NEW_AND_OLD_IMAGES";
@@ -24,6 +25,8 @@ pub(super) struct Plan {
     pub(super) batch_size: usize,
     /// The tables that the handler's writes go to.
     written: Vec<String>,
+    /// Those of them, other than the source, that have items.
+    pub(super) filled_views: Vec<String>,
 }
 
 fn refusal(text: impl Into<String>) -> ToolError {
@@ -49,19 +52,30 @@ impl Plan {
         let estimate = Estimate::of(&table, arguments.read_units, batch_size, arguments.margin);
         let max_age = session.setting("LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS").failure.age;
         let written = session.transactions().tables.unwrap_or_default();
-        let is_view =
-            |table: &&String| table.rsplit('/').next() != context.stream.table() && !arguments.yes;
+        let is_view = |table: &&String| table.rsplit('/').next() != context.stream.table();
+        let views: Vec<_> = written.iter().filter(is_view).cloned().collect();
+        let mut filled_views = Vec::new();
+        for view in &views {
+            if tables.view_has_items(view).await? {
+                filled_views.push(view.clone());
+            }
+        }
+        // So that a missing permission shows before the pause.
+        tables.source_has_items().await?;
+        if survey.recreated.is_some() {
+            recreated::obsolete_keys(context).await?;
+        }
         let settings = BackfillSettings {
             key_names: table.key_names.clone(),
             view_type,
             filter: filter(session, context)?,
-            views: written.iter().filter(is_view).cloned().collect(),
+            views: if arguments.yes { Vec::new() } else { views },
             margin: arguments.margin,
             limit: max_age.unwrap_or(Duration::MAX).min(MIN_RETENTION),
             units_per_second: estimate.units_per_second,
             spool_directory: arguments.spool.clone().unwrap_or_else(std::env::temp_dir),
         };
-        Ok(Self { settings, table, estimate, batch_size, written })
+        Ok(Self { settings, table, estimate, batch_size, written, filled_views })
     }
 
     pub(super) fn lines(&self) -> Vec<String> {
@@ -124,7 +138,7 @@ impl Plan {
     }
 
     /// What may make the result differ from what the user expects.
-    pub(super) fn warnings(&self) -> Vec<String> {
+    pub(super) fn warnings(&self, survey: &Survey, previous: &BackfillRow) -> Vec<String> {
         let inexact = (self.settings.view_type != EXACT_VIEW_TYPE).then(|| {
             "the stream has no old images, so the scanned values are delivered: copies converge, but sums cannot be \
              exact"
@@ -136,7 +150,32 @@ impl Plan {
                  may choose other items than it did their real changes"
             )
         });
-        inexact.into_iter().chain(fields).collect()
+        let has_filter = survey.consumption.as_ref().is_some_and(|entry| entry.has_filter);
+        let unknown_filter = (has_filter && self.settings.filter.is_none()).then(|| {
+            "the stream's reader has a filter that is not in its variables, so EVERY item is delivered: set \
+             LEASEHOLD_FILTER"
+                .to_owned()
+        });
+        let repetition = self.repetition(survey, previous);
+        inexact.into_iter().chain(fields).chain(unknown_filter).chain(repetition).collect()
+    }
+
+    /// Why the handler may have seen some of the items before.
+    fn repetition(&self, survey: &Survey, previous: &BackfillRow) -> Option<String> {
+        let reason = match previous.covered_to {
+            Some(time) => format!("a backfill was made at {time}"),
+            None if previous.delivered > 0 => {
+                "an abandoned backfill has delivered items".to_owned()
+            }
+            // With transactions, the views themselves show it.
+            None if self.written.is_empty() && survey.has_checkpoints() => {
+                "runs have delivered changes".to_owned()
+            }
+            None => return None,
+        };
+        Some(format!(
+            "{reason}: this backfill delivers every item AGAIN, so totals need an empty view"
+        ))
     }
 }
 

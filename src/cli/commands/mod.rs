@@ -56,12 +56,15 @@ pub(super) async fn pause(session: &Session, wait: Option<Duration>) -> Result<(
 }
 
 pub(super) async fn resume(session: &Session, force: bool) -> Result<(), ToolError> {
+    // Before the survey, which fails for a replaced stream: only a reset or a new backfill can adopt that.
+    for context in session.contexts.iter().filter(|_| force) {
+        if let Some(BackfillRow { id, .. }) = backfills::abandon(context).await? {
+            warn(format!("abandoned the backfill {id}: the view is INCOMPLETE until one finishes"));
+            spool::remove(&std::env::temp_dir(), &id);
+        }
+    }
     let surveys = try_join_all(session.contexts.iter().map(survey)).await?;
     for (context, survey) in session.contexts.iter().zip(surveys) {
-        if force && let Some(row) = backfills::abandon(context).await? {
-            warn(abandoned(&row));
-            spool::remove(&std::env::temp_dir(), &row.id);
-        }
         pause::resume(context, force).await?;
         report(match survey.pause {
             PauseState::Running => format!("{} was not paused.", context.stream_key()),
@@ -69,14 +72,6 @@ pub(super) async fn resume(session: &Session, force: bool) -> Result<(), ToolErr
         });
     }
     Ok(())
-}
-
-fn abandoned(row: &BackfillRow) -> String {
-    let result = match row.position {
-        None => "before it changed anything",
-        Some(_) => "after it moved the shards, so the view is INCOMPLETE until a backfill finishes",
-    };
-    format!("abandoned the backfill {} {result}", row.id)
 }
 
 pub(super) async fn release(

@@ -39,10 +39,11 @@ pub(super) async fn replace(
     })
 }
 
-/// Fails if a backfill is unfinished.
-pub(crate) async fn require_none(context: &StreamContext) -> Result<(), ToolError> {
-    if !read(context).await?.is_unfinished() {
-        return Ok(());
+/// Like [`read`], but fails if a backfill is unfinished.
+pub(crate) async fn require_none(context: &StreamContext) -> Result<BackfillRow, ToolError> {
+    let row = read(context).await?;
+    if !row.is_unfinished() {
+        return Ok(row);
     }
     let text = format!(
         "a backfill of {} is under way or was interrupted: let it finish, run `leasehold backfill --apply` again, \

@@ -85,7 +85,7 @@ pub(crate) async fn adopt(
 }
 
 /// The keys of the rows that must not outlive the old stream.
-pub(super) async fn obsolete_keys(context: &StreamContext) -> Result<Vec<String>, ToolError> {
+pub(crate) async fn obsolete_keys(context: &StreamContext) -> Result<Vec<String>, ToolError> {
     let mut keys = context.all_keys().await?;
     if context.stream.table().is_some() {
         let prefix = context.shard_key("");

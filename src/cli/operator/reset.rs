@@ -40,8 +40,7 @@ impl Survey {
         let is_left_out = |id: &&String| !self.shards.contains_key(*id) && self.is_in_stream(id);
         let Some(shard) = self.rows.keys().find(is_left_out) else { return Ok(()) };
         let text = format!(
-            "the listing of stream {} leaves out {shard}, which cannot be past retention yet: try again, or \
-             name the shards with --shard",
+            "the listing of stream {} leaves out {shard}, which cannot be past retention yet: try again",
             self.key
         );
         Err(ToolError::new(Exit::Failed, text))
@@ -118,7 +117,8 @@ fn to_position(
 ) -> Result<Vec<Move>, ToolError> {
     let place = Place::From(survey.time_of(position)?);
     if shards.is_empty() {
-        survey.require_complete_listing()?;
+        let advice = "or name the shards with --shard";
+        survey.require_complete_listing().map_err(|error| error.and(advice))?;
         return Ok(survey.shards.keys().map(|id| Move::new(survey, id, place.clone())).collect());
     }
     let shards: BTreeSet<_> = shards.iter().collect();

@@ -181,6 +181,10 @@ impl Survey {
         self.shards.keys().all(|shard| self.is_finished(shard))
     }
 
+    pub(crate) fn has_checkpoints(&self) -> bool {
+        self.rows.keys().filter_map(|shard| self.row(shard)).any(|row| row.checkpoint.is_some())
+    }
+
     pub(crate) fn has_parked_keys(&self) -> bool {
         self.shards.keys().any(|shard| self.row(shard).is_some_and(|row| row.parked.is_some()))
     }

@@ -18,7 +18,7 @@ use crate::cli::operator::reset::ResetTo;
 use crate::cli::operator::snapshot::{Snapshot, UnknownField};
 use crate::cli::operator::survey::{Recreation, Survey};
 use crate::cli::operator::{
-    Exit, StreamContext, ToolError, effect, import, moves, recreated, reset,
+    Exit, StreamContext, ToolError, backfills, effect, import, moves, recreated, reset,
 };
 use crate::cli::parse::NamedRecord;
 use crate::cli::session::Session;
@@ -183,6 +183,8 @@ async fn finish(
     if !(warnings.is_empty() || consent.yes) {
         confirm(&format!("Move {shards} of {key} anyway?"))?;
     }
+    // One may have begun while the plan was made, or the question was open.
+    backfills::require_none(context).await?;
     if survey.needs_pause(moves) {
         plan(
             "The stream is paused while the rows are written. If this is interrupted, run it again.",

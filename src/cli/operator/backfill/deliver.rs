@@ -4,12 +4,12 @@ use tokio::time::Instant;
 
 use super::estimate::BATCH_BYTES;
 use super::inserts::Inserts;
-use super::job::{Backfill, CHECK_INTERVAL, Step, interrupted, name_of, superseded};
+use super::job::{Backfill, CHECK_INTERVAL, Step, interrupted, name_of};
 use super::spool::Spool;
 use crate::cli::operator::redrive::{Entered, Feed, FeedEnd, HandlingSettings, Journal};
 use crate::cli::operator::{Exit, StreamContext, ToolError, backfills};
 use crate::handler::Writes;
-use crate::lease::backfill::{BackfillRow, Phase};
+use crate::lease::backfill::BackfillRow;
 use crate::lease::{CancelReason, Cancellation, Change, Transacted, Transaction};
 use crate::record::Record;
 
@@ -93,15 +93,5 @@ impl Backfill<'_> {
                 }
             }
         }
-    }
-
-    /// Takes over the stored count, which a request has advanced although its reply was lost.
-    async fn reread(&self, row: &mut BackfillRow) -> Result<(), ToolError> {
-        let stored = backfills::read(self.context).await?;
-        if stored.id != row.id || stored.phase != Some(Phase::Delivering) {
-            return Err(superseded());
-        }
-        *row = stored;
-        Ok(())
     }
 }

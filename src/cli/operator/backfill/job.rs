@@ -22,7 +22,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const USABLE_PART: f64 = 0.9;
 
 /// The advice when a backfill cannot be completed.
-pub(super) const START_OVER: &str = "abandon it with `leasehold resume --force`, and run `leasehold backfill --apply` for a new one";
+pub(super) const START_OVER: &str = "abandon it with `leasehold resume --force`, and start over with `leasehold backfill --apply` and an empty view";
 
 pub(crate) struct BackfillSettings {
     pub(crate) key_names: Vec<String>,
@@ -71,7 +71,7 @@ pub(super) fn refusal(text: impl Into<String>) -> ToolError {
 
 pub(super) fn superseded() -> ToolError {
     refusal(
-        "another command has abandoned this backfill, or started a new one: see `leasehold status`",
+        "another command has finished or abandoned this backfill, or started a new one: see `leasehold status`",
     )
 }
 
@@ -94,6 +94,16 @@ impl Backfill<'_> {
             return Err(superseded());
         }
         *row = new;
+        Ok(())
+    }
+
+    /// Takes over the stored count, which another process or a request without a reply may have advanced.
+    pub(super) async fn reread(&self, row: &mut BackfillRow) -> Result<(), ToolError> {
+        let stored = backfills::read(self.context).await?;
+        if stored.id != row.id || stored.phase != row.phase {
+            return Err(superseded());
+        }
+        *row = stored;
         Ok(())
     }
 

@@ -16,15 +16,17 @@ mod table;
 pub(crate) use self::estimate::Estimate;
 use self::job::START_OVER;
 pub(crate) use self::job::{Backfill, BackfillSettings, Step};
+pub(crate) use self::prepare::filled_view;
 use self::spool::Spool;
-pub(crate) use self::table::{DynamoTables, TableDescription};
+pub(crate) use self::table::{DynamoTables, TableDescription, Tables};
 #[cfg(test)]
-pub(super) use self::table::{ScanPage, ScanRequest, Tables};
+pub(super) use self::table::{ScanPage, ScanRequest};
 use super::pause::Editor;
 use super::paused::PauseState;
 use super::redrive::HandlingSettings;
 use super::{Exit, StreamContext, ToolError};
 use crate::lease::backfill::{BackfillRow, Phase};
+use crate::time::Timestamp;
 
 /// A finished backfill.
 #[derive(Debug)]
@@ -33,6 +35,8 @@ pub(crate) struct Completed {
     /// How many further items the filter has excluded.
     pub(crate) excluded: u64,
     pub(crate) pause: PauseState,
+    /// When the first changes since the position expire, or exceed the maximum record age.
+    pub(crate) deadline: Timestamp,
 }
 
 /// Whether the backfill in `row` has begun its delivery, and must be completed instead of replaced.
@@ -48,13 +52,17 @@ pub(crate) async fn must_continue(
 }
 
 impl Backfill<'_> {
-    /// Completes the backfill in `row`, or makes a new one. It may be stopped at any point, and repeated.
+    /// Completes the backfill in `row` if it `continues`, as [`must_continue`] has said, or else makes a new one. It may
+    /// be stopped at any point, and repeated.
     pub(crate) async fn run(
         &self,
         mut row: BackfillRow,
+        continues: bool,
         handling: HandlingSettings,
     ) -> Result<Completed, ToolError> {
-        if !must_continue(self.context, &row).await? {
+        if continues {
+            self.reread(&mut row).await?;
+        } else {
             self.prepare(&mut row).await?;
         }
         let directory = &self.settings.spool_directory;
@@ -73,7 +81,8 @@ impl Backfill<'_> {
         // Before the pause ends, because a repeat would not come back for it afterwards.
         spool::remove(directory, &row.id);
         let pause = self.editor(&row).end(|state| state.editing(false)).await?;
-        Ok(Completed { items: row.items, excluded, pause })
+        let deadline = row.position.unwrap_or_default() + self.settings.limit;
+        Ok(Completed { items: row.items, excluded, pause, deadline })
     }
 
     async fn finish(&self, row: &mut BackfillRow) -> Result<(), ToolError> {
@@ -94,7 +103,9 @@ impl Backfill<'_> {
 fn cannot_continue(error: ToolError) -> ToolError {
     let message = format!("cannot continue the backfill: {error}");
     match error.exit {
-        Exit::Refused => ToolError { message, ..error }.and(format!("or else {START_OVER}")),
+        Exit::Refused if !error.is_transient => {
+            ToolError { message, ..error }.and(format!("or else {START_OVER}"))
+        }
         _ => ToolError { message, ..error },
     }
 }

@@ -26,6 +26,14 @@ use crate::util::sync::lock;
 /// A run releases its shards after the current call, and no run lasts longer.
 const RELEASED_WITHIN: Duration = Duration::from_secs(900);
 
+/// What is wrong with a view that has items.
+pub(crate) fn filled_view(view: &str) -> String {
+    format!(
+        "the table {view} has items, and totals would count them twice: empty it while the stream is paused, or add \
+         --yes if they do no harm"
+    )
+}
+
 impl Backfill<'_> {
     /// Starts a new backfill in place of the one in `row`, and takes it to the start of its delivery.
     pub(super) async fn prepare(&self, row: &mut BackfillRow) -> Result<(), ToolError> {
@@ -99,10 +107,7 @@ impl Backfill<'_> {
     async fn require_empty_views(&self) -> Result<(), ToolError> {
         for view in &self.settings.views {
             if self.tables.view_has_items(view).await? {
-                return Err(refusal(format!(
-                    "the table {view} has items, and totals would count them twice: empty it, or add --yes if they do \
-                     no harm"
-                )));
+                return Err(refusal(filled_view(view)));
             }
         }
         Ok(())

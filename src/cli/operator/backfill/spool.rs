@@ -105,10 +105,8 @@ impl Spool {
         match connect() {
             Ok(database) => Ok(Self { path, database, cursor: (0, 0) }),
             Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => {
-                Err(ToolError::new(
-                    Exit::Refused,
-                    "another process is delivering it: wait for that one",
-                ))
+                let text = "another process is delivering it: wait for that one";
+                Err(ToolError { is_transient: true, ..ToolError::new(Exit::Refused, text) })
             }
             Err(error) => Err(failed(&path, &error)),
         }

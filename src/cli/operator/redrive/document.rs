@@ -108,11 +108,12 @@ impl FailureDocument {
 
     /// The run that gave the batch up, and when. An unreadable time counts as long ago.
     pub(super) fn given_up(&self) -> (&str, Timestamp) {
-        let at = self.json["timestamp"].as_str().and_then(|time| time.parse().ok());
-        (
-            self.json["requestContext"]["requestId"].as_str().unwrap_or_default(),
-            at.unwrap_or_default(),
-        )
+        let run = self.json["requestContext"]["requestId"].as_str().unwrap_or_default();
+        (run, self.given_up_at().unwrap_or_default())
+    }
+
+    pub(super) fn given_up_at(&self) -> Option<Timestamp> {
+        self.json["timestamp"].as_str()?.parse().ok()
     }
 
     pub(super) fn reason(&self) -> GivenUp {

@@ -57,7 +57,7 @@ pub(crate) struct Redrive<'a> {
     overlapped: Vec<String>,
     /// The evidence that [`Self::states`] has read, by shard.
     evidence: HashMap<String, Evidence>,
-    /// Read with the batches.
+    /// Read with the batches, and again before each: a backfill may begin during a redrive.
     backfill: BackfillRow,
 }
 
@@ -107,6 +107,7 @@ impl<'a> Redrive<'a> {
             self.store.collect_more(&mut self.list, shard).await?;
         }
         self.list.check_interrupt()?;
+        self.backfill = backfills::require_none(self.context).await?;
         let Some(batch) = self.list.batches.pop_first() else { return Ok(None) };
         self.shard = Some(batch.shard.clone());
         let id = &batch.id;
@@ -265,7 +266,7 @@ impl<'a> Redrive<'a> {
 
     /// Whether a later backfill has delivered what the batch would change (§backfill-covers).
     fn is_covered(&self, document: &FailureDocument) -> bool {
-        self.backfill.covers(document.given_up().1)
+        document.given_up_at().is_some_and(|time| self.backfill.covers(time))
     }
 
     async fn with_records(

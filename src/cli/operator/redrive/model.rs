@@ -18,7 +18,7 @@ use futures_util::FutureExt;
 use self::explore::{Model, Step, explore};
 use super::document::FailureDocument;
 use super::evidence::Evidence;
-use super::journal::{Entered, Journal};
+use super::journal::Journal;
 use super::ledger::{Ledger, Unconfirmed, Verdict};
 use super::worklist::Worklist;
 use crate::cli::operator::context::{RowScan, ScannedRows};

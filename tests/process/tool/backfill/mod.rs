@@ -135,7 +135,8 @@ async fn items_of_every_type_arrive_as_real_inserts_and_runs_continue_them() {
 
     target.keep(true);
     let meanwhile = async {
-        world.dynamo_proxy.reached("Scan", 3).await;
+        // The check, the two plans and the look at the view make the first six.
+        world.dynamo_proxy.reached("Scan", 7).await;
         orders.put(0, text("changed")).await;
         orders.put(10, text("new")).await;
         let deletion = world.dynamo.client().delete_item().table_name("orders");
@@ -143,6 +144,7 @@ async fn items_of_every_type_arrive_as_real_inserts_and_runs_continue_them() {
     };
     let (report, ()) = tokio::join!(tool.ok(APPLY), meanwhile);
     assert!(report.contains("Delivered 10 items."), "{report}");
+    assert!(report.contains("Runs must have caught up by 20"), "{report}");
     let events: Vec<_> = target.payloads().into_iter().map(|(_, event)| event).collect();
     assert!(events[0]["shardId"].as_str().unwrap().starts_with("backfill-"));
     let inserts: Vec<_> =
@@ -168,7 +170,8 @@ async fn items_of_every_type_arrive_as_real_inserts_and_runs_continue_them() {
     assert_eq!(orders.counted().await, "11");
     assert_eq!(orders.spools.path().read_dir().unwrap().count(), 0);
     assert!(!tool.run("check", 0).await[1].contains("backfill"));
-    assert!(tool.run("backfill", 0).await[1].contains("delivers every item AGAIN"));
+    let [_, notes] = tool.run("backfill", 0).await;
+    assert!(notes.contains("every item AGAIN") && notes.contains("totals has items"), "{notes}");
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::bank::{Bank, COUNTS, increments_of};
 use super::*;
 use crate::cli::operator::backfill::{
-    Backfill, BackfillSettings, Completed, ScanPage, ScanRequest, Tables,
+    Backfill, BackfillSettings, Completed, ScanPage, ScanRequest, Tables, must_continue,
 };
 use crate::cli::operator::redrive::{HandlingSettings, Unconfirmed};
 use crate::cli::operator::table::RawTable;
@@ -147,7 +147,9 @@ impl Orders {
             stop: CancellationToken::new(),
             on_progress: &|_, _| {},
         };
-        backfill.run(backfills::read(&self.site.context).await?, self.handling()).await
+        let row = backfills::read(&self.site.context).await?;
+        let continues = must_continue(&self.site.context, &row).await?;
+        backfill.run(row, continues, self.handling()).await
     }
 
     fn handling(&self) -> HandlingSettings {
