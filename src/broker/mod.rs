@@ -1,6 +1,7 @@
 //! The broker: a lease store, the streams that are read through it, and runs.
 
 pub(crate) mod awake;
+mod deprecated;
 mod handlers;
 mod observers;
 mod report;
@@ -336,6 +337,12 @@ impl Broker {
     fn streams(&self) -> Vec<StreamName> {
         self.subscriptions.iter().map(|(subscription, _)| subscription.stream.clone()).collect()
     }
+
+    /// Creates a broker that reads from `source`.
+    #[deprecated(note = "use `Broker::new`")]
+    pub fn reading(source: impl Into<Source>, store: impl LeaseStore) -> Self {
+        Self::new(source, store)
+    }
 }
 
 /// Reads one stream.
@@ -393,6 +400,3 @@ async fn run_phases(
         () = steps => {}
     }
 }
-
-// Declared last, so that the documentation lists the deprecated constructor last.
-mod deprecated;

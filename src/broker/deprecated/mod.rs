@@ -1,20 +1,10 @@
-//! Deprecated names that keep older programs compiling. The deprecated fields of `Config` and `StreamMetrics` are
-//! declared with their structs.
+//! Deprecated names that keep older programs compiling. `Broker::reading` and the deprecated fields of `Config` and
+//! `StreamMetrics` are declared with their structs.
 #![allow(deprecated)]
 
-use crate::broker::Broker;
-use crate::lease::{LeaseStore, Row};
+use crate::lease::Row;
 use crate::report::metrics::StreamMetrics;
-use crate::source::Source;
 use crate::time::Timestamp;
-
-impl Broker {
-    /// Creates a broker that reads from `source`.
-    #[deprecated(note = "use `Broker::new`")]
-    pub fn reading(source: impl Into<Source>, store: impl LeaseStore) -> Self {
-        Self::new(source, store)
-    }
-}
 
 #[cfg(feature = "dynamodb-lease")]
 impl crate::lease::DynamoLeaseStore {
