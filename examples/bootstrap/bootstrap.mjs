@@ -16,14 +16,16 @@ const loaded = await import(pathToFileURL(file));
 const handler = loaded[name] ?? loaded.default?.[name];
 if (typeof handler !== "function") throw new Error(`${file} exports no function ${name}`);
 
-// A handler with three parameters may report through the callback. As on Lambda, it is done when nothing is left to wait for.
+// A handler with three parameters may report through the callback, and so may a wrapper, which declares none.
+// As on Lambda, it is done when nothing is left to wait for.
 function invoke(event, context) {
-  if (handler.length < 3) return handler(event, context);
+  if (handler.length === 1 || handler.length === 2) return handler(event, context);
   let finish;
   return new Promise((resolve, reject) => {
     process.once("beforeExit", (finish = () => resolve(null)));
     const result = handler(event, context, (error, value) => (error == null ? resolve(value) : reject(error)));
-    result?.then?.(resolve, reject);
+    if (result?.then) result.then(resolve, reject);
+    else if (handler.length === 0 && result?.constructor === Object) resolve(result);
   }).finally(() => process.off("beforeExit", finish));
 }
 

@@ -3,7 +3,7 @@
 use super::args::StreamCommand;
 use super::commands::{blocked, reposition};
 use super::global::GlobalArguments;
-use super::session::Session;
+use super::session::{Session, TableNeed};
 use super::text::progress;
 use super::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
 use super::{backfill, check, commands, redrive, watch};
@@ -18,8 +18,11 @@ pub(super) async fn on_stream(
         StreamCommand::Check(arguments) => &arguments.handler,
         _ => &None,
     };
-    let is_local = matches!(&command, StreamCommand::Redrive(arguments) if arguments.is_local());
-    let mut session = Session::open(global, handler, &used_settings(&command), is_local).await?;
+    let table_need = match &command {
+        StreamCommand::Redrive(arguments) => arguments.table_need(),
+        _ => TableNeed::Always,
+    };
+    let mut session = Session::open(global, handler, &used_settings(&command), table_need).await?;
     choose_streams(&mut session, &command).await?;
     let session = &session;
     if conflicts_with_backfill(&command) {

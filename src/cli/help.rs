@@ -1,10 +1,17 @@
 //! The command line as users see it: commands grouped by task, examples, and the stream as an operand.
 
-use clap::{Arg, ArgMatches, Command, CommandFactory};
+use std::ffi::OsString;
+use std::path::Path;
+
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::top::Arguments;
 
 const STREAM_OPERAND: &str = "stream_operand";
+
+/// The commands whose operand is a shard.
+const ON_SHARD: [&str; 3] = ["inspect", "skip", "release"];
 
 struct Entry {
     name: &'static str,
@@ -30,7 +37,7 @@ const GROUPS: [(&str, &[Entry]); 5] = [
         other("tail", &["tail orders", "tail orders --last 20 --no-follow", "tail dynamodb:orders --since 10m --key o-1"]),
         on_stream("run", &[
             "run orders --since 10m -- python3 print_events.py",
-            "run orders --no-follow --retries 2 --runtime -- python3 -m awslambdaric app.handler",
+            "run orders --since 10m --no-follow --retries 2 --runtime -- python3 -m awslambdaric app.handler",
             "run --function orders-reader --in-memory --since 1h --runtime -- cargo run",
         ]),
     ]),
@@ -40,7 +47,7 @@ const GROUPS: [(&str, &[Entry]); 5] = [
         other("timeline", &["timeline exported-logs --from '2h ago' --output runs.svg"]),
     ]),
     ("Repair what fails", &[
-        other("inspect", &["inspect 3 --function orders-reader"]),
+        other("inspect", &["inspect 3 --function orders-reader", "inspect orders 3 --table leases --records 5"]),
         other("skip", &["skip 3 --function orders-reader --dry-run", "skip 3 --function orders-reader --records 1"]),
         on_stream("redrive", &[
             "redrive --function orders-reader --records",
@@ -84,21 +91,54 @@ pub(super) fn command() -> Command {
     command.help_template(template)
 }
 
-/// The stream, if it was given as an operand.
-pub(super) fn stream_operand(matches: &ArgMatches) -> Option<String> {
-    matches.subcommand()?.1.try_get_one::<String>(STREAM_OPERAND).ok()?.cloned()
+pub(super) fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
+    let matches = matches(words)?;
+    let mut arguments = Arguments::from_arg_matches(&matches)?;
+    let Some((name, stream)) = stream_operand(&matches) else { return Ok(arguments) };
+    // clap does not see a conflict with a global option that comes before the command.
+    let slip = match arguments.global.stream.replace(stream.clone()) {
+        _ if name == "redrive" && Path::new(stream).is_file() => "give a file in --from",
+        Some(_) => "the stream is named twice: drop the operand or --stream",
+        None => return Ok(arguments),
+    };
+    Err(clap::Error::raw(ErrorKind::ArgumentConflict, slip))
+}
+
+/// A command on a shard takes its first operand for the stream if that is no shard: clap allows no optional operand
+/// before another.
+fn matches(words: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    command().try_get_matches_from(words).or_else(|error| {
+        let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string);
+        if error.kind() != ErrorKind::ValueValidation || argument.as_deref() != Some("[SHARD]") {
+            return Err(error);
+        }
+        let top =
+            ON_SHARD.into_iter().fold(command(), |top, name| top.mut_subcommand(name, with_stream));
+        top.try_get_matches_from(words).map_err(|other| match other.kind() {
+            ErrorKind::MissingRequiredArgument => error,
+            _ => other,
+        })
+    })
+}
+
+/// The command and its stream, if that was given as an operand.
+fn stream_operand(matches: &ArgMatches) -> Option<(&str, &String)> {
+    let (name, matches) = matches.subcommand()?;
+    Some((name, matches.try_get_one(STREAM_OPERAND).ok()??))
 }
 
 fn complete(command: Command, entry: &Entry) -> Command {
     let examples: String =
         entry.examples.iter().map(|line| format!("\n  leasehold {line}")).collect();
     let command = command.after_help(format!("Examples:{examples}"));
-    if !entry.takes_stream {
-        return command;
-    }
+    if entry.takes_stream { with_stream(command) } else { command }
+}
+
+/// Makes the stream the command's first operand.
+fn with_stream(command: Command) -> Command {
     let stream = Arg::new(STREAM_OPERAND).value_name("STREAM").help("The same as --stream");
-    let command = command.mut_args(|arg| if arg.is_last_set() { arg.index(2) } else { arg });
-    command.arg(stream.index(1).conflicts_with("stream").help_heading(None::<&str>))
+    let command = command.mut_args(|arg| if arg.is_positional() { arg.index(2) } else { arg });
+    command.arg(stream.index(1).help_heading(None::<&str>))
 }
 
 fn groups(top: &Command) -> String {
@@ -118,15 +158,12 @@ mod tests {
     use super::*;
 
     /// Splits a line as a shell does, if it has only single quotes.
-    fn words(line: &str) -> Vec<&str> {
-        let parts = line.split('\'').enumerate();
-        parts
-            .flat_map(
-                |(index, part)| {
-                    if index % 2 == 1 { vec![part] } else { part.split_whitespace().collect() }
-                },
-            )
-            .collect()
+    fn words(line: &str) -> Vec<OsString> {
+        let parts = line.split('\'').enumerate().flat_map(|(index, part)| match index % 2 {
+            1 => vec![part],
+            _ => part.split_whitespace().collect(),
+        });
+        ["leasehold"].into_iter().chain(parts).map(OsString::from).collect()
     }
 
     #[test]
@@ -147,8 +184,7 @@ mod tests {
             for example in entry.examples {
                 // This option's file must exist.
                 let example = example.replace("failures.jsonl", file.path().to_str().unwrap());
-                let matches =
-                    command().try_get_matches_from([vec!["leasehold"], words(&example)].concat());
+                let matches = matches(&words(&example));
                 assert_eq!(matches.expect(&example).subcommand_name(), Some(entry.name));
             }
         }
@@ -156,11 +192,21 @@ mod tests {
 
     #[test]
     fn the_stream_is_an_operand_or_an_option_but_not_both() {
-        let parse = |line| command().try_get_matches_from(words(line));
-        for line in ["leasehold status orders", "leasehold run orders -- cat"] {
-            assert_eq!(stream_operand(&parse(line).unwrap()).as_deref(), Some("orders"));
+        let stream = |line: &str| {
+            let parsed = parse(&words(line));
+            parsed.map(|arguments| arguments.global.stream).map_err(|error| error.to_string())
+        };
+        for line in
+            ["status orders", "run orders -- cat", "run --stream orders -- cat", "skip orders 3"]
+        {
+            assert_eq!(stream(line), Ok(Some("orders".to_owned())), "{line}");
         }
-        assert_eq!(stream_operand(&parse("leasehold run --stream orders -- cat").unwrap()), None);
-        assert!(parse("leasehold status orders --stream clicks").is_err());
+        for line in ["skip 3", "skip 3 --records 1", "skip --records 1 3"] {
+            assert_eq!(stream(line), Ok(None), "{line}");
+        }
+        for line in ["pause orders --stream clicks", "--stream clicks pause orders"] {
+            assert!(stream(line).unwrap_err().contains("named twice"), "{line}");
+        }
+        assert!(stream("redrive Cargo.toml").unwrap_err().contains("--from"));
     }
 }

@@ -104,6 +104,15 @@ fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@+".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),
+        // A terminal is shown an escape in place of such a character, which only these quotes turn back.
+        false if word.contains(|c: char| c.is_ascii_control()) => {
+            let escape = |c: char| match c {
+                '\\' | '\'' => format!("\\{c}"),
+                _ if c.is_ascii_control() => format!("\\x{:02x}", c as u8),
+                _ => c.to_string(),
+            };
+            format!("$'{}'", word.chars().map(escape).collect::<String>())
+        }
         false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }
@@ -124,6 +133,11 @@ mod tests {
             hint.option("--from", "$(date);.jsonl").word("--apply").to_string(),
             r"`leasehold --profile 'Jo'\''s ops' --namespace=-a redrive --from '$(date);.jsonl' --apply`"
         );
+    }
+
+    #[test]
+    fn a_word_of_several_lines_can_be_pasted() {
+        assert_eq!(quoted("print('\\')\nexit(1)"), r"$'print(\'\\\')\x0aexit(1)'");
     }
 
     #[test]

@@ -32,11 +32,9 @@ mod usage;
 mod variables;
 mod watch;
 
-use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::process::ExitCode;
 
-use clap::FromArgMatches;
 use clap::error::ErrorKind;
 
 use self::top::{Arguments, Command};
@@ -45,7 +43,7 @@ use crate::cli::operator::{Exit, ToolError};
 /// Runs the tool with the arguments of this process, and returns its exit code.
 pub fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
-    let result = match parse(&words) {
+    let result = match help::parse(&words) {
         Ok(arguments) => run(arguments),
         Err(help)
             if !help.use_stderr()
@@ -64,13 +62,6 @@ pub fn main() -> ExitCode {
         text::progress(format!("leasehold: {}", hint::with_typed_options(&error.message)));
     }
     ExitCode::from(error.exit as u8)
-}
-
-fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
-    let matches = help::command().try_get_matches_from(words)?;
-    let mut arguments = Arguments::from_arg_matches(&matches)?;
-    arguments.global.stream = help::stream_operand(&matches).or(arguments.global.stream);
-    Ok(arguments)
 }
 
 fn block_on(command: impl Future<Output = Result<(), ToolError>>) -> Result<(), ToolError> {

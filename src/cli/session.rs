@@ -50,14 +50,21 @@ pub(super) struct Session {
     pub(super) is_of_function: bool,
 }
 
+/// When a command needs a lease table.
+#[derive(Clone, Copy)]
+pub(super) enum TableNeed {
+    Always,
+    ForTransactions,
+    None,
+}
+
 impl Session {
     /// `used` names the handler's and the destination's settings that must be valid for the command. One that
-    /// `is_local` needs a lease table only for transactions.
     pub(super) async fn open(
         global: &GlobalArguments,
         handler: &Option<String>,
         used: &[&str],
-        is_local: bool,
+        table_need: TableNeed,
     ) -> Result<Self, ToolError> {
         let (aws, mut variables) = match &global.function {
             Some(function) => {
@@ -68,7 +75,11 @@ impl Session {
             None => (None, own_variables()),
         };
         drop_unused_invalid(&mut variables, used);
-        let needs_table = !is_local || TransactionSettings::of_variables(&variables).is_on();
+        let needs_table = match table_need {
+            TableNeed::Always => true,
+            TableNeed::ForTransactions => TransactionSettings::of_variables(&variables).is_on(),
+            TableNeed::None => false,
+        };
         let (settings, lease_table) =
             settings(global, handler, needs_table, |name| variables.get(name).cloned())?;
         let aws = match aws {

@@ -6,6 +6,10 @@ use crate::cli::operator::{Exit, ToolError};
 
 const SEPARATOR: &str = "a program comes last, after --, as in: run orders -- python3 app.py";
 
+/// The commands that take a position, each with its option.
+const POSITION_OPTIONS: [(&str, &str); 4] =
+    [("tail", "--since"), ("run", "--since"), ("reset", "--to"), ("import", "--start-at")];
+
 /// What other tools call the oldest record.
 const OLDEST: [&str; 5] = ["beginning", "begin", "start", "oldest", "first"];
 
@@ -30,12 +34,15 @@ fn pointer(error: &clap::Error, words: &[String]) -> Option<String> {
     let argument = context(ContextKind::InvalidArg);
     let has = |name: &str| words.iter().any(|word| word == name);
     let lacks_separator = ["run", "redrive", "backfill"].into_iter().any(has) && !has("--");
+    let position_option = POSITION_OPTIONS.into_iter().find(|(command, _)| has(command));
+    let position_option = position_option.map(|(_, option)| option);
     match error.kind() {
         ErrorKind::UnknownArgument if argument == "--from-beginning" => {
-            Some(format!("use {} trim_horizon", if has("reset") { "--to" } else { "--since" }))
+            position_option.map(|option| format!("use {option} trim_horizon"))
         }
         ErrorKind::ValueValidation
-            if OLDEST.contains(&&*context(ContextKind::InvalidValue).to_lowercase()) =>
+            if position_option.is_some_and(|option| argument.starts_with(option))
+                && OLDEST.contains(&&*context(ContextKind::InvalidValue).to_lowercase()) =>
         {
             Some("the oldest record is at trim_horizon".to_owned())
         }
@@ -71,6 +78,13 @@ mod tests {
             ("reset --from-beginning", "use --to trim_horizon"),
         ] {
             assert!(message(line).ends_with(pointer), "{line}: {}", message(line));
+        }
+    }
+
+    #[test]
+    fn a_position_is_suggested_only_where_one_is_taken() {
+        for line in ["status --from-beginning", "tail --shard first", "timeline - --from start"] {
+            assert!(!message(line).contains("trim_horizon"), "{line}");
         }
     }
 

@@ -49,7 +49,7 @@ enum Blind {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Reply {
     Answered,
-    ReplyLost,
+    Lost,
     OnItsWay,
     Cancelled,
 }
@@ -203,7 +203,7 @@ impl Wire {
         match fate {
             Reply::Answered => return Ok(Some(table.land(&request, self.blind))),
             Reply::Cancelled => return Ok(None),
-            Reply::ReplyLost => drop(table.land(&request, self.blind)),
+            Reply::Lost => drop(table.land(&request, self.blind)),
             Reply::OnItsWay => table.on_their_way.push(Hashed::new(request)),
         }
         Err(StoreError::new(StoreErrorKind::Unavailable, "no reply"))
@@ -292,7 +292,7 @@ impl Commits {
         if may_fail && state.table.row.is_some() {
             actions.extend([Action::RaiseCounter, Action::ForgetTokens]);
         }
-        let faults = [Reply::ReplyLost, Reply::OnItsWay].into_iter().filter(|_| may_fail);
+        let faults = [Reply::Lost, Reply::OnItsWay].into_iter().filter(|_| may_fail);
         let fates =
             faults.clone().flat_map(|fate| [(0, fate), (1, fate)]).chain([(0, Reply::Answered)]);
         for (run, holder) in state.runs.iter().enumerate() {
@@ -423,7 +423,7 @@ impl Commits {
     }
 
     fn counter_before_rewrite(&self, state: &State, fate: Reply) -> Option<u64> {
-        state.table.decoded().counter.map(|counter| counter - u64::from(fate == Reply::ReplyLost))
+        state.table.decoded().counter.map(|counter| counter - u64::from(fate == Reply::Lost))
     }
 
     fn step(&mut self, mut state: State, action: Action) -> Step<State> {

@@ -122,7 +122,7 @@ pub(crate) async fn exclude_expired(
         planned.replay = planned.replay.take().and_then(|start| narrowed(start, &oldest));
         Ok(())
     };
-    let reads = stream::iter(moves.iter_mut().filter(may_cover_expired)).map(|it| narrow(it));
+    let reads = stream::iter(moves.iter_mut().filter(may_cover_expired)).map(narrow);
     reads.buffered(SHARDS_AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
 }
 

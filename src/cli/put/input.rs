@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::doubts::Doubts;
+use super::format_check::FormatCheck;
 use super::key::KeySource;
 use crate::cli::operator::files::{decode_text, is_dash, open_input};
 use crate::cli::operator::put::NewRecord;
@@ -97,7 +97,7 @@ impl RecordReader {
     fn lines(&self, input: impl Read, name: &str, sink: RecordSink<'_>) -> Result<(), ToolError> {
         let mut input = BufReader::new(input);
         let mut is_first = true;
-        let mut doubts = Doubts::default();
+        let mut format_check = FormatCheck::default();
         // A longer line is refused as too large, without reading the rest of it.
         let limit = (self.largest + BYTE_ORDER_MARK.len() + "\r\n".len()) as u64;
         for number in 1_u64.. {
@@ -121,9 +121,18 @@ impl RecordReader {
                 return Err(ToolError::new(Exit::Usage, text));
             }
             is_first = false;
-            if let Some(doubt) = self.format.is_none().then(|| doubts.of(data)).flatten() {
+            if self.format.is_none() && data.len() > self.largest && data.starts_with(b"[") {
+                let text = format!(
+                    "{origin} is too large for a record: if it is a JSON array, use --format json"
+                );
+                return Err(ToolError::new(Exit::Usage, text));
+            }
+            if self.format.is_none()
+                && data.len() <= self.largest
+                && let Some(warning) = format_check.warning(data)
+            {
                 warn_once(format!(
-                    "{origin} {doubt}; --format lines keeps the lines without this warning"
+                    "{origin} {warning}; --format lines keeps the lines without this warning"
                 ));
             }
             sink(self.record(data.to_vec(), origin)?)?;

@@ -1,7 +1,7 @@
 //! `leasehold put`: writes records from files or standard input to a stream (docs/reading.md).
 
-mod doubts;
 mod feed;
+mod format_check;
 mod input;
 mod key;
 #[cfg(test)]
@@ -68,7 +68,7 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
     if files.iter().chain(&name).any(|path| is_json(&path)) {
         return Err(ToolError::new(
             Exit::Usage,
-            "an operand names a file: give a record's text in --data",
+            "that looks like JSON, not like a file's name: give a record's text in --data",
         ));
     }
     let inputs = inputs(files, data)?;

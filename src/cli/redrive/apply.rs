@@ -122,18 +122,22 @@ pub(super) fn confirm_trial(
     target: &Target,
     settings: &HandlingSettings,
 ) -> Result<(), ToolError> {
+    let mut local = list.batches.iter().filter(|batch| batch.is_of_local_run).peekable();
     let effect = match target {
-        _ if !list.batches.iter().any(|batch| batch.is_of_trial) => return Ok(()),
+        _ if local.peek().is_none() => return Ok(()),
         Target::Setting(HandlerSetting::Lambda(function), _) => {
             format!(
                 "SENDS them to the deployed function {function}; add -- PROGRAM to keep them local"
             )
         }
-        _ if settings.transactions.is_on() => "COMMITS their writes to the real tables".to_owned(),
+        // A run that commits gives its batches receipts.
+        _ if settings.transactions.is_on() && local.any(|batch| batch.receipt.is_none()) => {
+            "COMMITS their writes to the real tables".to_owned()
+        }
         _ => return Ok(()),
     };
     warn(format!(
-        "a trial gave these records up, so the stream's reader gets them anyway, but this {effect}"
+        "a local run gave these records up. After a trial, the stream's reader gets them anyway, yet this {effect}"
     ));
     if arguments.yes { Ok(()) } else { confirm("Redrive anyway?") }
 }

@@ -8,6 +8,7 @@ use crate::cli::operator::files::is_dash;
 use crate::cli::operator::redrive::{RedriveSource, Unconfirmed};
 use crate::cli::parse::{account, records, shard, trimmed};
 use crate::cli::program::ProgramArguments;
+use crate::cli::session::TableNeed;
 use crate::destination::DestinationArn;
 
 #[derive(Debug, Args)]
@@ -71,9 +72,13 @@ pub(in crate::cli) struct RedriveArguments {
 }
 
 impl RedriveArguments {
-    /// Whether it stays on this machine, so that it may need no lease table.
-    pub(in crate::cli) fn is_local(&self) -> bool {
-        matches!(self.from, Some(RedriveSource::File(_))) && self.program.is_given()
+    /// A file that goes to a program needs a lease table only to commit writes.
+    pub(in crate::cli) fn table_need(&self) -> TableNeed {
+        match matches!(self.from, Some(RedriveSource::File(_))) && self.program.is_given() {
+            false => TableNeed::Always,
+            true if self.apply => TableNeed::ForTransactions,
+            true => TableNeed::None,
+        }
     }
 }
 

@@ -61,8 +61,8 @@ pub(super) async fn run(
     let mut redrive = Redrive::open(context, &survey, access, selection)?;
     redrive.list.stop = target.stop();
     // Until a file is delivered there is nothing to give back, and Ctrl-C must be able to end a question.
-    let is_file = matches!(from, RedriveSource::File(_));
-    if !is_file {
+    let may_ask = matches!(from, RedriveSource::File(_)) && arguments.apply && export.is_none();
+    if !may_ask {
         target.stop_on_signal(redrive.list.stop.clone())?;
     }
     let to = arguments.export.as_ref().map_or_else(|| target.name(), |to| format!("{to:?}"));
@@ -82,7 +82,7 @@ pub(super) async fn run(
             None if arguments.apply => {
                 let settings =
                     apply::settings(session, &survey, &redrive.list, &arguments, &target).await?;
-                if is_file {
+                if may_ask {
                     apply::confirm_trial(&redrive.list, &arguments, &target, &settings)?;
                     target.stop_on_signal(redrive.list.stop.clone())?;
                 }

@@ -15,8 +15,11 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::cli::text::{progress, root_error, short_shard};
+use crate::cli::text::{count, progress, root_error, short_shard};
 use crate::util::sync::lock;
+
+/// These commands need a lease table.
+const BLOCKED_ADVICE: &str = "; see `leasehold status` and `leasehold inspect`";
 
 #[derive(Clone, Copy)]
 pub(super) struct LogSettings {
@@ -32,7 +35,7 @@ pub(super) fn init(settings: LogSettings) {
         full: Format::default().with_target(false),
         short: (stderr().is_terminal() && !settings.is_verbose).then(Mutex::default),
         has_table: settings.has_table,
-        owes_note: settings.retries_for_ever.into(),
+        is_note_pending: settings.retries_for_ever.into(),
     };
     let lines = tracing_subscriber::fmt::layer().event_format(format).with_writer(|| EscapedStderr);
     let only_ours = Targets::new().with_target("leasehold", level);
@@ -46,7 +49,7 @@ struct LocalFormat {
     short: Option<Mutex<Failures>>,
     has_table: bool,
     /// Whether the next failure is the first, and no limit ends its retries.
-    owes_note: AtomicBool,
+    is_note_pending: AtomicBool,
 }
 
 impl<S, N> FormatEvent<S, N> for LocalFormat
@@ -62,17 +65,27 @@ where
     ) -> fmt::Result {
         let mut fields = Fields::default();
         event.record(&mut fields);
+        let Fields { problem, tries, records, .. } = &fields;
         match (fields.event.as_str(), &self.short) {
-            ("batch_failed", Some(failures)) => {
-                lock(failures).line(&fields.problem, fields.tries).iter().for_each(progress);
+            ("batch_failed" | "final_call_failed", Some(failures)) => {
+                lock(failures).line(problem, *tries).iter().for_each(progress);
             }
-            // The failures show it, and its advice needs a lease table.
+            ("records_given_up", Some(_)) if shard_of(problem).is_some() => {
+                let failure = short_line(problem, *tries, root_error(problem));
+                progress(format!("{failure}; {} given up", count(*records as usize, "record")));
+            }
+            // The failures show it.
             ("shard_blocked", Some(_)) if !self.has_table => {}
+            ("shard_blocked", None) if !self.has_table => {
+                let mut line = String::new();
+                self.full.format_event(context, Writer::new(&mut line), event)?;
+                out.write_str(&line.replace(BLOCKED_ADVICE, ""))?;
+            }
             _ => self.full.format_event(context, out.by_ref(), event)?,
         }
         if fields.event == "batch_failed"
             && fields.tries > 0
-            && self.owes_note.swap(false, Ordering::Relaxed)
+            && self.is_note_pending.swap(false, Ordering::Relaxed)
         {
             progress(
                 "note: a batch is retried until it succeeds; --retries COUNT gives it up instead",
@@ -88,6 +101,7 @@ struct Fields {
     event: String,
     problem: String,
     tries: u64,
+    records: u64,
 }
 
 impl Visit for Fields {
@@ -100,8 +114,10 @@ impl Visit for Fields {
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        if field.name() == "tries" {
-            self.tries = value;
+        match field.name() {
+            "tries" => self.tries = value,
+            "records" => self.records = value,
+            _ => {}
         }
     }
 
@@ -116,17 +132,26 @@ impl Failures {
     /// The line for a failure. Of those with the same error, only the first, second, fourth and so on get one.
     fn line(&mut self, problem: &str, tries: u64) -> Option<String> {
         let error = root_error(problem);
-        let which =
-            problem.strip_prefix("the handler failed on ").and_then(|rest| rest.split_once(": "));
-        let shard = which.and_then(|(which, _)| which.rsplit(' ').next()).map(short_shard);
-        let (last, repeats) = self.0.entry(shard.clone().unwrap_or_default()).or_default();
-        *repeats = if last == error { *repeats + 1 } else { 1 };
+        let (last, repeats) = self.0.entry(shard_of(problem).unwrap_or_default()).or_default();
+        // The first attempt is at a new batch.
+        *repeats = if last == error && tries != 1 { *repeats + 1 } else { 1 };
         error.clone_into(last);
         let error = if *repeats == 1 { error } else { "the same error" };
-        repeats.is_power_of_two().then(|| match shard {
-            Some(shard) => format!("shard {shard}, attempt {tries}: {error}"),
-            None => format!("retrying: {error}"),
-        })
+        repeats.is_power_of_two().then(|| short_line(problem, tries, error))
+    }
+}
+
+fn shard_of(problem: &str) -> Option<String> {
+    let (which, _) = problem.strip_prefix("the handler failed on ")?.split_once(": ")?;
+    which.rsplit(' ').next().map(short_shard)
+}
+
+/// A failure that does not count as an attempt has no `tries`.
+fn short_line(problem: &str, tries: u64, error: &str) -> String {
+    match shard_of(problem) {
+        Some(shard) if tries > 0 => format!("shard {shard}, attempt {tries}: {error}"),
+        Some(shard) => format!("shard {shard}, retrying: {error}"),
+        None => format!("retrying: {error}"),
     }
 }
 
@@ -151,8 +176,8 @@ mod tests {
     #[test]
     fn repeats_of_an_error_are_folded() {
         let mut failures = Failures::default();
-        let errors = ["KeyError: 'a'"; 5].into_iter().chain(["TypeError"]);
-        let lines = errors.zip(1..).filter_map(|(error, tries)| {
+        let errors = ["KeyError: 'a'"; 5].into_iter().chain(["TypeError"; 2]);
+        let lines = errors.zip((1..=6).chain([1])).filter_map(|(error, tries)| {
             let records = "the handler failed on 3 records from 7 to 9 of shardId-000000000002";
             failures.line(&format!("{records}: the function f failed: {error}"), tries)
         });
@@ -161,6 +186,7 @@ mod tests {
             "shard 2, attempt 2: the same error",
             "shard 2, attempt 4: the same error",
             "shard 2, attempt 6: TypeError",
+            "shard 2, attempt 1: TypeError",
         ];
         assert_eq!(lines.collect::<Vec<_>>(), expected);
     }

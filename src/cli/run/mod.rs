@@ -25,7 +25,7 @@ use super::program::{Program, ProgramSettings};
 use super::session::Account;
 use super::text::progress;
 use crate::broker::Broker;
-use crate::cli::operator::redrive::TRIAL;
+use crate::cli::operator::redrive::LOCAL_RUN;
 use crate::cli::operator::{Exit, ToolError};
 use crate::config::Config;
 use crate::environment::Environment;
@@ -83,7 +83,7 @@ async fn run_with(
     let environment = Environment::with(config.clone(), account.aws).await.map_err(tool_error)?;
     let broker = broker(&environment, &program, failures).await.map_err(tool_error)?;
     let run = Run { is_local: true, ..environment.run() }
-        .named(if settings.is_trial { TRIAL } else { "local" })
+        .named(LOCAL_RUN)
         .stopped_by(program.stop().clone());
     let is_bounded =
         run.stop_when_caught_up || config.subscriptions.iter().any(|it| it.read.until.is_some());

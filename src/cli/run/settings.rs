@@ -102,8 +102,6 @@ pub(super) struct Settings {
     pub(super) inherited: BTreeMap<String, String>,
     /// Whether this run competes with the deployed function for the same shards.
     pub(super) shares_rows: bool,
-    /// Whether its positions count for no deployed reader, which therefore gets the same records.
-    pub(super) is_trial: bool,
     /// The replacement for the configured on-failure destination, if there is one.
     pub(super) failures: Option<FailureTarget>,
 }
@@ -158,8 +156,7 @@ impl Settings {
             kept.into_iter().filter(|(_, value)| has_function && !value.trim().is_empty());
         let inherited = inherited
             .filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?.to_owned(), value)));
-        let is_trial = function.config.table.is_none() || (has_function && !shares_rows);
-        Ok(Self { function, inherited: inherited.collect(), shares_rows, is_trial, failures })
+        Ok(Self { function, inherited: inherited.collect(), shares_rows, failures })
     }
 }
 

@@ -259,3 +259,18 @@ pub(super) fn written_time(text: &str) -> Option<i64> {
         .or_else(|| text.parse().ok().map(crate::time::Timestamp::as_millis))
         .filter(|at| PLAUSIBLE.contains(at))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_may_have_a_space_and_a_zone() {
+        let expected = written_time("2026-12-26T18:20:54Z");
+        assert!(expected.is_some());
+        for text in ["2026-12-26 18:20:54Z", "2026-12-26 19:20:54+01:00", "2026-12-26 18:20:54.000"]
+        {
+            assert_eq!(written_time(text), expected, "{text}");
+        }
+    }
+}

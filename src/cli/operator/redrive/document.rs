@@ -30,12 +30,12 @@ pub(crate) struct StoredBatch {
     pub(crate) receipt: Option<ReceiptId>,
     /// Whether Lambda's event source mapping gave it up.
     pub(crate) is_of_mapping: bool,
-    /// Whether a [trial](TRIAL) gave it up.
-    pub(crate) is_of_trial: bool,
+    /// Whether `leasehold run` gave it up.
+    pub(crate) is_of_local_run: bool,
 }
 
-/// The name of a local run whose positions count for no deployed reader.
-pub(crate) const TRIAL: &str = "trial";
+/// The name of each run of `leasehold run`.
+pub(crate) const LOCAL_RUN: &str = "local";
 
 /// The document of a batch that was given up.
 pub(super) struct FailureDocument {
@@ -57,7 +57,7 @@ impl FailureDocument {
             sequence: info["startSequenceNumber"].as_str()?.parse().ok()?,
             sub_sequence: json["leasehold"]["startSubSequenceNumber"].as_u64(),
             id: String::new(),
-            is_of_trial: json["requestContext"]["requestId"] == TRIAL,
+            is_of_local_run: json["requestContext"]["requestId"] == LOCAL_RUN,
             records: info["batchSize"].as_u64()?.try_into().ok()?,
             reason: json["requestContext"]["condition"].as_str()?.to_owned(),
             receipt: match json["leasehold"].get("receipt") {

@@ -26,7 +26,7 @@ use std::collections::HashMap;
 
 pub(crate) use self::access::{RedriveSource, StoreAccess};
 use self::document::FailureDocument;
-pub(crate) use self::document::{StoredBatch, TRIAL};
+pub(crate) use self::document::{LOCAL_RUN, StoredBatch};
 use self::evidence::Evidence;
 pub(super) use self::feed::{Feed, FeedEnd};
 pub(crate) use self::handling::Handling;

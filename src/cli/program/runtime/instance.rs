@@ -155,7 +155,7 @@ fn read_reply(launcher: &Launcher, id: &str, step: InstanceStep) -> Result<Vec<u
             let fields: Value = serde_json::from_slice(&document).unwrap_or_default();
             let error = match fields["errorType"].as_str() {
                 // Python's debugger quits like this if it cannot read a command.
-                Some("BdbQuit") => {
+                Some("BdbQuit") if !launcher.is_debugged => {
                     HandlerError::new("BdbQuit: breakpoint() needs the terminal: add --debug")
                 }
                 _ => function_error(name, UNHANDLED, Some(id), &document),

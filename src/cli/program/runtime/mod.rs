@@ -4,29 +4,28 @@
 //! When a batch fails again, the idle ones are ended, so that the next call runs the code as it is then.
 
 mod api;
+mod attempts;
 mod instance;
 
-use std::collections::HashSet;
 use std::sync::Mutex;
 
+use self::attempts::Attempts;
 use self::instance::Instance;
 use super::launcher::Launcher;
 use crate::cli::operator::{Exit, ToolError};
 use crate::handler::delivery::{self, InvokedFunction};
 use crate::handler::reply::ReplyReader;
 use crate::handler::{Batch, Handled, HandlerError};
-use crate::record::SequenceNumber;
 use crate::util::sync::lock;
 
-/// How many failed batches are remembered. Forgetting one only delays a restart by one attempt.
-const MAX_FAILED: usize = 1_000;
+/// Each later attempt at a batch gets a new process.
+const WARM_ATTEMPTS: u32 = 2;
 
 #[derive(Default)]
 pub(super) struct RuntimePool {
     /// A busy process belongs to its call, so it is killed if that call is dropped.
     idle: Mutex<Vec<Instance>>,
-    /// The batches that have failed, by their shard and the record at which the retry begins.
-    failed: Mutex<HashSet<(String, SequenceNumber)>>,
+    attempts: Mutex<Attempts>,
 }
 
 impl RuntimePool {
@@ -48,25 +47,16 @@ impl RuntimePool {
         replies: &ReplyReader,
         batch: &Batch,
     ) -> Result<Handled, HandlerError> {
-        let result =
-            delivery::deliver(&LocalFunction { pool: self, launcher }, replies, batch).await;
-        let retried_from = match &result {
-            Ok(Handled::Failed(failed)) => failed.iter().min(),
-            Ok(_) => None,
-            Err(_) => batch.first().map(|record| &record.sequence),
-        };
-        if retried_from.is_some_and(|sequence| self.has_failed_before(batch.shard(), sequence)) {
+        // The user may have corrected the code. A redrive repeats records only to find the failing one.
+        if !batch.is_redrive() && lock(&self.attempts).begin(batch) > WARM_ATTEMPTS {
             self.shut_down().await;
         }
-        result
-    }
-
-    fn has_failed_before(&self, shard: &str, sequence: &SequenceNumber) -> bool {
-        let mut failed = lock(&self.failed);
-        if failed.len() >= MAX_FAILED {
-            failed.clear();
+        let result =
+            delivery::deliver(&LocalFunction { pool: self, launcher }, replies, batch).await;
+        if let Ok(handled) = &result {
+            lock(&self.attempts).end(batch, handled);
         }
-        !failed.insert((shard.to_owned(), sequence.clone()))
+        result
     }
 
     /// A process that is waiting for an event. One that has ended between two calls is replaced, at no batch's cost.

@@ -4,23 +4,23 @@ use serde::de::IgnoredAny;
 
 /// Follows the lines of one input.
 #[derive(Default)]
-pub(super) struct Doubts {
+pub(super) struct FormatCheck {
     lines: usize,
     /// The separators of the first line, if it could be the header of a table.
     header: Option<(u8, usize)>,
     has_warned: bool,
 }
 
-impl Doubts {
-    /// What is doubtful about the next line. An input gets one such remark at most.
-    pub(super) fn of(&mut self, line: &[u8]) -> Option<&'static str> {
+impl FormatCheck {
+    /// The warning for the next line. An input gets one at most.
+    pub(super) fn warning(&mut self, line: &[u8]) -> Option<&'static str> {
         self.lines += 1;
-        let doubt = (!self.has_warned).then(|| self.judge(line.trim_ascii())).flatten();
-        self.has_warned |= doubt.is_some();
-        doubt
+        let warning = (!self.has_warned).then(|| self.detect(line.trim_ascii())).flatten();
+        self.has_warned |= warning.is_some();
+        warning
     }
 
-    fn judge(&mut self, line: &[u8]) -> Option<&'static str> {
+    fn detect(&mut self, line: &[u8]) -> Option<&'static str> {
         if matches!(line, [b'{' | b'[', ..]) {
             return match serde_json::from_slice::<IgnoredAny>(line) {
                 Ok(_) if self.lines == 1 && line.starts_with(b"[") => {
@@ -52,9 +52,9 @@ impl Doubts {
 mod tests {
     use super::*;
 
-    fn doubts(input: &str) -> Vec<&'static str> {
-        let mut doubts = Doubts::default();
-        input.lines().filter_map(|line| doubts.of(line.as_bytes())).collect()
+    fn warnings(input: &str) -> Vec<&'static str> {
+        let mut check = FormatCheck::default();
+        input.lines().filter_map(|line| check.warning(line.as_bytes())).collect()
     }
 
     #[test]
@@ -66,7 +66,7 @@ mod tests {
             ("id,name\n1,\"a, b\"\n2,c", "looks like CSV"),
             ("id;name\n1;a", "looks like CSV"),
         ] {
-            assert!(matches!(doubts(input)[..], [doubt] if doubt.contains(part)), "{input}");
+            assert!(matches!(warnings(input)[..], [warning] if warning.contains(part)), "{input}");
         }
     }
 
@@ -77,7 +77,7 @@ mod tests {
             "[INFO] one\n[WARN] two",
             "one, two\nthree",
         ] {
-            assert_eq!(doubts(input), [""; 0], "{input}");
+            assert_eq!(warnings(input), [""; 0], "{input}");
         }
     }
 }
