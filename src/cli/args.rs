@@ -167,7 +167,7 @@ pub(super) struct ResetArguments {
     /// Start with this record, or with user record SUB of a KPL aggregate, counted from 0
     #[arg(long, group = "position", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
     pub(super) at: Option<NamedRecord>,
-    /// Start after this record
+    /// Start after this record; without .SUB, after a whole KPL aggregate
     #[arg(long, group = "position", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
     pub(super) after: Option<NamedRecord>,
     /// Return to the positions that `leasehold positions` saved; - is standard input

@@ -19,13 +19,14 @@ pub(in crate::cli) struct RedriveArguments {
     /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
     #[arg(long, value_name = "ACCOUNT", value_parser = account)]
     pub(super) bucket_owner: Option<String>,
-    /// lambda:NAME or jsonl:PATH, a regular file (default: LEASEHOLD_HANDLER)
+    /// lambda:NAME or jsonl:PATH, a regular file that is synced before each deletion (default: LEASEHOLD_HANDLER, but
+    /// never a function's jsonl:)
     #[arg(long, conflicts_with = "command")]
     pub(in crate::cli) handler: Option<String>,
     /// A shard's id or number; may be repeated, or a list such as 0,1 (default: all shards)
     #[arg(long, value_delimiter = ',', value_parser = shard)]
     pub(super) shard: Vec<String>,
-    /// Leave the batch with this id where it is; may be repeated
+    /// Leave the batch with this id, or on this line of a file, where it is; may be repeated; not for a FIFO queue
     #[arg(long, value_name = "ID", value_parser = trimmed::<String>)]
     pub(super) skip: Vec<String>,
     /// Also take the messages that Lambda's event source mapping left, and read their records from the stream
@@ -37,7 +38,7 @@ pub(in crate::cli) struct RedriveArguments {
     /// End early after this many failed records in a row
     #[arg(long, requires = "keep_going", default_value = "20", value_name = "RECORDS", value_parser = records)]
     pub(super) max_failures: usize,
-    /// The new file for the failed records of a file (default: a file in the current directory)
+    /// The new file for a file's failed records and the batches that are left (default: a file in the current directory)
     #[arg(long, requires = "keep_going", value_name = "FILE")]
     pub(super) kept: Option<PathBuf>,
     /// With transactions: what to do with records in doubt, which the stream's reader may have applied

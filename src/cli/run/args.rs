@@ -30,7 +30,7 @@ pub(in crate::cli) struct RunArguments {
     /// Give a batch up after this many retries (default: LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS, or never)
     #[arg(long, value_name = "COUNT")]
     pub(super) retries: Option<u32>,
-    /// Where given-up records go: a file, - for standard output, an ARN or discard (default: LEASEHOLD_ON_FAILURE, but a
+    /// Where given-up records go: a file to append to, - for standard output, an ARN or discard (default: LEASEHOLD_ON_FAILURE, but a
     /// new file in a trial of --function, or if --retries needs one)
     #[arg(long, value_name = "FILE|ARN", value_parser = FailureTarget::parse)]
     pub(super) on_failure: Option<FailureTarget>,

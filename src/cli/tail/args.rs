@@ -30,7 +30,7 @@ pub(in crate::cli) struct TailArguments {
     /// Start after this record of --shard
     #[arg(long, group = "start", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
     pub(super) after: Option<NamedRecord>,
-    /// Stop before records that arrived at this time or age
+    /// End each shard at its first record from this time or age on
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
     pub(super) until: Option<Timestamp>,
     /// Stop after the records that are in the stream now
