@@ -22,20 +22,22 @@ impl ShardTable {
         from.is_past(retention, stream.now(None)).then_some(from)
     }
 
-    /// The lost shards that no run has gone past, unless their children will report the gap.
+    /// The lost shards that no run has gone past.
     pub(super) fn newly_lost(&self, context: &Context) -> Vec<Arc<str>> {
         let mut shards = self.marks.newly_expired();
+        shards.retain(|shard| self.loss(context, shard).is_some());
+        shards
+    }
+
+    /// Whether the children of a lost shard decide about its gap. Their rows show that only until they are read.
+    pub(super) fn is_left_to_children(&self, context: &Context, shard: &str) -> bool {
         // A reset has accepted the loss, or the child is wanted from the same time.
         let reports_itself = |child: &str| match self.row(child) {
             Some(row) if row.checkpoint.is_some() => false,
             row => row.is_some_and(Row::is_newly_reset) || context.read.on_gap == OnGap::Fail,
         };
-        let is_left_to_children = |shard: &str| {
-            let mut children = self.lineage.children(shard).peekable();
-            children.peek().is_some() && children.all(reports_itself)
-        };
-        shards.retain(|shard| self.loss(context, shard).is_some() && !is_left_to_children(shard));
-        shards
+        let mut children = self.lineage.children(shard).peekable();
+        children.peek().is_some() && children.all(reports_itself)
     }
 
     /// The loss in a parent of a shard that may be read. Each of its unfinished parents has expired.

@@ -36,12 +36,10 @@ impl ShardTable {
                 continue;
             }
             match warning {
+                LineageWarning::Expired if self.is_left_to_children(context, &shard) => {}
                 LineageWarning::Expired => {
-                    gap::report_expired_shard(
-                        context,
-                        &shard,
-                        state.row().and_then(|row| row.checkpoint.as_ref()),
-                    );
+                    let checkpoint = self.row(&shard).and_then(|row| row.checkpoint.as_ref());
+                    gap::report_expired_shard(context, &shard, checkpoint);
                 }
                 LineageWarning::PresumedFinished => tracing::warn!(
                     event = "shard_presumed_finished", %shard,
