@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::error::{ContextKind, ErrorKind};
+use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::top::Arguments;
@@ -104,17 +104,14 @@ pub(super) fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
     Err(clap::Error::raw(ErrorKind::ArgumentConflict, slip))
 }
 
-/// A command on a shard takes its first operand for the stream if that is no shard: clap allows no optional operand
+/// A command on a shard is parsed again with the stream as its first operand, because clap allows no optional operand
 /// before another.
 fn matches(words: &[OsString]) -> Result<ArgMatches, clap::Error> {
     command().try_get_matches_from(words).or_else(|error| {
-        let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string);
-        if error.kind() != ErrorKind::ValueValidation || argument.as_deref() != Some("[SHARD]") {
-            return Err(error);
-        }
-        let top =
-            ON_SHARD.into_iter().fold(command(), |top, name| top.mut_subcommand(name, with_stream));
-        top.try_get_matches_from(words).map_err(|other| match other.kind() {
+        let add_stream = |top: Command, name| top.mut_subcommand(name, with_stream);
+        let second = ON_SHARD.into_iter().fold(command(), add_stream).try_get_matches_from(words);
+        second.map_err(|other| match other.kind() {
+            // There is one operand at most, so it is the shard.
             ErrorKind::MissingRequiredArgument => error,
             _ => other,
         })
