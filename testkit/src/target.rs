@@ -209,6 +209,9 @@ async fn invoke(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response<Body> {
+    if headers.get("x-amz-invocation-type").is_some_and(|kind| kind == "DryRun") {
+        return axum::response::IntoResponse::into_response(StatusCode::NO_CONTENT);
+    }
     shared.calls(|calls| {
         calls.count += 1;
         calls.traced += u64::from(headers.contains_key("x-amzn-trace-id"));

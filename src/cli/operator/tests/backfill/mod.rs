@@ -318,7 +318,7 @@ async fn an_abandoned_backfill_commits_nothing_more() {
         orders.bank.counts()
     };
     let (result, counts) = tokio::join!(orders.backfill(), timeout(secs(600), abandon));
-    assert_fails(result, Exit::Refused, "has abandoned this backfill");
+    assert_fails(result, Exit::Refused, "abandoned this backfill");
     assert_eq!(orders.bank.counts(), counts.unwrap());
 }
 

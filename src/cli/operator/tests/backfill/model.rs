@@ -40,8 +40,18 @@ async fn play(seed: u64, undoes_changes: bool) -> (BTreeSet<&'static str>, bool)
     let operate = async {
         sleep(secs(rng.u64(..20))).await;
         for attempt in 0..50 {
-            let lifetime =
-                Duration::from_millis(if attempt < 4 { rng.u64(..50_000) } else { 600_000 });
+            let is_killed_in_delivery = attempt < 4 && rng.u8(..3) == 0;
+            let lifetime = Duration::from_millis(match attempt {
+                _ if is_killed_in_delivery => rng.u64(..3_000),
+                0..4 => rng.u64(..50_000),
+                _ => 600_000,
+            });
+            let kill = async {
+                while is_killed_in_delivery && orders.phase().await != Some(Phase::Delivering) {
+                    sleep(Duration::from_millis(100)).await;
+                }
+                sleep(lifetime).await;
+            };
             let rival = rng.u8(..4) == 0 && attempt < 4;
             let delay = Duration::from_millis(rng.u64(..40_000));
             // The command asks before it repeats a finished backfill.
@@ -52,9 +62,11 @@ async fn play(seed: u64, undoes_changes: bool) -> (BTreeSet<&'static str>, bool)
                     drop(orders.backfill().await);
                 }
             };
-            drop(
-                timeout(lifetime, async { tokio::join!(biased; orders.backfill(), second) }).await,
-            );
+            tokio::select! {
+                biased;
+                _ = async { tokio::join!(biased; orders.backfill(), second) } => {}
+                _ = timeout(secs(600), kill) => {}
+            }
             match orders.phase().await {
                 Some(Phase::Finished) if !orders.site.survey().await.pause.is_editing() => return,
                 Some(Phase::Preparing) => sights.insert("killed while preparing"),
