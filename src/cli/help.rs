@@ -6,6 +6,7 @@ use std::path::Path;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
+use super::parse::shard;
 use super::top::Arguments;
 
 const STREAM_OPERAND: &str = "stream_operand";
@@ -110,11 +111,13 @@ fn matches(words: &[OsString]) -> Result<ArgMatches, clap::Error> {
     command().try_get_matches_from(words).or_else(|error| {
         let add_stream = |top: Command, name| top.mut_subcommand(name, with_stream);
         let second = ON_SHARD.into_iter().fold(command(), add_stream).try_get_matches_from(words);
-        second.map_err(|other| match other.kind() {
+        let is_shard = |(_, operand): (&str, &String)| shard(operand).is_ok();
+        match second {
+            Ok(matches) if stream_operand(&matches).is_some_and(is_shard) => Err(error),
             // There is one operand at most, so it is the shard.
-            ErrorKind::MissingRequiredArgument => error,
-            _ => other,
-        })
+            Err(other) if other.kind() == ErrorKind::MissingRequiredArgument => Err(error),
+            second => second,
+        }
     })
 }
 
@@ -204,6 +207,7 @@ mod tests {
         for line in ["pause orders --stream clicks", "--stream clicks pause orders"] {
             assert!(stream(line).unwrap_err().contains("named twice"), "{line}");
         }
+        assert!(stream("skip 0 1").is_err() && stream("skip 0 --shard 1").is_err());
         assert!(stream("redrive Cargo.toml").unwrap_err().contains("--from"));
     }
 }
