@@ -1,6 +1,7 @@
 """The manual's two examples: what their reader is assumed to have already, and the commands that deploy them."""
 
 import json
+import shlex
 from pathlib import Path
 
 from dist.bundle import zip_archive
@@ -58,7 +59,9 @@ def prepare_view(emulator: Emulator) -> None:
     """Follows the guide up to its deployment."""
     for command in manual.block_with(TABLE_GUIDE, "aws dynamodb update-table"):
         emulator.run(command)
-    emulator.run("\n".join(manual.block_with(TABLE_GUIDE, "aws lambda create-function")))
+    # This block reads the example from the checkout.
+    creation = manual.block_with(TABLE_GUIDE, "aws lambda create-function")
+    emulator.run("\n".join([f"cd {shlex.quote(str(ROOT))}", *creation]))
 
 
 def stream_deployment() -> str:
