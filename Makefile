@@ -81,12 +81,15 @@ built:
 	$(TEST) --no-run
 
 # Tests of real processes mostly wait for real leases. With `make --jobs` all else runs beside them, at a lower priority.
-WAITING := aws_clients chaos process
+WAITING := chaos process
 SUITES := $(notdir $(basename $(wildcard tests/*.rs testkit/tests/*.rs)) $(subst /main.rs,,$(wildcard tests/*/main.rs)))
-COMPUTING := $(filter-out $(WAITING),$(SUITES))
+COMPUTING := $(filter-out aws_clients $(WAITING),$(SUITES))
 
-.PHONY: unit waiting-tests computing-tests doc-tests
-unit: waiting-tests computing-tests doc-tests ## The tests and doc tests alone
+.PHONY: unit client-tests waiting-tests computing-tests doc-tests
+unit: client-tests waiting-tests computing-tests doc-tests ## The tests and doc tests alone
+
+client-tests: tools built
+	$(TEST) --test aws_clients
 
 # The second command runs the tests that plain `cargo test` ignores because they need Python or Node.
 waiting-tests: tools built
@@ -153,6 +156,8 @@ rustdoc:
 # Under `make --jobs` the tests are built first, because they then wait for minutes while everything else runs.
 ifneq ($(filter test,$(MAKECMDGOALS)),)
 lint rustdoc: built
+# The clients' calls time out after a second, which the start of several emulators can take from them.
+e2e: client-tests
 endif
 
 # `test-util` alone is a plain broker. Each feature takes minutes, so the weekly and release workflows check them.
