@@ -87,6 +87,10 @@ impl Backfill<'_> {
                 Some(FeedEnd::Error(error)) => return Err(error),
                 Some(FeedEnd::Rejected(why)) => {
                     let keys = &items[count].keys;
+                    // The ordinal that it opens with means nothing to the user.
+                    let opening = why.strip_prefix("the handler failed on ");
+                    let why =
+                        opening.and_then(|rest| rest.split_once(": ")).map_or(&*why, |it| it.1);
                     let text =
                         format!("the handler fails on the item {keys}: {why}; correct the handler");
                     return Err(ToolError::new(Exit::Failed, text));
