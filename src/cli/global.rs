@@ -6,7 +6,7 @@ use clap::Args;
 #[command(next_help_heading = "Stream, table and account")]
 pub(super) struct GlobalArguments {
     /// The Kinesis stream's name, dynamodb:TABLE for a DynamoDB table, or an ARN (default: LEASEHOLD_STREAMS). A name
-    /// stands for its ARN in LEASEHOLD_STREAMS
+    /// selects the matching ARN in that variable
     #[arg(long, global = true)]
     pub(super) stream: Option<String>,
     /// The lease table's name or ARN (default: LEASEHOLD_TABLE)
