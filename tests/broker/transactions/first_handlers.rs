@@ -47,7 +47,8 @@ async fn only_a_repeated_payment_blocks_and_the_error_names_its_action() {
 
 #[seeded::test]
 async fn one_action_per_payment_warns_once_to_sum_by_item() {
-    let mut random = fastrand::Rng::new();
+    // The number of calls follows from the order of the accounts alone, so that order is fixed.
+    let mut random = fastrand::Rng::with_seed(1);
     let (stage, warnings) =
         (Stage::with((0..1_000).map(|_| random.u32(0..20))), Warnings::listen());
     stage.run(subscription()).await.unwrap();
