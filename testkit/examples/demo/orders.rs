@@ -114,10 +114,12 @@ impl OrdersDemo {
             let mut backfill = Backfill::start(&self.variables, &self.options.out)?;
             let line = loop {
                 let due = before + (rate as f64 * began.elapsed().as_secs_f64()) as u64;
-                while self.total() < due {
+                // One change at a time: catching up on a busy machine could outlast the step that is to be killed.
+                if self.total() < due {
                     self.change().await?;
+                } else {
+                    sleep(FRAME).await;
                 }
-                sleep(FRAME).await;
                 match backfill.said(awaited)? {
                     Some(line)
                         if awaited == "Scanning"
