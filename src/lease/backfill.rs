@@ -113,6 +113,11 @@ impl BackfillRow {
         (is_this, PHASE.edit(&Edit::Set(Phase::Abandoned)))
     }
 
+    /// The edit that stores its count alone.
+    pub(crate) fn count_annotation(&self) -> Annotation {
+        DELIVERED.edit(&Edit::Set(self.delivered))
+    }
+
     /// The edits that store it.
     pub(crate) fn annotations(&self) -> Vec<Annotation> {
         fn exactly<T>(value: Option<T>) -> Edit<T> {
@@ -124,7 +129,7 @@ impl BackfillRow {
             POSITION.edit(&exactly(self.position)),
             PAUSED_AT.edit(&exactly(self.paused_at)),
             ITEMS.edit(&Edit::Set(self.items)),
-            DELIVERED.edit(&Edit::Set(self.delivered)),
+            self.count_annotation(),
             COVERED_TO.edit(&exactly(self.covered_to)),
         ]
     }

@@ -29,7 +29,7 @@ impl Journal for Count<'_> {
         let key = backfills::key(self.context);
         let mut transaction =
             Transaction::new(key, self.row.is_unchanged(), Change::default(), writes.clone());
-        transaction.annotations = new.annotations();
+        transaction.annotations = vec![new.count_annotation()];
         Ok(match self.context.store.transact(&transaction).await {
             Ok(Transacted::Committed) => {
                 *self.row = new;

@@ -18,7 +18,7 @@ use super::*;
 
 const PARTITIONS: usize = 32;
 const PAGE_ITEMS: u64 = 1_000;
-const BARE_CALLS: u32 = 300;
+const BARE_CALLS: u32 = 1_000;
 const MAX_MIB: u64 = 150;
 
 fn item(id: u64, version: char) -> String {
