@@ -152,7 +152,8 @@ fn unresponsive_table_or_row_does_not_accumulate_runs() {
         }),
     ];
     for (most, _, failed) in hours {
-        assert!(most <= 4 && failed >= 25, "{hours:?}");
+        // Four, and one more while two standbys have split the shards (§one-successor).
+        assert!(most <= 5 && failed >= 25, "{hours:?}");
     }
 }
 

@@ -115,14 +115,17 @@ fn relay_resumes_a_killed_runs_shards_within_70_s() {
         for window in 0..20 {
             stage.at(1_000.0 * f64::from(window) + 100.0 + 800.0 * rng.f64()).await;
             if let Some(holder) = stage.holder(0) {
+                // After a split between two standbys, another run has some shards (§one-successor).
+                let is_held = |shard: &usize| stage.holder(*shard) == stage.holder(0);
+                let held: Vec<_> = (0..case.shards).filter(is_held).collect();
                 stage.kill(holder);
-                kills.push(stage.now());
+                kills.push((stage.now(), held));
             }
         }
     });
     let mut gaps: Vec<f64> = kills
         .iter()
-        .flat_map(|at| (0..case.shards).map(move |shard| (shard, *at)))
+        .flat_map(|(at, held)| held.iter().map(move |shard| (*shard, *at)))
         .map(|(shard, at)| played.read_after(shard, at).expect("it is read again") - at)
         .collect();
     gaps.sort_by(f64::total_cmp);
