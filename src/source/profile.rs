@@ -111,7 +111,7 @@ pub(crate) struct ReadQuota {
 }
 
 impl ReadQuota {
-    /// The part that the tool uses unless it is told otherwise: `shared` if other readers need the rest.
+    /// The part that the tool uses by default: `shared` if other readers need the rest.
     #[cfg(feature = "cli")]
     pub(crate) fn default_share(&self, shared: f64) -> f64 {
         if self.is_shared { shared } else { 1.0 }

@@ -56,7 +56,7 @@ pub(crate) struct Backfill<'a> {
     pub(crate) clock: SharedClock,
     /// Ends the backfill between two calls of the handler.
     pub(crate) stop: CancellationToken,
-    /// Is told of each advance, and of the time that is left before the limit.
+    /// Called after each advance, with the time that is left before the limit.
     pub(crate) on_progress: &'a dyn Fn(Step, Duration),
 }
 

@@ -31,7 +31,7 @@ pub(super) struct Scan<'a> {
     pub(super) spool: &'a Mutex<Spool>,
     pub(super) key_names: &'a [String],
     pub(super) units_per_second: f64,
-    /// Is told of each page's number of items.
+    /// Called with each page's number of items.
     pub(super) on_items: &'a dyn Fn(u64),
 }
 
