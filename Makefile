@@ -72,35 +72,45 @@ invoke: cargo-lambda ## Start one run of it (in a third terminal); EVENT=events/
 # Plain `cargo test` resolves to the same features. Any other set would build the AWS SDK again.
 EVERYTHING := --locked --workspace --all-features
 TEST = $(CARGO) test $(EVERYTHING)
+# For long explorations and measurements. The dependencies are still those of the tests.
+OPTIMISED := --config profile.dev.opt-level=2
 
+# tools/run_checks.py lists the steps, each of which is a target here.
 .PHONY: test
-test: tools unit e2e lint api-check compatibility template packing dependencies ## All that CI runs; the first build takes some minutes
+test: ## All that CI runs (25 min on two cores with the first build, then 8)
+	@tools/bootstrap python
+	@.venv/bin/python tools/run_checks.py
 
 .PHONY: built
 built:
 	$(TEST) --no-run
 
-# Tests of real processes mostly wait for real leases. With `make --jobs` all else runs beside them, at a lower priority.
-WAITING := chaos process
 SUITES := $(notdir $(basename $(wildcard tests/*.rs testkit/tests/*.rs)) $(subst /main.rs,,$(wildcard tests/*/main.rs)))
-COMPUTING := $(filter-out aws_clients $(WAITING),$(SUITES))
+OTHER_SUITES := $(filter-out aws_clients broker chaos process,$(SUITES))
 
-.PHONY: unit client-tests waiting-tests computing-tests doc-tests
-unit: client-tests waiting-tests computing-tests doc-tests ## The tests and doc tests alone
-
-client-tests: tools built
+.PHONY: client-tests process-tests tests-needing-tools unit-tests broker-tests other-tests doc-tests
+client-tests: built
 	$(TEST) --test aws_clients
 
-# The second command runs the tests that plain `cargo test` ignores because they need Python or Node.
-waiting-tests: tools built
-	$(TEST) --no-fail-fast $(WAITING:%=--test %); status=$$?; \
-		names=$$(tools/tests-needing-tools) && $(TEST) --no-fail-fast --tests -- --ignored $$names && exit $$status
+# These mostly wait for real leases.
+process-tests: built
+	$(TEST) --no-fail-fast --test process --test chaos
 
-computing-tests: built
-	nice env $(TEST) --no-fail-fast --lib --example store-sqlite $(COMPUTING:%=--test %)
+# The tests that plain `cargo test` ignores because they need Python or Node.
+tests-needing-tools: test-tools built
+	names=$$(tools/tests-needing-tools) && $(TEST) --no-fail-fast --tests -- --ignored $$names
 
-doc-tests: built
-	nice env $(TEST) --no-fail-fast --doc
+unit-tests:
+	$(TEST) --no-fail-fast --lib
+
+broker-tests:
+	$(TEST) --test broker
+
+other-tests:
+	$(TEST) --no-fail-fast --example store-sqlite $(OTHER_SUITES:%=--test %)
+
+doc-tests:
+	$(TEST) --no-fail-fast --doc
 
 # cargo-lambda without its linker, which tests that compile nothing do not need.
 BARE_CARGO_LAMBDA := $(TARGET)/tools/cargo-lambda
@@ -125,7 +135,7 @@ only: tools ## Some of the tests (TESTS="--test broker reshards"; add "-- --incl
 lint: rustdoc lint-scripts foreign-urls ## Formatting, clippy, rustdoc and the Python and TypeScript linters, warnings denied
 	$(CARGO) fmt --all --check
 	python3 tools/mutants.py --list >/dev/null
-	nice $(CARGO) clippy $(EVERYTHING) --all-targets -- --deny warnings
+	$(CARGO) clippy $(EVERYTHING) --all-targets -- --deny warnings
 
 LINTERS := $(TARGET)/tools/linters
 
@@ -134,13 +144,14 @@ $(LINTERS)/installed: tools/requirements-lint.txt | tools
 	$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --requirement $<
 	touch $@
 
+# ruff and mypy on Python, and ESLint and tsc on TypeScript, except tools/lint-exempt.txt.
 .PHONY: lint-scripts
-lint-scripts: tools $(LINTERS)/installed ## ruff and mypy on Python, ESLint and tsc on TypeScript (except tools/lint-exempt.txt)
-	nice -n 19 $(LINTERS)/bin/python tools/lint.py
+lint-scripts: tools $(LINTERS)/installed
+	$(LINTERS)/bin/python tools/lint.py
 
-# git grep exits with 1 if nothing matches.
+# This project does not own the GitHub or registry name `leasehold`. git grep exits with 1 if nothing matches.
 .PHONY: foreign-urls
-foreign-urls: ## Check that nothing links to the GitHub or registry name `leasehold`, which this project does not own
+foreign-urls:
 	@git grep --untracked -nIiE '(github(usercontent)?\.com[/:]|docs\.rs/(crate/)?|crates\.io/crates/)leasehold([^a-z0-9_-]|$$)'; \
 		test $$? -eq 1 || { echo "This project owns no public URL: use a relative link, or a path in the checkout."; exit 1; }
 
@@ -151,14 +162,10 @@ DOCS := $(TARGET)/doc
 .PHONY: rustdoc
 rustdoc:
 	RUSTDOC=$(CURDIR)/tools/rustdoc-json RUSTDOCFLAGS="--deny warnings" \
-		nice $(CARGO) doc $(EVERYTHING) --lib --example store-sqlite --no-deps
+		$(CARGO) doc $(EVERYTHING) --lib --example store-sqlite --no-deps
 
-# Under `make --jobs` the tests are built first, because they then wait for minutes while everything else runs.
-ifneq ($(filter test,$(MAKECMDGOALS)),)
-lint rustdoc: built
-# The clients' calls time out after a second, which the start of several emulators can take from them.
-e2e: client-tests
-endif
+.PHONY: test-tools
+test-tools: tools emulator $(BARE_CARGO_LAMBDA)/installed $(LINTERS)/installed
 
 # `test-util` alone is a plain broker. Each feature takes minutes, so the weekly and release workflows check them.
 FEATURES ?= test-util
@@ -174,13 +181,13 @@ api: rustdoc ## List the public API in docs/api.txt
 	python3 tools/api.py "$(DOCS)"
 
 .PHONY: api-check
-api-check: rustdoc ## Check that docs/api.txt lists the public API as it is
+api-check: rustdoc
 	python3 tools/api.py "$(DOCS)" --check
 
 COMPATIBILITY := $(OFFLINE) SHARD_PROCESSOR=$(TARGET)/debug/shard-processor PYTHONPATH=tests/deploy:tools python
 API_COMPATIBILITY := python3 tools/api_compatibility.py "$(DOCS)/leasehold.json"
 
-# Settings and lease rows are checked by tests/aws_clients/compatibility.rs, which `unit` runs.
+# Settings and lease rows are checked by tests/aws_clients/compatibility.rs, which `client-tests` runs.
 .PHONY: compatibility
 compatibility: tools built rustdoc ## Check that nothing released was removed or changed (see tests/compatibility/README.md)
 	$(API_COMPATIBILITY) tests/compatibility/*/api.txt
@@ -198,7 +205,7 @@ reference: ## Generate the tables in docs/settings.md and docs/metrics.md from t
 	UPDATE_DOCS=1 $(TEST) --lib is_up_to_date
 
 .PHONY: dependencies
-dependencies: ## Check that the function and a plain broker depend on nothing that they must not
+dependencies:
 	tools/check-dependencies
 
 DEPLOY_TESTS := $(OFFLINE) SHARD_PROCESSOR=$(TARGET)/debug/shard-processor python -m unittest discover -s tests/deploy
@@ -230,56 +237,34 @@ $(CHECKOV)/bin/checkov:
 template-security: $(CHECKOV)/bin/checkov ## Check template.yaml with checkov
 	$< --file template.yaml --framework cloudformation --skip-download --compact --quiet
 
-.PHONY: bench
-bench: released ## Measure, and print the table of budgets
-	SHARD_PROCESSOR=$(RELEASED) $(CARGO) bench --locked --all-features --bench read $(BENCH)
+# Only the command line sets these. WSL, for one, has NAME in the environment.
+NAME :=
+ARGS :=
 
-.PHONY: bench-transactions
-bench-transactions: ## Compare exactly-once writes with a bare loop of the same transactions (BENCH="-- RECORDS PAIRS")
-	$(CARGO) bench --locked --all-features --bench transactions $(BENCH)
+SIMULATIONS := histories repairs sweep full
+.PHONY: simulate $(SIMULATIONS:%=simulate-%)
+simulate: simulate-$(or $(NAME),histories) ## Play seeded histories, optimised (NAME=histories, repairs, sweep or full; SEED=17, or FROM=10000 SEEDS=50000)
 
-.PHONY: fan-out-bench
-fan-out-bench: ## Measure the delay and throughput of enhanced fan-out against a bare subscriber, over HTTP/2
-	$(TEST) --config profile.dev.package.leasehold.opt-level=2 --test aws_clients fan_out::bench -- --ignored --nocapture
+simulate-%:
+	$(error NAME must be one of: $(SIMULATIONS))
 
-.PHONY: backfill-bench
-backfill-bench: ## Measure a backfill of 100,000 and of 1,000,000 items against a bare loop (ITEMS=50000 for others)
-	$(TEST) --config profile.dev.package.leasehold.opt-level=2 --test process backfill::bench -- --ignored --nocapture
+simulate-histories:
+	FULL_SIZE=1 $(TEST) $(OPTIMISED) --test simulation no_history -- --nocapture
 
-.PHONY: memory
-memory: ## Measure the peak memory with 16 shards, pages of 10 MiB and 128 MB (MEMORY="-- lambda": those scenes)
-	MALLOC_MMAP_THRESHOLD_=1048576 MALLOC_TRIM_THRESHOLD_=8388608 $(CARGO) bench --locked --all-features --bench memory $(MEMORY)
+# Histories with an operator: repairs with transactions, gaps after outages, and backfills.
+simulate-repairs:
+	FULL_SIZE=1 $(TEST) $(OPTIMISED) --lib no_history_of_ -- --nocapture
 
-# Shares the tests' dependencies, and optimises only this crate.
-DEV_BENCH = $(CARGO) bench $(EVERYTHING) --profile dev --config profile.dev.package.leasehold.opt-level=2
-
-.PHONY: costs
-costs: ## Count what a run costs for each shard, of few and of many (2 min; Debian's package valgrind; COSTS="-- open")
-	$(DEV_BENCH) --bench costs $(COSTS)
-
-.PHONY: measure
-measure: ## Measure take-over, fairness and 1,000 shards on real processes (some 10 minutes), and print what they must be
-	$(CARGO) bench --locked --all-features --bench takeover $(MEASURE)
-
-.PHONY: ticks
-ticks: ## Measure a hand-over of the real binary under late ticks, with the template's defaults (16 min; TICKS_TIMEOUT=180: 4 min)
-	$(TEST) --test process ticks:: -- --ignored --nocapture
-
-.PHONY: simulate
-simulate: ## Replay a simulated history (SEED=17), or play a range of them (FROM=10000 SEEDS=50000)
-	SEED=$(SEED) FROM=$(FROM) SEEDS=$(SEEDS) $(TEST) --test simulation no_history -- --nocapture
-
-# A test's own FROM and SEEDS would multiply the sweep.
-.PHONY: sweep
-sweep: ## Run the tests on a paused clock with other seeds (FROM=1 SEEDS=30; TESTS="--test broker fairness" for some)
+# The tests on a paused clock with other seeds. A test's own FROM and SEEDS would multiply the sweep.
+simulate-sweep:
 	first=$(or $(FROM),1) failed=; for ((seed = first; seed < first + $(or $(SEEDS),30); seed++)); do \
-		env -u FROM -u SEEDS SEED=$$seed $(CARGO) test $(EVERYTHING) --quiet --no-fail-fast \
-			$(or $(TESTS),--lib --test broker) || failed+=" $$seed"; done; \
+		env -u FROM -u SEEDS SEED=$$seed $(TEST) $(OPTIMISED) --quiet --no-fail-fast \
+			$(or $(ARGS),--lib --test broker) || failed+=" $$seed"; done; \
 		test -z "$$failed" || { echo "Tests failed with these seeds:$$failed"; exit 1; }
 
-.PHONY: simulate-repairs
-simulate-repairs: ## The same for histories with an operator: repairs with transactions, gaps after outages, and backfills
-	SEED=$(SEED) FROM=$(FROM) SEEDS=$(SEEDS) $(TEST) --lib no_history_of_ -- --nocapture
+# Every exploration of which `make test` runs a sample.
+simulate-full:
+	FULL_SIZE=1 $(TEST) $(OPTIMISED) --no-fail-fast --lib --test broker --test model --test simulation
 
 # The function as it is deployed. The stand-ins beside it need not be as fast.
 RELEASED := $(TARGET)/release/shard-processor
@@ -296,7 +281,7 @@ chaos: released ## Kill, freeze and cut off the release binary for CHAOS_SECONDS
 		$(TEST) --test chaos -- --nocapture
 
 # An earlier release, by its commit or tag.
-OLD ?= d62953f
+OLD ?= 0c4d13f
 OLD_RELEASED := $(TARGET)/old/shard-processor-$(OLD)
 
 # The old release shares the compiled dependencies (the build directory) and nothing else. Cargo identifies a workspace's
@@ -311,20 +296,15 @@ $(OLD_RELEASED):
 		--bin shard-processor --manifest-path $(@D)/source/Cargo.toml --target-dir $(@D)
 	cp $(@D)/release/shard-processor $@
 
-.PHONY: capacity
-capacity: $(OLD_RELEASED) released ## Measure this build and the last release under Lambda's CPU and memory limits (arguments in CAPACITY)
-	$(CARGO) run --locked --profile capacity --package leasehold-capacity -- \
-		--baseline $(OLD_RELEASED) --current $(RELEASED) $(CAPACITY)
-
 .PHONY: upgrade
 upgrade: tools $(OLD_RELEASED) released ## Let the function of an earlier release (OLD=its tag) and this one share a table, with kills and a reshard
 	OLD_PROCESSOR=$(OLD_RELEASED) SHARD_PROCESSOR=$(RELEASED) \
 		$(TEST) --test process upgrade:: -- --ignored --nocapture
 
-.PHONY: compare
-compare: $(OLD_RELEASED) released ## Measure this release against an earlier one (OLD=its tag; BENCH="-- RECORDS PAIRS")
-	OLD_PROCESSOR=$(OLD_RELEASED) SHARD_PROCESSOR=$(RELEASED) \
-		$(DEV_BENCH) --bench read $(BENCH)
+include benches/bench.mk
+
+.PHONY: bench
+bench: bench-$(or $(NAME),read) ## Measure throughput, or something else (NAME=capacity ARGS=--list; benches/bench.mk describes each name)
 
 # Pinned, and built beside everything else that is built. On a stable compiler there are no sanitizers: the parser has
 # no unsafe code of its own, and the target counts what it allocates.
@@ -376,22 +356,6 @@ interop: built ## Share a lease table with a service built on ruststream-kinesis
 examples: tools ## Run the examples against local stand-ins, and show what they print (EXAMPLE=python for one)
 	$(CARGO) build $(EVERYTHING) --example rust-handler --example esm-handler --example service
 	$(TEST) --test process examples::$(EXAMPLE) -- --show-output --include-ignored $(if $(filter Linux,$(shell uname)),,--skip python)
-
-ROTEL_VERSION := 0.0.1a15
-ROTEL := $(TARGET)/tools/rotel-$(ROTEL_VERSION)
-
-$(ROTEL): | tools
-	.venv/bin/python -m pip install --quiet --no-deps --target $@ rotel==$(ROTEL_VERSION)
-
-OTEL_PYTHON_VERSION := 1.46.1
-OTEL_PYTHON := $(TARGET)/tools/opentelemetry-$(OTEL_PYTHON_VERSION)
-
-$(OTEL_PYTHON): | tools
-	.venv/bin/python -m pip install --quiet --target $@ opentelemetry-exporter-otlp-proto-http==$(OTEL_PYTHON_VERSION)
-
-.PHONY: otel
-otel: $(ROTEL) $(OTEL_PYTHON) ## Export through a real collector and from a Python target, and measure what a broken collector costs
-	OTEL_PYTHON=$(abspath $(OTEL_PYTHON)) ROTEL_AGENT=$(ROTEL)/rotel/rotel-agent $(TEST) --test process otel::measured -- --ignored --nocapture --test-threads 1
 
 .PHONY: new-project
 new-project: tools cargo-lambda ## Make a project with cargo lambda new, then test, watch and deploy it locally (builds the AWS SDK once more)
@@ -503,10 +467,6 @@ dist-check: emulator ## Deploy a bundle to the emulator with SAM, Terraform and 
 install-check: emulator ## Install the function and the tool from the packaged crate and from git, and run them (COLD=1: without the tests' build)
 	COLD=$(COLD) BUILD_DIR=$(TARGET) $(DIST_TESTS) -p install.py --verbose
 
-.PHONY: cost-counted
-cost-counted: tools released ## Count the function's calls against moto, and price them (COUNT="--idle-exit")
-	PYTHONPATH=tools:tests/deploy python tests/deploy/counted_cost.py --binary $(RELEASED) $(COUNT)
-
 CARGO_DENY_VERSION := 0.19.0
 CARGO_DENY_ROOT := $(TARGET)/tools/cargo-deny-$(CARGO_DENY_VERSION)
 CARGO_DENY ?= $(or $(shell command -v cargo-deny),$(CARGO_DENY_ROOT)/bin/cargo-deny)
@@ -536,9 +496,8 @@ endif
 tools:
 	@tools/bootstrap
 
-# `tools` includes SAM, so in `make test` it goes first.
 .PHONY: emulator
-emulator: $(if $(filter test,$(MAKECMDGOALS)),tools)
+emulator:
 	@tools/bootstrap emulator
 
 # With its linker, as large as all other tools together: only for the targets that call it.

@@ -37,7 +37,6 @@ class Account(LocalAws):
         folder = tempfile.TemporaryDirectory()
         test.addCleanup(folder.cleanup)
         self.folder = Path(folder.name)
-        self.invocation_event: dict[str, Any] = {"stop_when_caught_up": True}
         self.target_events: list[Any] = []
         self.client("kinesis").create_stream(StreamName="orders", ShardCount=shards)
         self.create_table("leases", "lease_key")
@@ -79,12 +78,6 @@ class Account(LocalAws):
     def target(self, event: Any) -> Response:
         self.target_events.append(event)
         return super().target(event)
-
-    def runtime(self, run: Run, request: Request) -> Response:
-        response = super().runtime(run, request)
-        if response.status_code == 200:
-            response.set_data(json.dumps(self.invocation_event))
-        return response
 
     def run_function(self, **settings: str) -> Run:
         """Invokes the function once. The names of `settings` lack the prefix LEASEHOLD_."""

@@ -23,7 +23,6 @@ from itertools import count
 
 from moto.dynamodb.models import dynamodb_backends
 from werkzeug import Request, Response
-from werkzeug.serving import make_server
 
 from cloudwatch import CloudWatch
 from local_aws import LocalAws
@@ -31,6 +30,7 @@ from stack import ACCOUNT, REGION, ROOT, Stack, arn
 
 sys.path.append(str(ROOT / "tools"))
 import cost
+from runtime_api import RuntimeApi
 
 # Allowances for what Lambda and CloudWatch add: the platform's lines for an invocation, and the overhead of a line.
 PLATFORM_LOG_BYTES, LINE_BYTES = 800, 26
@@ -42,12 +42,10 @@ IDLE_TICKS = 10
 @dataclass
 class Invocation:
     tick: float = field(default_factory=time.monotonic)
-    began: float = 0
     seconds: float = 0
     used: Counter = field(default_factory=Counter)
     result: dict = field(default_factory=dict)
     log: list[dict] = field(default_factory=list)
-    frozen: threading.Event = field(default_factory=threading.Event)
     done: threading.Event = field(default_factory=threading.Event)
 
 
@@ -81,49 +79,33 @@ class Meter(LocalAws):
         threading.Thread(target=self.execute, args=[run, len(self.invocations) - 1], daemon=True).start()
         return run
 
-    def runtime_api(self, run: Invocation, request: Request) -> Response:
-        if request.method == "POST":
-            run.result = json.loads(request.data)
-            return Response(status=202)
-        if run.result:
-            run.seconds = time.monotonic() - run.began
-            run.frozen.set()
-            run.done.wait(10)
-            return Response(status=500)
-        run.began = time.monotonic()
-        headers = {
-            "Lambda-Runtime-Aws-Request-Id": "5f0b1d4e-7c0a-4c56-9d6e-2b3f8a1c9e70",
-            "Lambda-Runtime-Deadline-Ms": str(int((time.time() + int(self.stack.parameters["Timeout"])) * 1000)),
-            "Lambda-Runtime-Invoked-Function-Arn": arn("lambda", "function:reader"),
-        }
-        return Response("{}", headers=headers)
-
     def execute(self, run: Invocation, number: int) -> None:
-        api = make_server("127.0.0.1", 0, Request.application(lambda it: self.runtime_api(run, it)), threaded=True)
-        threading.Thread(target=api.serve_forever, daemon=True).start()
+        timeout = int(self.stack.parameters["Timeout"])
+        api = RuntimeApi("{}", timeout, arn("lambda", "function:reader"), "5f0b1d4e-7c0a-4c56-9d6e-2b3f8a1c9e70")
         environment = self.stack.environment | {
             "AWS_ACCESS_KEY_ID": f"run{number}",
             "AWS_SECRET_ACCESS_KEY": "test",
             "AWS_REGION": REGION,
             "AWS_CONFIG_FILE": os.devnull,
             "AWS_ENDPOINT_URL": f"http://{self.address}",
-            "AWS_LAMBDA_RUNTIME_API": f"127.0.0.1:{api.port}",
+            "AWS_LAMBDA_RUNTIME_API": api.address,
             "AWS_LAMBDA_FUNCTION_NAME": "reader",
             "AWS_LAMBDA_FUNCTION_VERSION": "$LATEST",
             "AWS_LAMBDA_FUNCTION_MEMORY_SIZE": self.stack.parameters["MemorySize"],
         }
-        with tempfile.TemporaryFile("w+") as log:
+        with api, tempfile.TemporaryFile("w+") as log:
             with subprocess.Popen([self.binary], env=environment, stdout=log, stderr=log) as process:
                 self.cleanup.addCleanup(process.kill)
-                run.frozen.wait(int(self.stack.parameters["Timeout"]) + 10)
+                api.frozen.wait(timeout + 10)
                 process.kill()
             log.seek(0)
             lines = log.readlines()
+        run.result = api.result()
+        run.seconds = api.seconds
         run.log = [json.loads(line) for line in lines if line.endswith("\n")]
         run.used["Logs"] = (PLATFORM_LOG_BYTES + sum(len(line) + LINE_BYTES for line in lines)) / 1e9
         run.used["Lambda time"] = run.seconds * int(self.stack.parameters["MemorySize"]) / 1024
         run.done.set()
-        api.shutdown()
 
 
 def finished(run: Invocation, stack: Stack) -> Invocation:

@@ -7,9 +7,9 @@ import os
 import re
 import struct
 import subprocess
+import sys
 import tempfile
 import threading
-import time
 import zlib
 from dataclasses import dataclass, field
 from io import BytesIO
@@ -22,6 +22,9 @@ from werkzeug import Request, Response
 from werkzeug.serving import make_server
 
 from stack import REGION, ROOT, arn
+
+sys.path.append(str(ROOT / "tools"))
+from runtime_api import RuntimeApi
 
 BINARY = os.environ.get("SHARD_PROCESSOR", ROOT / "target/debug/shard-processor")
 FUNCTION_KEY = "function"
@@ -36,8 +39,6 @@ logging.getLogger("werkzeug").setLevel(logging.ERROR)
 class Run:
     """What one invocation did."""
 
-    frozen: threading.Event = field(default_factory=threading.Event)
-    killed: threading.Event = field(default_factory=threading.Event)
     calls: set = field(default_factory=set)
     rows: set = field(default_factory=set)
     deleted_rows: set = field(default_factory=set)
@@ -105,6 +106,7 @@ class LocalAws:
         # moto's conditional writes are atomic only if it serves one request at a time.
         self.lock = threading.Lock()
         self.run = None
+        self.invocation_event = {"stop_when_caught_up": True}
         self.reply = None  # What the user's function returns.
         self.consumer_status = "ACTIVE"
         server = make_server("127.0.0.1", 0, self.serve, threaded=True)
@@ -122,8 +124,6 @@ class LocalAws:
     @Request.application
     def serve(self, request):
         body = request.get_data()
-        if "/runtime/" in request.path:
-            return self.runtime(self.run, request)
         if signed := re.search(rf"={FUNCTION_KEY}/\d+/(.+?)/(.+?)/", request.headers.get("Authorization", "")):
             region, service = signed.groups()
             self.run.calls.update(permissions(service, region, request))
@@ -155,45 +155,30 @@ class LocalAws:
         idle = {"Records": [], "ContinuationSequenceNumber": "1", "MillisBehindLatest": 0}
         return Response(event_frame("initial-response", {}) + event_frame("SubscribeToShardEvent", idle) * 3)
 
-    def runtime(self, run, request):
-        if request.method == "POST":
-            run.result = json.loads(request.data)
-            return Response(status=202)
-        if run.result:
-            # Lambda freezes the process when it asks for the next event.
-            run.frozen.set()
-            run.killed.wait(RUN_SECONDS)
-            return Response(status=500)
-        headers = {
-            "Lambda-Runtime-Aws-Request-Id": "tick",
-            "Lambda-Runtime-Deadline-Ms": int((time.time() + RUN_SECONDS) * 1000),
-            "Lambda-Runtime-Invoked-Function-Arn": arn("lambda", "function:reader"),
-        }
-        return Response('{"stop_when_caught_up": true}', headers=headers)
-
     def invoke(self, environment):
         """Runs the binary with a stack's environment until it has caught up."""
         run = self.run = Run()
+        api = RuntimeApi(json.dumps(self.invocation_event), RUN_SECONDS, arn("lambda", "function:reader"), "tick")
         of_lambda = {
             "AWS_ACCESS_KEY_ID": FUNCTION_KEY,
             "AWS_SECRET_ACCESS_KEY": "test",
             "AWS_REGION": REGION,
             "AWS_ENDPOINT_URL": f"http://{self.address}",
-            "AWS_LAMBDA_RUNTIME_API": self.address,
+            "AWS_LAMBDA_RUNTIME_API": api.address,
             "AWS_LAMBDA_FUNCTION_NAME": "reader",
             "AWS_LAMBDA_FUNCTION_VERSION": "$LATEST",
             "AWS_LAMBDA_FUNCTION_MEMORY_SIZE": "128",
             "AWS_LAMBDA_LOG_FORMAT": "JSON",
             "AWS_LAMBDA_LOG_LEVEL": "TRACE",
         }
-        with tempfile.TemporaryFile("w+") as log:
+        with api, tempfile.TemporaryFile("w+") as log:
             with subprocess.Popen([BINARY], env=of_lambda | environment, stdout=log, stderr=log) as process:
                 try:
-                    answered = run.frozen.wait(RUN_SECONDS + 10)
+                    answered = api.frozen.wait(RUN_SECONDS + 10)
                 finally:
                     process.kill()
-                    run.killed.set()
             log.seek(0)
             assert answered, f"the function did not answer:\n{log.read()}"
             run.log = [json.loads(line) for line in log if line.endswith("\n")]
+        run.result = api.result()
         return run

@@ -9,7 +9,6 @@ import contextlib
 import io
 import json
 import os
-import queue
 import signal
 import subprocess
 import sys
@@ -22,7 +21,8 @@ from moto.awslambda.models import lambda_backends
 from moto.core import DEFAULT_ACCOUNT_ID
 from moto.events.models import events_backends
 from werkzeug import Request, Response
-from werkzeug.serving import make_server
+
+from runtime_api import RuntimeApi
 
 from .cloud import background
 
@@ -132,41 +132,22 @@ class Runtime:
         return outcome
 
     def run_bootstrap(self, function, request_id, event):
-        outcomes, answers, ended = queue.Queue(), [], threading.Event()
+        api = RuntimeApi(event, int(function.timeout), function.function_arn, request_id)
+        with api, self.process(function, ["./bootstrap"], self.environment(function, api.address)) as process:
+            background(self.log, request_id, process.stdout)
+            # A process that has ended is as quiet as a frozen one.
+            background(process.wait).add_done_callback(lambda _: api.frozen.set())
+            if not api.frozen.wait(int(function.timeout)):
+                return TIMED_OUT
+            return CRASHED if process.returncode is not None else (api.succeeded, api.answer)
 
-        @Request.application
-        def api(request):
-            if request.method == "POST":
-                answers.append((request.path.endswith("/response"), request.get_data()))
-                return Response(status=202)
-            if answers:  # It asks for the next event, and has nothing more to log.
-                outcomes.put(answers[0])
-                ended.wait()
-            return Response(event, headers={
-                "Lambda-Runtime-Aws-Request-Id": request_id,
-                "Lambda-Runtime-Deadline-Ms": int((time.time() + int(function.timeout)) * 1000),
-                "Lambda-Runtime-Invoked-Function-Arn": function.function_arn})
-
-        server = make_server("127.0.0.1", 0, api, threaded=True)
-        background(server.serve_forever, 0.1)
-        try:
-            with self.process(function, ["./bootstrap"], self.environment(function, server.port)) as process:
-                background(self.log, request_id, process.stdout)
-                background(process.wait).add_done_callback(lambda _: outcomes.put(CRASHED))
-                return outcomes.get(timeout=int(function.timeout))
-        except queue.Empty:
-            return TIMED_OUT
-        finally:
-            ended.set()
-            server.shutdown()
-
-    def environment(self, function, port):
+    def environment(self, function, api_address):
         variables = function.environment_vars | {
             "AWS_ACCESS_KEY_ID": "local", "AWS_SECRET_ACCESS_KEY": "local", "AWS_REGION": self.cloud.region,
             "AWS_CONFIG_FILE": os.devnull, "AWS_ENDPOINT_URL": self.cloud.url,
             "AWS_ENDPOINT_URL_KINESIS": self.cloud.endpoint("kinesis"),
             "AWS_ENDPOINT_URL_DYNAMODB": self.cloud.endpoint("dynamodb"),
-            "AWS_LAMBDA_RUNTIME_API": f"127.0.0.1:{port}", "AWS_LAMBDA_FUNCTION_NAME": function.function_name,
+            "AWS_LAMBDA_RUNTIME_API": api_address, "AWS_LAMBDA_FUNCTION_NAME": function.function_name,
             "AWS_LAMBDA_FUNCTION_VERSION": "$LATEST", "AWS_LAMBDA_FUNCTION_MEMORY_SIZE": function.memory_size}
         return {name: str(value) for name, value in variables.items()}
 

@@ -1,0 +1,73 @@
+# The measurements behind `make bench NAME=…`. docs/internals/measurements.md has their methods and results.
+
+BENCHES := read compare transactions fan-out backfill memory costs takeover ticks capacity otel calls
+.PHONY: $(BENCHES:%=bench-%)
+
+bench-%:
+	$(error NAME must be one of: $(BENCHES))
+
+BENCH := $(CARGO) bench --locked --all-features --bench
+# Shares the tests' dependencies, and optimises only the workspace.
+DEV_BENCH := $(CARGO) bench $(EVERYTHING) --profile dev $(OPTIMISED) --bench
+
+# Throughput against a bare loop, and the table of budgets. ARGS="RECORDS PAIRS BYTES"; SOURCE=dynamodb for a table.
+bench-read: released
+	SHARD_PROCESSOR=$(RELEASED) $(BENCH) read -- $(ARGS)
+
+# The same against an earlier release (OLD=its tag).
+bench-compare: $(OLD_RELEASED) released
+	OLD_PROCESSOR=$(OLD_RELEASED) SHARD_PROCESSOR=$(RELEASED) $(DEV_BENCH) read -- $(ARGS)
+
+# Exactly-once writes against a bare loop of the same transactions. ARGS="RECORDS PAIRS".
+bench-transactions:
+	$(BENCH) transactions -- $(ARGS)
+
+# The delay and throughput of enhanced fan-out against a bare subscriber, over HTTP/2.
+bench-fan-out:
+	$(TEST) $(OPTIMISED) --test aws_clients fan_out::bench -- --ignored --nocapture
+
+# A backfill of 100,000 and of 1,000,000 items against a bare loop. ITEMS=50000 for others.
+bench-backfill:
+	$(TEST) $(OPTIMISED) --test process backfill::bench -- --ignored --nocapture
+
+# The peak memory with 16 shards, pages of 10 MiB and 128 MB. ARGS=lambda for those scenes.
+bench-memory:
+	MALLOC_MMAP_THRESHOLD_=1048576 MALLOC_TRIM_THRESHOLD_=8388608 $(BENCH) memory -- $(ARGS)
+
+# The instructions that a run takes for each shard (2 min; Debian's package valgrind). ARGS=open for one part.
+bench-costs:
+	$(DEV_BENCH) costs -- $(ARGS)
+
+# Take-over, fairness and 1,000 shards on real processes (10 min). ARGS="takeover fairness scale" selects.
+bench-takeover:
+	$(BENCH) takeover -- $(ARGS)
+
+# A hand-over under late ticks, with the template's defaults (16 min; TICKS_TIMEOUT=180: 4 min).
+bench-ticks:
+	$(TEST) --test process ticks:: -- --ignored --nocapture
+
+# This build and the last release under Lambda's CPU and memory limits. ARGS=--help lists the options.
+bench-capacity: $(OLD_RELEASED) released
+	$(CARGO) run --locked --profile capacity --package leasehold-capacity -- \
+		--baseline $(OLD_RELEASED) --current $(RELEASED) $(ARGS)
+
+ROTEL_VERSION := 0.0.1a15
+ROTEL := $(TARGET)/tools/rotel-$(ROTEL_VERSION)
+
+$(ROTEL): | tools
+	.venv/bin/python -m pip install --quiet --no-deps --target $@ rotel==$(ROTEL_VERSION)
+
+OTEL_PYTHON_VERSION := 1.46.1
+OTEL_PYTHON := $(TARGET)/tools/opentelemetry-$(OTEL_PYTHON_VERSION)
+
+$(OTEL_PYTHON): | tools
+	.venv/bin/python -m pip install --quiet --target $@ opentelemetry-exporter-otlp-proto-http==$(OTEL_PYTHON_VERSION)
+
+# The export through a real collector and from a Python target, and what a broken collector costs.
+bench-otel: $(ROTEL) $(OTEL_PYTHON)
+	OTEL_PYTHON=$(abspath $(OTEL_PYTHON)) ROTEL_AGENT=$(ROTEL)/rotel/rotel-agent \
+		$(TEST) --test process otel::measured -- --ignored --nocapture --test-threads 1
+
+# The function's calls against moto, with their price. ARGS=--help lists the options.
+bench-calls: tools released
+	PYTHONPATH=tools:tests/deploy python tests/deploy/counted_cost.py --binary $(RELEASED) $(ARGS)

@@ -1,0 +1,164 @@
+"""`make test`: runs the make targets in STEPS side by side, and ends with what failed and the counts.
+
+Each step's output goes to out/test/TARGET.log, and `make TARGET` repeats a step alone.
+"""
+
+import os
+import subprocess
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from check_logs import Counts, count_tests, failure_excerpt
+
+ROOT = Path(__file__).resolve().parent.parent
+PROGRESS_SECONDS = 30
+POLL_SECONDS = 0.1
+
+
+@dataclass(frozen=True)
+class Step:
+    target: str
+    # Steps that must have passed. make is told not to repeat them.
+    needs: tuple[str, ...] = ()
+    # Steps that must have ended, with any result.
+    follows: tuple[str, ...] = ()
+    # Its tests hold real leases or have real timeouts, so all other steps give way to it.
+    has_priority: bool = False
+
+
+READY = ("built", "test-tools")
+# The clients' calls time out after a second, which the start of several emulators can take from them. And rustdoc and
+# clippy lock the build directory, so they start when every `cargo test` is under way.
+CLIENTS = ("client-tests",)
+
+STEPS = (
+    Step("test-tools", has_priority=True),
+    Step("built", has_priority=True),
+    Step("client-tests", READY, has_priority=True),
+    Step("process-tests", READY, has_priority=True),
+    Step("tests-needing-tools", READY, has_priority=True),
+    Step("unit-tests", READY),
+    Step("broker-tests", READY),
+    Step("other-tests", READY),
+    Step("doc-tests", READY),
+    Step("e2e", READY, CLIENTS, has_priority=True),
+    Step("rustdoc", READY, CLIENTS),
+    Step("lint", (*READY, "rustdoc")),
+    Step("api-check", (*READY, "rustdoc")),
+    Step("compatibility", (*READY, "rustdoc")),
+    Step("template", READY, CLIENTS),
+    Step("packing", READY, CLIENTS),
+    Step("dependencies", READY, CLIENTS),
+)
+
+
+def clock(seconds: float) -> str:
+    return f"{int(seconds) // 60}:{int(seconds) % 60:02}"
+
+
+class Run:
+    def __init__(self, steps: tuple[Step, ...], folder: Path) -> None:
+        self.steps = steps
+        self.folder = folder
+        self.began = time.monotonic()
+        self.last_report = self.began
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self.started: dict[str, float] = {}
+        # None for a step that could not run, because one that it needs did not pass.
+        self.passed: dict[str, bool | None] = {}
+
+    def log_path(self, target: str) -> Path:
+        return Path("out/test", f"{target}.log")
+
+    def log(self, target: str) -> str:
+        return (self.folder / self.log_path(target)).read_text("utf-8", errors="replace")
+
+    def report(self, text: str) -> None:
+        self.last_report = time.monotonic()
+        print(f"[{clock(self.last_report - self.began):>5}] {text}", flush=True)
+
+    def start(self, step: Step) -> None:
+        path = self.folder / self.log_path(step.target)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        priority = [] if step.has_priority else ["nice", "-n", "19"]
+        make = [os.environ.get("MAKE", "make"), "--keep-going", *(f"--old-file={target}" for target in step.needs)]
+        with path.open("wb") as log:
+            self.running[step.target] = subprocess.Popen(
+                [*priority, *make, step.target], cwd=self.folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
+        self.started[step.target] = time.monotonic()
+
+    def start_ready_steps(self) -> None:
+        waiting = [step for step in self.steps if step.target not in self.started.keys() | self.passed.keys()]
+        started = []
+        for step in waiting:
+            if any(target not in self.passed for target in step.needs + step.follows):
+                continue
+            if all(self.passed[target] for target in step.needs):
+                self.start(step)
+                started.append(step.target)
+            else:
+                self.passed[step.target] = None
+        if started:
+            self.report(f"starting {', '.join(started)}")
+
+    def collect_ended_steps(self) -> None:
+        for target, process in list(self.running.items()):
+            if process.poll() is None:
+                continue
+            del self.running[target]
+            self.passed[target] = process.returncode == 0
+            took = clock(time.monotonic() - self.started[target])
+            result = "passed" if self.passed[target] else f"FAILED, see {self.log_path(target)}"
+            self.report(f"{target} {result} ({took})")
+
+    def progress(self, target: str) -> str:
+        log = self.log(target)
+        if tests := log.count(" ... ok\n"):
+            return f"{target} ({tests} tests)"
+        crates = log.count(" Compiling ") + log.count(" Checking ")
+        return f"{target} ({crates} crates)" if crates else target
+
+    def run_steps(self) -> None:
+        while len(self.passed) < len(self.steps):
+            self.start_ready_steps()
+            time.sleep(POLL_SECONDS)
+            self.collect_ended_steps()
+            if self.running and time.monotonic() - self.last_report > PROGRESS_SECONDS:
+                self.report(f"running {', '.join(map(self.progress, self.running))}")
+
+    def summarise(self) -> bool:
+        """Prints the failures and the counts, and returns whether the run has passed."""
+        failed = [target for target, passed in self.passed.items() if passed is False]
+        not_run = [target for target, passed in self.passed.items() if passed is None]
+        for target in failed:
+            print(f"\n===== {target} =====\n{failure_excerpt(self.log(target))}")
+        print()
+        counts = Counts()
+        for target in self.started:
+            counts.add(count_tests(self.log(target)))
+        for name in counts.failed:
+            print(f"Failed test: {name}")
+        for target in failed:
+            print(f"Failed step: `make {target}` repeats it, and {self.log_path(target)} has its whole output.")
+        if not_run:
+            print(f"Not run: {', '.join(not_run)}")
+        print(counts)
+        return not failed and counts.passed > 0
+
+
+def main() -> int:
+    run = Run(STEPS, ROOT)
+    try:
+        run.run_steps()
+    except KeyboardInterrupt:
+        # The terminal has sent the signal to the steps too.
+        print(f"\nInterrupted during {', '.join(run.running)}.")
+        return 130
+    return 0 if run.summarise() else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
