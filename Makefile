@@ -258,7 +258,7 @@ simulate-repairs:
 # The tests on a paused clock with other seeds. A test's own FROM and SEEDS would multiply the sweep.
 simulate-sweep:
 	first=$(or $(FROM),1) failed=; for ((seed = first; seed < first + $(or $(SEEDS),30); seed++)); do \
-		env -u FROM -u SEEDS SEED=$$seed $(TEST) $(OPTIMISED) --quiet --no-fail-fast \
+		env -u FROM -u SEEDS FULL_SIZE=1 SEED=$$seed $(TEST) $(OPTIMISED) --quiet --no-fail-fast \
 			$(or $(ARGS),--lib --test broker) || failed+=" $$seed"; done; \
 		test -z "$$failed" || { echo "Tests failed with these seeds:$$failed"; exit 1; }
 

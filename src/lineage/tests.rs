@@ -424,7 +424,7 @@ fn any_row(rng: &mut fastrand::Rng) -> Row {
 #[test]
 fn incremental_marks_equal_recomputed_marks() {
     const IDS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
-    for seed in 0..300 {
+    for seed in leasehold_testkit::sample::cases(300) {
         let rng = &mut fastrand::Rng::with_seed(seed);
         let mut shards = Vec::new();
         for (n, id) in IDS.iter().enumerate() {

@@ -93,14 +93,15 @@ mod tests {
     /// §same-cost-per-shard
     #[seeded::test]
     async fn many_shards_are_looked_at_no_more_often_than_few() {
+        let count = leasehold_testkit::sample::sized(400, 1_000);
         let few = of_open(100, PLENTY).await;
-        let many = of_open(1_000, PLENTY).await;
-        assert!(many < 2 * few, "each {few} times of 100 open ones, {many} of 1,000");
+        let many = of_open(count, PLENTY).await;
+        assert!(many < 2 * few, "each {few} times of 100 open ones, {many} of {count}");
         let few = of_open(100, 100 * SHORT).await;
-        let many = of_open(1_000, 1_000 * SHORT).await;
-        assert!(many < 2 * few, "each {few} times of 100 that wait for memory, {many} of 1,000");
+        let many = of_open(count, count * SHORT).await;
+        assert!(many < 2 * few, "each {few} times of 100 that wait for memory, {many} of {count}");
         let few = of_listed(100).await;
-        let many = of_listed(1_000).await;
-        assert!(many < 2 * few, "each {few} times of 100 listed ones, {many} of 1,000");
+        let many = of_listed(count).await;
+        assert!(many < 2 * few, "each {few} times of 100 listed ones, {many} of {count}");
     }
 }

@@ -30,6 +30,7 @@
 //! | [`deliveries`], [`tally`], [`audit`] | parsing, counting and checking of the output |
 //! | [`local`] | the stream, table and producer of the examples `demo` and `local` |
 //! | [`client`] | SDK clients and credentials for all of them |
+//! | [`sample`] | the sizes of long explorations |
 //! | [`seed`] | the seed of the tests on a paused clock |
 //! | [`wait`] | waits with a timeout |
 //!
@@ -72,6 +73,7 @@ mod output;
 pub mod producer;
 pub mod proxy;
 pub mod runtime;
+pub mod sample;
 pub mod seed;
 mod server;
 pub mod streams;

@@ -26,13 +26,13 @@ const AGGREGATE: &str = "4959033827149025660855969253836157109592157598913658889
 
 /// Attributes for which `Row` has no field. The Python tests beside the fixtures open them with the
 /// real binaries.
-const NOT_IN_ROW: [&str; 4] = ["blocked", "expires_at", "owner_load", "window"];
+const NOT_IN_ROW: [&str; 5] = ["blocked", "expires_at", "horizon_reset", "owner_load", "window"];
 
 /// The same for `StreamRow`.
 const NOT_IN_STREAM_ROW: [&str; 3] = ["claimed_by", "claimed_until", "consumption"];
 
 /// Parts of the keys of rows that are neither a shard's nor a stream's. The Python tests open these too.
-const OTHER_ROWS: [&str; 3] = [":window/", ":receipt:", ":rewinds:"];
+const OTHER_ROWS: [&str; 4] = [":window/", ":receipt:", ":rewinds:", ":backfill"];
 
 type Item = HashMap<String, AttributeValue>;
 
@@ -184,7 +184,7 @@ async fn rows_written_by_the_old_binaries_open_whole() {
         [&shards[..], &streams[..], &[table_shard]].concat()
     });
     let table = Table::new().await;
-    for version in ["v1", "v2", "v3", "v4"] {
+    for version in ["v1", "v2", "v3", "v4", "v5"] {
         for (name, item) in items(&format!("{version}/rows.json")) {
             let stored_key = table.put(item).await;
             if OTHER_ROWS.iter().any(|part| stored_key.contains(part)) {

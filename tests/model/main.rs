@@ -2,8 +2,8 @@
 //! The invariants are those of `docs/internals/protocol.md`.
 //!
 //! `cargo test --test model -- --nocapture` prints each exploration's result, and the history of
-//! any violation. `TICKS=5 FAULTS=3` goes deeper (8 million states, 3 GB, and a minute or two with
-//! `--release`). `GUARDED=0` checks only the guarantees, and not the guards that they rest on; the
+//! any violation. The sample has one fault, and `FULL_SIZE=1` two. `TICKS=5 FAULTS=3` goes deeper (8 million
+//! states, 3 GB, and a minute or two with `--release`). `GUARDED=0` checks only the guarantees, and not the guards that they rest on; the
 //! protocol's mutants (`make mutants`) must violate a guarantee.
 #![cfg(feature = "test-util")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests may panic, as tests may")]
@@ -15,6 +15,7 @@ mod world;
 
 use driven::Blind;
 use explore::explore;
+use leasehold_testkit::sample::sized;
 use world::{Safeguard, Settings, World};
 
 /// The clocks of B and C are ahead of A's by the 2.5 s that the fence allows.
@@ -81,22 +82,22 @@ fn breaks(name: &str, settings: Settings, invariant: &str) {
 }
 
 #[test]
-fn holds_with_two_faults() {
+fn holds_with_faults() {
     let number = |name| std::env::var(name).ok().map(|number| number.parse().unwrap());
     let ticks = number("TICKS").unwrap_or(SOUND.ticks);
-    let faults = number("FAULTS").map_or(SOUND.faults, i8::unsigned_abs);
+    let faults = number("FAULTS").map_or(sized(1, SOUND.faults), i8::unsigned_abs);
     let guarded = number("GUARDED") != Some(0);
-    holds("two faults", Settings { ticks, faults, guarded, ..SOUND });
+    holds(&format!("{faults} faults"), Settings { ticks, faults, guarded, ..SOUND });
 }
 
 #[test]
 fn holds_with_one_fault_over_more_ticks_and_records() {
-    holds("one fault", Settings { ticks: 8, faults: 1, records: 2, ..SOUND });
+    holds("one fault", Settings { ticks: sized(5, 8), faults: 1, records: 2, ..SOUND });
 }
 
 #[test]
 fn needs_the_counter_in_its_conditions() {
-    let settings = Settings { blind: Some(Blind::Counter), ..UNSOUND };
+    let settings = Settings { blind: Some(Blind::Counter), ticks: 3, ..UNSOUND };
     breaks("without the counter", settings, "release-then-free");
 }
 
@@ -115,7 +116,7 @@ fn needs_the_checkpoint_in_its_conditions() {
 #[test]
 fn holds_when_rejections_omit_the_row() {
     let situation = "a rejection that omits the row is followed by a read";
-    let terse = Settings { terse: true, ticks: 5, ..SOUND };
+    let terse = Settings { terse: true, ticks: 5, faults: sized(1, 2), ..SOUND };
     let world = holds("rejections without the row", terse);
     assert!(world.reached.contains(situation), "never seen: {situation}");
 }
@@ -129,7 +130,7 @@ fn needs_the_fence() {
 /// §position-from-reply
 #[test]
 fn needs_the_checkpoint_returned_by_the_acquisition() {
-    let settings = Settings { without: Some(Safeguard::Reply), records: 2, ..UNSOUND };
+    let settings = Settings { without: Some(Safeguard::Reply), records: 2, ticks: 1, ..UNSOUND };
     breaks("with the position from an earlier read", settings, "after-the-checkpoint");
 }
 
@@ -137,6 +138,7 @@ fn needs_the_checkpoint_returned_by_the_acquisition() {
 fn clock_skew_beyond_the_fence_causes_only_repeats() {
     let off = Settings { clocks: [0, 3, 3], ..UNSOUND };
     breaks("a clock off by 7.5 s", off, "one-owner-at-work");
-    let (broken, _) = run("... otherwise", Settings { exclusive: false, faults: 1, ..off });
+    let (broken, _) =
+        run("... otherwise", Settings { exclusive: false, faults: 1, ticks: sized(4, 6), ..off });
     assert_eq!(broken, None);
 }

@@ -20,6 +20,7 @@ use leasehold::lease::{
     Transaction, Update, Writes,
 };
 use leasehold::time::Timestamp;
+use leasehold_testkit::sample::sized;
 
 use crate::driven::OWNERS;
 use crate::explore::{Model, Step, explore};
@@ -486,8 +487,10 @@ fn run(bounds: Bounds) -> (Option<&'static str>, BTreeSet<&'static str>) {
 #[test]
 fn every_record_is_applied_once() {
     let deeper = std::env::var("COMMIT_FAULTS").map(|faults| faults.parse().unwrap());
-    let two_runs = Bounds { faults: deeper.unwrap_or(SOUND.faults), ..SOUND };
-    for bounds in [two_runs, Bounds { faults: 2, acquisitions: 1, ..SOUND }] {
+    let two_runs =
+        Bounds { faults: deeper.unwrap_or(SOUND.faults), renewals: sized(1, 2), ..SOUND };
+    let one_run = Bounds { faults: sized(1, 2), acquisitions: 1, ..SOUND };
+    for bounds in [two_runs, one_run] {
         let (broken, sights) = run(bounds);
         assert_eq!((broken, sights.len()), (None, 6), "{sights:?}");
     }

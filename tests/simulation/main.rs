@@ -16,6 +16,7 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
 
 use leasehold::Position;
+use leasehold_testkit::sample::sized;
 use node::{NetworkFaults, Node, Setup};
 use world::{Blind, ReplyFaults, Shared, World, lock};
 
@@ -302,7 +303,7 @@ fn no_history_violates_an_invariant() {
         assert!(found.is_none(), "{found:?}");
         return;
     }
-    let (from, count) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(2_000));
+    let (from, count) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(sized(200, 2_000)));
     check(from, count);
     println!("{count} histories from seed {from}: no violation");
 }
@@ -312,7 +313,7 @@ fn no_history_violates_an_invariant() {
 #[test]
 fn seed_determines_the_history() {
     quiet_panics();
-    let (from, count) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(200));
+    let (from, count) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(sized(10, 200)));
     let events = |seed| History::new(seed, Blind::No).play().1;
     let differ: Vec<_> =
         (from..from + count).filter(|seed| events(*seed) != events(*seed)).collect();

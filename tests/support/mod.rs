@@ -19,6 +19,7 @@ use leasehold::lease::{
 use leasehold::stream::{MemoryStream, StreamName};
 use leasehold::time::{SharedClock, TestClock, Timestamp};
 use leasehold::{Batch, Broker, Failure, Position, Run, Subscription};
+use leasehold_testkit::sample::sized;
 use leasehold_testkit::seed;
 use tokio::time::Instant;
 
@@ -369,9 +370,10 @@ pub fn name() -> StreamName {
     StreamName::parse(STREAM).unwrap()
 }
 
-/// The number of cases for a property test: `CASES`, or 300.
+/// The number of cases for a property test: `CASES`, or else 300 at full size.
 pub fn cases() -> u32 {
-    std::env::var("CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(300)
+    let given = std::env::var("CASES").ok().and_then(|cases| cases.parse().ok());
+    given.unwrap_or(sized(30, 300))
 }
 
 /// Plays one case of a test on a paused clock of its own, with seeded jitter and ids.

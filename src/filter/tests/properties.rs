@@ -1,5 +1,6 @@
 //! Properties of all patterns and payloads.
 
+use leasehold_testkit::sample::sized;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -116,7 +117,7 @@ fn flattened(value: Value, rng: &mut fastrand::Rng) -> Value {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(ProptestConfig::with_cases(sized(200, 1000)))]
 
     #[test]
     fn no_text_panics_the_parser(text in ".*") {

@@ -1,6 +1,7 @@
 //! The reader accepts the grammar that `serde_json` skips, decodes strings as it does, and uses
 //! little memory.
 
+use leasehold_testkit::sample::sized;
 use proptest::prelude::*;
 use serde::de::IgnoredAny;
 
@@ -43,7 +44,7 @@ fn is_json(bytes: &[u8]) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2000))]
+    #![proptest_config(ProptestConfig::with_cases(sized(400, 2000)))]
 
     #[test]
     fn grammar_agrees_with_serde_json(bytes in nearly_json()) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use leasehold_testkit::sample::{self, sized};
 use serde_json::Value;
 
 use leasehold_testkit::seed;
@@ -210,7 +211,7 @@ async fn blocked_runs_do_not_repeat_other_lanes_work() {
 /// and in a backlog.
 #[seeded::test]
 async fn shutdown_with_busy_lanes_repeats_nothing_and_keeps_order() {
-    for seed in 0..20 {
+    for seed in sized(vec![0, 5], (0..20).collect()) {
         let scene = Scene::new(1);
         let rng = Arc::new(Mutex::new(fastrand::Rng::with_seed(seed::of_case(seed))));
         let begun: Arc<Mutex<Vec<(String, u64)>>> = Arc::default();
@@ -266,7 +267,7 @@ async fn shutdown_with_busy_lanes_repeats_nothing_and_keeps_order() {
 /// run.
 #[seeded::test]
 async fn lane_starts_nothing_after_a_deferred_record() {
-    for seed in 0..20 {
+    for seed in sample::cases(20) {
         let scene = Scene::new(1);
         let rng = Arc::new(Mutex::new(fastrand::Rng::with_seed(seed::of_case(seed))));
         for n in 0..6_000_u64 {

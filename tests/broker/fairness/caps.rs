@@ -1,5 +1,6 @@
 //! Runs with `max_shards` (§fair-share, §scan-before-answer), and runs that only catch up.
 
+use leasehold_testkit::sample::{self, sized};
 use leasehold_testkit::seed;
 
 use super::scene::{Case, Plan, case};
@@ -22,7 +23,7 @@ fn held(case: &Case) -> (Vec<usize>, Vec<f64>) {
 /// The three owners are at their cap, so they have not scanned the table for minutes.
 #[test]
 fn newcomer_gets_its_share_from_full_runs() {
-    for seed in 0..10 {
+    for seed in sample::cases(10) {
         let long = |start| Plan::new(start, 600.0).most(4);
         let runs = vec![long(0.0), long(0.1), long(0.2), long(200.0)];
         let case = Case { runs, horizon: 330.0, ..case(12, &[], seed) };
@@ -36,7 +37,7 @@ fn newcomer_gets_its_share_from_full_runs() {
 /// become rare.
 #[test]
 fn runs_with_unequal_caps_converge_and_stay_stable() {
-    for seed in 0..60 {
+    for seed in 0..sized(2, 60) {
         let mut rng = fastrand::Rng::with_seed(seed::of_case(seed));
         let count = rng.usize(2..=6);
         let shards = rng.usize(count..=30);
@@ -59,7 +60,7 @@ fn runs_with_unequal_caps_converge_and_stay_stable() {
 /// It ends within seconds, so a hand-over is not worthwhile.
 #[test]
 fn catch_up_run_makes_no_claims() {
-    for seed in 0..10 {
+    for seed in sample::cases(10) {
         let catching_up = Plan { catches_up: true, ..Plan::new(20.0, 60.0) };
         let runs = vec![Plan::new(0.0, 115.0), catching_up];
         let case = Case { runs, quiet: true, ..case(8, &[], seed) };

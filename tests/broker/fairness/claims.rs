@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::lease::Edit;
+use leasehold_testkit::sample;
 
 use super::analysis::{OwnerChange, part};
 use super::scene::{Case, Plan, case, owner};
@@ -16,7 +17,7 @@ const CLAIM: f64 = 10.0 + 0.5;
 /// The claimant's acquisition is delayed until seconds after the release.
 #[test]
 fn owner_does_not_reacquire_a_shard_before_its_claimant() {
-    for seed in 0..10 {
+    for seed in sample::cases(10) {
         let case = case(2, &[0.0, 20.0], seed);
         let played = case.play_while(async |stage| {
             stage.table.fail(|_, change| match &change.owner {
@@ -39,7 +40,7 @@ fn owner_does_not_reacquire_a_shard_before_its_claimant() {
 #[test]
 fn crashed_claimant_delays_a_shard_only_until_its_claim_expires() {
     let mut all = Vec::new();
-    for seed in 0..20 {
+    for seed in sample::cases(20) {
         let case = case(2, &[0.0, 20.0], seed);
         let mut found = None;
         let played = case.play_while(async |stage| {
@@ -79,7 +80,7 @@ fn near_an_end(owner_stops: f64, newcomer_stops: f64) -> (usize, f64) {
     let runs = vec![plan(0.0, owner_stops), plan(20.0, newcomer_stops)];
     let mut most_claims = 0;
     let mut worst = 0.0;
-    for seed in 0..5 {
+    for seed in sample::cases(5) {
         let case = Case { runs: runs.clone(), ..case(8, &[], seed) };
         let played = case.play();
         most_claims = most_claims.max(played.claims().len());
@@ -102,7 +103,7 @@ fn owner_within_15_s_of_its_end_gets_no_claims() {
 fn a_run_within_15_s_of_its_end_makes_no_claim() {
     assert_eq!(near_an_end(100.0, 46.0).0, 4, "26 s before its end it claims its share");
     let runs = vec![Plan::new(0.0, 115.0), Plan::new(20.0, 18.0)];
-    for seed in 0..5 {
+    for seed in sample::cases(5) {
         let case = Case { runs: runs.clone(), ..case(8, &[], seed) };
         let played = case.play();
         assert_eq!(played.claims(), [], "seed {seed}");
@@ -113,7 +114,7 @@ fn a_run_within_15_s_of_its_end_makes_no_claim() {
 /// Two of eight shards belong to another consumer (§foreign-owners).
 #[test]
 fn foreign_shards_are_left_out_of_the_shares() {
-    for seed in 0..5 {
+    for seed in sample::cases(5) {
         let case = case(8, &[1.0, 1.2], seed);
         let played = case.play_while(async |stage| {
             loop {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use leasehold::lease::FENCE_AFTER;
+use leasehold_testkit::sample::{self, sized};
 
 use super::analysis::part;
 use super::scene::{Case, case, owner};
@@ -13,7 +14,7 @@ const SKEWS: [i64; 5] = [0, 5_000, 60_000, -30_000, 120_000];
 
 #[test]
 fn skewed_runs_share_without_stealing_live_leases() {
-    for seed in 0..3 {
+    for seed in sample::cases(3) {
         let case = Case { skews: SKEWS.to_vec(), ..case(10, &[0.0, 0.5, 1.0, 1.5, 2.0], seed) };
         let played = case.play();
         let outcome = played.outcome(&case);
@@ -29,7 +30,9 @@ fn skewed_runs_share_without_stealing_live_leases() {
 /// The clock jumps at various moments: after a reply, before a renewal, during a call.
 #[test]
 fn clock_jump_causes_no_theft_of_a_live_lease() {
-    for (seed, by_ms) in (0..24).zip([-11_000, -60_000, 5_000, 60_000].into_iter().cycle()) {
+    for (seed, by_ms) in
+        (0..sized(2, 24)).zip([-11_000, -60_000, 5_000, 60_000].into_iter().cycle())
+    {
         let off = SKEWS[seed as usize % SKEWS.len()];
         let case = Case { skews: vec![off, 0, 0], ..case(6, &[0.0, 0.5, 1.0], seed) };
         let played = case.play_while(async |stage| {
@@ -50,8 +53,8 @@ fn clock_jump_causes_no_theft_of_a_live_lease() {
 #[test]
 fn takeover_takes_at_most_12_5_s_with_any_skew() {
     let mut all = Vec::new();
-    for (index, killed) in SKEWS.iter().enumerate() {
-        for survivor in SKEWS {
+    for (index, killed) in SKEWS.iter().enumerate().skip(sized(3, 0)) {
+        for survivor in SKEWS.into_iter().skip(sized(4, 0)) {
             let seed = index as u64;
             let case = Case { skews: vec![*killed, survivor], ..case(2, &[0.0, 15.0], seed) };
             let at = 30.0 + 0.7 * seed as f64;

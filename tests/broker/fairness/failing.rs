@@ -3,6 +3,7 @@
 
 use leasehold::lease::{Behind, Change, Claim, Edit, LeaseKey, ShardFailure};
 use leasehold::time::Timestamp;
+use leasehold_testkit::sample::{self, sized};
 
 use super::scene::{Case, Played, Stage, case};
 use super::shipped;
@@ -13,8 +14,13 @@ use crate::support::{Applied, WriteFault, is_renewal};
 const BROKEN: usize = 3;
 
 /// A run every minute, each lasting 15 minutes, with batches of up to 5 s.
-fn relay(hours: f64) -> Case {
-    Case { batch: 5.0, ..shipped::relay(hours, 4) }
+fn relay(minutes: usize) -> Case {
+    Case { batch: 5.0, ..shipped::relay(minutes as f64 / 60.0, 4) }
+}
+
+/// How long a fault lasts, in minutes. The sample still has a hand-over.
+fn minutes() -> usize {
+    sized(20, 60)
 }
 
 /// How many runs are alive in the middle of each minute.
@@ -64,7 +70,8 @@ fn print(what: &str, case: &Case, played: &Played) {
 /// §failed-shards-rest
 #[test]
 fn unreadable_shard_is_retried_each_minute_without_extra_runs() {
-    let case = relay(3.0);
+    let minutes = sized(20, 180);
+    let case = relay(minutes);
     let good = case.play();
     print("nothing wrong", &case, &good);
     let played = case.play_while(async |stage| stage.unreadable([BROKEN]));
@@ -76,7 +83,7 @@ fn unreadable_shard_is_retried_each_minute_without_extra_runs() {
     assert!(sum(&with) <= sum(&without) + 2, "{with:?}");
     let (without, with) = (takes(&good), takes(&played));
     assert_eq!(with[..BROKEN], without[..BROKEN]);
-    assert!((175..=200).contains(&with[BROKEN]), "{with:?}");
+    assert!((minutes * 35 / 36..=minutes * 10 / 9).contains(&with[BROKEN]), "{with:?}");
     // Runs that skip the shard report its error.
     assert!(longest_silence(&case, &played) <= 180.0);
     assert!(played.failed.values().all(|error| error.contains("as the script says")));
@@ -85,7 +92,7 @@ fn unreadable_shard_is_retried_each_minute_without_extra_runs() {
 /// The owner keeps retrying the handler, and its successor continues at once.
 #[test]
 fn shard_with_a_failing_handler_is_handed_over_normally() {
-    let case = relay(1.0);
+    let case = relay(minutes());
     let played = case.play_while(async |stage| stage.unhandled([BROKEN]));
     print("one unhandled", &case, &played);
     let [others @ .., broken] = takes(&played);
@@ -98,7 +105,7 @@ fn shard_with_a_failing_handler_is_handed_over_normally() {
 #[test]
 fn repaired_shard_is_read_within_a_minute() {
     for mended_at in [100.0, 317.0, 859.0] {
-        let case = Case { horizon: 1_000.0, ..relay(1.0) };
+        let case = Case { horizon: sized(mended_at + 100.0, 1_000.0), ..relay(60) };
         let played = case.play_while(async |stage| {
             stage.unreadable([BROKEN]);
             stage.at(mended_at).await;
@@ -109,10 +116,10 @@ fn repaired_shard_is_read_within_a_minute() {
     }
 }
 
-/// Simulates an hour with the fault that `script` injects. Returns the most runs alive at once, the
+/// Simulates a relay with the fault that `script` injects. Returns the most runs alive at once, the
 /// acquisitions per shard, and the number of failed runs.
-fn hour(what: &str, script: impl AsyncFnOnce(&Stage)) -> (usize, [usize; 4], usize) {
-    let case = relay(1.0);
+fn with_fault(what: &str, script: impl AsyncFnOnce(&Stage)) -> (usize, [usize; 4], usize) {
+    let case = relay(minutes());
     let played = case.play_while(script);
     print(what, &case, &played);
     let most = alive(&case, &played).into_iter().max().unwrap_or(0);
@@ -137,41 +144,44 @@ fn is_acquisition(change: &Change) -> bool {
 /// §no-crowd: otherwise every tick's run would stay, fifteen at once.
 #[test]
 fn unresponsive_table_or_row_does_not_accumulate_runs() {
-    let hours = [
-        hour("one row unreadable", async |stage| {
+    let results = [
+        with_fault("one row unreadable", async |stage| {
             stage.table.leave_unread([shard_id(BROKEN).as_str()]);
         }),
-        hour("acquisitions of one row unanswered", async |stage| {
+        with_fault("acquisitions of one row unanswered", async |stage| {
             stage.table.fail(broken_row(WriteFault::Refuse, is_acquisition));
         }),
-        hour("the table down for half an hour", async |stage| {
-            stage.at(600.0).await;
+        with_fault("the table down for half of the time", async |stage| {
+            stage.at(10.0 * minutes() as f64).await;
             stage.table.is_down(true);
-            stage.at(2_400.0).await;
+            stage.at(40.0 * minutes() as f64).await;
             stage.table.is_down(false);
         }),
     ];
-    for (most, _, failed) in hours {
+    for (most, _, failed) in results {
         // Four, and one more while two standbys have split the shards (§one-successor).
-        assert!(most <= 5 && failed >= 25, "{hours:?}");
+        assert!(most <= 5 && failed >= minutes() * 25 / 60, "{results:?}");
     }
 }
 
 /// A run skips and reports the row, and the next run retries it.
 #[test]
 fn row_that_rejects_writes_does_not_accumulate_runs() {
-    let hours = [
-        hour("acquisitions of one row rejected", async |stage| {
+    let results = [
+        with_fault("acquisitions of one row rejected", async |stage| {
             stage.table.fail(broken_row(WriteFault::Reject, is_acquisition));
         }),
-        hour("renewals of one row rejected", async |stage| {
+        with_fault("renewals of one row rejected", async |stage| {
             stage.table.fail(broken_row(WriteFault::Reject, is_renewal));
         }),
     ];
-    for (most, takes, failed) in hours {
+    for (most, takes, failed) in results {
         // The working run and the newest run each try once a minute. Two standbys may split the shards twice, which
         // adds a working run for 15 minutes each time (§one-successor).
-        assert!(most <= 4 && takes[BROKEN] <= 2 * 60 + 2 * 15 && failed >= 30, "{hours:?}");
+        assert!(
+            most <= 4 && takes[BROKEN] <= 2 * minutes() + 2 * 15 && failed >= minutes() / 2,
+            "{results:?}"
+        );
     }
 }
 
@@ -198,7 +208,7 @@ fn far_future_claim_or_failure_is_ignored() {
 /// grant.
 #[test]
 fn newcomer_gets_its_share_of_the_readable_shards() {
-    for seed in 0..5 {
+    for seed in sample::cases(5) {
         let played = case(8, &[0.0, 20.0], seed).play_while(async |stage| stage.unreadable(0..4));
         let hand_overs = played.hand_overs();
         let given = hand_overs.iter().filter(|owner_change| owner_change.shard >= 4).count();
@@ -209,11 +219,13 @@ fn newcomer_gets_its_share_of_the_readable_shards() {
 /// Uses the DynamoDB stand-in, with host clocks skewed by up to a minute.
 #[test]
 fn clock_skew_does_not_change_an_unreadable_shards_retry_rate() {
-    let case = relay(1.0);
+    let minutes = sized(6, 60);
+    let case = relay(minutes);
     let skews = (0..case.runs.len()).map(|run| (run as i64 % 5 - 2) * 30_000).collect();
     let case = Case { skews, ..case };
     let played = case.play_while(async |stage| stage.unreadable([BROKEN]));
     print("one unreadable, clocks off", &case, &played);
     assert!(alive(&case, &played).iter().all(|alive| *alive <= 3));
-    assert!((55..=70).contains(&takes(&played)[BROKEN]), "{:?}", takes(&played));
+    let takes = takes(&played);
+    assert!((minutes * 55 / 60..=minutes * 70 / 60).contains(&takes[BROKEN]), "{takes:?}");
 }

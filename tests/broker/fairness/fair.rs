@@ -1,5 +1,6 @@
 //! Shares converge and stay stable (§fair-share).
 
+use leasehold_testkit::sample::{self, sized};
 use leasehold_testkit::seed;
 
 use super::analysis::part;
@@ -10,11 +11,11 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
 }
 
-/// Checks for ten seeds that the shares become `expected`, that no run reacquires a shard that it gave away, and that
+/// Checks that the shares become `expected`, that no run reacquires a shard that it gave away, and that
 /// no shard moves more than `most_moves` times. That takes 8 s, or rarely a further round of claims.
 fn check(name: &str, shards: usize, starts: &[f64], expected: &[usize], most_moves: usize) {
     let mut slow = 0;
-    for seed in 0..10 {
+    for seed in sample::cases(10) {
         let case = case(shards, starts, seed);
         let outcome = case.play().outcome(&case);
         slow += u32::from(outcome.fair_after > 8.0);
@@ -58,7 +59,7 @@ fn ten_simultaneous_runs_share_sixteen_shards() {
 
 #[test]
 fn random_cases_become_fair_and_stay_so() {
-    let cases = number("CASES").unwrap_or(100);
+    let cases = number("CASES").unwrap_or(sized(3, 100));
     let mut times = Vec::new();
     for seed in 0..cases {
         let mut rng = fastrand::Rng::with_seed(seed::of_case(seed));

@@ -1,5 +1,6 @@
 //! The schedule and defaults of template.yaml. A tick may be up to a minute late.
 
+use leasehold_testkit::sample::sized;
 use leasehold_testkit::seed;
 
 use super::scene::{Case, Plan, case};
@@ -22,7 +23,7 @@ pub fn relay(hours: f64, shards: usize) -> Case {
 #[test]
 fn hand_over_between_two_late_ticks_has_no_gap() {
     let timeout = default_of("Timeout");
-    for late in (0..=56).step_by(4).map(f64::from) {
+    for late in (0..=56).step_by(sized(56, 4)).map(f64::from) {
         let released = late + timeout - 5.0;
         let before = (released / 60.0).floor() - 1.0;
         let tick = |minute: u32| {
@@ -44,9 +45,10 @@ fn hand_over_between_two_late_ticks_has_no_gap() {
 fn late_ticks_cause_at_most_five_concurrent_runs() {
     let timeout = default_of("Timeout");
     let mut rng = fastrand::Rng::with_seed(seed::of_case(29));
-    let starts = (0..12 * 60).map(|minute| f64::from(minute) * 60.0 + 59.0 * rng.f64());
+    let hours = sized(1, 12);
+    let starts = (0..hours * 60).map(|minute| f64::from(minute) * 60.0 + 59.0 * rng.f64());
     let runs = starts.map(|start| Plan::new(start, timeout)).collect();
-    let (relay, horizon) = (Some(standing_by()), 12.0 * 3_600.0);
+    let (relay, horizon) = (Some(standing_by()), f64::from(hours) * 3_600.0);
     let case = Case { runs, relay, quiet: true, horizon, ..case(1, &[], 1) };
     let played = case.play();
     let end = |run: usize| played.returned.get(&run).map_or(case.horizon, |(end, _)| *end);
@@ -56,11 +58,11 @@ fn late_ticks_cause_at_most_five_concurrent_runs() {
     let paid = times.iter().map(|(start, end)| end - start).sum::<f64>() / case.horizon;
     let gaps = played.gaps();
     println!(
-        "the template's schedule, ticks up to 59 s late, 12 h: {most:?} runs at once, {paid:.2} on \
+        "the template's schedule, ticks up to 59 s late, {hours} h: {most:?} runs at once, {paid:.2} on \
          average, {} hand-overs, gap max {:.2} s",
         gaps.len(),
         gaps.last().unwrap_or(&0.0)
     );
     assert!(most <= Some(5), "{most:?}");
-    assert!(gaps.len() > 40 && gaps.iter().all(|gap| *gap <= 0.3), "{gaps:?}");
+    assert!(3 * gaps.len() > 10 * hours as usize && gaps.iter().all(|gap| *gap <= 0.3), "{gaps:?}");
 }

@@ -1,5 +1,6 @@
 //! Schedules over hours: how often shards are handed over, and how long they go unread.
 
+use leasehold_testkit::sample::sized;
 use leasehold_testkit::seed;
 
 use super::analysis::part;
@@ -47,22 +48,23 @@ fn check_balanced(name: &str, case: &Case) {
 
 #[test]
 fn runs_of_75_s_each_minute_hand_over_within_300_ms() {
-    check_balanced("every minute, 75 s", &schedule(60.0, 75.0, 2.0, 4));
+    check_balanced("every minute, 75 s", &schedule(60.0, 75.0, sized(0.15, 2.0), 4));
 }
 
 #[test]
 fn runs_of_115_s_each_minute_hand_over_within_300_ms() {
-    check_balanced("every minute, 115 s", &schedule(60.0, 115.0, 2.0, 4));
+    check_balanced("every minute, 115 s", &schedule(60.0, 115.0, sized(0.15, 2.0), 4));
 }
 
 #[test]
 fn runs_of_10_minutes_every_5_hand_over_within_300_ms() {
-    check_balanced("every 5 minutes, 10 minutes", &schedule(300.0, 600.0, 3.0, 4));
+    check_balanced("every 5 minutes, 10 minutes", &schedule(300.0, 600.0, sized(0.6, 3.0), 4));
 }
 
 #[test]
 fn relay_hands_over_once_per_run_within_300_ms() {
-    let case = relay(3.0, 4);
+    let quarters = sized(2, 12);
+    let case = relay(quarters as f64 / 4.0, 4);
     let played = case.play();
     let (gaps, hand_overs) = (played.gaps(), played.hand_overs());
     let since = |shard| {
@@ -99,20 +101,21 @@ fn relay_hands_over_once_per_run_within_300_ms() {
                 "{shard}: {held_for}"
             );
         }
-        assert!(owners.len() <= 16, "splits are rare: {owners:?}");
+        assert!(owners.len() <= quarters + 4, "splits are rare: {owners:?}");
     }
-    assert!(hand_overs.len() >= case.shards * 11, "{}", hand_overs.len());
+    assert!(hand_overs.len() >= case.shards * (quarters - 1), "{}", hand_overs.len());
     assert!(part(&gaps, 1.0) <= 0.3, "{gaps:?}");
 }
 
 /// The lease expires within 10 s, and the next tick comes up to a minute after that.
 #[test]
 fn relay_resumes_a_killed_runs_shards_within_70_s() {
-    let case = relay(6.0, 2);
+    let windows = sized(2, 20);
+    let case = relay(0.3 * f64::from(windows), 2);
     let mut kills = Vec::new();
     let mut rng = fastrand::Rng::with_seed(seed::of_case(23));
     let played = case.play_while(async |stage| {
-        for window in 0..20 {
+        for window in 0..windows {
             stage.at(1_000.0 * f64::from(window) + 100.0 + 800.0 * rng.f64()).await;
             if let Some(holder) = stage.holder(0) {
                 // After a split between two standbys, another run has some shards (§one-successor).
@@ -135,6 +138,6 @@ fn relay_resumes_a_killed_runs_shards_within_70_s() {
         part(&gaps, 0.5),
         part(&gaps, 1.0)
     );
-    assert!(kills.len() >= 18 && part(&gaps, 0.0) > 6.9, "{gaps:?}");
+    assert!(10 * kills.len() >= 9 * windows as usize && part(&gaps, 0.0) > 6.9, "{gaps:?}");
     assert!(part(&gaps, 1.0) <= 70.0, "{gaps:?}");
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use leasehold_testkit::sample::{self, sized};
+
 use super::analysis::part;
 use super::scene::{Case, Plan, case};
 
@@ -11,7 +13,7 @@ use super::scene::{Case, Plan, case};
 fn one_standby_acquires_all_shards_and_the_others_exit() {
     let runs = [0.0, 270.0, 330.0, 390.0].map(|start| Plan::new(start, 400.0)).to_vec();
     let mut successor_counts = [0, 0];
-    for (seed, quiet) in (0..10).flat_map(|seed| [(seed, true), (seed, false)]) {
+    for (seed, quiet) in sample::cases(10).flat_map(|seed| [(seed, true), (seed, false)]) {
         let (relay, runs) = (Some(130.0), runs.clone());
         let played = Case { relay, quiet, runs, horizon: 405.0, ..case(8, &[], seed) }.play();
         let hand_overs = played.hand_overs();
@@ -22,25 +24,32 @@ fn one_standby_acquires_all_shards_and_the_others_exit() {
         assert_eq!(played.returned.len(), 4 - new.len(), "seed {seed}, {quiet}");
         assert!(part(&played.gaps(), 1.0) <= 0.3, "seed {seed}, {quiet}: {:?}", played.gaps());
     }
-    println!("successors of 10 busy runs, and of 10 on a quiet stream: {successor_counts:?}");
+    let cases = sample::cases(10).count();
+    println!(
+        "successors of {cases} busy runs, and of as many on a quiet stream: {successor_counts:?}"
+    );
     // Busy shards are released one by one, so two standbys may each acquire one before they see
     // each other.
-    assert!(successor_counts[0] <= 13 && successor_counts[1] == 10, "{successor_counts:?}");
+    assert!(
+        successor_counts[0] <= (cases * 13).div_ceil(10) && successor_counts[1] == cases,
+        "{successor_counts:?}"
+    );
 }
 
 /// Acquiring so many takes a while, and the other standby must keep deferring.
 #[test]
-fn one_standby_acquires_a_thousand_shards() {
+fn one_standby_acquires_hundreds_of_shards() {
+    let shards = sized(200, 1_000);
     let runs = vec![Plan::new(0.0, 60.0), Plan::new(30.0, 60.0), Plan::new(35.0, 60.0)];
-    for seed in 0..3 {
+    for seed in sample::cases(3) {
         let (relay, runs) = (Some(40.0), runs.clone());
-        let case = Case { relay, quiet: true, runs, horizon: 62.0, ..case(1_000, &[], seed) };
+        let case = Case { relay, quiet: true, runs, horizon: 62.0, ..case(shards, &[], seed) };
         let played = case.play();
         let hand_overs = played.hand_overs();
         let new: BTreeSet<_> =
             hand_overs.iter().filter_map(|owner_change| owner_change.to.clone()).collect();
-        assert_eq!((hand_overs.len(), new.len()), (1_000, 1), "seed {seed}: {new:?}");
+        assert_eq!((hand_overs.len(), new.len()), (shards, 1), "seed {seed}: {new:?}");
         let last = hand_overs.iter().map(|owner_change| owner_change.at).fold(0.0, f64::max);
-        println!("a thousand shards are handed over {:.1} s after the stop", last - 55.0);
+        println!("{shards} shards are handed over {:.1} s after the stop", last - 55.0);
     }
 }

@@ -1,13 +1,14 @@
 //! Runs that find no free shard (§worth-the-wait).
 
 use leasehold::Reason;
+use leasehold_testkit::sample;
 
 use super::scene::{Case, Plan, case};
 use super::stream::shard_id;
 
 #[test]
 fn surplus_runs_on_one_shard_exit_at_once() {
-    for seed in 0..10 {
+    for seed in sample::cases(10) {
         let case = case(1, &[0.0, 0.1, 0.2], seed);
         let played = case.play();
         let outcome = played.outcome(&case);
@@ -24,7 +25,7 @@ fn surplus_runs_on_one_shard_exit_at_once() {
 /// too little time left after the second's release, and exits.
 #[test]
 fn run_waits_for_an_announced_release_it_can_use() {
-    for seed in 0..10 {
+    for seed in sample::cases(10) {
         let case = Case { horizon: 150.0, ..case(1, &[0.0, 60.0, 112.0], seed) };
         let played = case.play();
         let hand_overs = played.hand_overs();

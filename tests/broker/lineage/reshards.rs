@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold::{Broker, Position, Reason, Run, Subscription};
-use leasehold_testkit::seed;
+use leasehold_testkit::{sample, seed};
 use tokio::time::{sleep, timeout};
 
 use super::{millis, secs};
@@ -126,7 +126,7 @@ async fn runs(scene: &Scene, seed: u64) {
 #[seeded::test]
 async fn keys_stay_in_order_across_random_reshards_and_crashes() {
     let mut ends = 0;
-    for seed in 0..40 {
+    for seed in sample::cases(40) {
         let mut scene = Scene::new(1);
         scene.table = scene.table.with_latency(seed);
         let scene = &scene;
@@ -139,7 +139,7 @@ async fn keys_stay_in_order_across_random_reshards_and_crashes() {
         keys.check(seed).await;
         ends += scene.stream.shards().len() - keys.ranges.len();
     }
-    assert!(ends > 400, "{ends} shards have ended in all");
+    assert!(ends > 10 * sample::cases(40).count(), "{ends} shards have ended in all");
 }
 
 /// §caught-up, §durable-latest: each night starts a new process, and several generations of shards

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use leasehold::Run;
 use leasehold::stream::{Page, SourceError};
+use leasehold_testkit::sample::sized;
 use leasehold_testkit::seed;
 use proptest::prelude::*;
 use tokio::time::sleep;
@@ -144,7 +145,7 @@ async fn read(faults: Vec<Fault>, closes: bool, names_children: bool) -> Result<
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(32, 256), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn everything_is_delivered_in_order_and_no_open_shard_ends(

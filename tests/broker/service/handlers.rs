@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use leasehold::{Batch, Handled, Run, Subscription};
+use leasehold_testkit::sample::sized;
 use tokio::time::sleep;
 
 use super::MINUTE;
@@ -23,11 +24,12 @@ async fn long_run_retries_a_batch_that_was_not_started() {
         std::future::ready(if is_first { Handled::NotStarted } else { Handled::All })
     };
     let broker = scene.broker().subscribe(Subscription::new(name()), handler);
+    let lasting = sized(2, 12) * 60 * MINUTE;
     let later = async {
-        sleep(6 * 60 * MINUTE).await;
+        sleep(lasting / 2).await;
         scene.put(&scene.shard(0), [1]);
         sleep(2 * MINUTE).await;
         assert_eq!(noted(&scene.notes), ["1"]);
     };
-    tokio::join!(broker.run(Run::lasting(12 * 60 * MINUTE)), later).0.unwrap();
+    tokio::join!(broker.run(Run::lasting(lasting)), later).0.unwrap();
 }

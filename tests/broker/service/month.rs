@@ -6,6 +6,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use leasehold_testkit::sample::sized;
 use tokio::time::{Instant, sleep};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
@@ -123,7 +124,7 @@ impl Month {
 
     /// A period without faults, of up to a few hours.
     async fn quiet(&mut self) {
-        for _ in 0..self.rng.u32(1..6) {
+        for _ in 0..self.rng.u32(1..sized(2, 6)) {
             sleep(self.rng.u32(10..50) * MINUTE).await;
             self.producer.put().await;
             self.all_handled(SOON, &[]).await;
@@ -175,13 +176,13 @@ impl Month {
     }
 }
 
-/// Simulates one day, or `DAYS`.
+/// Simulates one day, or `DAYS`. The sample has one round of faults.
 #[seeded::test]
 async fn long_lived_service_recovers_from_random_faults() {
     let sizes = Sizes::default();
     let subscriber = tracing_subscriber::registry().with(sizes.clone());
     let _guard = crate::support::warnings::on_this_thread(subscriber);
-    let days = number("DAYS", 1) as f64;
+    let days = number("DAYS", 1) as f64 * sized(0.01, 1.0);
     let started = std::time::Instant::now();
     let mut month = Month::new(seed::current());
     let applied = month.service.scene.table.applied.clone();

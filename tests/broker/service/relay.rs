@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use leasehold::Run;
 use leasehold::lease::{LeaseKey, LeaseStore, OwnerId};
+use leasehold_testkit::sample;
 use tokio::time::{Instant, sleep_until};
 
 use super::secs;
@@ -49,7 +50,7 @@ async fn holders(scene: &Scene, streams: &Streams) -> BTreeSet<String> {
 /// Otherwise two standbys would each get one stream, and both stay alive.
 #[seeded::test]
 async fn one_standby_acquires_both_streams() {
-    for seed in 0..20 {
+    for seed in sample::cases(20) {
         let (scene, streams) = &scene(seed);
         let run =
             |name, start, lasts| relay(streams, scene, (name, start, lasts), &[STREAM, OTHER]);
@@ -65,7 +66,7 @@ async fn one_standby_acquires_both_streams() {
 /// Two runs have one stream each. When the first ends, the other gets both.
 #[seeded::test]
 async fn streams_split_between_runs_are_reunited() {
-    for seed in 0..20 {
+    for seed in sample::cases(20) {
         let (scene, streams) = &scene(seed);
         let run = |name, start, lasts, of| relay(streams, scene, (name, start, lasts), of);
         let both = &[STREAM, OTHER][..];

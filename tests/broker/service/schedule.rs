@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use leasehold::lease::{LEASE_DURATION, OwnerId};
 use leasehold::{Batch, Broker, Error, HandlerError, Position, Run, Subscription, Summary};
+use leasehold_testkit::sample::sized;
 use leasehold_testkit::seed;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -456,12 +457,14 @@ async fn play(mode: Mode, seed: u64, hours: f64) -> Vec<String> {
 #[seeded::test]
 async fn scheduled_runs_recover_from_random_faults() {
     let first = seed::current();
-    let modes = std::env::var("MODE").ok().map(|_| number("MODE", 0) as usize);
+    let given = std::env::var("MODE").ok().map(|_| number("MODE", 0) as usize);
+    let modes = given.or(sized(Some(0), None));
+    let hours = number("HOURS", 1) as f64 * sized(0.25, 1.0);
     let mut violations = Vec::new();
     for seed in first..first + number("SEEDS", 1) {
         for (index, mode) in MODES.into_iter().enumerate() {
             if modes.is_none_or(|only| only == index) {
-                let found = play(mode, seed, number("HOURS", 1) as f64).await;
+                let found = play(mode, seed, hours).await;
                 violations
                     .extend(found.into_iter().map(|what| format!("mode {index}, {seed}: {what}")));
             }

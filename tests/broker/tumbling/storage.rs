@@ -195,7 +195,8 @@ async fn run_and_kill(site: &Site, seed: u64) {
 #[seeded::test]
 async fn totals_are_exact_across_crashes_late_writes_and_a_split() {
     let mut repeated = 0;
-    for seed in 0..u64::from(crate::support::cases()).div_ceil(75) {
+    let histories = crate::support::cases().div_ceil(75);
+    for seed in 0..u64::from(histories) {
         let (mut site, mut rng) = (Site::new(2), fastrand::Rng::with_seed(seed::of_case(seed)));
         let faults = Mutex::new(rng.fork());
         site.fail(move |_, _| match faults.lock().unwrap().u64(..200) {
@@ -221,5 +222,5 @@ async fn totals_are_exact_across_crashes_late_writes_and_a_split() {
         repeated += others.iter().map(|call| call.records.len()).sum::<usize>()
             - expected.values().flatten().count();
     }
-    assert!(repeated > 50, "only {repeated} records were repeated");
+    assert!(4 * repeated > 50 * histories as usize, "only {repeated} records were repeated");
 }

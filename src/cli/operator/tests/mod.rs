@@ -260,7 +260,10 @@ where
     const ENOUGH: u64 = 40;
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let from = number("SEED").or(number("FROM")).unwrap_or(0);
-    let count = number("SEED").map(|_| 1).or(number("SEEDS")).unwrap_or(ENOUGH);
+    let count = number("SEED")
+        .map(|_| 1)
+        .or(number("SEEDS"))
+        .unwrap_or(leasehold_testkit::sample::sized(4, ENOUGH));
     let mut sights = BTreeSet::new();
     for seed in from..from + count {
         let mut runtime = tokio::runtime::Builder::new_current_thread();

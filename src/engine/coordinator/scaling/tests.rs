@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use leasehold_testkit::sample::sized;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -248,12 +249,12 @@ async fn a_relay_follows_a_threefold_load_and_returns_to_one_run() {
 async fn a_relay_works_off_the_backlog_of_an_hour_and_returns_to_one_run() {
     for seed in seeds() {
         let mut schedule = Schedule::new(seed, scaling);
-        schedule.produce(3_600, 91).await;
-        let samples = schedule.ticks(75, 91).await;
+        schedule.produce(sized(600, 3_600), 91).await;
+        let samples = schedule.ticks(sized(25, 75), 91).await;
         let caught_up = samples.iter().position(|sample| sample.backlog < 10 * CAPACITY);
         assert!(caught_up.is_some_and(|tick| tick < 30), "{seed}: {samples:?}");
         let alone = samples.iter().rposition(|sample| sample.working > 1).unwrap() + 1;
-        assert!(alone <= 60, "{seed}: {samples:?}");
+        assert!(alone <= sized(24, 60), "{seed}: {samples:?}");
         assert!(schedule.finish().await, "{seed}: each record once");
         let caught_up = caught_up.unwrap() + 1;
         let most = most_working(&samples);
@@ -280,8 +281,9 @@ async fn lag_that_more_cpu_would_not_cure_recruits_nobody() {
         [(Trouble::Poison, 95), (Trouble::SlowTarget, 70), (Trouble::Throttled, 70)]
     {
         let mut schedule = Schedule { trouble: Some(trouble), ..Schedule::new(1, scaling) };
-        let samples = schedule.ticks(17, percent).await;
-        assert!(samples[16].backlog > 200, "{trouble:?}: {samples:?}");
+        let ticks = sized(6, 17);
+        let samples = schedule.ticks(ticks, percent).await;
+        assert!(samples.last().unwrap().backlog > 200 * ticks / 17, "{trouble:?}: {samples:?}");
         assert_eq!(most_working(&samples), 1, "{trouble:?}: {samples:?}");
         schedule.runs.iter().for_each(|run| run.0.abort());
     }
@@ -307,11 +309,15 @@ async fn a_recovery_run_replaces_one_of_several_runs() {
 #[seeded::test]
 async fn a_permanent_standby_takes_over_without_an_event() {
     let mut schedule = Schedule::new(1, |run| scaling(run).standby(true));
-    let samples = schedule.ticks(40, 10).await;
+    let ticks = sized(18, 40);
+    let samples = schedule.ticks(ticks, 10).await;
     assert_eq!(most_working(&samples), 1);
     let standbys: Vec<_> = samples.iter().map(|sample| sample.alive - sample.working).collect();
     assert!(standbys[1..].iter().all(|standbys| *standbys >= 1), "{standbys:?}");
-    assert!(standbys.iter().sum::<usize>() <= 60, "few more than one: {standbys:?}");
+    assert!(
+        standbys.iter().sum::<usize>() <= ticks as usize * 3 / 2,
+        "few more than one: {standbys:?}"
+    );
     for _ in 0..3 {
         assert!(schedule.crash(false).await <= Duration::from_millis(10_500));
         sleep(secs(10)).await;
