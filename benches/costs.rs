@@ -1,5 +1,5 @@
 //! The instructions that a run spends per shard, counted by valgrind and so independent of the
-//! machine's load. Run with `make costs`.
+//! machine's load. Run with `make bench NAME=costs`.
 //!
 //! A run reads a stream in memory from the horizon to the tip, on a paused clock. Table calls have
 //! latency, so that events do not all coincide. The cost of the setup is counted separately and

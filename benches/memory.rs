@@ -7,7 +7,7 @@
 //! full of keys for lanes.
 //!
 //! Run `cargo bench --all-features --bench memory [-- PART_OF_A_NAME]`. `SHARD_PROCESSOR` selects
-//! another binary. `MALLOC_…` variables are passed on; `make memory` sets them as `template.yaml`
+//! another binary. `MALLOC_…` variables are passed on; `make bench NAME=memory` sets them as `template.yaml`
 //! does.
 
 use std::time::Duration;

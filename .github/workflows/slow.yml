@@ -1,5 +1,5 @@
 # Checks that need builds of their own. They run weekly and before a release.
-name: Interoperation and single features
+name: Long explorations, interoperation and single features
 
 on:
   workflow_call:
@@ -15,6 +15,8 @@ jobs:
       fail-fast: false
       matrix:
         target:
+          - simulate NAME=full
+          - mutants
           - interop
           - features FEATURES="test-util kinesis dynamodb-lease dynamodb-streams lambda sqs esm otel cli"
     runs-on: ubuntu-24.04

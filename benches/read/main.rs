@@ -2,7 +2,7 @@
 //! SDK.
 //!
 //! Both read the same stream from the same stand-in, alternately and each in its own process. The
-//! output is medians and ratios. Run `make bench`, optionally with `BENCH="-- RECORDS PAIRS
+//! output is medians and ratios. Run `make bench`, optionally with `ARGS="RECORDS PAIRS
 //! BYTES"`. If `OLD_PROCESSOR` names an earlier release's binary, the two releases are compared
 //! instead.
 

@@ -1,5 +1,5 @@
-//! Measures take-over, fairness and 1,000 shards on real processes. Run `make measure`, or choose
-//! parts with `make measure MEASURE="-- takeover fairness scale"`.
+//! Measures take-over, fairness and 1,000 shards on real processes. Run `make bench NAME=takeover`, or choose
+//! parts with `make bench NAME=takeover ARGS="takeover fairness scale"`.
 //!
 //! The processes and stand-ins share this machine, so any other load affects the figures.
 

@@ -1,4 +1,4 @@
-"""Prices a month of an idle stream from what the real function does against moto: `make cost-counted`.
+"""Prices a month of an idle stream from what the real function does against moto: `make bench NAME=calls`.
 
 The schedule runs `--speedup` times faster, with timeout, margin and relay shortened to match. Leases keep their real
 intervals. A run that returns at once is billed per tick, and a run that stays is billed per second of the measured

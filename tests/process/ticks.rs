@@ -1,5 +1,5 @@
 //! Measures hand-overs on the real binary in real time, with the template's defaults and ticks up
-//! to 59 s late (§take-over-in-time). `make ticks` runs it. `tests/broker/fairness/shipped.rs`
+//! to 59 s late (§take-over-in-time). `make bench NAME=ticks` runs it. `tests/broker/fairness/shipped.rs`
 //! simulates many such schedules on a paused clock.
 
 use std::time::Duration;
@@ -77,7 +77,7 @@ async fn hand_over(timeout: u64, relay_ms: u64) -> Vec<Duration> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement that takes 16 minutes: make ticks"]
+#[ignore = "a measurement that takes 16 minutes: make bench NAME=ticks"]
 async fn default_relay_has_no_gap_but_a_shorter_one_does() {
     let given = std::env::var("TICKS_TIMEOUT").ok().map(|text| text.parse().expect("seconds"));
     let timeout = given.unwrap_or(default_of("Timeout") as u64);

@@ -1,4 +1,4 @@
-//! `make fan-out-bench`: a broker against the SDK's own subscriber, alternately and on the same server.
+//! `make bench NAME=fan-out`: a broker against the SDK's own subscriber, alternately and on the same server.
 
 use std::future::ready;
 use std::sync::{Arc, Mutex};
@@ -98,7 +98,7 @@ async fn compare(traffic: Traffic, figure: fn(&Seen) -> f64) -> [f64; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement: make fan-out-bench"]
+#[ignore = "a measurement: make bench NAME=fan-out"]
 async fn a_broker_keeps_up_with_a_bare_subscriber() {
     if !is_own_process("bench::a_broker_keeps_up_with_a_bare_subscriber").await {
         return;

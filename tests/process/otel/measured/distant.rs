@@ -41,7 +41,7 @@ async fn distant(url: &str) -> String {
 }
 
 #[tokio::test]
-#[ignore = "takes over a minute: make otel"]
+#[ignore = "takes over a minute: make bench NAME=otel"]
 async fn short_runs_are_exported_before_their_reply() {
     let (world, collector) = (world_with(1, 10).await, Collector::start(Behaviour::Accepts));
     let function = function(&world).env(ENDPOINT, distant(&collector.url).await);

@@ -1,4 +1,4 @@
-//! `make otel`: the export through a real collector, and the figures in docs/internals/measurements.md.
+//! `make bench NAME=otel`: the export through a real collector, and the figures in docs/internals/measurements.md.
 
 mod distant;
 mod python;
@@ -19,7 +19,7 @@ fn free_address() -> SocketAddr {
 
 /// Rotel decodes what the function sends, and forwards it to the test's collector.
 #[tokio::test]
-#[ignore = "needs the collector Rotel: make otel"]
+#[ignore = "needs the collector Rotel: make bench NAME=otel"]
 async fn a_real_collector_accepts_the_spans_and_metrics() {
     let agent = std::env::var("ROTEL_AGENT").expect("ROTEL_AGENT names the collector's binary");
     for compression in ["none", "gzip"] {
@@ -52,7 +52,7 @@ async fn a_real_collector_accepts_the_spans_and_metrics() {
 }
 
 #[tokio::test]
-#[ignore = "a measurement: make otel"]
+#[ignore = "a measurement: make bench NAME=otel"]
 async fn measure_delay_and_memory_added_by_a_collector() {
     const BATCHES: u64 = 20_000;
     println!("collector: reply delay in 30 runs; peak memory and CPU time after {BATCHES} batches");

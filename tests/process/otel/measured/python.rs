@@ -25,7 +25,7 @@ trace.set_tracer_provider(provider)
 ";
 
 #[tokio::test]
-#[ignore = "needs OpenTelemetry for Python: make otel"]
+#[ignore = "needs OpenTelemetry for Python: make bench NAME=otel"]
 async fn one_trace_spans_the_reader_and_a_python_target() {
     let packages = std::env::var("OTEL_PYTHON").expect("OTEL_PYTHON names the packages' folder");
     let (_, example) = GUIDE.split_once("```python\n").unwrap();

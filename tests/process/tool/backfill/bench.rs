@@ -160,7 +160,7 @@ async fn measure(items: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a measurement: make backfill-bench"]
+#[ignore = "a measurement: make bench NAME=backfill"]
 async fn a_backfill_keeps_up_with_a_bare_loop() {
     let sizes = std::env::var("ITEMS").unwrap_or_else(|_| "100000,1000000".to_owned());
     for items in sizes.split(',') {
