@@ -85,7 +85,7 @@ test: ## All that CI runs (25 min on two cores with the first build, then 8)
 built:
 	$(TEST) --no-run
 
-SUITES := $(notdir $(basename $(wildcard tests/*.rs testkit/tests/*.rs)) $(subst /main.rs,,$(wildcard tests/*/main.rs)))
+SUITES := $(notdir $(basename $(wildcard tests/*.rs tests/repository/*.rs testkit/tests/*.rs)) $(subst /main.rs,,$(wildcard tests/*/main.rs)))
 OTHER_SUITES := $(filter-out aws_clients broker chaos process,$(SUITES))
 
 .PHONY: client-tests process-tests tests-needing-tools unit-tests broker-tests other-tests doc-tests
@@ -112,11 +112,15 @@ other-tests:
 doc-tests:
 	$(TEST) --no-fail-fast --doc
 
-# cargo-lambda without its linker, which tests that compile nothing do not need.
-BARE_CARGO_LAMBDA := $(TARGET)/tools/cargo-lambda
+# A tool's folder is named after its pins, because modification times mean nothing in a fresh clone with a cache.
+pinned = $(TARGET)/tools/$(1)-$(firstword $(shell cksum tools/requirements-$(1).txt))
 
-$(BARE_CARGO_LAMBDA)/installed: tools/requirements-lambda.txt | emulator
-	.venv/bin/python -m pip install --quiet --disable-pip-version-check --upgrade --no-deps --target $(@D) --constraint $< cargo-lambda
+# cargo-lambda without its linker, which tests that compile nothing do not need.
+BARE_CARGO_LAMBDA := $(call pinned,lambda)
+
+$(BARE_CARGO_LAMBDA)/installed: | emulator
+	.venv/bin/python -m pip install --quiet --disable-pip-version-check --upgrade --no-deps --target $(@D) \
+		--constraint tools/requirements-lambda.txt cargo-lambda
 	touch $@
 
 # These mostly wait for ticks, so each file gets a process and an emulator, and all run at once.
@@ -137,17 +141,17 @@ lint: rustdoc lint-scripts foreign-urls ## Formatting, clippy, rustdoc and the P
 	python3 tools/mutants.py --list >/dev/null
 	$(CARGO) clippy $(EVERYTHING) --all-targets -- --deny warnings
 
-LINTERS := $(TARGET)/tools/linters
+LINTERS := $(call pinned,lint)
 
-$(LINTERS)/installed: tools/requirements-lint.txt | tools
+$(LINTERS)/installed: | tools
 	.venv/bin/python -m venv --clear $(@D)
-	$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --requirement $<
+	$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --requirement tools/requirements-lint.txt
 	touch $@
 
 # ruff and mypy on Python, and ESLint and tsc on TypeScript, except tools/lint-exempt.txt.
 .PHONY: lint-scripts
 lint-scripts: tools $(LINTERS)/installed
-	$(LINTERS)/bin/python tools/lint.py
+	MYPY_CACHE_DIR=$(TARGET)/tools/mypy-cache $(LINTERS)/bin/python tools/lint.py
 
 # This project does not own the GitHub or registry name `leasehold`. git grep exits with 1 if nothing matches.
 .PHONY: foreign-urls
@@ -264,7 +268,7 @@ simulate-sweep:
 
 # Every exploration of which `make test` runs a sample.
 simulate-full:
-	FULL_SIZE=1 $(TEST) $(OPTIMISED) --no-fail-fast --lib --test broker --test model --test simulation
+	FULL_SIZE=1 $(TEST) $(OPTIMISED) --no-fail-fast --lib --test broker --test model --test simulation --test process
 
 # The function as it is deployed. The stand-ins beside it need not be as fast.
 RELEASED := $(TARGET)/release/shard-processor

@@ -6,11 +6,8 @@ use aws_sdk_dynamodb::config::BehaviorVersion as DynamoBehavior;
 use aws_sdk_kinesis::config::{
     BehaviorVersion, Credentials, Region, retry::RetryConfig, timeout::TimeoutConfig,
 };
+pub use leasehold_loopback::{ACCOUNT, REGION};
 
-/// The region of every stand-in.
-pub const REGION: &str = "us-east-1";
-/// The account id of every stand-in.
-pub const ACCOUNT: &str = "000000000000";
 /// Every client's access key. The stand-ins require one, but accept any.
 pub const ACCESS_KEY: &str = "AKIAWORLD";
 /// The secret that goes with [`ACCESS_KEY`].

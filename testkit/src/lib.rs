@@ -72,14 +72,13 @@ pub mod moto;
 mod output;
 pub mod producer;
 pub mod proxy;
-pub mod runtime;
 pub mod sample;
 pub mod seed;
-mod server;
 pub mod streams;
 pub mod tally;
 pub mod target;
-pub mod wait;
 mod world;
 
+use leasehold_loopback::server;
+pub use leasehold_loopback::{runtime, wait};
 pub use world::World;

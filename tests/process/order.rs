@@ -9,10 +9,10 @@ use leasehold_testkit::function::Function;
 use leasehold_testkit::producer::{Amount, Producer};
 use leasehold_testkit::proxy::Call;
 use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::sample::sized;
 use serde_json::json;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");
-const RECORDS: u64 = 200_000;
 
 /// Asserts that no applied write moved a row's checkpoint back.
 fn assert_monotone(log: &[Call]) {
@@ -44,6 +44,8 @@ fn assert_monotone(log: &[Call]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn overlapping_runs_with_a_kill_keep_order_and_lose_nothing() {
+    let rate = sized(1_250, 12_500);
+    let records = 16 * rate;
     let world = World::start().await;
     world.kinesis.create_stream("orders", 4).await;
     world.dynamo.create_lease_table("leases").await;
@@ -61,7 +63,7 @@ async fn overlapping_runs_with_a_kill_keep_order_and_lose_nothing() {
     };
     let mut producer = Producer::new(world.kinesis.client(), "orders");
     let producing =
-        tokio::spawn(async move { producer.put_at_rate(12_500, Amount::Records(RECORDS)).await });
+        tokio::spawn(async move { producer.put_at_rate(rate, Amount::Records(records)).await });
 
     // A run of 10 s every 5 s; the second is killed while it works.
     let mut runs: Vec<(Function, _)> = Vec::new();
@@ -87,6 +89,6 @@ async fn overlapping_runs_with_a_kill_keep_order_and_lose_nothing() {
     let audit = Audit::of_files(&put, [&path]).unwrap();
     println!("{audit}");
     audit.assert_clean(1);
-    assert_eq!(audit.processed, RECORDS);
+    assert_eq!(audit.processed, records);
     assert_monotone(&world.dynamo_proxy.take_log());
 }

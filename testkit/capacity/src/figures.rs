@@ -6,9 +6,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::function::cpu_quota;
+use crate::function::invocation::Outcome;
 use crate::function::logs::{Log, Warning};
 use crate::function::process::{End, Usage};
-use crate::function::runtime_api::Outcome;
 use crate::scene::{Handler, Scene};
 use crate::services::dynamo::Lease;
 use crate::services::server::Load;
@@ -75,9 +75,9 @@ impl Figures {
         leases: &[Lease],
     ) -> Self {
         let Log { mut summary, warnings } = log;
-        let outcome = stand_ins.runtime.outcome.get();
-        if let Some(outcome) = outcome.filter(|outcome| !outcome.is_error) {
-            summary = Some(outcome.body.clone());
+        let outcome = stand_ins.invocation.outcome.get();
+        if let Some(Outcome { summary: Some(returned), .. }) = outcome {
+            summary = Some(returned.clone());
         }
         if let Some(Value::Object(fields)) = &mut summary {
             fields.remove("shards");
@@ -167,7 +167,7 @@ fn describe(end: Option<&End>, outcome: Option<&Outcome>, deadline: Duration) ->
         (_, Some(outcome)) if outcome.at > deadline => {
             format!("overran by {:.1} s", (outcome.at - deadline).as_secs_f64())
         }
-        (_, Some(outcome)) if outcome.is_error => "error".to_owned(),
+        (_, Some(outcome)) if outcome.summary.is_none() => "error".to_owned(),
         (_, Some(_)) => "ok".to_owned(),
         (Some(End::Exited(status)), None) => status.clone(),
         (None, None) => "overran, no reply".to_owned(),

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::Result;
 use crate::args::Platform;
-use crate::function::runtime_api::RuntimeApi;
+use crate::function::invocation::Invocation;
 use crate::scene::{Handler, Scene};
 use crate::services::dynamo::Dynamo;
 use crate::services::kinesis::Kinesis;
@@ -30,9 +30,8 @@ pub struct StandIns {
     pub kinesis: Arc<Kinesis>,
     pub dynamo: Arc<Dynamo>,
     pub target: Arc<Target>,
-    pub runtime: Arc<RuntimeApi>,
+    pub invocation: Invocation,
     servers: PerService<Server>,
-    runtime_server: Server,
 }
 
 impl StandIns {
@@ -49,7 +48,7 @@ impl StandIns {
             Arc::new(Dynamo::start(timeline.clone(), tracks_checkpoints, platform.seed).await?);
         let target =
             Arc::new(Target::new(scene, timeline.clone(), platform.target_ms, platform.seed));
-        let runtime = Arc::new(RuntimeApi::new(timeline.clone()));
+        let invocation = Invocation::queue(timeline.clone(), "{}").await;
         let http2 = |streams| (platform.http == 2).then_some(streams);
         let servers = PerService {
             kinesis: Server::tls(
@@ -60,15 +59,14 @@ impl StandIns {
             dynamodb: Server::tls(Arc::clone(&dynamo), certificates, None)?,
             lambda: Server::tls(Arc::clone(&target), certificates, http2(LAMBDA_STREAMS))?,
         };
-        let runtime_server = Server::plain(Arc::clone(&runtime))?;
-        Ok(Self { kinesis, dynamo, target, runtime, servers, runtime_server })
+        Ok(Self { kinesis, dynamo, target, invocation, servers })
     }
 
     /// The variables that direct the function to the stand-ins.
     pub fn endpoints(&self) -> [(&'static str, String); 6] {
         let url = |server: &Server| format!("https://{}", server.address);
         [
-            ("AWS_LAMBDA_RUNTIME_API", self.runtime_server.address.to_string()),
+            ("AWS_LAMBDA_RUNTIME_API", self.invocation.address().to_string()),
             ("AWS_ENDPOINT_URL_KINESIS", url(&self.servers.kinesis)),
             ("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", url(&self.servers.kinesis)),
             ("AWS_ENDPOINT_URL_DYNAMODB", url(&self.servers.dynamodb)),

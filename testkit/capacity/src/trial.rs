@@ -61,7 +61,7 @@ pub async fn run(
         cores: (!args.platform.unthrottled).then(|| cpu_quota::cores(scene.memory_mb)),
         memory_bytes: (!args.platform.no_kill).then_some(u64::from(scene.memory_mb) << 20),
     };
-    let process = Process::spawn(command, limits, Arc::clone(&stand_ins.runtime.invoked))
+    let process = Process::spawn(command, limits, Arc::clone(&stand_ins.invocation.started))
         .map_err(|error| format!("cannot run {}: {error}", build.binary.display()))?;
     eprintln!("{}: {} has pid {}", scene.name, build.name, process.pid);
 
@@ -87,7 +87,7 @@ async fn observe(process: Process, stand_ins: &StandIns, timeline: &Timeline) ->
         if now >= timeline.window.end {
             at_end.get_or_insert(usage.cpu);
         }
-        let has_ended = usage.end.is_some() || stand_ins.runtime.outcome.get().is_some();
+        let has_ended = usage.end.is_some() || stand_ins.invocation.outcome.get().is_some();
         if has_ended || now > timeline.deadline + OVERRUN {
             let usage = process.finish();
             let steady_cpu = at_end.unwrap_or(usage.cpu) - at_start.unwrap_or(usage.cpu);

@@ -15,7 +15,6 @@ pub fn test(arguments: TokenStream, function: TokenStream) -> TokenStream {
     let Some(TokenTree::Group(body)) = signature.pop() else {
         panic!("this attribute applies to functions");
     };
-    // In a unit test, `leasehold` is the dev-dependency: a second copy of the crate.
     let is_unit_test = std::env::var("CARGO_CRATE_NAME").is_ok_and(|name| name == "leasehold");
     let library = if is_unit_test { "crate" } else { "::leasehold" };
 

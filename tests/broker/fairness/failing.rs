@@ -179,7 +179,7 @@ fn row_that_rejects_writes_does_not_accumulate_runs() {
         // The working run and the newest run each try once a minute. Two standbys may split the shards twice, which
         // adds a working run for 15 minutes each time (§one-successor).
         assert!(
-            most <= 4 && takes[BROKEN] <= 2 * minutes() + 2 * 15 && failed >= minutes() / 2,
+            most <= 4 && takes[BROKEN] <= 2 * minutes() + 2 * 15 && failed >= sized(5, 30),
             "{results:?}"
         );
     }

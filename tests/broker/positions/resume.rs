@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::lease::{Behind, Change, Edit, IssuedIterator, Resume};
 use leasehold::time::{Clock, TestClock, Timestamp};
 use leasehold::{Broker, Origin, Position, Run, Subscription};
+use leasehold_testkit::sample::sized;
 use tokio::time::sleep;
 
 use super::{HOUR, MINUTE, calls, pass, read_all};
@@ -295,7 +296,7 @@ async fn reopened_quiet_shard_skips_days_of_empty_pages() {
     let subscription = Subscription::new(name()).start_at(Position::TrimHorizon).poll(MINUTE);
     let broker = scene.broker().subscribe(subscription, scene.notes.handler());
     let later = async {
-        sleep(72 * HOUR).await;
+        sleep(sized(15, 72) * HOUR).await;
         scene.stream.expire_iterators();
         scene.put(&scene.shard(0), ["new"]);
         sleep(2 * MINUTE).await;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold_testkit::sample::sized;
+use leasehold_testkit::sample::{is_full_size, sized};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -226,10 +226,14 @@ async fn a_relay_follows_a_threefold_load_and_returns_to_one_run() {
         let mut schedule = Schedule::new(seed, scaling);
         // The step comes at a different point of the first run's life.
         assert_eq!(most_working(&schedule.ticks(2 + seed * 11 % 15, 40).await), 1, "{seed}");
-        let surge = schedule.ticks(24, 320).await;
+        let surge = schedule.ticks(sized(7, 24), 320).await;
         let falls = surge.windows(2).position(|pair| pair[1].backlog < pair[0].backlog);
         assert!(falls.is_some_and(|tick| tick + 2 <= 6), "{seed}: {surge:?}");
         assert!((4..=5).contains(&most_working(&surge)), "{seed}: {surge:?}");
+        if !is_full_size() {
+            // The sample leaves the return to one run to the next test.
+            continue;
+        }
         let peak = surge.iter().map(|sample| sample.backlog).max().unwrap();
         assert!(surge[23].backlog < peak / 10, "across hand-overs, {seed}: {surge:?}");
 

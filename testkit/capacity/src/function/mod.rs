@@ -2,6 +2,6 @@
 
 pub mod cpu_quota;
 pub mod environment;
+pub mod invocation;
 pub mod logs;
 pub mod process;
-pub mod runtime_api;

@@ -75,7 +75,7 @@ async fn crash(relay: &mut Relay<'_>) -> Result<Finding> {
     relay.kill_all();
     let killed_at = relay.now();
     sleep(Duration::from_secs(1)).await;
-    relay.invoke(r#"{"recover": true}"#)?;
+    relay.invoke(r#"{"recover": true}"#).await?;
     let before = relay.positions();
     let is_stuck = |now: Vec<u64>| now.iter().zip(&before).any(|(now, before)| now == before);
     while is_stuck(relay.positions()) && relay.now() < killed_at + 2 * TICK {
@@ -92,7 +92,7 @@ const SURGE_TICKS: u32 = 10;
 async fn surging(name: String, benchmark: &Benchmark) -> Result<Scene> {
     let overload = Scene::new("Capacity", SHARDS, 1000.0);
     let mut relay = Relay::start(benchmark, overload, None).await?;
-    relay.invoke("{}")?;
+    relay.invoke("{}").await?;
     sleep(TICK / 2).await;
     let before = relay.deliveries().0;
     sleep(TICK).await;

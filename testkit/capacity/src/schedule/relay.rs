@@ -14,9 +14,9 @@ use super::trouble::{Trouble, TroubledKinesis, TroubledTarget};
 use crate::Result;
 use crate::benchmark::Benchmark;
 use crate::function::cpu_quota;
+use crate::function::invocation::Invocation;
 use crate::function::logs::Log;
 use crate::function::process::{Limits, Process};
-use crate::function::runtime_api::RuntimeApi;
 use crate::scene::Scene;
 use crate::services::server::Server;
 use crate::stand_ins::StandIns;
@@ -39,11 +39,11 @@ pub struct Sample {
     pub lag_secs: i64,
 }
 
-struct Invocation {
+struct Run {
     process: Process,
-    runtime: Arc<RuntimeApi>,
+    invocation: Invocation,
     kinesis: Arc<TroubledKinesis>,
-    _servers: [Server; 3],
+    _servers: [Server; 2],
 }
 
 pub struct Relay<'a> {
@@ -53,7 +53,7 @@ pub struct Relay<'a> {
     timeline: Timeline,
     stand_ins: StandIns,
     directory: TempDir,
-    invocations: Vec<Invocation>,
+    invocations: Vec<Run>,
     logs: Vec<PathBuf>,
 }
 
@@ -78,17 +78,16 @@ impl<'a> Relay<'a> {
     }
 
     /// Starts an invocation in a new process.
-    pub fn invoke(&mut self, event: &'static str) -> Result<()> {
+    pub async fn invoke(&mut self, event: &str) -> Result<()> {
         let Benchmark { args, certificates, current, .. } = self.benchmark;
         let build = current.as_ref().ok_or("a schedule needs --current")?;
         let mut timeline = self.timeline.clone();
         timeline.deadline = self.now() + RUN;
-        let runtime = Arc::new(RuntimeApi::with_event(timeline, event));
+        let invocation = Invocation::queue(timeline, event).await;
         let (kinesis, trouble) = (Arc::clone(&self.stand_ins.kinesis), self.trouble);
         let kinesis = Arc::new(TroubledKinesis { kinesis, trouble, has_read: false.into() });
         let target = Arc::new(TroubledTarget(Arc::clone(&self.stand_ins.target), trouble));
         let servers = [
-            Server::plain(Arc::clone(&runtime))?,
             Server::tls(Arc::clone(&kinesis), certificates, Some(args.platform.kinesis_streams))?,
             Server::tls(target, certificates, Some(128))?,
         ];
@@ -100,31 +99,31 @@ impl<'a> Relay<'a> {
             .envs(trial::variables(build, &self.scene))
             .envs(self.stand_ins.endpoints())
             .env("SSL_CERT_FILE", self.directory.path().join("authority.pem"))
-            .env("AWS_LAMBDA_RUNTIME_API", servers[0].address.to_string())
-            .env("AWS_ENDPOINT_URL_KINESIS", format!("https://{}", servers[1].address))
-            .env("AWS_ENDPOINT_URL_LAMBDA", format!("https://{}", servers[2].address));
+            .env("AWS_LAMBDA_RUNTIME_API", invocation.address().to_string())
+            .env("AWS_ENDPOINT_URL_KINESIS", format!("https://{}", servers[0].address))
+            .env("AWS_ENDPOINT_URL_LAMBDA", format!("https://{}", servers[1].address));
         let limits = Limits {
             cores: Some(cpu_quota::cores(self.scene.memory_mb)),
             memory_bytes: Some(u64::from(self.scene.memory_mb) << 20),
         };
-        let process = Process::spawn(command, limits, Arc::clone(&runtime.invoked))?;
-        self.invocations.push(Invocation { process, runtime, kinesis, _servers: servers });
+        let process = Process::spawn(command, limits, Arc::clone(&invocation.started))?;
+        self.invocations.push(Run { process, invocation, kinesis, _servers: servers });
         self.logs.push(log);
         Ok(())
     }
 
     /// Starts an invocation, and waits until the next is due.
     pub async fn tick(&mut self) -> Result<Sample> {
-        self.invoke("{}")?;
+        self.invoke("{}").await?;
         sleep(TICK).await;
         if let Some(end) = self.invocations.iter().find_map(|run| run.process.usage().end) {
             return Err(format!("a process of {} ended: {end:?}", self.scene.name).into());
         }
-        self.invocations.retain(|run| run.runtime.outcome.get().is_none());
+        self.invocations.retain(|run| run.invocation.outcome.get().is_none());
         let (traffic, now, positions) = (&self.scene.traffic, self.now(), self.positions());
         let next = || (0..).zip(&positions).map(|(shard, &index)| Position { shard, index });
         let oldest_ms = next().map(|at| traffic.arrival_ms(at)).min().unwrap_or(0);
-        let is_working = |run: &&Invocation| run.kinesis.has_read.load(Ordering::Relaxed);
+        let is_working = |run: &&Run| run.kinesis.has_read.load(Ordering::Relaxed);
         let sample = Sample {
             working: self.invocations.iter().filter(is_working).count(),
             backlog: next()

@@ -94,24 +94,19 @@ struct Counters {
 
 struct Endpoint<S> {
     service: Arc<S>,
-    tls: Option<TlsAcceptor>,
+    tls: TlsAcceptor,
     http2_streams: Option<u32>,
     counters: Arc<Counters>,
 }
 
 impl Server {
-    /// Serves HTTP/1.1 without TLS.
-    pub fn plain(service: Arc<impl Service>) -> Result<Self> {
-        Self::start(Endpoint { service, tls: None, http2_streams: None, counters: Arc::default() })
-    }
-
     /// Serves HTTP/1.1 over TLS, and HTTP/2 too if it has a limit of streams per connection.
     pub fn tls(
         service: Arc<impl Service>,
         certificates: &Certificates,
         http2_streams: Option<u32>,
     ) -> Result<Self> {
-        let tls = Some(certificates.acceptor(http2_streams.is_some())?);
+        let tls = certificates.acceptor(http2_streams.is_some())?;
         Self::start(Endpoint { service, tls, http2_streams, counters: Arc::default() })
     }
 
@@ -161,12 +156,7 @@ impl<S: Service> Endpoint<S> {
         self.counters.connections.fetch_add(1, Relaxed);
         socket.set_nodelay(true)?;
         let service = service_fn(|request| Arc::clone(&self).call(request));
-        let Some(tls) = &self.tls else {
-            return Ok(http1::Builder::new()
-                .serve_connection(TokioIo::new(socket), service)
-                .await?);
-        };
-        let socket = tls.accept(socket).await?;
+        let socket = self.tls.accept(socket).await?;
         if socket.get_ref().1.alpn_protocol() == Some(b"h2") {
             self.counters.http2_connections.fetch_add(1, Relaxed);
             let mut builder = http2::Builder::new(TokioExecutor::new());

@@ -24,7 +24,7 @@ use tokio::task::{JoinHandle, JoinSet};
 type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Binds `port` on loopback, or any free one.
-pub(crate) async fn listen(port: Option<u16>) -> TcpListener {
+pub async fn listen(port: Option<u16>) -> TcpListener {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port.unwrap_or(0)));
     TcpListener::bind(address)
         .await
@@ -33,7 +33,7 @@ pub(crate) async fn listen(port: Option<u16>) -> TcpListener {
 
 /// A listener with its connections.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub struct Server {
     address: SocketAddr,
     task: JoinHandle<()>,
     silence: watch::Sender<()>,
@@ -41,7 +41,7 @@ pub(crate) struct Server {
 
 impl Server {
     /// Serves an axum router.
-    pub(crate) async fn router(port: Option<u16>, router: Router) -> Self {
+    pub async fn router(port: Option<u16>, router: Router) -> Self {
         let service = TowerToHyperService::new(router);
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let reply = service.call(request);
@@ -51,7 +51,7 @@ impl Server {
     }
 
     /// Serves any hyper service; one that returns an error closes the connection without a reply.
-    pub(crate) async fn start<S, B>(port: Option<u16>, service: S) -> Self
+    pub async fn start<S, B>(port: Option<u16>, service: S) -> Self
     where
         S: Service<Request<Incoming>, Response = Response<B>> + Clone + Send + 'static,
         S::Future: Send,
@@ -68,17 +68,17 @@ impl Server {
     }
 
     /// Stops answering on the open connections without closing them.
-    pub(crate) fn silence(&self) {
+    pub fn silence(&self) {
         self.silence.send_replace(());
     }
 
     /// `127.0.0.1:port`.
-    pub(crate) fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// `http://127.0.0.1:port`.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 }

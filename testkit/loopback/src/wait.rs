@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// Far longer than any wait takes, even on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub const PATIENCE: Duration = Duration::from_secs(180);
 
 /// The polling interval of [`until`].
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

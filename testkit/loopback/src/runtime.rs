@@ -19,9 +19,9 @@ use serde_json::Value;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::client;
 use crate::server::Server;
 use crate::wait::{beyond, within};
+use crate::{ACCOUNT, REGION};
 
 /// The name of every function here.
 pub const FUNCTION_NAME: &str = "shard-processor";
@@ -41,7 +41,7 @@ pub enum Deadline {
 
 impl Deadline {
     /// Waits for the outcome of an invocation with this deadline; panics if it is long overdue.
-    pub(crate) async fn wait_for<T>(self, outcome: impl Future<Output = T>) -> T {
+    pub async fn wait_for<T>(self, outcome: impl Future<Output = T>) -> T {
         let left = match self {
             Self::In(time) => time,
             Self::At(at) => {
@@ -178,10 +178,11 @@ struct Waiting {
 
 /// A handle to a queued or running invocation.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub struct Ticket {
     /// Resolves when the function receives the invocation, and fails if it never will.
-    pub(crate) started: oneshot::Receiver<()>,
-    pub(crate) outcome: oneshot::Receiver<Outcome>,
+    pub started: oneshot::Receiver<()>,
+    /// Resolves with the function's response or error.
+    pub outcome: oneshot::Receiver<Outcome>,
 }
 
 impl LambdaRuntime {
@@ -212,7 +213,8 @@ impl LambdaRuntime {
         async move { deadline.wait_for(ticket.outcome).await.unwrap_or_else(|_| Err(stopped())) }
     }
 
-    pub(crate) fn queue(&self, invocation: Invocation) -> Ticket {
+    /// Queues an invocation, for a caller that also needs to know when it starts.
+    pub fn queue(&self, invocation: Invocation) -> Ticket {
         let (started, begins) = oneshot::channel();
         let (reply, outcome) = oneshot::channel();
         self.shared.queue(Waiting { invocation, started, reply });
@@ -244,7 +246,7 @@ impl LambdaRuntime {
     }
 
     /// Fails all current and future invocations, as when the process has ended.
-    pub(crate) fn close(&self, error: InvocationError) {
+    pub fn close(&self, error: InvocationError) {
         self.shared.close(error);
     }
 }
@@ -321,8 +323,7 @@ async fn next(State(shared): State<Arc<Shared>>) -> impl IntoResponse {
     let id = invocation.request_id.unwrap_or_else(|| request_id(number));
     shared.state.lock().expect("not poisoned").taken.insert(id.clone(), reply);
     let _ = started.send(());
-    let arn =
-        format!("arn:aws:lambda:{}:{}:function:{FUNCTION_NAME}", client::REGION, client::ACCOUNT);
+    let arn = format!("arn:aws:lambda:{REGION}:{ACCOUNT}:function:{FUNCTION_NAME}");
     let mut response = Response::builder();
     if let Some(context) = invocation.client_context {
         response = response.header("lambda-runtime-client-context", context);

@@ -12,7 +12,7 @@ type Files = BTreeMap<String, String>;
 type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
 fn sources() -> Files {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src");
     let (mut files, mut folders) = (Files::new(), vec![root.clone()]);
     while let Some(folder) = folders.pop() {
         for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
@@ -193,7 +193,7 @@ fn a_circle_is_found_however_its_import_is_written() {
 /// CI builds with all features, so the compiler never opens a module that stands in for a missing one.
 #[test]
 fn every_module_path_names_a_file() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src");
     let mut checked = 0;
     for (file, text) in sources() {
         let attributes = text.lines().filter(|line| line.starts_with("#["));

@@ -10,7 +10,7 @@ const NOT_OURS: [&str; 6] = ["target", "node_modules", "out", ".git", ".venv", "
 
 /// The relative path and contents of every text file in the repository.
 fn texts() -> Vec<(PathBuf, String)> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
     let (mut texts, mut folders) = (Vec::new(), vec![root.to_owned()]);
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
