@@ -19,7 +19,7 @@ MANUAL = {
 CURRENT = {page.name: text for page, text in MANUAL.items() if page.name not in HISTORY}
 FLAG = r"(?<![\w-])--[a-z][a-z0-9-]*"
 # Flags of SAM, cargo and the linker that the prose mentions on their own.
-FOREIGN_FLAGS = {"--parameter-overrides", "--s3-prefix", "--build-id"}
+FOREIGN_FLAGS = {"--parameter-overrides", "--s3-prefix", "--build-id", "--all-features", "--package"}
 # Metrics of AWS's own services, and parts of their APIs.
 FOREIGN_NAMES = {
     "IteratorAge",
