@@ -144,7 +144,7 @@ lint: rustdoc lint-scripts foreign-urls ## Formatting, clippy, rustdoc and the P
 LINTERS := $(call pinned,lint)
 
 $(LINTERS)/installed: | tools
-	.venv/bin/python -m venv --clear $(@D)
+	"$$(readlink .venv || echo .venv)/bin/python" -m venv --clear $(@D)
 	$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --requirement tools/requirements-lint.txt
 	touch $@
 
@@ -268,7 +268,8 @@ simulate-sweep:
 
 # Every exploration of which `make test` runs a sample.
 simulate-full:
-	FULL_SIZE=1 $(TEST) $(OPTIMISED) --no-fail-fast --lib --test broker --test model --test simulation --test process
+	FULL_SIZE=1 $(TEST) $(OPTIMISED) --no-fail-fast --lib --test broker --test model --test simulation
+	FULL_SIZE=1 $(TEST) $(OPTIMISED) --test process order::
 
 # The function as it is deployed. The stand-ins beside it need not be as fast.
 RELEASED := $(TARGET)/release/shard-processor

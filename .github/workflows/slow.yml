@@ -23,6 +23,8 @@ jobs:
     timeout-minutes: 60
     env:
       CARGO_INCREMENTAL: "0"
+      # The property tests try other cases each time.
+      PROPTEST_RNG_SEED: ${{ github.run_number }}
     steps:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:

@@ -5,7 +5,7 @@
 //! | `reopening` | Streams that are paused or fail while others continue |
 //! | `handlers` | Handlers that return `NotStarted` |
 //! | `rows` | Rows that an operator deletes, recreates or reopens |
-//! | `month` | A service under random faults (`DAYS=30` for a month) |
+//! | `month` | A service under random faults (`FULL_SIZE=1 DAYS=30` for a month) |
 //! | `schedule` | Scheduled runs under random faults, for days |
 //! | `relay` | Two streams in a relay |
 //! | `instances` | Helper: a service's instances |
@@ -31,6 +31,6 @@ fn secs(secs: u64) -> Duration {
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Reads a test parameter from an environment variable.
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().and_then(|text| text.parse().ok())
 }

@@ -182,7 +182,7 @@ async fn long_lived_service_recovers_from_random_faults() {
     let sizes = Sizes::default();
     let subscriber = tracing_subscriber::registry().with(sizes.clone());
     let _guard = crate::support::warnings::on_this_thread(subscriber);
-    let days = number("DAYS", 1) as f64 * sized(0.01, 1.0);
+    let days = number("DAYS").map_or(sized(0.01, 1.0), |days| days as f64);
     let started = std::time::Instant::now();
     let mut month = Month::new(seed::current());
     let applied = month.service.scene.table.applied.clone();

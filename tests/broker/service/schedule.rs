@@ -1,8 +1,8 @@
 //! Scheduled runs under random faults. Reading must resume soon after each fault, a shard must have
 //! one reader at a time, and fault-free periods must have no errors or churn.
 //!
-//! `MODE` selects one of [`MODES`] by index. `SEED` is the first of `SEEDS` histories of `HOURS`
-//! each. `TOLD=1` prints every fault.
+//! `MODE` selects one of [`MODES`] by index, and `FULL_SIZE=1` plays all. `SEED` is the first of `SEEDS` histories of
+//! `HOURS` each. `TOLD=1` prints every fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
@@ -457,11 +457,10 @@ async fn play(mode: Mode, seed: u64, hours: f64) -> Vec<String> {
 #[seeded::test]
 async fn scheduled_runs_recover_from_random_faults() {
     let first = seed::current();
-    let given = std::env::var("MODE").ok().map(|_| number("MODE", 0) as usize);
-    let modes = given.or(sized(Some(0), None));
-    let hours = number("HOURS", 1) as f64 * sized(0.25, 1.0);
+    let modes = number("MODE").map(|mode| mode as usize).or(sized(Some(0), None));
+    let hours = number("HOURS").map_or(sized(0.25, 1.0), |hours| hours as f64);
     let mut violations = Vec::new();
-    for seed in first..first + number("SEEDS", 1) {
+    for seed in first..first + number("SEEDS").unwrap_or(1) {
         for (index, mode) in MODES.into_iter().enumerate() {
             if modes.is_none_or(|only| only == index) {
                 let found = play(mode, seed, hours).await;
