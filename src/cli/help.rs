@@ -5,11 +5,19 @@ use std::path::Path;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
+use console::Term;
 
 use super::parse::shard;
+use super::text::wrap;
 use super::top::Arguments;
 
 const STREAM_OPERAND: &str = "stream_operand";
+
+/// The width of a help that is not wrapped.
+const UNLIMITED: usize = usize::MAX;
+
+/// The columns for a command's name in the list of commands.
+const NAME_WIDTH: usize = 15;
 
 /// The commands whose operand is a shard.
 const ON_SHARD: [&str; 3] = ["inspect", "skip", "release"];
@@ -18,7 +26,7 @@ struct Entry {
     name: &'static str,
     /// Whether the stream is added as an operand. The other commands have operands of their own, or no stream.
     takes_stream: bool,
-    /// Without `leasehold`.
+    /// Without `leasehold`. One may be several commands, joined by ` && `.
     examples: &'static [&'static str],
 }
 
@@ -62,8 +70,10 @@ const GROUPS: [(&str, &[Entry]); 5] = [
         on_stream("pause", &["pause --function orders-reader --wait"]),
         on_stream("resume", &["resume --function orders-reader"]),
         on_stream("reset", &[
-            "reset --function orders-reader --to '2h ago' --rewind-only",
-            "reset --function orders-reader --restore before.json --apply",
+            "pause --function orders-reader --wait && reset --function orders-reader --to '2h ago' --rewind-only --apply \
+             && resume --function orders-reader",
+            "pause --function orders-reader --wait && reset --function orders-reader --restore before.json --apply \
+             && resume --function orders-reader",
         ]),
         on_stream("positions", &["positions --function orders-reader --output before.json"]),
         on_stream("backfill", &["backfill --function order-totals-reader", "backfill --function order-totals-reader --apply"]),
@@ -80,16 +90,27 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
     GROUPS.iter().flat_map(|(_, entries)| *entries)
 }
 
-/// The parser, with its help.
+/// The parser, with a help that is not wrapped.
 pub(super) fn command() -> Command {
+    wrapped_command(UNLIMITED)
+}
+
+/// The terminal's width, even if standard output goes to a pager.
+fn terminal_width() -> usize {
+    let size = Term::stdout().size_checked().or_else(|| Term::stderr().size_checked());
+    let of_variable = || std::env::var("COLUMNS").ok()?.parse().ok().filter(|width| *width > 0);
+    size.map(|(_, columns)| columns.into()).or_else(of_variable).unwrap_or(UNLIMITED)
+}
+
+fn wrapped_command(width: usize) -> Command {
     let command = entries().fold(Arguments::command(), |top, entry| {
-        top.mut_subcommand(entry.name, |it| complete(it, entry))
+        top.mut_subcommand(entry.name, |it| complete(it, entry, width))
     });
     let template = format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}Options:\n{{options}}{{after-help}}",
-        groups(&command)
+        groups(&command, width)
     );
-    command.help_template(template)
+    command.help_template(template).term_width(width)
 }
 
 pub(super) fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
@@ -108,6 +129,7 @@ pub(super) fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
 /// A command on a shard is parsed again with the stream as its first operand, because clap allows no optional operand
 /// before another.
 fn matches(words: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    let command = || wrapped_command(terminal_width());
     command().try_get_matches_from(words).or_else(|error| {
         let add_stream = |top: Command, name| top.mut_subcommand(name, with_stream);
         let second = ON_SHARD.into_iter().fold(command(), add_stream).try_get_matches_from(words);
@@ -127,11 +149,36 @@ fn stream_operand(matches: &ArgMatches) -> Option<(&str, &String)> {
     Some((name, matches.try_get_one(STREAM_OPERAND).ok()??))
 }
 
-fn complete(command: Command, entry: &Entry) -> Command {
-    let examples: String =
-        entry.examples.iter().map(|line| format!("\n  leasehold {line}")).collect();
-    let command = command.after_help(format!("Examples:{examples}"));
+fn complete(mut command: Command, entry: &Entry, width: usize) -> Command {
+    let remark = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
+    let examples: String = entry.examples.iter().map(|it| example(it, width)).collect();
+    command = command.after_help(format!("{remark}Examples:{examples}"));
+    if ON_SHARD.contains(&entry.name) {
+        // clap would list the required operand before the optional one.
+        command =
+            command.override_usage(format!("leasehold {} [OPTIONS] [STREAM] <SHARD>", entry.name));
+    }
     if entry.takes_stream { with_stream(command) } else { command }
+}
+
+/// The lines of an example, each after a line break. They are continued as in a shell, so that they can be pasted.
+fn example(commands: &str, width: usize) -> String {
+    const INDENT: &str = "      ";
+    let lines = |command| {
+        let words = ["leasehold"].into_iter().chain(shell_words(command));
+        let room = width.saturating_sub(INDENT.len() + " &&".len());
+        format!("\n  {}", wrap(words, room).join(&format!(" \\\n{INDENT}")))
+    };
+    commands.split(" && ").map(lines).collect::<Vec<_>>().join(" &&")
+}
+
+/// Splits a command at the spaces outside single quotes.
+fn shell_words(command: &str) -> impl Iterator<Item = &str> {
+    let mut is_quoted = false;
+    command.split(move |c| {
+        is_quoted ^= c == '\'';
+        c == ' ' && !is_quoted
+    })
 }
 
 /// Makes the stream the command's first operand.
@@ -141,10 +188,13 @@ fn with_stream(command: Command) -> Command {
     command.arg(stream.index(1).help_heading(None::<&str>))
 }
 
-fn groups(top: &Command) -> String {
+fn groups(top: &Command, width: usize) -> String {
     let line = |entry: &Entry| {
         let about = top.find_subcommand(entry.name).and_then(Command::get_about);
-        format!("  {:<13}{}\n", entry.name, about.map(ToString::to_string).unwrap_or_default())
+        let about = about.map(ToString::to_string).unwrap_or_default();
+        let lines = wrap(about.split(' '), width.saturating_sub(NAME_WIDTH));
+        let name = format!("  {}", entry.name);
+        format!("{name:NAME_WIDTH$}{}\n", lines.join(&format!("\n{:NAME_WIDTH$}", "")))
     };
     GROUPS
         .map(|(title, entries)| {
@@ -157,12 +207,8 @@ fn groups(top: &Command) -> String {
 mod tests {
     use super::*;
 
-    /// Splits a line as a shell does, if it has only single quotes.
     fn words(line: &str) -> Vec<OsString> {
-        let parts = line.split('\'').enumerate().flat_map(|(index, part)| match index % 2 {
-            1 => vec![part],
-            _ => part.split_whitespace().collect(),
-        });
+        let parts = shell_words(line).map(|word| word.trim_matches('\''));
         ["leasehold"].into_iter().chain(parts).map(OsString::from).collect()
     }
 
@@ -184,9 +230,36 @@ mod tests {
             for example in entry.examples {
                 // This option's file must exist.
                 let example = example.replace("failures.jsonl", file.path().to_str().unwrap());
-                let matches = matches(&words(&example));
-                assert_eq!(matches.expect(&example).subcommand_name(), Some(entry.name));
+                let name =
+                    |line| matches(&words(line)).expect(line).subcommand_name().unwrap().to_owned();
+                let names: Vec<_> = example.split(" && ").map(name).collect();
+                match entry.name {
+                    // It refuses a shard that is held.
+                    "reset" => assert_eq!(names, ["pause", "reset", "resume"]),
+                    name => assert_eq!(names, [name]),
+                }
             }
+        }
+    }
+
+    #[test]
+    fn a_wrapped_example_is_the_same_to_a_shell() {
+        for commands in entries().flat_map(|entry| entry.examples) {
+            let wrapped = example(commands, 60);
+            assert!(wrapped.lines().all(|line| line.len() <= 60), "{wrapped}");
+            assert!(wrapped.lines().all(|line| line.matches('\'').count() % 2 == 0), "{wrapped}");
+            assert_eq!(wrapped.replace("\\\n      ", ""), example(commands, UNLIMITED));
+        }
+    }
+
+    #[test]
+    fn the_usage_has_the_operands_in_the_order_that_parses() {
+        for name in ON_SHARD {
+            let help = matches(&words(&format!("{name} --help"))).unwrap_err().to_string();
+            let usage = help.lines().find_map(|line| line.strip_prefix("Usage: leasehold "));
+            let line = usage.unwrap().replace("[OPTIONS] ", "").replace("[STREAM]", "orders");
+            let parsed = parse(&words(&line.replace("<SHARD>", "3"))).unwrap();
+            assert_eq!(parsed.global.stream.as_deref(), Some("orders"));
         }
     }
 

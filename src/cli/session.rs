@@ -230,7 +230,10 @@ fn settings(
         _ => streams,
     };
     let table = match needs_table {
-        true => Some(required("LEASEHOLD_TABLE", &global.table, "table")?),
+        true => Some(
+            required("LEASEHOLD_TABLE", &global.table, "table")
+                .map_err(|error| naming_function(error, global))?,
+        ),
         false => value("LEASEHOLD_TABLE", &global.table),
     };
     let flags = [
@@ -259,6 +262,17 @@ fn settings(
     let set = all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     let config = FunctionConfig::from_vars(set).map_err(|error| naming_flags(&error, &flags))?;
     Ok((config, table.unwrap_or_default().trim().to_owned()))
+}
+
+/// Extends the error for a missing table. A name without one is often that of a stack, given as the stream.
+fn naming_function(error: ToolError, global: &GlobalArguments) -> ToolError {
+    let may_be_function = |name: &&str| !name.contains([':', ',']) && global.function.is_none();
+    let Some(name) = global.stream.as_deref().filter(may_be_function) else { return error };
+    let text = format!(
+        "no table is given: if {name} is a stack or a function, write --function {name}; if it is a stream, add \
+         --table or set LEASEHOLD_TABLE"
+    );
+    ToolError::new(Exit::Usage, text)
 }
 
 /// Replaces each name by the ARN that it is configured with: alone, it would mean this account's and region's stream.

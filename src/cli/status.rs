@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use console::{Style, measure_text_width, style};
+use console::{Style, measure_text_width, style, truncate_str};
 
 use super::commands::consumption;
 use super::hint::Hint;
-use super::text::{count, printable, root_error, short_shard, span, table};
+use super::text::{count, printable, short_shard, span, table};
 use crate::cli::operator::status::{
     BackfillStatus, BlockedStatus, LeaseState, OwedStatus, ShardStatus, StreamStatus,
 };
@@ -16,10 +16,14 @@ use crate::lease::{LEASE_DURATION, LeaseKey};
 use crate::time::Timestamp;
 
 const HEADER: [&str; 8] = ["SHARD", "STATE", "OWNER", "LEASE", "CHECKPOINT", "AGE", "LAG", "NOTE"];
+const CHECKPOINT_COLUMN: usize = 4;
 const LAG_COLUMN: usize = 6;
 
+/// The columns that show a blocked shard's note up to its number of records.
+const BLOCKED_NOTE: usize = 25;
+
 /// The order in which a narrow screen loses columns: CHECKPOINT, AGE, OWNER, LEASE.
-const DROPPED_FIRST: [usize; 4] = [4, 5, 2, 3];
+const DROPPED_FIRST: [usize; 4] = [CHECKPOINT_COLUMN, 5, 2, 3];
 
 /// From this many columns on, the bars are twice as long.
 const WIDE: usize = 110;
@@ -47,11 +51,14 @@ pub(super) struct Screen {
     pub(super) all: bool,
     /// Whether suggested commands must name the stream.
     pub(super) is_one_of_several: bool,
+    /// Whether it matters if the stream's KPL aggregates are unpacked.
+    pub(super) shows_aggregates: bool,
 }
 
 pub(super) fn render(stream: &StreamStatus, screen: Screen) -> Vec<String> {
     let mut lines = heading(stream);
-    let consumed = stream.consumption.as_ref().map(consumption::describe);
+    let consumed = stream.consumption.as_ref();
+    let consumed = consumed.and_then(|entry| consumption::describe(entry, screen.shows_aggregates));
     lines.extend(consumed.map(|line| style(printable(&line)).dim().to_string()));
     lines.extend(alerts(stream, screen));
     lines.push(String::new());
@@ -68,16 +75,41 @@ pub(super) fn render(stream: &StreamStatus, screen: Screen) -> Vec<String> {
         hidden = shards.split_off(room.saturating_sub(1)).len();
     }
     let bars = if screen.columns >= WIDE { 10 } else { 5 };
-    let mut rows: Vec<_> = shards.iter().map(|shard| row(shard, bars, stream.at)).collect();
-    make_room_for_lag(&mut rows, screen.columns);
-    lines.extend(table(HEADER, &rows));
+    let alerted = stream.shards.iter().find(|shard| shard.blocked.is_some()).and_then(error_of);
+    let own_error = |shard| error_of(shard).filter(|error| Some(*error) != alerted);
+    let mut rows: Vec<_> =
+        shards.iter().map(|shard| row(shard, own_error(shard), bars, stream.at)).collect();
+    if alerted.is_some() {
+        make_room(&mut rows, &[CHECKPOINT_COLUMN], screen.columns.saturating_sub(BLOCKED_NOTE));
+    }
+    make_room(&mut rows, &DROPPED_FIRST, screen.columns);
+    let table = table(HEADER, &rows);
+    lines.extend(table.iter().map(|line| truncate_str(line, screen.columns, "…").into_owned()));
     lines.extend((hidden > 0).then(|| style(format!("… and {hidden} more")).dim().to_string()));
+
+    // Each error that was cut off follows in full, once.
+    let is_cut = table.iter().skip(1).map(|line| measure_text_width(line) > screen.columns);
+    let mut shown = BTreeSet::new();
+    let errors = shards.iter().zip(is_cut).filter_map(|(shard, is_cut)| {
+        let error = own_error(shard).filter(|error| is_cut && shown.insert(*error))?;
+        Some(style(error_line(&shard.shard, error)).red().to_string())
+    });
+    lines.extend(errors.take(screen.lines.saturating_sub(lines.len())));
     lines
 }
 
-/// Empties the least useful columns, which [`table`] then leaves out, until LAG fits on the screen.
-fn make_room_for_lag(rows: &mut [[String; 8]], columns: usize) {
-    for dropped in DROPPED_FIRST {
+/// Why a shard is blocked, has failed or is invalid.
+fn error_of(shard: &ShardStatus) -> Option<&str> {
+    shard.blocked.as_ref().map(|blocked| &*blocked.root_error).or(shard.error.as_deref())
+}
+
+fn error_line(shard: &str, error: &str) -> String {
+    printable(&format!("Shard {}: {error}", short_shard(shard)))
+}
+
+/// Empties the `expendable` columns, which [`table`] then leaves out, until those up to LAG fit in `columns`.
+fn make_room(rows: &mut [[String; 8]], expendable: &[usize], columns: usize) {
+    for &dropped in expendable {
         let width = |column: usize| {
             let content = rows.iter().map(|row| measure_text_width(&row[column])).max();
             content.filter(|width| *width > 0).map_or(0, |it| it.max(HEADER[column].len()) + 2)
@@ -153,11 +185,9 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
     let mut blocked = stream.shards.iter().filter_map(|it| Some((&it.shard, it.blocked.as_ref()?)));
     if let Some((shard, first)) = blocked.next() {
         let shards = count(1 + blocked.count(), "shard");
-        let shard = short_shard(shard);
-        let advice = format!("{shards} BLOCKED: see {}", hint("inspect").word(&shard));
+        let advice = format!("{shards} BLOCKED: see {}", hint("inspect").word(&short_shard(shard)));
         lines.push(style(printable(&advice)).red().bold());
-        // A narrow screen cuts the NOTE column off.
-        lines.push(style(printable(&format!("Shard {shard}: {}", root_error(&first.error)))).red());
+        lines.push(style(error_line(shard, &first.root_error)).red());
     }
     lines.iter().map(ToString::to_string).collect()
 }
@@ -182,7 +212,7 @@ fn owed_line(owed: &OwedStatus, redrive: &Hint) -> Option<String> {
     Some(format!("{at_least}{records} {verb} A REDRIVE since {since}{in_doubt}: see {redrive}"))
 }
 
-fn row(shard: &ShardStatus, bars: usize, now: Timestamp) -> [String; 8] {
+fn row(shard: &ShardStatus, error: Option<&str>, bars: usize, now: Timestamp) -> [String; 8] {
     let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| style("-").dim().to_string());
     let lease = |ms: i64| match ms {
         ..0 => style(format!("{} ago", span(ms))).red().to_string(),
@@ -208,7 +238,7 @@ fn row(shard: &ShardStatus, bars: usize, now: Timestamp) -> [String; 8] {
         or_dash(shard.checkpoint.as_deref().map(tail)),
         or_dash(shard.age_ms.map(span)),
         or_dash(shard.lag_ms.map(lag)),
-        printable(&notes(shard, now).join("; ")),
+        printable(&notes(shard, error, now).join("; ")),
     ]
 }
 
@@ -232,7 +262,7 @@ fn blocked_word(cause: BlockedBy) -> String {
 }
 
 fn blocked_note(blocked: &BlockedStatus, now: Timestamp) -> String {
-    let BlockedStatus { since, cause, error, first, last, records } = blocked;
+    let BlockedStatus { since, cause, first, last, records, .. } = blocked;
     let range = match first == last {
         true => tail(first.as_str()),
         false => format!("{} to {}", tail(first.as_str()), tail(last.as_str())),
@@ -245,10 +275,10 @@ fn blocked_note(blocked: &BlockedStatus, now: Timestamp) -> String {
         BlockedBy::Throttled | BlockedBy::Unreachable => String::new(),
     };
     let duration = span(now.as_millis().saturating_sub(since.as_millis()).max(0));
-    format!("{}; for {duration}{by}", root_error(error))
+    format!("for {duration}{by}")
 }
 
-fn notes(shard: &ShardStatus, now: Timestamp) -> Vec<String> {
+fn notes(shard: &ShardStatus, error: Option<&str>, now: Timestamp) -> Vec<String> {
     let parents: Vec<_> = shard.waits_for.iter().map(|id| short_shard(id)).collect();
     let start = |time: Timestamp| match time.as_millis() {
         0 => "starts at the oldest record".to_owned(),
@@ -264,7 +294,7 @@ fn notes(shard: &ShardStatus, now: Timestamp) -> Vec<String> {
         (shard.closed && shard.state != LeaseState::Finished).then(|| "closed".to_owned()),
         shard.claimed_by.as_deref().map(|by| format!("claimed by {}", owner(by))),
         shard.start_at.map(start),
-        shard.error.clone().filter(|_| shard.blocked.is_none()),
+        error.map(str::to_owned),
     ];
     notes.into_iter().flatten().collect()
 }
@@ -326,33 +356,57 @@ mod tests {
         }
     }
 
+    fn blocked(number: u32, cause: BlockedBy, root_error: &str) -> ShardStatus {
+        let blocked = BlockedStatus {
+            since: Timestamp::from_secs(86_275),
+            cause,
+            error: format!("the handler failed on many records: {root_error}"),
+            root_error: root_error.to_owned(),
+            first: "4".repeat(56).parse().unwrap(),
+            last: "5".repeat(56).parse().unwrap(),
+            records: 100,
+        };
+        ShardStatus { blocked: Some(blocked), ..held(number) }
+    }
+
     #[test]
     fn a_blocked_shard_shows_its_cause_and_a_throttled_one_blames_no_record() {
-        let now = Timestamp::from_secs(200);
         let cells = |cause| {
-            let since = Timestamp::from_secs(75);
-            let error = "bad\x1b".to_owned();
-            let blocked = Some(BlockedStatus {
-                since,
-                cause,
-                error,
-                first: 7.into(),
-                last: 9.into(),
-                records: 3,
-            });
-            let [_, state, .., note] = row(&ShardStatus { blocked, ..held(0) }, 5, now);
+            let now = Timestamp::from_secs(86_400);
+            let [_, state, .., note] = row(&blocked(0, cause, ""), Some("bad\x1b"), 5, now);
             format!("{} {note}", console::strip_ansi_codes(&state))
         };
         assert_eq!(
             cells(BlockedBy::Records),
-            r"blocked bad\u{1b}; for 2m05s by 3 records (7 to 9)"
+            r"blocked for 2m05s by 100 records (…44444444 to …55555555); bad\u{1b}"
         );
-        assert_eq!(cells(BlockedBy::Throttled), r"throttled bad\u{1b}; for 2m05s");
-        assert_eq!(cells(BlockedBy::Unreachable), r"unreachable bad\u{1b}; for 2m05s");
+        assert_eq!(cells(BlockedBy::Throttled), r"throttled for 2m05s; bad\u{1b}");
+        assert_eq!(cells(BlockedBy::Unreachable), r"unreachable for 2m05s; bad\u{1b}");
+    }
+
+    #[test]
+    fn the_table_fits_and_each_error_is_shown_once() {
+        let long = "invalid attribute ".repeat(8);
+        let stream = orders(vec![
+            blocked(0, BlockedBy::Records, "KeyError: 'amount'"),
+            blocked(1, BlockedBy::Records, "KeyError: 'amount'"),
+            blocked(2, BlockedBy::Records, "TypeError: no number"),
+            ShardStatus { state: LeaseState::Invalid, error: Some(long.clone()), ..held(3) },
+        ]);
+        for columns in [80, 120, usize::MAX] {
+            let text = render(&stream, screen(columns, usize::MAX)).join("\n");
+            let text = console::strip_ansi_codes(&text);
+            let table = text.lines().skip_while(|line| !line.starts_with("SHARD")).take(5);
+            assert!(table.map(measure_text_width).max().unwrap() <= columns, "{text}");
+            assert_eq!(text.matches("for 2m05s by 100 ").count(), 3, "{text}");
+            for error in ["KeyError: 'amount'", "TypeError: no number", long.trim()] {
+                assert_eq!(text.matches(error).count(), 1, "{text}");
+            }
+        }
     }
 
     fn screen(columns: usize, lines: usize) -> Screen {
-        Screen { columns, lines, all: false, is_one_of_several: false }
+        Screen { columns, lines, all: false, is_one_of_several: false, shows_aggregates: false }
     }
 
     fn orders(shards: Vec<ShardStatus>) -> StreamStatus {
@@ -385,20 +439,7 @@ mod tests {
 
     #[test]
     fn handler_error_is_visible_on_a_narrow_screen() {
-        let first = "4".repeat(56);
-        let last = "5".repeat(56);
-        let blocked = BlockedStatus {
-            since: Timestamp::from_secs(75),
-            cause: BlockedBy::Records,
-            error: format!(
-                "the handler failed on 100 records from {first} to {last} of shardId-000000000003: the function \
-                 orders failed (its request 8f14e45f): KeyError: 'amount'"
-            ),
-            first: first.parse().unwrap(),
-            last: last.parse().unwrap(),
-            records: 100,
-        };
-        let stream = orders(vec![ShardStatus { blocked: Some(blocked), ..held(3) }]);
+        let stream = orders(vec![blocked(3, BlockedBy::Records, "KeyError: 'amount'")]);
         let lines = render(&stream, Screen { is_one_of_several: true, ..screen(80, 24) });
         assert_eq!(
             console::strip_ansi_codes(&lines[2..4].join("\n")),

@@ -253,33 +253,18 @@ pub(super) fn span(millis: i64) -> String {
     }
 }
 
-/// A blocked shard's error without the records, shard, function and request that the engine names before it.
-///
-/// Rows and logs hold only the text. One of another form is returned whole.
-pub(super) fn root_error(error: &str) -> &str {
-    fn after<'a>(text: &'a str, start: &str) -> Option<(&'a str, &'a str)> {
-        text.strip_prefix(start)?.split_once(": ")
-    }
-    let wrapped = after(error, "the handler failed on ").or(after(error, "nothing is handled"));
-    let error = wrapped.map_or(error, |(_, rest)| rest);
-    let of_function = after(error, "the function ")
-        .filter(|(what, _)| what.ends_with(" failed") || what.contains(" failed (its request "));
-    of_function.map_or(error, |(_, rest)| rest)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn root_error_drops_only_the_identifiers() {
-        let records = "the handler failed on 3 records from 7 to 9 of shardId-000000000000";
-        for function in ["", "the function f failed: ", "the function f:1 failed (its request 8): "]
-        {
-            let error = format!("{records}: {function}KeyError: 'amount'");
-            assert_eq!(root_error(&error), "KeyError: 'amount'");
+/// Joins `words` into lines of at most `width` columns. A longer word gets a line of its own.
+pub(super) fn wrap<S: AsRef<str>>(words: impl IntoIterator<Item = S>, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in words {
+        let word = word.as_ref();
+        match lines.last_mut() {
+            Some(line) if measure_text_width(line) + measure_text_width(word) < width => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            _ => lines.push(word.to_owned()),
         }
-        let throttled = "the function f is throttled: raise its reserved concurrency";
-        assert_eq!(root_error(&format!("nothing is handled: {throttled}")), throttled);
     }
+    lines
 }

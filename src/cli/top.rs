@@ -16,6 +16,9 @@ use super::timeline::TimelineArguments;
 const EXIT_CODES: &str =
     "Exit codes: 0 done, 1 failed, 2 malformed input, 3 not found, 4 not permitted, 5 refused";
 
+const RUN_EXIT: &str =
+    "It exits with 0 even if it has given records up: its last line counts them.";
+
 /// Read a Kinesis stream or a DynamoDB table's changes, and inspect and steer its readers through their lease table
 #[derive(Debug, Parser)]
 #[command(name = "leasehold", version, after_help = EXIT_CODES)]
@@ -37,6 +40,7 @@ pub(super) enum Command {
     /// List the Kinesis streams of the account and region
     Streams(StreamsArguments),
     /// Consume a stream with a local program as the handler
+    #[command(after_help = RUN_EXIT)]
     Run(RunArguments),
     /// Draw from logs which run read which shard, as an SVG
     Timeline(TimelineArguments),

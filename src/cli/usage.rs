@@ -13,8 +13,18 @@ const POSITION_OPTIONS: [(&str, &str); 4] =
 /// What other tools call the oldest record.
 const OLDEST: [&str; 5] = ["beginning", "begin", "start", "oldest", "first"];
 
+/// What users call a reset.
+const REPLAY: [&str; 2] = ["replay", "rewind"];
+
 /// clap's message and its tips, without the usage that follows them. `words` are those of the command line.
 pub(super) fn explain(error: &clap::Error, words: &[String]) -> ToolError {
+    let command = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
+    // clap would suggest a command with a similar spelling, such as `release`.
+    if let Some(name) = command.filter(|name| REPLAY.contains(&name.as_str())) {
+        let text =
+            format!("there is no command {name}: use `leasehold reset --to TIME --rewind-only`");
+        return ToolError::new(Exit::Usage, text);
+    }
     let text = error.to_string();
     let lines = text.trim_start_matches("error: ").lines();
     let lines =
@@ -76,6 +86,8 @@ mod tests {
             ("tail orders --since beginning", "is at trim_horizon"),
             ("tail orders --from-beginning", "use --since trim_horizon"),
             ("reset --from-beginning", "use --to trim_horizon"),
+            ("replay orders", "`leasehold reset --to TIME --rewind-only`"),
+            ("--function f rewind", "`leasehold reset --to TIME --rewind-only`"),
         ] {
             assert!(message(line).ends_with(pointer), "{line}: {}", message(line));
         }

@@ -85,10 +85,11 @@ async fn show(
         for (status, context) in streams.iter_mut().zip(&session.contexts) {
             status.backfill = backfills::read(context).await.ok().and_then(BackfillStatus::of);
         }
+        let screens = screens(session, &surveys, &streams, arguments.all);
         match failure.take() {
-            failure if redraws => redraw(&terminal, &streams, arguments.all, failure)?,
+            failure if redraws => redraw(&terminal, &streams, &screens, failure)?,
             Some(error) => progress(format!("leasehold: {error}")),
-            None => print(&terminal, &streams, arguments)?,
+            None => print(&streams, &screens, arguments)?,
         }
         if !arguments.watch {
             return Ok(());
@@ -131,16 +132,34 @@ async fn survey_all(session: &Session, earlier: &[Survey]) -> Result<Vec<Survey>
     Ok(surveys)
 }
 
-fn print(
-    terminal: &Term,
+/// How each stream is shown, if it may take any number of lines.
+fn screens(
+    session: &Session,
+    surveys: &[Survey],
     streams: &[StreamStatus],
+    all: bool,
+) -> Vec<Screen> {
+    let screen = |(index, stream): (usize, &StreamStatus)| Screen {
+        columns: Term::stdout().size_checked().map_or(usize::MAX, |(_, columns)| columns.into()),
+        lines: usize::MAX,
+        all,
+        is_one_of_several: surveys.len() > 1,
+        shows_aggregates: session.expects_aggregates(
+            &session.contexts[index],
+            &surveys[index],
+            &stream.shards,
+        ),
+    };
+    streams.iter().enumerate().map(screen).collect()
+}
+
+fn print(
+    streams: &[StreamStatus],
+    screens: &[Screen],
     arguments: &StatusArguments,
 ) -> Result<(), ToolError> {
-    let columns = terminal.size_checked().map_or(usize::MAX, |(_, columns)| columns.into());
-    let is_one_of_several = streams.len() > 1;
-    let screen = Screen { columns, lines: usize::MAX, all: arguments.all, is_one_of_several };
-    let gap = if arguments.watch || is_one_of_several { "\n" } else { "" };
-    for stream in streams {
+    let gap = if arguments.watch || streams.len() > 1 { "\n" } else { "" };
+    for (stream, &screen) in streams.iter().zip(screens) {
         match arguments.json {
             true => say_json(stream)?,
             false => writeln!(stdout(), "{}{gap}", render(stream, screen).join("\n"))?,
@@ -153,7 +172,7 @@ fn print(
 fn redraw(
     terminal: &Term,
     streams: &[StreamStatus],
-    all: bool,
+    screens: &[Screen],
     failure: Option<ToolError>,
 ) -> Result<(), ToolError> {
     let (rows, columns) = terminal.size();
@@ -162,11 +181,10 @@ fn redraw(
     let stale = failure
         .map(|error| style(printable(&format!("NOT CURRENT: {error}"))).red().bold().to_string());
     let mut lines: Vec<_> = stale.into_iter().collect();
-    for (index, stream) in streams.iter().enumerate() {
+    for (index, (stream, screen)) in streams.iter().zip(screens).enumerate() {
         lines.extend((index > 0).then(String::new));
         let share = rows.saturating_sub(lines.len()) / (streams.len() - index);
-        let screen = Screen { columns, lines: share, all, is_one_of_several: streams.len() > 1 };
-        lines.extend(render(stream, screen));
+        lines.extend(render(stream, Screen { columns, lines: share, ..*screen }));
     }
     let frame = Term::buffered_stdout();
     frame.move_cursor_to(0, 0)?;

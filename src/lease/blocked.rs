@@ -52,6 +52,8 @@ pub(crate) struct Blocked {
     pub(crate) since: Timestamp,
     pub(crate) cause: BlockedBy,
     pub(crate) error: String,
+    /// The error without the records, shard, function and request that `error` names.
+    pub(crate) root_error: String,
     pub(crate) first: SequenceNumber,
     pub(crate) last: SequenceNumber,
     /// How many records that range has, as the handler counts them, including any that the filter excludes.
@@ -66,6 +68,7 @@ impl Stored for Blocked {
             ("since", Some(self.since.store())),
             ("cause", Some(Value::text(self.cause.stored_name()))),
             ("error", Some(self.error.store())),
+            ("root_error", (self.root_error != self.error).then(|| self.root_error.store())),
             ("first", Some(Value::text(self.first.as_str()))),
             ("last", Some(Value::text(self.last.as_str()))),
             ("records", Some(self.records.store())),
@@ -76,13 +79,68 @@ impl Stored for Blocked {
         let Value::Map(members) = value else { return None };
         let text = |name| member::<String>(members, name).flatten();
         let cause = text("cause")?;
+        let error = text("error").unwrap_or_default();
         Some(Self {
             since: member(members, "since")??,
             cause: BlockedBy::ALL.into_iter().find(|known| known.stored_name() == cause)?,
-            error: text("error").unwrap_or_default(),
+            root_error: text("root_error").unwrap_or_else(|| root_error_in(&error).to_owned()),
+            error,
             first: text("first")?.parse().ok()?,
             last: text("last")?.parse().ok()?,
             records: member(members, "records")??,
         })
+    }
+}
+
+/// The root error in a message that comes without one, as those in the rows and logs of releases up to 0.1.1 do. A
+/// message of another form is returned whole.
+pub(crate) fn root_error_in(error: &str) -> &str {
+    fn after<'a>(text: &'a str, start: &str) -> Option<(&'a str, &'a str)> {
+        text.strip_prefix(start)?.split_once(": ")
+    }
+    let wrapped = after(error, "the handler failed on ").or(after(error, "nothing is handled"));
+    let error = wrapped.map_or(error, |(_, rest)| rest);
+    let of_function = after(error, "the function ")
+        .filter(|(what, _)| what.ends_with(" failed") || what.contains(" failed (its request "));
+    of_function.map_or(error, |(_, rest)| rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn blocked(error: &str, root_error: &str) -> Blocked {
+        Blocked {
+            since: Timestamp::default(),
+            cause: BlockedBy::Records,
+            error: error.to_owned(),
+            root_error: root_error.to_owned(),
+            first: 7.into(),
+            last: 9.into(),
+            records: 3,
+        }
+    }
+
+    #[test]
+    fn a_stored_root_error_does_not_depend_on_the_message() {
+        let written = blocked("in any other words: KeyError", "KeyError");
+        assert_eq!(Blocked::load(&written.store()), Some(written));
+    }
+
+    #[test]
+    fn an_older_row_has_its_root_error_in_the_message() {
+        let root_error = |error: &str| {
+            let Value::Map(mut members) = blocked(error, "").store() else { unreachable!() };
+            members.remove("root_error").unwrap();
+            Blocked::load(&Value::Map(members)).unwrap().root_error
+        };
+        let records = "the handler failed on 3 records from 7 to 9 of shardId-000000000000";
+        for function in ["", "the function f failed: ", "the function f:1 failed (its request 8): "]
+        {
+            let error = format!("{records}: {function}KeyError: 'amount'");
+            assert_eq!(root_error(&error), "KeyError: 'amount'");
+        }
+        let throttled = "the function f is throttled: raise its reserved concurrency";
+        assert_eq!(root_error(&format!("nothing is handled: {throttled}")), throttled);
     }
 }

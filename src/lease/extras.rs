@@ -156,8 +156,15 @@ mod tests {
     fn extras_read_as_written_and_only_at_their_position() {
         let cause = BlockedBy::Records;
         let error = "bad".to_owned();
-        let blocked =
-            Blocked { since: NOW, cause, error, first: 8.into(), last: 9.into(), records: 3 };
+        let blocked = Blocked {
+            since: NOW,
+            cause,
+            error,
+            root_error: "bad".to_owned(),
+            first: 8.into(),
+            last: 9.into(),
+            records: 3,
+        };
         let load = OwnerLoad { owner: "a".into(), cpu_percent: 93, needed_percent: Some(250) };
         let states =
             [StoredState::Inline("{}".into()), StoredState::Rows(StateRows::new("1", NOW))];

@@ -399,7 +399,7 @@ fn blocked_time_is_drawn_with_its_start_error_and_records() {
         ended(90.0, "b", 0, "Released"),
         // Its acquisition is not in the log.
         blocked(20.0, "a", 1, "throttled"),
-        blocked(45.0, "a", 1, "unreachable"),
+        with(blocked(45.0, "a", 1, "unreachable"), json!({ "root_error": "no function" })),
         ended(80.0, "a", 1, "Released"),
     ];
     let shown = [
@@ -410,6 +410,7 @@ fn blocked_time_is_drawn_with_its_start_error_and_records() {
         ">unreachable 35.0 s<",
         ">blocked since 2026-01-01 00:00:10 UTC: the handler fails on these records (3 records)<",
         ">KeyError: &lt;id&gt;<",
+        ">no function<",
         ">from 495<",
         ">to 497<",
     ];

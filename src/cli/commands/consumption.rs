@@ -4,11 +4,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::cli::operator::status::ShardStatus;
+use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{StreamContext, ToolError};
 use crate::cli::session::Session;
 use crate::cli::text::warn;
 use crate::config::HandlerSetting;
 use crate::lease::consumption::Consumption;
+use crate::lineage::Rows;
 use crate::subscription::transactions::TransactionSettings;
 
 const DEAGGREGATE: &str = "LEASEHOLD_DEAGGREGATE";
@@ -40,6 +43,19 @@ impl Session {
             Some(entry) if !self.is_given(WINDOW) => entry.window,
             _ => self.window_length(),
         }
+    }
+
+    /// Whether there is a sign that the stream has KPL aggregates: the reader has a setting for them, or a shard's
+    /// position lies within one.
+    pub(in crate::cli) fn expects_aggregates(
+        &self,
+        context: &StreamContext,
+        survey: &Survey,
+        shards: &[ShardStatus],
+    ) -> bool {
+        let mut rows = shards.iter().filter_map(|shard| survey.row(&shard.shard));
+        context.stream.table().is_none()
+            && (self.is_given(DEAGGREGATE) || rows.any(|row| row.progress().partial.is_some()))
     }
 
     /// Whether neither the variables nor the row say if aggregates are unpacked.
@@ -108,14 +124,17 @@ fn windows(length: Duration) -> String {
     }
 }
 
-/// Formats the recorded settings for `status`, omitting features that are off.
-pub(in crate::cli) fn describe(entry: &Consumption) -> String {
+/// Formats the recorded settings for `status`, omitting features that are off. `None` if that leaves nothing to say.
+pub(in crate::cli) fn describe(entry: &Consumption, shows_aggregates: bool) -> Option<String> {
     let parts = [
-        Some(aggregates(entry.deaggregates)),
+        shows_aggregates.then(|| aggregates(entry.deaggregates)),
         (!entry.transaction_tables.is_empty()).then(|| transactions(&entry.transaction_tables)),
         (!entry.window.is_zero()).then(|| windows(entry.window)),
         entry.has_filter.then(|| "a filter".to_owned()),
     ];
     let by = if entry.is_local { " by `leasehold run`" } else { "" };
-    format!("consumed{by} with {}", Vec::from_iter(parts.into_iter().flatten()).join(", "))
+    match Vec::from_iter(parts.into_iter().flatten()).join(", ") {
+        parts if parts.is_empty() => entry.is_local.then(|| format!("consumed{by}")),
+        parts => Some(format!("consumed{by} with {parts}")),
+    }
 }

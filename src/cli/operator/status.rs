@@ -162,14 +162,18 @@ pub(crate) struct BlockedStatus {
     #[serde(serialize_with = "cause_name")]
     pub(crate) cause: BlockedBy,
     pub(crate) error: String,
+    #[serde(skip)]
+    pub(crate) root_error: String,
     pub(crate) first: SequenceNumber,
     pub(crate) last: SequenceNumber,
     pub(crate) records: u32,
 }
 
 impl From<Blocked> for BlockedStatus {
-    fn from(Blocked { since, cause, error, first, last, records, .. }: Blocked) -> Self {
-        Self { since, cause, error, first, last, records }
+    fn from(
+        Blocked { since, cause, error, root_error, first, last, records, .. }: Blocked,
+    ) -> Self {
+        Self { since, cause, error, root_error, first, last, records }
     }
 }
 

@@ -15,11 +15,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::cli::text::{count, progress, root_error, short_shard};
+use crate::cli::text::{count, progress, short_shard};
 use crate::util::sync::lock;
-
-/// These commands need a lease table.
-const BLOCKED_ADVICE: &str = "; see `leasehold status` and `leasehold inspect`";
 
 #[derive(Clone, Copy)]
 pub(super) struct LogSettings {
@@ -65,22 +62,17 @@ where
     ) -> fmt::Result {
         let mut fields = Fields::default();
         event.record(&mut fields);
-        let Fields { problem, tries, records, .. } = &fields;
         match (fields.event.as_str(), &self.short) {
             ("batch_failed" | "final_call_failed", Some(failures)) => {
-                lock(failures).line(problem, *tries).iter().for_each(progress);
+                lock(failures).line(&fields).iter().for_each(progress);
             }
-            ("records_given_up", Some(_)) if shard_of(problem).is_some() => {
-                let failure = short_line(problem, *tries, root_error(problem));
-                progress(format!("{failure}; {} given up", count(*records as usize, "record")));
+            ("records_given_up", Some(_)) if !fields.root_error.is_empty() => {
+                let failure = fields.short_line(&fields.root_error);
+                let records = count(fields.records as usize, "record");
+                progress(format!("{failure}; {records} given up"));
             }
             // The failures show it.
             ("shard_blocked", Some(_)) if !self.has_table => {}
-            ("shard_blocked", None) if !self.has_table => {
-                let mut line = String::new();
-                self.full.format_event(context, Writer::new(&mut line), event)?;
-                out.write_str(&line.replace(BLOCKED_ADVICE, ""))?;
-            }
             _ => self.full.format_event(context, out.by_ref(), event)?,
         }
         if fields.event == "batch_failed"
@@ -99,16 +91,29 @@ where
 #[derive(Default)]
 struct Fields {
     event: String,
-    problem: String,
+    shard: Option<String>,
+    root_error: String,
     tries: u64,
     records: u64,
+}
+
+impl Fields {
+    /// A failure that does not count as an attempt has no `tries`.
+    fn short_line(&self, error: &str) -> String {
+        match (&self.shard, self.tries) {
+            (Some(shard), 0) => format!("shard {shard}, retrying: {error}"),
+            (Some(shard), tries) => format!("shard {shard}, attempt {tries}: {error}"),
+            (None, _) => format!("retrying: {error}"),
+        }
+    }
 }
 
 impl Visit for Fields {
     fn record_str(&mut self, field: &Field, value: &str) {
         match field.name() {
             "event" => value.clone_into(&mut self.event),
-            "problem" => value.clone_into(&mut self.problem),
+            "shard" => self.shard = Some(short_shard(value)),
+            "root_error" => value.clone_into(&mut self.root_error),
             _ => {}
         }
     }
@@ -126,32 +131,18 @@ impl Visit for Fields {
 
 /// The last error of each shard, and how often it has come in a row.
 #[derive(Default)]
-struct Failures(HashMap<String, (String, u32)>);
+struct Failures(HashMap<Option<String>, (String, u32)>);
 
 impl Failures {
     /// The line for a failure. Of those with the same error, only the first, second, fourth and so on get one.
-    fn line(&mut self, problem: &str, tries: u64) -> Option<String> {
-        let error = root_error(problem);
-        let (last, repeats) = self.0.entry(shard_of(problem).unwrap_or_default()).or_default();
+    fn line(&mut self, failure: &Fields) -> Option<String> {
+        let error = failure.root_error.as_str();
+        let (last, repeats) = self.0.entry(failure.shard.clone()).or_default();
         // The first attempt is at a new batch.
-        *repeats = if last == error && tries != 1 { *repeats + 1 } else { 1 };
+        *repeats = if last == error && failure.tries != 1 { *repeats + 1 } else { 1 };
         error.clone_into(last);
         let error = if *repeats == 1 { error } else { "the same error" };
-        repeats.is_power_of_two().then(|| short_line(problem, tries, error))
-    }
-}
-
-fn shard_of(problem: &str) -> Option<String> {
-    let (which, _) = problem.strip_prefix("the handler failed on ")?.split_once(": ")?;
-    which.rsplit(' ').next().map(short_shard)
-}
-
-/// A failure that does not count as an attempt has no `tries`.
-fn short_line(problem: &str, tries: u64, error: &str) -> String {
-    match shard_of(problem) {
-        Some(shard) if tries > 0 => format!("shard {shard}, attempt {tries}: {error}"),
-        Some(shard) => format!("shard {shard}, retrying: {error}"),
-        None => format!("retrying: {error}"),
+        repeats.is_power_of_two().then(|| failure.short_line(error))
     }
 }
 
@@ -178,8 +169,13 @@ mod tests {
         let mut failures = Failures::default();
         let errors = ["KeyError: 'a'"; 5].into_iter().chain(["TypeError"; 2]);
         let lines = errors.zip((1..=6).chain([1])).filter_map(|(error, tries)| {
-            let records = "the handler failed on 3 records from 7 to 9 of shardId-000000000002";
-            failures.line(&format!("{records}: the function f failed: {error}"), tries)
+            let shard = Some("2".to_owned());
+            failures.line(&Fields {
+                shard,
+                root_error: error.to_owned(),
+                tries,
+                ..Fields::default()
+            })
         });
         let expected = [
             "shard 2, attempt 1: KeyError: 'a'",

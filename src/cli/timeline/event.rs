@@ -5,6 +5,7 @@ use std::ops::Range;
 use aws_smithy_types::date_time::{DateTime, Format};
 use serde_json::Value;
 
+use crate::lease::blocked::root_error_in;
 use crate::util::truncate::{ONE_ERROR, ONE_NAME, cut};
 
 /// Times that a log may have, in epoch milliseconds: the years 2000 to 2999.
@@ -65,7 +66,7 @@ pub(super) struct BlockedInterval {
     pub(super) since: i64,
     /// `records`, `throttled`, `unreachable`, `destination`, or a value from a later release.
     pub(super) cause: String,
-    pub(super) error: Option<String>,
+    pub(super) root_error: Option<String>,
     /// The sequence numbers of the first and the last record that wait.
     pub(super) range: Option<[String; 2]>,
     pub(super) records: Option<u64>,
@@ -79,7 +80,7 @@ impl BlockedInterval {
 
     /// Its approximate memory in bytes.
     pub(super) fn size(&self) -> usize {
-        let texts = self.range.iter().flatten().chain(&self.error).chain([&self.cause]);
+        let texts = self.range.iter().flatten().chain(&self.root_error).chain([&self.cause]);
         size_of::<Self>() + texts.map(String::len).sum::<usize>()
     }
 }
@@ -143,10 +144,12 @@ fn line(entry: &Value) -> Option<LogEvent> {
 
 fn blockage(entry: &Value) -> Option<BlockedInterval> {
     let sequence = |name| text(field(entry, name));
+    let in_message = || field(entry, "error").as_str().map(root_error_in);
+    let root_error = field(entry, "root_error").as_str().or_else(in_message);
     Some(BlockedInterval {
         since: time(field(entry, "since")).or_else(|| time(&entry["timestamp"]))?,
         cause: text(field(entry, "cause"))?,
-        error: field(entry, "error").as_str().map(|error| cut(error, ONE_ERROR)),
+        root_error: root_error.map(|error| cut(error, ONE_ERROR)),
         range: sequence("first").zip(sequence("last")).map(Into::into),
         records: field(entry, "records").as_u64(),
     })

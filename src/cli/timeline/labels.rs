@@ -2,7 +2,7 @@
 
 use super::event::{BlockedInterval, HoldingEnd};
 use super::model::{Holding, LoggedRun, Period, RunEnd, Timeline, hand_overs, unread};
-use crate::cli::text::{count, root_error, short_shard};
+use crate::cli::text::{count, short_shard};
 use crate::time::Timestamp;
 
 const DAY: i64 = 86_400;
@@ -118,8 +118,7 @@ pub(super) fn blockage(blockage: &BlockedInterval) -> Vec<String> {
         true => vec![format!("record {first}")],
         false => vec![format!("from {first}"), format!("to {last}")],
     });
-    let error = blockage.error.as_deref().map(|error| root_error(error).to_owned());
-    [first].into_iter().chain(error).chain(range).collect()
+    [first].into_iter().chain(blockage.root_error.clone()).chain(range).collect()
 }
 
 /// The picture in one line.

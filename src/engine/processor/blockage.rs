@@ -97,15 +97,21 @@ impl Blockage {
                 .map_or(context.store.now() - self.tracker.age(), |earlier| earlier.since),
             cause,
             error: cut(problem.text(), 2 * ONE_NAME),
+            root_error: cut(problem.root_error(), 2 * ONE_NAME),
             first: first.clone(),
             last: last.clone(),
             records,
         };
         if self.reported.replace(blocked.cause) != Some(blocked.cause) {
-            let Blocked { since, cause, error, first, last, records } = &blocked;
+            let Blocked { since, cause, error, root_error, first, last, records } = &blocked;
+            // The tool can read only a DynamoDB table.
+            let advice = match context.store.transaction_table() {
+                Some(_) => "; see `leasehold status` and `leasehold inspect`",
+                None => "",
+            };
             tracing::warn!(
-                event = "shard_blocked", %since, cause = cause.stored_name(), error, %first, %last, records,
-                "the shard is blocked; see `leasehold status` and `leasehold inspect`"
+                event = "shard_blocked", %since, cause = cause.stored_name(), error, root_error, %first, %last,
+                records, "the shard is blocked{advice}"
             );
         }
         lease.set_blocked(index, blocked);

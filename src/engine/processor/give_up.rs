@@ -82,6 +82,8 @@ impl GiveUp<'_> {
         last_call: Option<Failed>,
     ) -> Result<(), ProcessEnd> {
         self.attempts.yield_priority();
+        let problem = last_call.as_ref().map(|failed| failed.error.clone());
+        let problem = problem.as_ref();
         let mut failed = self.failed_batch(work, reason, attempts, last_call);
         let Some(destination) = self.lane.policy().destination.clone() else {
             return self
@@ -101,7 +103,7 @@ impl GiveUp<'_> {
             .await?;
         if self.lane.is_transactional() && destination.supports_receipts() {
             let keys = keys(&failed.records);
-            return self.with_receipt(work, &*destination, failed, keys).await;
+            return self.with_receipt(work, &*destination, failed, problem, keys).await;
         }
         let mut backoff = Backoff::between(REJECTION_BACKOFF);
         loop {
@@ -112,7 +114,7 @@ impl GiveUp<'_> {
             if !written.is_empty() {
                 // Keys are parked only now. Otherwise a successor would take these records for later ones of their keys.
                 self.retry_blocked(work, |this| this.pass(work, written, keys(written))).await?;
-                self.report_given_up(&failed, written);
+                self.report_given_up(&failed, problem, written);
                 work.done(written.len());
                 self.blockage.note_progress();
                 backoff.reset();
@@ -138,6 +140,7 @@ impl GiveUp<'_> {
         work: &mut Work,
         destination: &dyn ErasedDestination,
         mut failed: FailedBatch,
+        problem: Option<&Problem>,
         keys: BTreeSet<String>,
     ) -> Result<(), ProcessEnd> {
         let id = ReceiptId::unique();
@@ -161,7 +164,7 @@ impl GiveUp<'_> {
                 .back_off(lane, work, backoff.next(), &table_problem(&cancellation))
                 .await?;
         }
-        self.report_given_up(&failed, &batch);
+        self.report_given_up(&failed, problem, &batch);
         work.done(batch.len());
         self.blockage.note_progress();
         Ok(())
@@ -266,10 +269,12 @@ impl GiveUp<'_> {
         self.blockage.back_off(self.lane, work, backoff.next(), problem).await
     }
 
-    fn report_given_up(&self, failed: &FailedBatch, records: &[Record]) {
+    /// `problem` is that of the last call, if there was one.
+    fn report_given_up(&self, failed: &FailedBatch, problem: Option<&Problem>, records: &[Record]) {
         tracing::error!(
             event = "records_given_up", records = records.len(), which = place(records), reason = %failed.reason,
-            tries = failed.attempts, problem = failed.error.as_deref(),
+            tries = failed.attempts, shard = &*failed.shard, problem = failed.error.as_deref(),
+            root_error = problem.map(Problem::root_error),
             "records were given up, and passed to the on-failure destination"
         );
         self.lane.shard.context.counters.given_up.add(records.len() as u64);

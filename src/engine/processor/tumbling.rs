@@ -15,7 +15,7 @@ use super::held_lane::HeldLane;
 use crate::engine::timing::{HANDLER_BACKOFF, IDLE_WINDOW_CHECK};
 use crate::engine::tumbling::schedule::WindowProgress;
 use crate::handler::{Batch, FailureKind, HandlerError, TumblingWindow};
-use crate::report::problem::{Cause, Problem};
+use crate::report::problem::Problem;
 use crate::source::StreamFacts;
 use crate::time::Timestamp;
 use crate::util::backoff::Backoff;
@@ -114,19 +114,18 @@ impl FinalCalls<'_> {
             .map_err(|end| self.blockage.end_with_failure(self.lane, end))?
         {
             let error = if shard.context.read.redacts_errors { error.type_only() } else { error };
-            let text = format!("the handler failed on {}: {}", self.describe(&batch), error.text());
+            let what = format!("the handler failed on {}", self.describe(&batch));
+            let problem = Problem::of_handler(&what, "", error);
             tracing::warn!(
                 event = "final_call_failed",
-                problem = text,
+                shard = &*shard.id,
+                problem = problem.text(),
+                root_error = problem.root_error(),
                 "the final call of a window failed; retrying"
             );
             shard.context.counters.retries.add(1);
             if let Some(open) = keeper.progress().open {
-                self.blockage.note_final_call_failure(
-                    self.lane,
-                    &open.last,
-                    &Problem::new(Cause::Handler(error), text),
-                );
+                self.blockage.note_final_call_failure(self.lane, &open.last, &problem);
             }
             self.lane
                 .unless_stopped(sleep(backoff.next()))

@@ -72,7 +72,7 @@ impl ReadFailures {
                 tracing::warn!(
                     event = "malformed_reply",
                     what,
-                    "Kinesis sent a malformed reply; continuing after the last record"
+                    "the stream sent a malformed reply; continuing after the last record"
                 );
             }
             let text = format!("reading {} gave a malformed reply: {what}", self.shard);

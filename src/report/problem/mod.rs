@@ -15,6 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::destination::DestinationError;
 use crate::handler::HandlerError;
 use crate::lease::StoreError;
+use crate::lease::blocked::root_error_in;
 use crate::record::Record;
 use crate::source::SourceError;
 use crate::util::panics::Panicked;
@@ -41,6 +42,8 @@ pub struct Problem(Arc<Described>);
 struct Described {
     cause: Cause,
     text: String,
+    /// Set if `text` adds identifiers to an error: see [`Problem::root_error`].
+    root_error: Option<String>,
     signature: Signature,
 }
 
@@ -103,7 +106,16 @@ impl Problem {
     /// The message is truncated to 2 KiB.
     pub(crate) fn new(cause: Cause, text: impl Into<String>) -> Self {
         let text = cut(text, ONE_ERROR);
-        Self(Arc::new(Described { signature: Signature::of(&cause, &text), cause, text }))
+        let signature = Signature::of(&cause, &text);
+        Self(Arc::new(Described { cause, text, root_error: None, signature }))
+    }
+
+    /// A handler's error. The message begins with `what` failed, and has any `advice` before the error.
+    pub(crate) fn of_handler(what: &str, advice: &str, error: HandlerError) -> Self {
+        let text = format!("{what}: {advice}{}", error.text());
+        let root_error = Some(format!("{advice}{}", root_error_in(error.text())));
+        let problem = Self::new(Cause::Handler(error), text);
+        Self(Arc::new(Described { root_error, ..Arc::unwrap_or_clone(problem.0) }))
     }
 
     /// The same problem with another message.
@@ -133,6 +145,11 @@ impl Problem {
 
     pub(crate) fn text(&self) -> &str {
         &self.0.text
+    }
+
+    /// The message without the records, shard, function and request that it names, such as `KeyError: 'amount'`.
+    pub(crate) fn root_error(&self) -> &str {
+        self.0.root_error.as_deref().unwrap_or(self.text())
     }
 }
 

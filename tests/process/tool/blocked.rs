@@ -71,7 +71,11 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
             blocked["first"] == all[0] && blocked["records"] == 100 && blocked["cause"] == "records"
         };
         until("a blocked shard", is_blocked).await;
-        assert!(shown("status", 0).await.contains("blocked"));
+        let status = shown("status", 0).await;
+        assert!(status.contains("Shard 0: JSONDecodeError: Expecting value\n"), "{status}");
+        assert_eq!(status.matches("JSONDecodeError").count(), 1, "{status}");
+        assert!(!status.contains("consumed"), "{status}");
+        assert!(function.output().contains("see `leasehold status`"), "{}", function.output());
         assert!(shown("inspect 0", 0).await.contains("  not json\n"));
         assert!(shown("skip 0 --output skipped.jsonl", 0).await.contains("Skipped 100 records"));
         until("the other records", async || handled.lock().unwrap().len() == 20).await;

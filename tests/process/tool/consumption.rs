@@ -39,7 +39,10 @@ async fn skip_unblocks_a_run_that_fails_on_a_whole_aggregate() {
     assert_eq!(tool.status_json().await["consumption"], Value::Null);
     let is_blocked = |status: &Value| status["shards"][0]["blocked"]["first"] == aggregate;
     tool.run_script("cat >/dev/null; exit 1", is_blocked).await;
-    assert!(tool.ok("status").await.contains("consumed by `leasehold run` with whole aggregates"));
+    let status = tool.ok("status").await;
+    assert!(status.contains("consumed by `leasehold run`\n"), "{status}");
+    let status = tool.clone().with("LEASEHOLD_DEAGGREGATE", false).ok("status").await;
+    assert!(status.contains("consumed by `leasehold run` with whole aggregates"), "{status}");
 
     let unpacking = tool.clone().with("LEASEHOLD_DEAGGREGATE", true);
     let [records, warnings] = unpacking.run("inspect 0 --records 100 --json", 0).await;
@@ -96,10 +99,7 @@ async fn a_functions_entry_is_written_once_and_outlasts_a_local_run() {
     assert_eq!(tool.status_json().await["consumption"], expected);
 
     let [status, warnings] = tool.run("status", 0).await;
-    assert!(
-        status.contains("with whole aggregates, transactions on balances, markers"),
-        "{status}"
-    );
+    assert!(status.contains("consumed with transactions on balances, markers"), "{status}");
     assert_eq!(warnings, "");
     for (name, value, warns) in [
         ("LEASEHOLD_TRANSACTION_TABLES", "markers, balances", false),

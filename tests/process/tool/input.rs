@@ -43,6 +43,7 @@ async fn bad_input_gives_a_one_line_error_and_changes_nothing() {
         tool.fails(line, code, part).await;
     }
     Tool(Vec::new()).fails("status", 2, "no stream is given").await;
+    Tool(Vec::new()).fails("status orders-reader", 2, "--function orders-reader").await;
     world.dynamo_proxy.rule(Rule::on("UpdateItem").answer(Error::denied_dynamo("UpdateItem")));
     tool.fails("reset --to trim_horizon --apply", 4, "dynamodb:UpdateItem").await;
     assert!(world.dynamo.rows(TABLE).await.is_empty());

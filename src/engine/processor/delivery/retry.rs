@@ -8,7 +8,7 @@ use crate::engine::processor::call::{BatchFailure, Called, place};
 use crate::engine::timing::{HANDLER_BACKOFF, REJECTION_BACKOFF};
 use crate::handler::{FailureKind, HandlerError, WritesFault};
 use crate::record::{Record, kpl};
-use crate::report::problem::{Cause, Problem};
+use crate::report::problem::Problem;
 use crate::subscription::failure::Remedy;
 use crate::util::backoff::Backoff;
 
@@ -110,7 +110,10 @@ impl Delivery {
             tracing::warn!(
                 event = "batch_failed",
                 tries = attempts.tries,
+                // A rejection concerns the handler, and no shard in particular.
+                shard = (!failure.is_rejection()).then_some(&*self.rules.shard),
                 problem = failed.error.text(),
+                root_error = failed.error.root_error(),
                 "a batch failed; retrying"
             );
             least.unwrap_or_else(|| backoff.next())
@@ -126,18 +129,19 @@ impl Delivery {
     ) -> Problem {
         let error = failure.error.clone();
         let error = if self.rules.redacts_errors { error.type_only() } else { error };
-        let text = match cancellation {
+        let problem = match cancellation {
             Some(cancellation) if failure.is_rejection() => return table_problem(cancellation),
-            None if failure.is_rejection() => format!("nothing is handled: {}", error.text()),
+            None if failure.is_rejection() => Problem::of_handler("nothing is handled", "", error),
             _ => {
                 let records = &batch[*done..][..failure.begun];
                 let advice = self.advice(&failure.error, records);
                 let which = place(records);
                 let shard = &self.rules.shard;
-                format!("the handler failed on {which} of {shard}: {advice}{}", error.text())
+                let what = format!("the handler failed on {which} of {shard}");
+                Problem::of_handler(&what, advice, error)
             }
         };
-        Problem::new(Cause::Handler(error), text).about(batch)
+        problem.about(batch)
     }
 
     /// A likely cause that the handler's error cannot name. It comes first, because rows keep only a message's start.
