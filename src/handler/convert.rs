@@ -94,6 +94,8 @@ pub(super) struct ErrorContent {
     pub(super) kind: FailureKind,
     /// The message without anything that could quote a payload: see [`HandlerError::type_only`].
     pub(super) summary: Option<Box<str>>,
+    /// The length of the beginning that names the function and its request, in `text` and in `summary`.
+    pub(super) origin_len: usize,
     pub(super) fault: Option<super::WritesFault>,
 }
 

@@ -120,7 +120,13 @@ const WITHHELD: &str = "(message withheld)";
 
 impl HandlerError {
     fn of(text: impl Into<String>, kind: FailureKind) -> Self {
-        Self(ErrorContent { text: cut(text, ONE_ERROR), kind, summary: None, fault: None })
+        Self(ErrorContent {
+            text: cut(text, ONE_ERROR),
+            kind,
+            summary: None,
+            origin_len: 0,
+            fault: None,
+        })
     }
 
     /// Creates an error. The text is truncated to 2 KiB. It appears in logs and lease rows, so keep sensitive data out
@@ -161,6 +167,17 @@ impl HandlerError {
         &self.0.text
     }
 
+    /// The message without the function and the request that it begins with.
+    pub(crate) fn root_error(&self) -> &str {
+        self.0.text.get(self.0.origin_len..).unwrap_or(&self.0.text)
+    }
+
+    /// Declares that the message and the summary begin with `origin`, which names the function and its request.
+    #[cfg(feature = "lambda-target")]
+    fn with_origin(self, origin: &str) -> Self {
+        Self(ErrorContent { origin_len: origin.len(), ..self.0 })
+    }
+
     pub(crate) fn kind(&self) -> FailureKind {
         self.0.kind
     }
@@ -188,7 +205,8 @@ impl HandlerError {
             FailureKind::Hopeless(_) => "the record can never be handled",
         };
         let text = self.0.summary.map_or_else(|| format!("{what} {WITHHELD}"), String::from);
-        Self::of(text, self.0.kind).payload_free()
+        let redacted = Self::of(text, self.0.kind).payload_free();
+        Self(ErrorContent { origin_len: self.0.origin_len, ..redacted.0 })
     }
 }
 

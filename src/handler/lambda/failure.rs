@@ -126,9 +126,10 @@ pub(crate) fn failed(
         (None, None) => format!("{}, with no error message", excerpt(kind)),
     };
     let request = request_id.map(|id| format!(" (its request {id})")).unwrap_or_default();
-    let what = format!("the function {function} failed{request}");
-    HandlerError::new(format!("{what}: {error}"))
-        .with_summary(format!("{what}: {summary} {WITHHELD}"))
+    let origin = format!("the function {function} failed{request}: ");
+    HandlerError::new(format!("{origin}{error}"))
+        .with_summary(format!("{origin}{summary} {WITHHELD}"))
+        .with_origin(&origin)
 }
 
 /// The start of one string in an error document. Other members are skipped without being parsed, because they may have
@@ -232,6 +233,14 @@ mod tests {
         let message = br#"{"errorMessage":"RequestId: 1 Error: Runtime exited"}"#;
         let text = failed("orders", "Unhandled", None, message).text().to_owned();
         assert_eq!(text, "the function orders failed: RequestId: 1 Error: Runtime exited");
+    }
+
+    #[test]
+    fn the_root_error_names_neither_function_nor_request() {
+        let payload = br#"{"errorType":"KeyError","errorMessage":"secret"}"#;
+        let error = failed("a: b", "Unhandled", Some("1-2"), payload);
+        assert_eq!(error.root_error(), "KeyError: secret");
+        assert_eq!(error.type_only().root_error(), "KeyError (message withheld)");
     }
 
     /// JavaScript truncates strings within a surrogate pair, and other members may hold anything.

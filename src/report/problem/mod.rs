@@ -15,7 +15,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::destination::DestinationError;
 use crate::handler::HandlerError;
 use crate::lease::StoreError;
-use crate::lease::blocked::root_error_in;
 use crate::record::Record;
 use crate::source::SourceError;
 use crate::util::panics::Panicked;
@@ -113,7 +112,7 @@ impl Problem {
     /// A handler's error. The message begins with `what` failed, and has any `advice` before the error.
     pub(crate) fn of_handler(what: &str, advice: &str, error: HandlerError) -> Self {
         let text = format!("{what}: {advice}{}", error.text());
-        let root_error = Some(format!("{advice}{}", root_error_in(error.text())));
+        let root_error = Some(format!("{advice}{}", error.root_error()));
         let problem = Self::new(Cause::Handler(error), text);
         Self(Arc::new(Described { root_error, ..Arc::unwrap_or_clone(problem.0) }))
     }
