@@ -1,6 +1,7 @@
 //! Opens a connection: TCP, a proxy if the environment names one, TLS, and the negotiated HTTP version.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::time::timeout;
 use tower::ServiceExt;
 
+use super::addresses::{Candidate, first_to_open, resolve};
 use super::body::ResponseBody;
 use super::buffered::buffered;
 use super::error::{ConnectError, SendError};
@@ -63,7 +65,7 @@ impl<T: hyper::rt::Read + hyper::rt::Write + Connection + Send + Unpin> Transpor
 
 /// Opens connections.
 pub(super) struct Dialer {
-    tcp: HttpConnector,
+    keep_alive: Option<Duration>,
     proxies: Matcher,
     /// `None` stands for [`SYSTEM_TLS`], which is loaded on first use.
     tls: Option<Arc<ClientConfig>>,
@@ -80,11 +82,7 @@ impl Dialer {
         proxies: Matcher,
         tls: Option<Arc<ClientConfig>>,
     ) -> Self {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_keepalive(keep_alive);
-        Self { tcp, proxies, tls }
+        Self { keep_alive, proxies, tls }
     }
 
     pub(super) fn is_proxied(&self, origin: &Uri) -> bool {
@@ -97,11 +95,26 @@ impl Dialer {
         origin: &Uri,
         limit: Duration,
     ) -> Result<(Sender, Driver), ConnectError> {
+        let proxy = self.proxies.intercept(origin);
+        let first_hop = proxy.as_ref().map_or(origin, |proxy| proxy.uri());
+        self.connect_via(resolve(first_hop), origin, limit).await
+    }
+
+    /// Connects through one of the `addresses` of `origin`, or of its proxy.
+    pub(super) async fn connect_via(
+        &self,
+        addresses: impl Future<Output = Result<Vec<SocketAddr>, BoxError>>,
+        origin: &Uri,
+        limit: Duration,
+    ) -> Result<(Sender, Driver), ConnectError> {
         // Before the timeout starts: the first use loads the root certificates.
         let tls = (origin.scheme() != Some(&Scheme::HTTP)).then(|| self.tls());
         let is_secure = tls.is_some();
         let connecting = async {
-            let (transport, target) = self.open(origin, tls.transpose()?).await?;
+            let tls = tls.transpose()?;
+            let open = |candidate| self.open(candidate, origin, tls.clone());
+            let addresses = addresses.await?;
+            let (transport, target) = first_to_open(addresses, limit, open).await?;
             Ok::<_, BoxError>(if transport.connected().is_negotiated_h2() {
                 let (sender, driver) = http2::handshake(transport).await?;
                 (Sender::Http2(sender), Driver::Http2(Box::new(driver)))
@@ -121,10 +134,18 @@ impl Dialer {
 
     async fn open(
         &self,
+        candidate: Candidate,
         origin: &Uri,
         tls: Option<Arc<ClientConfig>>,
     ) -> Result<(Box<dyn Transport>, RequestTarget), BoxError> {
-        let tcp = self.tcp.clone();
+        let mut tcp = HttpConnector::new_with_resolver(candidate.clone());
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_keepalive(self.keep_alive);
+        let tcp = tcp.map_response(move |stream| {
+            candidate.note_accepted();
+            stream
+        });
         let origin = origin.clone();
         let transport: Box<dyn Transport> = match (self.proxies.intercept(&origin), tls) {
             (None, None) => Box::new(tcp.oneshot(origin).await?),
@@ -132,14 +153,14 @@ impl Dialer {
                 HttpsConnector::from((tcp.map_response(buffered), tls)).oneshot(origin).await?,
             ),
             (Some(proxy), Some(tls)) => {
-                let mut tunnel = Tunnel::new(proxy.uri().clone(), self.proxy_connector()?);
+                let mut tunnel = Tunnel::new(proxy.uri().clone(), self.proxy_connector(tcp)?);
                 if let Some(credentials) = proxy.basic_auth() {
                     tunnel = tunnel.with_auth(credentials.clone());
                 }
                 Box::new(HttpsConnector::from((tunnel, tls)).oneshot(origin).await?)
             }
             (Some(proxy), None) => {
-                let transport = self.proxy_connector()?.oneshot(proxy.uri().clone()).await?;
+                let transport = self.proxy_connector(tcp)?.oneshot(proxy.uri().clone()).await?;
                 let credentials = proxy.basic_auth().cloned();
                 return Ok((Box::new(transport), RequestTarget::Proxy { credentials }));
             }
@@ -152,10 +173,10 @@ impl Dialer {
     }
 
     /// Connects to an `http` or `https` proxy, which is always spoken to in HTTP/1.1.
-    fn proxy_connector(&self) -> Result<HttpsConnector<HttpConnector>, rustls::Error> {
+    fn proxy_connector<C>(&self, tcp: C) -> Result<HttpsConnector<C>, rustls::Error> {
         let mut tls = Arc::unwrap_or_clone(self.tls()?);
         tls.alpn_protocols.clear();
-        Ok(HttpsConnector::from((self.tcp.clone(), tls)))
+        Ok(HttpsConnector::from((tcp, tls)))
     }
 }
 

@@ -18,6 +18,7 @@
 //! The SDK's client also has no settings for HTTP/2 windows or HTTP/1.1 buffers. With its defaults, each
 //! HTTP/2 response may buffer 2 MiB.
 
+mod addresses;
 mod body;
 mod buffered;
 mod connect;

@@ -1,5 +1,6 @@
 //! The client against real servers on loopback.
 
+mod addresses;
 mod pooling;
 mod resending;
 mod server;

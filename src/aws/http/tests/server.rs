@@ -83,7 +83,9 @@ pub struct Server {
 
 impl Server {
     pub async fn start(protocol: Protocol) -> Self {
-        let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let identity =
+            rcgen::generate_simple_self_signed(["127.0.0.1", "localhost"].map(str::to_owned))
+                .unwrap();
         let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ServerConfig::builder_with_provider(provider);
