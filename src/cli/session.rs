@@ -12,6 +12,7 @@ use super::deployed::variables_of;
 use super::global::GlobalArguments;
 use super::text::progress;
 use super::variables::{Flag, drop_unused_invalid, naming_flags};
+use crate::aws::reloading_credentials;
 use crate::cli::operator::table::RawTable;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::config::{Config, FunctionConfig, HandlerSetting};
@@ -316,7 +317,8 @@ async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolError> {
         return Err(ToolError::new(Exit::Usage, text));
     }
     let aws = with_credentials(aws, http, global.profile.clone()).await;
-    aws.map_err(|error| without_credentials(error.to_string(), global.profile.as_deref()))
+    aws.map(reloading_credentials)
+        .map_err(|error| without_credentials(error.to_string(), global.profile.as_deref()))
 }
 
 /// Adds the remedy for a profile that must sign in. The SDK distinguishes these errors only by their text.

@@ -20,8 +20,9 @@ use hyper_util::rt::TokioExecutor;
 use leasehold_testkit::World;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::runtime::Invocation;
-use leasehold_testkit::wait::until;
+use leasehold_testkit::wait::{until, within};
 use tempfile::TempDir;
+use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
 use crate::processes::{BINARY, STREAM, TABLE, put, secs};
@@ -234,4 +235,24 @@ async fn an_sts_outage_at_the_renewal_of_a_profiles_role_is_retried() {
     std::fs::write(fixture.path("config"), profile).unwrap();
     fixture.set("AWS_PROFILE", "reader");
     fixture.assert_outlasts_outage(Program::Run, EMPTY_503).await;
+}
+
+/// `put` stands for the clients that only the tool has, such as that of a backfill's scan.
+#[tokio::test]
+async fn the_tools_own_clients_read_a_rewritten_credentials_file() {
+    let fixture = Fixture::start().await;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    command.env_clear().envs(fixture.env.clone()).arg("put").kill_on_drop(true);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut tool = command.spawn().unwrap();
+    let mut input = tool.stdin.take().unwrap();
+    input.write_all(b"first\n").await.unwrap();
+    until("the first record", async || fixture.world.kinesis_proxy.count("PutRecords") == 1).await;
+    fixture.write_key("AKIASECOND");
+    fixture.account.lock().unwrap().expired_keys.insert("AKIAFIRST".to_owned());
+    input.write_all(b"second\n").await.unwrap();
+    drop(input);
+    let output = within("the end of put", tool.wait_with_output()).await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(fixture.world.kinesis_proxy.count("PutRecords"), 2);
 }

@@ -5,6 +5,9 @@
 //! short time. That is safe for writes too, because a call with a rejected signature was not executed. The SDK corrects
 //! its signing time from the `Date` of every response, including a rejection.
 
+#[cfg(feature = "cli")]
+pub(super) mod reloading;
+
 use std::collections::HashMap;
 use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard};
