@@ -124,11 +124,23 @@ async fn serve_function(function: Result<Function, ConfigError>) -> Result<(), E
                        the batches of leasehold's tool";
         return Err(Error::Runtime { message: message.to_owned(), source: None });
     }
+    warn_if_panics_abort(cfg!(panic = "abort"));
     let signals = Signals::listen()
         .map_err(|error| runtime_error("the process cannot listen for signals", error.into()))?;
     let shutdown = Arc::new(Shutdown::default());
     signal::until_signal(&shutdown, signals, invocations(Arc::new(function), shutdown.clone()))
         .await
+}
+
+/// cargo-lambda builds with `panic = "abort"` unless the project's profile says otherwise.
+fn warn_if_panics_abort(aborts: bool) {
+    if aborts {
+        tracing::warn!(
+            event = "panics_abort",
+            "this function was built with panic = \"abort\", so a panic on one record stops all shards; set \
+             panic = \"unwind\" under [profile.release] in Cargo.toml"
+        );
+    }
 }
 
 /// Serves invocations, one at a time.

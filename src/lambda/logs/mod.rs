@@ -181,6 +181,14 @@ mod tests {
     }
 
     #[test]
+    fn only_a_function_that_aborts_on_a_panic_warns() {
+        let lines = |aborts| logged("warn", || crate::lambda::warn_if_panics_abort(aborts));
+        assert_eq!(lines(false), [""; 0]);
+        let line: Value = serde_json::from_str(&lines(true).concat()).unwrap();
+        assert_eq!([&line["level"], &line["event"]], ["WARN", "panics_abort"]);
+    }
+
+    #[test]
     fn no_level_lets_a_payload_into_the_log() {
         let variables = [
             "trace",
