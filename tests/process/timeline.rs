@@ -417,3 +417,27 @@ fn blocked_time_is_drawn_with_its_start_error_and_records() {
     assert_shows(&picture(lines(log), &[]), &shown, &[]);
     assert_shows(&picture(lines(story()), &[]), &[], &["class=\"blocked", ">Blocked<"]);
 }
+
+#[test]
+fn a_pause_is_no_outage_but_the_silence_after_it_is() {
+    let paused = |seconds, run| with(taken(seconds, run, 0), json!({ "event": "stream_paused" }));
+    let log = |resumed: f64| {
+        lines([
+            taken(0.0, "a", 0),
+            ended(30.0, "a", 0, "Released"),
+            paused(29.9, "a"),
+            paused(60.0, "b"),
+            paused(120.0, "c"),
+            taken(resumed, "d", 0),
+            ended(resumed + 30.0, "d", 0, "Released"),
+        ])
+    };
+    assert_shows(
+        &picture(log(180.0), &[]),
+        &[">paused 2.5 min<"],
+        &["class=\"unread", "was unread", "hand-over"],
+    );
+    assert_shows(&picture(log(840.0), &[]), &[">paused 3.5 min<", ">unread 10.0 min<"], &[]);
+    let elsewhere = log(180.0).replace("stream_paused", "other");
+    assert_shows(&picture(elsewhere, &[]), &[">unread 2.5 min<"], &["class=\"paused"]);
+}

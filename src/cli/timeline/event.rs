@@ -35,6 +35,10 @@ pub(super) enum EventKind {
     Blocked(LaneKey, Box<BlockedInterval>),
     Unblocked(LaneKey),
     Ended(ShardResult),
+    /// The run has found its stream paused.
+    Paused {
+        stream: String,
+    },
     /// Any other line of the run.
     Alive,
     /// The run's summary, with the shards that it read.
@@ -137,6 +141,7 @@ fn line(entry: &Value) -> Option<LogEvent> {
         Some("lease_ended" | "ended") => EventKind::Ended(result(entry, "lag_ms")?),
         Some("shard_blocked") => EventKind::Blocked(lane(entry)?, Box::new(blockage(entry)?)),
         Some("shard_unblocked") => EventKind::Unblocked(lane(entry)?),
+        Some("stream_paused") => EventKind::Paused { stream: text(field(entry, "stream"))? },
         _ => EventKind::Alive,
     };
     Some(LogEvent { at: time(&entry["timestamp"])?, kind, run: text(field(entry, "invocation"))? })

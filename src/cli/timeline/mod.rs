@@ -9,6 +9,7 @@ mod input;
 mod labels;
 mod model;
 mod nested;
+mod pauses;
 mod replay;
 mod scan;
 mod store;

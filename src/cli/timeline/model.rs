@@ -90,6 +90,8 @@ pub(super) struct Holding {
     pub(super) is_approximate: bool,
     /// When it was blocked, in order. A period that no line has ended lasts until `i64::MAX`.
     pub(super) blocked: Vec<(Period, Box<BlockedInterval>)>,
+    /// When the stream was paused between this holding and the next, in order.
+    pub(super) pauses_after: Vec<Period>,
 }
 
 impl Holding {
@@ -109,27 +111,32 @@ impl Holding {
     }
 }
 
-/// The times from a release to the acquisition by another run.
+/// The times from a release to the acquisition by another run, unless a pause lay between them.
 pub(super) fn hand_overs(lane: &[Holding]) -> impl Iterator<Item = Period> {
     lane.array_windows().filter_map(|[one, next]| {
         let is_known = !one.is_approximate && !next.is_approximate;
         let is_passed_on = one.end == HoldingEnd::Released && one.run != next.run;
-        (is_known && is_passed_on).then_some(Period { from: one.period.to, to: next.period.from })
+        (is_known && is_passed_on && one.pauses_after.is_empty())
+            .then_some(Period { from: one.period.to, to: next.period.from })
     })
 }
 
-/// The periods without a reader, from the shard's first holding until it is finished, or `until`. No gap is reported
+/// The periods without a reader or a pause, from the shard's first holding until it is finished, or `until`. No gap is reported
 /// next to a holding known only from a summary: summaries may omit shards, and a crashed run writes none.
 pub(super) fn unread(lane: &[Holding], until: i64) -> Vec<Period> {
     let mut gaps = Vec::new();
     let mut read_to = i64::MIN;
     let mut is_known = false;
-    for Holding { period, is_approximate, end, .. } in lane {
+    for Holding { period, is_approximate, end, pauses_after, .. } in lane {
         if is_known && !is_approximate {
             gaps.push(Period { from: read_to, to: period.from });
         }
         read_to = read_to.max(period.to);
         is_known = !is_approximate && *end != HoldingEnd::Finished;
+        for pause in pauses_after {
+            gaps.push(Period { from: read_to, to: pause.from });
+            read_to = read_to.max(pause.to);
+        }
     }
     gaps.extend(is_known.then_some(Period { from: read_to, to: until }));
     gaps.retain(|gap| gap.millis() > 0);

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::event::{BlockedInterval, EventKind, HoldingEnd, LaneKey, LogEvent, ShardResult};
 use super::model::{Holding, Lag, LaneFilter, LoggedRun, Period, RunEnd, Timeline, merge};
+use super::pauses::{Sighting, add_pauses};
 use crate::lease::LEASE_DURATION;
 
 /// Lambda retries an event under the same request id: an event this long after a run's end belongs to a new run.
@@ -25,12 +26,14 @@ pub(super) fn replay(mut events: Vec<LogEvent>, filter: &LaneFilter) -> Option<T
         by_id: HashMap::new(),
         began: HashSet::new(),
         summaries: Vec::new(),
+        pauses: HashMap::new(),
     };
     events.into_iter().for_each(|event| replay.apply(event));
     replay.add_summaries();
     let mut timeline = replay.timeline;
     find_deaths(&mut timeline);
     close_holdings(&mut timeline);
+    add_pauses(&mut timeline, &replay.pauses);
     timeline.lanes.retain(|lane, _| filter.has(lane));
     (!timeline.runs.is_empty()).then_some(timeline)
 }
@@ -44,6 +47,8 @@ struct Replay<'a> {
     /// The runs whose start is known.
     began: HashSet<usize>,
     summaries: Vec<(usize, Vec<ShardResult>)>,
+    /// When runs found each stream paused, in order.
+    pauses: HashMap<String, Vec<Sighting>>,
 }
 
 impl Replay<'_> {
@@ -71,6 +76,9 @@ impl Replay<'_> {
                     .for_each(|held| held.unblock(at));
             }
             EventKind::Ended(result) => self.ended(run, at, result),
+            EventKind::Paused { stream } => {
+                self.pauses.entry(stream).or_default().push(Sighting { at, run })
+            }
             EventKind::Over { reason, shards } => {
                 *end = RunEnd::Returned(reason);
                 self.summaries.push((run, shards));
@@ -197,6 +205,7 @@ fn open(run: usize, period: Period) -> Holding {
         error: None,
         is_approximate: false,
         blocked: Vec::new(),
+        pauses_after: Vec::new(),
     }
 }
 

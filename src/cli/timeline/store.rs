@@ -75,7 +75,9 @@ fn heap_size(kind: &EventKind) -> usize {
         EventKind::Over { reason, shards } => {
             reason.len() + size_of_val(&shards[..]) + shards.iter().map(of_result).sum::<usize>()
         }
-        EventKind::Aborted { cause: text } | EventKind::Lag { stream: text, .. } => text.len(),
+        EventKind::Aborted { cause: text }
+        | EventKind::Paused { stream: text }
+        | EventKind::Lag { stream: text, .. } => text.len(),
     }
 }
 

@@ -27,6 +27,7 @@ enum LegendEntry {
     Approximate,
     Idle,
     NoShard,
+    Paused,
     Unread { is_thin: bool },
     Blocked { is_records: bool },
     Marker(Marker),
@@ -200,6 +201,7 @@ impl Drawing<'_> {
                 }
                 self.blocked(&key.shard, lane, height, holdings <= MAX_DETAILED);
                 self.gaps(lane, height);
+                self.pauses(lane, height);
                 self.markers(&key.shard, lane, height);
                 self.y += pitch;
             }
@@ -259,6 +261,18 @@ impl Drawing<'_> {
             };
             self.canvas.rect("unread", inner, &format!("unread {}", labels::period(gap)));
             self.canvas.label("alert", bar, &[format!("unread {time}"), time]);
+        }
+    }
+
+    fn pauses(&mut self, lane: &[Holding], height: f64) {
+        for &pause in lane.iter().flat_map(|held| &held.pauses_after) {
+            let Some(bar) = self.bar(pause, self.y, height).filter(|bar| bar.width >= 4.0) else {
+                continue;
+            };
+            self.legend.insert(LegendEntry::Paused);
+            self.canvas.rect("paused", bar, &format!("paused {}", labels::period(pause)));
+            let label = format!("paused {}", duration(pause.millis()));
+            self.canvas.label("", bar, &[label, "paused".to_owned()]);
         }
     }
 
@@ -339,6 +353,7 @@ impl Drawing<'_> {
                 LegendEntry::Approximate => "from summaries: held at some time during the run",
                 LegendEntry::Idle => "idle (no shard or no records)",
                 LegendEntry::NoShard => "run that took no shard",
+                LegendEntry::Paused => "paused by an operator",
                 LegendEntry::Unread { .. } => "unread (records wait in the stream)",
                 LegendEntry::Blocked { is_records: true } => "blocked by failing records",
                 LegendEntry::Blocked { .. } => "blocked by the target or destination",
@@ -362,6 +377,7 @@ impl Drawing<'_> {
                 }
                 LegendEntry::Idle => self.canvas.rect("c0 pale", swatch, text),
                 LegendEntry::NoShard => self.canvas.rect("grey pale", swatch, text),
+                LegendEntry::Paused => self.canvas.rect("paused", swatch, text),
                 LegendEntry::Unread { is_thin: true } => self.canvas.rect("alert", swatch, text),
                 LegendEntry::Unread { .. } => self.canvas.rect("unread", swatch, text),
                 LegendEntry::Blocked { is_records } => {
