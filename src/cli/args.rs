@@ -13,6 +13,12 @@ use super::redrive::RedriveArguments;
 use crate::destination::OnFailure;
 use crate::record::position::Position;
 
+/// clap would put all four forms on one line, which it does not wrap.
+const RESET_USAGE: &str = "leasehold reset [OPTIONS] [STREAM] --to <POSITION>
+       leasehold reset [OPTIONS] [STREAM] --at <SEQUENCE[.SUB]>
+       leasehold reset [OPTIONS] [STREAM] --after <SEQUENCE[.SUB]>
+       leasehold reset [OPTIONS] [STREAM] --restore <FILE>";
+
 // The commands that call AWS.
 #[derive(Debug, Subcommand)]
 pub(super) enum StreamCommand {
@@ -159,7 +165,7 @@ pub(super) struct SkipArguments {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("position").required(true)))]
+#[command(group(ArgGroup::new("position").required(true)), override_usage = RESET_USAGE)]
 pub(super) struct ResetArguments {
     /// trim_horizon, latest, or a time such as 2026-01-31T12:00:00Z or "2h ago"
     #[arg(long, group = "position", value_name = "POSITION", allow_hyphen_values = true, value_parser = position)]

@@ -216,3 +216,19 @@ async fn what_people_type_is_accepted_or_gets_a_pointer() {
     let refused = tool.with("AWS_ENDPOINT_URL_KINESIS", "http://127.0.0.1:1");
     refused.fails("streams", 1, "at 127.0.0.1:1").await;
 }
+
+#[tokio::test]
+async fn every_help_fits_the_terminal() {
+    for width in [80, 120] {
+        let tool = Tool(Vec::new()).with("COLUMNS", width);
+        let top = tool.ok("--help").await;
+        let listed = top.lines().take_while(|line| *line != "Options:");
+        let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+        let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
+        assert!(names.contains(&"redrive"), "{top}");
+        for name in names.into_iter().chain([""]) {
+            let help = tool.ok(&format!("{name} --help")).await;
+            assert!(help.lines().all(|line| line.chars().count() <= width), "{help}");
+        }
+    }
+}
