@@ -10,31 +10,47 @@ use super::text::progress;
 use crate::cli::operator::{Exit, ToolError};
 use crate::handler::FunctionName;
 
-/// The variables of a function, which is given by its own name or ARN, or by its stack's name.
-pub(super) async fn variables_of(
-    aws: &SdkConfig,
-    function: &str,
-) -> Result<HashMap<String, String>, ToolError> {
+/// The function that `--function` leads to.
+pub(super) struct Deployed {
+    pub(super) variables: HashMap<String, String>,
+    pub(super) stack: StackFunction,
+}
+
+/// The function's name, if `--function` has that of its stack.
+#[derive(Default)]
+pub(super) struct StackFunction(Option<String>);
+
+impl StackFunction {
+    /// Begins the output of a command that changes something. Standard output may be JSON, so it goes to standard error.
+    pub(super) fn announce(&self) {
+        self.0.iter().for_each(|name| progress(format!("Function: {name}")));
+    }
+}
+
+/// Finds a function, which is given by its own name or ARN, or by its stack's name.
+pub(super) async fn find(aws: &SdkConfig, function: &str) -> Result<Deployed, ToolError> {
     let lambda = Client::new(aws);
     // A policy that names only the stack's function denies the call for the stack's name.
     let may_be_stack = |error: &ToolError| {
         !function.contains(':') && matches!(error.exit, Exit::NotFound | Exit::Denied)
     };
-    let configuration = match configuration_of(&lambda, function).await {
+    let (configuration, stack) = match configuration_of(&lambda, function).await {
         Err(error) if may_be_stack(&error) => {
             let name = function_of_stack(&lambda, function, error).await?;
-            configuration_of(&lambda, &name).await?
+            (configuration_of(&lambda, &name).await?, StackFunction(Some(name)))
         }
-        result => result?,
+        result => (result?, StackFunction::default()),
     };
-    let Some(environment) = configuration.environment else { return Ok(HashMap::new()) };
+    let Some(environment) = configuration.environment else {
+        return Ok(Deployed { variables: HashMap::new(), stack });
+    };
     // Fail if the variables are unreadable: the command could miss a namespace and work on the wrong rows.
     if let Some(error) = environment.error {
         let reason = error.message().unwrap_or_default();
         let text = format!("the variables of function {function} cannot be read: {reason}");
         return Err(ToolError::new(Exit::Denied, text));
     }
-    Ok(environment.variables.unwrap_or_default())
+    Ok(Deployed { variables: environment.variables.unwrap_or_default(), stack })
 }
 
 /// The function is looked up in the caller's account only: the names in another account's variables would be taken
@@ -81,10 +97,7 @@ async fn function_of_stack(
     };
     match &names[..] {
         [] => Err(by_name.and(format!("no stack's function logs to {group} either"))),
-        [name] => {
-            progress(format!("note: using function {name}, whose log group is {group}"));
-            Ok(name.clone())
-        }
+        [name] => Ok(name.clone()),
         _ => {
             let names = names.join(", ");
             let text = format!("several functions log to {group}: give --function one of {names}");

@@ -23,6 +23,9 @@ pub(super) async fn on_stream(
         _ => TableNeed::Always,
     };
     let mut session = Session::open(global, handler, &used_settings(&command), table_need).await?;
+    if changes_something(&command) {
+        session.stack.announce();
+    }
     choose_streams(&mut session, &command).await?;
     let session = &session;
     if conflicts_with_backfill(&command) {
@@ -48,6 +51,18 @@ pub(super) async fn on_stream(
         StreamCommand::Clean { apply, .. } => commands::clean(session, apply).await,
         StreamCommand::Check(arguments) => check::run(session, arguments).await,
     }
+}
+
+/// Whether a command makes a change, or plans one.
+fn changes_something(command: &StreamCommand) -> bool {
+    !matches!(
+        command,
+        StreamCommand::Status(_)
+            | StreamCommand::Inspect(_)
+            | StreamCommand::Positions { .. }
+            | StreamCommand::Parked { release: None }
+            | StreamCommand::Check(_)
+    )
 }
 
 /// Whether a command would move a backfill's position, end its pause, or write to the view that it fills.

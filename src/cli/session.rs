@@ -8,7 +8,7 @@ use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_smithy_types::retry::RetryConfig;
 use aws_smithy_types::timeout::TimeoutConfig;
 
-use super::deployed::variables_of;
+use super::deployed::{self, Deployed, StackFunction};
 use super::global::GlobalArguments;
 use super::text::progress;
 use super::variables::{Flag, drop_unused_invalid, naming_flags};
@@ -49,6 +49,7 @@ pub(super) struct Session {
     pub(super) variables: HashMap<String, String>,
     /// Whether the variables are those of a deployed function.
     pub(super) is_of_function: bool,
+    pub(super) stack: StackFunction,
 }
 
 /// When a command needs a lease table.
@@ -60,20 +61,20 @@ pub(super) enum TableNeed {
 }
 
 impl Session {
-    /// `used` names the handler's and the destination's settings that must be valid for the command. One that
+    /// `used` names the handler's and the destination's settings that must be valid for the command.
     pub(super) async fn open(
         global: &GlobalArguments,
         handler: &Option<String>,
         used: &[&str],
         table_need: TableNeed,
     ) -> Result<Self, ToolError> {
-        let (aws, mut variables) = match &global.function {
+        let (aws, Deployed { mut variables, stack }) = match &global.function {
             Some(function) => {
                 let aws = connect(global).await?;
-                let variables = variables_of(&aws, function).await?;
-                (Some(aws), variables)
+                let deployed = deployed::find(&aws, function).await?;
+                (Some(aws), deployed)
             }
-            None => (None, own_variables()),
+            None => (None, undeployed()),
         };
         drop_unused_invalid(&mut variables, used);
         let needs_table = match table_need {
@@ -119,6 +120,7 @@ impl Session {
             destination,
             variables,
             is_of_function: global.function.is_some(),
+            stack,
         })
     }
 
@@ -145,17 +147,18 @@ pub(super) struct Account {
     pub(super) aws: SdkConfig,
     /// The variables of the deployed function, or else of this process.
     pub(super) variables: HashMap<String, String>,
+    pub(super) stack: StackFunction,
 }
 
 impl Account {
     pub(super) async fn open(global: &GlobalArguments) -> Result<Self, ToolError> {
         let aws = connect(global).await?;
-        let mut variables = match &global.function {
-            Some(function) => variables_of(&aws, function).await?,
-            None => own_variables(),
+        let Deployed { mut variables, stack } = match &global.function {
+            Some(function) => deployed::find(&aws, function).await?,
+            None => undeployed(),
         };
         variables.retain(|name, _| name.to_ascii_uppercase().starts_with("LEASEHOLD_"));
-        Ok(Self { aws, variables })
+        Ok(Self { aws, variables, stack })
     }
 
     /// The chosen streams, or else the configured ones, in the form of `LEASEHOLD_STREAMS`.
@@ -200,9 +203,11 @@ impl Account {
     }
 }
 
-fn own_variables() -> HashMap<String, String> {
+/// The variables of this process, in place of a function's.
+fn undeployed() -> Deployed {
     let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
-    std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
+    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
+    Deployed { variables, stack: StackFunction::default() }
 }
 
 /// `aws` with the credentials of the stream role, if one is set.

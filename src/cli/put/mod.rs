@@ -77,6 +77,7 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
         return Err(ToolError::new(Exit::Usage, "--ordered needs --key or --key-field"));
     }
     let account = Account::open(global).await?;
+    account.stack.announce();
     let file_as_stream = |error: ToolError| match name.as_deref().is_some_and(Path::is_file) {
         true => error.and("name the stream before the files: put STREAM FILE"),
         false => error,

@@ -52,6 +52,7 @@ pub(super) async fn run(global: &GlobalArguments, options: RunArguments) -> Resu
         return Err(ToolError::new(Exit::Usage, NO_DRY_RUN));
     }
     let account = Account::open(global).await?;
+    account.stack.announce();
     let overrides = Overrides::new(global, &options, account.streams(global.stream.as_ref())?);
     let result = run_with(global, &options, account, &overrides).await;
     result.map_err(|error| overrides.name_flags(error))

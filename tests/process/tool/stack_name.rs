@@ -63,12 +63,13 @@ async fn stack_name_finds_the_function_by_its_log_group() {
 
     let [out, note] = tool.run("--function reader status", 0).await;
     assert!(out.starts_with("reader-Function-d1/orders"), "{out}");
-    assert!(note.contains("reader-Function-d1, whose log group is /aws/lambda/reader\n"), "{note}");
-    let json = tool.ok("--function reader status --json").await;
-    serde_json::from_str::<Value>(&json).expect("the note is not on standard output");
+    assert_eq!(note, "");
+    let [json, plan] = tool.run("--function reader reset --to trim_horizon --json", 0).await;
+    assert!(plan.starts_with("Function: reader-Function-d1\n"), "{plan}");
+    serde_json::from_str::<Value>(&json).expect("the name is not on standard output");
 
-    let [out, note] = tool.run("--function named status", 0).await;
-    assert!(out.starts_with("named/orders") && !note.contains("log group"), "{out}{note}");
+    assert!(tool.ok("--function named status").await.starts_with("named/orders"));
+    assert_eq!(tool.run("--function named resume", 0).await[1], "");
 
     assert!(tool.ok("--function reader-2 status").await.starts_with("reader-2-Function-a1/"));
 
