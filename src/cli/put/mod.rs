@@ -16,6 +16,7 @@ use self::feed::Feed;
 use self::input::{Format, Input, RecordReader};
 use self::key::KeySource;
 use super::global::GlobalArguments;
+use super::hint::Hint;
 use super::session::Account;
 use super::text::{ProgressDisplay, count, progress, report, say, short_shard, warn};
 use crate::cli::operator::files::is_dash;
@@ -71,6 +72,7 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
             "that looks like JSON, not like a file's name: give a record's text in --data",
         ));
     }
+    let named_file = data.iter().find_map(|text| named_file(text)).map(str::to_owned);
     let inputs = inputs(files, data)?;
     let keys = KeySource::new(key, key_field);
     if ordered && keys == KeySource::Random {
@@ -88,6 +90,16 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
         let text = format!("only DynamoDB adds records to {stream}: write to the table {table}");
         return Err(ToolError::new(Exit::Usage, text));
     }
+    if let Some(file) = named_file {
+        let mut hint = Hint::new("put");
+        if global.stream.is_none() {
+            hint = hint.word(typed.as_deref().unwrap_or(stream.name()));
+        }
+        let hint = hint.word(&file);
+        progress(format!(
+            "note: --data puts its text as it is; for the contents of {file}, use {hint}"
+        ));
+    }
     let kinesis = account.kinesis().await?;
     let largest_kib = largest_record_kib(&kinesis, &stream).await.map_err(file_as_stream)?;
     let reader = RecordReader { format, keys, largest: largest_kib << 10 };
@@ -102,6 +114,13 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
     }
     let producer = Producer::new(&kinesis, stream.clone());
     put(producer, Feed::start(reader, inputs, ordered), &stream).await
+}
+
+/// The existing file that a text names in the manner of the AWS CLI or of curl.
+fn named_file(text: &str) -> Option<&str> {
+    let path =
+        ["file://", "fileb://", "@"].into_iter().find_map(|prefix| text.strip_prefix(prefix));
+    path.filter(|path| Path::new(path).is_file())
 }
 
 fn inputs(files: Vec<PathBuf>, data: Vec<String>) -> Result<Vec<Input>, ToolError> {

@@ -49,6 +49,20 @@ async fn file_is_put_in_batches_with_keys_from_a_field() {
 }
 
 #[tokio::test]
+async fn data_that_names_a_file_is_put_as_text_with_a_note() {
+    let world = world(1).await;
+    let tool = Tool::of(&world);
+    let input = file("contents");
+    let path = input.path().display();
+    let texts = [format!("file://{path}"), format!("@{path}"), "@nobody".to_owned()];
+    for (text, has_note) in texts.iter().zip([true, true, false]) {
+        let [_, note] = tool.run(&format!("put orders --data {text}"), 0).await;
+        assert_eq!(note.contains(&format!("`leasehold put orders {path}`")), has_note, "{note}");
+    }
+    assert_eq!(Vec::from_iter(stored(&tool).await.into_iter().map(|(_, text)| text)), texts);
+}
+
+#[tokio::test]
 async fn invalid_file_puts_nothing() {
     let world = world(1).await;
     let (tool, input) = (Tool::of(&world), file("{\"id\":1}\n\n{}\n"));
