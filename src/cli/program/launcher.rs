@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use tokio::process::Command;
@@ -36,6 +36,8 @@ pub(super) struct Launcher {
     stdout: Sink,
     /// The warnings that have been printed.
     warnings: Mutex<HashSet<String>>,
+    /// Why the program can handle no batch as it was given.
+    rejection: OnceLock<ToolError>,
 }
 
 impl Launcher {
@@ -66,6 +68,7 @@ impl Launcher {
             environment,
             stdout: if settings.reserves_stdout { Sink::Stderr } else { Sink::Stdout },
             warnings: Mutex::default(),
+            rejection: OnceLock::new(),
         })
     }
 
@@ -145,6 +148,17 @@ impl Launcher {
             self.timeout.unwrap_or_default().as_millis()
         );
         HandlerError::new(text).payload_free()
+    }
+
+    /// Stops the command for a mistake in its command line. The running calls then count as not started.
+    pub(super) fn reject(&self, reason: String) {
+        self.rejection.get_or_init(|| ToolError::new(Exit::Usage, reason));
+        self.stop.cancel();
+    }
+
+    /// Fails if the program was rejected, or any of its output was lost.
+    pub(super) fn check(&self) -> Result<(), ToolError> {
+        self.rejection.get().cloned().map_or_else(|| self.printer.check(), Err)
     }
 
     /// Prints "the program NAME `predicate`", unless that has been printed before.

@@ -6,11 +6,13 @@
 
 mod args;
 mod environment;
+mod failed;
 mod launcher;
 mod output;
 mod per_batch;
 mod printer;
 mod process;
+mod repeats;
 mod reply;
 mod runtime;
 
@@ -23,6 +25,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::args::{ProgramArguments, ProgramSettings};
+pub(super) use self::failed::FirstFailure;
 use self::launcher::Launcher;
 pub(super) use self::output::escaped;
 pub(super) use self::printer::{Printer, Sink};
@@ -64,6 +67,7 @@ impl ProgramArguments {
             pool: self.runtime.then(RuntimePool::default),
             slots: Semaphore::new(concurrency.into()),
             abort: CancellationToken::new(),
+            first_failure: FirstFailure::default(),
         })))
     }
 }
@@ -79,6 +83,7 @@ struct Shared {
     pool: Option<RuntimePool>,
     slots: Semaphore,
     abort: CancellationToken,
+    first_failure: FirstFailure,
 }
 
 impl Program {
@@ -98,6 +103,10 @@ impl Program {
         &self.0.launcher.printer
     }
 
+    pub(super) fn first_failure(&self) -> FirstFailure {
+        self.0.first_failure.clone()
+    }
+
     /// With `--runtime`, waits until a first process is ready, so that a handler that cannot be loaded fails the command
     /// before it touches a record. Returns early on [`Self::stop`].
     pub(super) async fn start(&self) -> Result<(), ToolError> {
@@ -105,12 +114,12 @@ impl Program {
         self.stop().run_until_cancelled(pool.warm_up(&self.0.launcher)).await.unwrap_or(Ok(()))
     }
 
-    /// Ends the warm processes. Fails if any output could not be passed on.
+    /// Ends the warm processes. Fails if the program was rejected, or any output could not be passed on.
     pub(super) async fn finish(&self) -> Result<(), ToolError> {
         if let Some(pool) = &self.0.pool {
             self.abort().run_until_cancelled(pool.shut_down()).await;
         }
-        self.printer().check()
+        self.0.launcher.check()
     }
 
     async fn call(&self, batch: &Batch) -> Result<Handled, HandlerError> {
@@ -139,6 +148,7 @@ impl Handler for Program {
         // A service manager signals the tool and its programs together, so a failure may be due to that signal.
         sleep(SIGNAL_DELAY).await;
         if !self.stop().is_cancelled() {
+            self.0.first_failure.note(&batch, &result);
             return result;
         }
         if let Ok(Handled::Failed(failed)) = &result {

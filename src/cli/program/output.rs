@@ -8,8 +8,9 @@ use std::time::Duration;
 use tempfile::SpooledTempFile;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{ChildStderr, ChildStdout};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
+use super::repeats::Repeats;
 use super::reply::KeptOutput;
 use super::{Printer, Sink};
 use crate::cli::escape::write_text_escaped;
@@ -24,6 +25,12 @@ const CHUNK: usize = 64 * 1024;
 /// The time after which a terminal shows an unfinished line, which may be a prompt.
 const PROMPT_DELAY: Duration = Duration::from_millis(200);
 
+/// The time after which a terminal shows repeated lines, if their call has not ended.
+const REPEAT_DELAY: Duration = Duration::from_secs(1);
+
+/// How many of a process's first bytes are kept to explain its failure.
+const BEGINNING: usize = 8 * 1024;
+
 pub(super) struct ProcessOutput {
     pub(super) stdout: Forwarder<ChildStdout>,
     pub(super) stderr: Forwarder<ChildStderr>,
@@ -35,10 +42,11 @@ impl ProcessOutput {
         tokio::try_join!(self.stdout.forward(), self.stderr.forward()).map(drop)
     }
 
-    /// Ends a call: prints all that the process has written so far.
-    pub(super) async fn flush(&mut self) -> Result<(), HandlerError> {
-        self.stderr.flush().await?;
-        self.stdout.flush().await
+    /// Ends a call: prints all that the process has written so far. If the call `has_failed`, a terminal does not
+    /// show its last lines again.
+    pub(super) async fn flush(&mut self, has_failed: bool) -> Result<(), HandlerError> {
+        self.stderr.flush(has_failed).await?;
+        self.stdout.flush(has_failed).await
     }
 }
 
@@ -57,6 +65,11 @@ pub(super) struct Forwarder<R> {
     ends_line: Option<bool>,
     /// The end of the output, if it may hold a reply.
     kept: Option<KeptOutput>,
+    repeats: Repeats,
+    /// When `repeats` began to hold lines back.
+    held_since: Instant,
+    /// The first bytes of the output.
+    pub(super) beginning: Vec<u8>,
 }
 
 impl<R: AsyncRead + AsFd + Unpin> Forwarder<R> {
@@ -64,8 +77,21 @@ impl<R: AsyncRead + AsFd + Unpin> Forwarder<R> {
     pub(super) fn by_line(pipe: Option<R>, printer: &Printer, sink: Sink) -> Self {
         let printer = printer.clone();
         let is_terminal = sink.is_terminal();
-        let (spool, unprinted, ends_line, kept) = Default::default();
-        Self { pipe, printer, sink, is_terminal, spool, unprinted, ends_line, kept }
+        let repeats = Repeats::new(printer.shown.clone());
+        let (spool, unprinted, ends_line, kept, beginning) = Default::default();
+        Self {
+            pipe,
+            printer,
+            sink,
+            is_terminal,
+            spool,
+            unprinted,
+            ends_line,
+            kept,
+            repeats,
+            held_since: Instant::now(),
+            beginning,
+        }
     }
 
     /// Prints each call's output when the call ends, unless `sink` is a terminal.
@@ -97,6 +123,10 @@ impl<R: AsyncRead + AsFd + Unpin> Forwarder<R> {
                 () = sleep(PROMPT_DELAY), if self.is_terminal && !self.unprinted.is_empty() => {
                     self.print(self.unprinted.len()).await?;
                 }
+                () = sleep_until(self.held_since + REPEAT_DELAY), if self.repeats.is_holding() => {
+                    let held = self.repeats.release();
+                    self.write(held).await?;
+                }
             }
         }
         Ok(())
@@ -106,6 +136,7 @@ impl<R: AsyncRead + AsFd + Unpin> Forwarder<R> {
     async fn accept(&mut self, chunk: &[u8]) -> Result<(), HandlerError> {
         let Some(last) = chunk.last() else { return Ok(()) };
         self.ends_line = Some(*last == b'\n');
+        self.beginning.extend(chunk.iter().take(BEGINNING - self.beginning.len()));
         self.kept.iter_mut().for_each(|kept| kept.push(chunk));
         if let Some(spool) = &mut self.spool {
             let in_tmpdir =
@@ -125,12 +156,22 @@ impl<R: AsyncRead + AsFd + Unpin> Forwarder<R> {
     async fn print(&mut self, length: usize) -> Result<(), HandlerError> {
         let mut piece: Vec<u8> = self.unprinted.drain(..length).collect();
         if self.is_terminal {
+            if !self.repeats.is_holding() {
+                self.held_since = Instant::now();
+            }
+            piece = self.repeats.pass(&piece);
+        }
+        self.write(piece).await
+    }
+
+    async fn write(&mut self, mut piece: Vec<u8>) -> Result<(), HandlerError> {
+        if self.is_terminal {
             piece = escaped(&piece).map_err(|error| self.printer.fail(error))?;
         }
         self.printer.print(self.sink, Cursor::new(piece)).await
     }
 
-    async fn flush(&mut self) -> Result<(), HandlerError> {
+    async fn flush(&mut self, has_failed: bool) -> Result<(), HandlerError> {
         let waiting = self.read_waiting().await.map_err(|error| self.printer.fail(error))?;
         self.accept(&waiting).await?;
         if self.ends_line == Some(false) {
@@ -140,8 +181,9 @@ impl<R: AsyncRead + AsFd + Unpin> Forwarder<R> {
             return Ok(());
         }
         let Some(spool) = &mut self.spool else {
-            // This waits for the earlier lines, and reports their errors.
-            return self.print(0).await;
+            let held = self.repeats.release();
+            // This also waits for the earlier lines, and reports their errors.
+            return self.write(if has_failed { Vec::new() } else { held }).await;
         };
         let mut piece = std::mem::replace(spool, SpooledTempFile::new(IN_MEMORY));
         piece.rewind().map_err(|error| self.printer.fail(error))?;

@@ -27,6 +27,10 @@ const LINGER: Duration = Duration::from_secs(2);
 
 const USE_RUNTIME: &str = "and its records count as done; for a Lambda handler, use --runtime, as in `--runtime -- python3 -m awslambdaric app.handler`";
 
+/// Parts of the errors of Lambda's runtime clients, if they are started without the Runtime API.
+const NO_RUNTIME_API: [&str; 3] =
+    ["AWS_LAMBDA_RUNTIME_API", "Missing AWS_LAMBDA_", "Missing Runtime API"];
+
 pub(super) async fn handle(
     launcher: &Launcher,
     replies: &ReplyReader,
@@ -44,7 +48,14 @@ pub(super) async fn handle(
         () = watch => Err(launcher.timed_out()),
     };
     drop(process);
-    output.flush().await?;
+    let has_failed = !status.as_ref().is_ok_and(ExitStatus::success);
+    output.flush(has_failed).await?;
+    if has_failed && input.is_unread() && misses_runtime_api(&output) {
+        launcher.reject(format!(
+            "the program {} expects the Lambda Runtime API: add --runtime before --",
+            launcher.name
+        ));
+    }
     check_status(&launcher.name, status?).map_err(HandlerError::payload_free)?;
     let output = output.stdout.into_kept();
     let handled = read_reply(&launcher.name, replies, batch, &output)?;
@@ -56,6 +67,13 @@ pub(super) async fn handle(
         launcher.warn_once(&format!("exited with 0 without reading its input, {USE_RUNTIME}"));
     }
     Ok(handled)
+}
+
+fn misses_runtime_api(output: &ProcessOutput) -> bool {
+    let text = [&output.stderr.beginning, &output.stdout.beginning]
+        .map(|it| String::from_utf8_lossy(it))
+        .concat();
+    NO_RUNTIME_API.iter().any(|part| text.contains(part))
 }
 
 /// Waits until the program has exited and its output is closed.

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use super::repeats::ShownLines;
 use crate::cli::operator::{Exit, ToolError};
 use crate::handler::HandlerError;
 
@@ -47,6 +48,7 @@ struct Job {
 pub(in crate::cli) struct Printer {
     jobs: mpsc::Sender<Job>,
     failure: Arc<OutputFailure>,
+    pub(super) shown: ShownLines,
 }
 
 /// The first error, which stops the command: a program's output may be its result.
@@ -65,9 +67,8 @@ impl OutputFailure {
 impl Printer {
     pub(super) fn start(stop: CancellationToken) -> Result<Self, ToolError> {
         let (jobs, queue) = mpsc::channel();
-        let printer =
-            Self { jobs, failure: Arc::new(OutputFailure { error: OnceLock::new(), stop }) };
-        let failure = printer.failure.clone();
+        let failure = Arc::new(OutputFailure { error: OnceLock::new(), stop });
+        let printer = Self { jobs, failure: failure.clone(), shown: ShownLines::default() };
         let work = move || {
             for Job { sink, mut piece, written } in queue {
                 if let Err(error) = sink.write(&mut piece) {

@@ -15,24 +15,29 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use crate::cli::hint::Hint;
+use crate::cli::program::FirstFailure;
 use crate::cli::text::{count, progress, short_shard};
 use crate::util::sync::lock;
 
-#[derive(Clone, Copy)]
 pub(super) struct LogSettings {
     pub(super) is_verbose: bool,
     pub(super) has_table: bool,
     pub(super) retries_for_ever: bool,
+    /// Whether payloads must stay out of all messages.
+    pub(super) redacts_errors: bool,
 }
 
 /// Logs warnings and errors, or also INFO. Only this crate's lines are shown: the SDK's can contain payloads.
-pub(super) fn init(settings: LogSettings) {
+pub(super) fn init(settings: LogSettings, first_failure: FirstFailure) {
     let level = if settings.is_verbose { Level::INFO } else { Level::WARN };
     let format = LocalFormat {
         full: Format::default().with_target(false),
         short: (stderr().is_terminal() && !settings.is_verbose).then(Mutex::default),
-        has_table: settings.has_table,
+        is_pointer_pending: settings.has_table.into(),
         is_note_pending: settings.retries_for_ever.into(),
+        first_failure: (stderr().is_terminal() && !settings.redacts_errors)
+            .then_some(first_failure),
     };
     let lines = tracing_subscriber::fmt::layer().event_format(format).with_writer(|| EscapedStderr);
     let only_ours = Targets::new().with_target("leasehold", level);
@@ -44,9 +49,12 @@ struct LocalFormat {
     full: Format,
     /// Set if failures are shortened.
     short: Option<Mutex<Failures>>,
-    has_table: bool,
+    /// Whether the next blocked shard is the first, and `status` can show it.
+    is_pointer_pending: AtomicBool,
     /// Whether the next failure is the first, and no limit ends its retries.
     is_note_pending: AtomicBool,
+    /// Set if the note shows the record that has failed. A log that is kept must not hold payloads.
+    first_failure: Option<FirstFailure>,
 }
 
 impl<S, N> FormatEvent<S, N> for LocalFormat
@@ -71,8 +79,12 @@ where
                 let records = count(fields.records as usize, "record");
                 progress(format!("{failure}; {records} given up"));
             }
-            // The failures show it.
-            ("shard_blocked", Some(_)) if !self.has_table => {}
+            // The failures show the error.
+            ("shard_blocked", Some(_)) => {
+                if self.is_pointer_pending.swap(false, Ordering::Relaxed) {
+                    progress(format!("note: a shard is blocked; see {}", Hint::new("status")));
+                }
+            }
             _ => self.full.format_event(context, out.by_ref(), event)?,
         }
         if fields.event == "batch_failed"
@@ -80,8 +92,11 @@ where
             && self.is_note_pending.swap(false, Ordering::Relaxed)
         {
             progress(
-                "note: a batch is retried until it succeeds; --retries COUNT gives it up instead",
+                "note: correct the handler and save it: the batch is retried with the new code.",
             );
+            progress("      --retries COUNT gives a batch up instead.");
+            let record = self.first_failure.iter().flat_map(FirstFailure::lines);
+            record.for_each(|line| progress(format!("      {line}")));
         }
         Ok(())
     }

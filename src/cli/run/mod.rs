@@ -76,11 +76,13 @@ async fn run_with(
     };
     let program = options.program.handler(global, &account.aws, program_settings)?;
     banner::announce(&settings, global.function.as_deref())?;
-    logs::init(LogSettings {
+    let log_settings = LogSettings {
         is_verbose: options.verbose,
         has_table: config.table.is_some(),
         retries_for_ever: config.subscriptions.iter().any(|it| it.read.failure.retries.is_none()),
-    });
+        redacts_errors: config.subscriptions.iter().any(|it| it.read.redacts_errors),
+    };
+    logs::init(log_settings, program.first_failure());
     let environment = Environment::with(config.clone(), account.aws).await.map_err(tool_error)?;
     let broker = broker(&environment, &program, failures).await.map_err(tool_error)?;
     let run = Run { is_local: true, ..environment.run() }

@@ -48,6 +48,17 @@ async fn without_a_table_no_advice_needs_one() {
 
 #[tokio::test]
 #[ignore = "needs Python: make test"]
+async fn with_a_table_a_terminal_points_to_status_in_one_line() {
+    let (laptop, _) = Laptop::with_records(&["a"]).await;
+    let terminal = on_terminal(&laptop, DRAIN, &["sh", "-c", "cat >/dev/null; test -e fixed"]);
+    terminal.prints("see `leasehold status`").await;
+    std::fs::write(laptop.path("fixed"), "").unwrap();
+    let [screen, _] = terminal.ends(0).await;
+    assert!(!screen.contains("WARN"), "{screen}");
+}
+
+#[tokio::test]
+#[ignore = "needs Python: make test"]
 async fn the_last_attempt_has_a_short_line_too() {
     let laptop = without_table().await;
     let program = ["sh", "-c", "exit 2"];
@@ -90,10 +101,40 @@ async fn a_corrected_handler_takes_effect_without_a_restart() {
     write("print(len(event['Records']), 'record')").unwrap();
     let [screen, _] = terminal.ends(0).await;
     println!("{screen}");
-    for part in ["shard 0, attempt 1: KeyError: 'records'", "--retries COUNT", "1 record handled"] {
+    for part in [
+        "shard 0, attempt 1: KeyError: 'records'",
+        "--retries COUNT",
+        "1 record handled",
+        "Traceback",
+        "and save it",
+        "This record of shard 0 failed",
+    ] {
         assert_eq!(screen.matches(part).count(), 1, "{part} in {screen}");
     }
     assert!(!screen.contains("WARN"), "{screen}");
+    assert!(screen.lines().any(|line| line.trim_end().ends_with("  a")), "the payload: {screen}");
+}
+
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn a_terminal_shows_all_repeated_output_of_calls_that_succeed() {
+    let (laptop, _) = Laptop::with_records(&["a", "b", "c"]).await;
+    let program = ["sh", "-c", "cat >/dev/null; echo working"];
+    let terminal = on_terminal(&laptop, &format!("{DRAIN} --batch-size 1"), &program);
+    let [screen, _] = terminal.ends(0).await;
+    assert_eq!(screen.matches("working").count(), 3, "{screen}");
+}
+
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn a_runtime_client_without_the_flag_ends_the_run_and_gives_nothing_up() {
+    let (mut laptop, _) = Laptop::with_records(&["a"]).await;
+    laptop.set(NO_RETRIES);
+    let mut command = laptop.tool(&format!("{FOLLOW} --"));
+    command.args([&python(), "-m", "awslambdaric", "app.handler"]);
+    let [_, error] = Running::start(command).ends(2).await;
+    assert_last_line(&error, "add --runtime");
+    assert_eq!(laptop.checkpoint().await, None);
 }
 
 #[tokio::test]

@@ -46,7 +46,7 @@ impl Instance {
         let (process, output) = launcher.start_runtime(api.address())?;
         let mut instance = Self { process, output, api, waiting: None };
         let ready = instance.wait_until_ready(launcher, None).await;
-        instance.output.flush().await?;
+        instance.output.flush(ready.is_err()).await?;
         ready.map(|()| instance)
     }
 
@@ -112,11 +112,11 @@ impl Instance {
             reply
         });
         if is_usable {
-            return (self.output.flush().await.and(reply), Some(self));
+            return (self.output.flush(reply.is_err()).await.and(reply), Some(self));
         }
         let Self { process, mut output, .. } = self;
         drop(process);
-        (output.flush().await.and(reply), None)
+        (output.flush(reply.is_err()).await.and(reply), None)
     }
 
     /// Passes the process's output on until it calls the API, exits or has run for `limit`.
@@ -140,7 +140,7 @@ impl Instance {
     pub(super) async fn shut_down(mut self) {
         self.process.terminate().await;
         // The printer keeps the error for the end of the command.
-        let _ = self.output.flush().await;
+        let _ = self.output.flush(false).await;
     }
 }
 
