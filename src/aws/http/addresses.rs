@@ -75,8 +75,8 @@ impl Service<Name> for Candidate {
 
 /// The first connection that `open` completes, or else the first error.
 ///
-/// Once an address has accepted, the next one waits for half of the time `limit`: a second TLS handshake would take CPU
-/// from the first.
+/// Once an address has accepted, the next one waits for a quarter of the time `limit`: a second TLS handshake would
+/// take CPU from the first.
 pub(super) async fn first_to_open<T, F: Future<Output = Result<T, BoxError>>>(
     addresses: Vec<SocketAddr>,
     limit: Duration,
@@ -93,7 +93,7 @@ pub(super) async fn first_to_open<T, F: Future<Output = Result<T, BoxError>>>(
         let head_start = async {
             sleep(HEAD_START).await;
             if is_accepted.swap(false, Ordering::Relaxed) {
-                sleep((limit / 2).saturating_sub(HEAD_START)).await;
+                sleep((limit / 4).saturating_sub(HEAD_START)).await;
             }
         };
         tokio::select! {
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(connect(&[Answers, Answers]).await, (Some(0), 0));
         assert_eq!(connect(&[Refuses, Answers]).await, (Some(1), 0));
         assert_eq!(connect(&[Silent, Silent, Answers]).await, (Some(2), 500));
-        assert_eq!(connect(&[AcceptsOnly, Answers]).await, (Some(1), 1_000));
+        assert_eq!(connect(&[AcceptsOnly, Answers]).await, (Some(1), 500));
         assert_eq!(connect(&[Slow, Silent, Refuses]).await, (Some(0), 1_200));
         assert_eq!(connect(&[Refuses, Refuses]).await, (None, 0));
         assert_eq!(connect(&[]).await, (None, 0));
