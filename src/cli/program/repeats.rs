@@ -48,11 +48,13 @@ pub(super) struct Repeats {
     held: Vec<u8>,
     /// Whether a line was printed without its end.
     is_within_line: bool,
+    /// If the last line was printed: whether it was indented.
+    after_printed: Option<bool>,
 }
 
 impl Repeats {
     pub(super) fn new(shown: ShownLines) -> Self {
-        Self { shown, held: Vec::new(), is_within_line: false }
+        Self { shown, held: Vec::new(), is_within_line: false, after_printed: None }
     }
 
     /// Takes more output, and returns what is to be printed now. An unfinished line may be a prompt, and is never held.
@@ -62,7 +64,14 @@ impl Repeats {
             self.held.extend_from_slice(line);
             let is_continued = replace(&mut self.is_within_line, !line.ends_with(b"\n"));
             let is_part = is_continued || self.is_within_line;
-            if is_part || self.shown.insert(line) || self.held.len() > MAX_HELD {
+            // A traceback that has changed is shown whole: its frames are indented, and its error may follow them.
+            let is_indented = line.starts_with(b" ") || line.starts_with(b"\t");
+            let is_in_block =
+                self.after_printed.is_some_and(|was_indented| was_indented || is_indented);
+            let is_printed =
+                is_part || self.shown.insert(line) || is_in_block || self.held.len() > MAX_HELD;
+            self.after_printed = is_printed.then_some(is_indented);
+            if is_printed {
                 printed.append(&mut self.held);
             }
         }
@@ -75,6 +84,7 @@ impl Repeats {
 
     /// Removes the lines that are held back.
     pub(super) fn release(&mut self) -> Vec<u8> {
+        self.after_printed = None;
         take(&mut self.held)
     }
 }
@@ -95,6 +105,10 @@ mod tests {
         assert_eq!(printed(&format!("3 records\n{traceback}")), "3 records\n");
         let other = "Traceback:\n  line 2\nKeyError: 'b'\n";
         assert_eq!(printed(other), other);
+        let moved = "Traceback:\n  line 1\n  line 2\nKeyError: 'a'\n";
+        assert_eq!(printed(moved), moved);
+        let error_first = "Error: no amount\n  line 1\n  line 2\n";
+        assert_eq!([printed(error_first), printed(error_first)], [error_first, ""]);
         assert_eq!(printed("Traceback:\nName? "), "Traceback:\nName? ");
         let stamped = |second| format!("2026-01-01T00:00:0{second}.000Z\tERROR\tInvoke Error\n");
         assert_eq!([printed(&stamped(1)), printed(&stamped(2))], [stamped(1), String::new()]);
