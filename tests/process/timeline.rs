@@ -399,7 +399,7 @@ fn blocked_time_is_drawn_with_its_start_error_and_records() {
         ended(90.0, "b", 0, "Released"),
         // Its acquisition is not in the log.
         blocked(20.0, "a", 1, "throttled"),
-        blocked(45.0, "a", 1, "unreachable"),
+        with(blocked(45.0, "a", 1, "unreachable"), json!({ "root_error": "no function" })),
         ended(80.0, "a", 1, "Released"),
     ];
     let shown = [
@@ -410,9 +410,34 @@ fn blocked_time_is_drawn_with_its_start_error_and_records() {
         ">unreachable 35.0 s<",
         ">blocked since 2026-01-01 00:00:10 UTC: the handler fails on these records (3 records)<",
         ">KeyError: &lt;id&gt;<",
+        ">no function<",
         ">from 495<",
         ">to 497<",
     ];
     assert_shows(&picture(lines(log), &[]), &shown, &[]);
     assert_shows(&picture(lines(story()), &[]), &[], &["class=\"blocked", ">Blocked<"]);
+}
+
+#[test]
+fn a_pause_is_no_outage_but_the_silence_after_it_is() {
+    let paused = |seconds, run| with(taken(seconds, run, 0), json!({ "event": "stream_paused" }));
+    let log = |resumed: f64| {
+        lines([
+            taken(0.0, "a", 0),
+            ended(30.0, "a", 0, "Released"),
+            paused(29.9, "a"),
+            paused(60.0, "b"),
+            paused(120.0, "c"),
+            taken(resumed, "d", 0),
+            ended(resumed + 30.0, "d", 0, "Released"),
+        ])
+    };
+    assert_shows(
+        &picture(log(180.0), &[]),
+        &[">paused 2.5 min<"],
+        &["class=\"unread", "was unread", "hand-over"],
+    );
+    assert_shows(&picture(log(840.0), &[]), &[">paused 3.5 min<", ">unread 10.0 min<"], &[]);
+    let elsewhere = log(180.0).replace("stream_paused", "other");
+    assert_shows(&picture(elsewhere, &[]), &[">unread 2.5 min<"], &["class=\"paused"]);
 }

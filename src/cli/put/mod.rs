@@ -16,6 +16,7 @@ use self::feed::Feed;
 use self::input::{Format, Input, RecordReader};
 use self::key::KeySource;
 use super::global::GlobalArguments;
+use super::hint::Hint;
 use super::session::Account;
 use super::text::{ProgressDisplay, count, progress, report, say, short_shard, warn};
 use crate::cli::operator::files::is_dash;
@@ -71,12 +72,14 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
             "that looks like JSON, not like a file's name: give a record's text in --data",
         ));
     }
+    let named_file = data.iter().find_map(|text| named_file(text)).map(str::to_owned);
     let inputs = inputs(files, data)?;
     let keys = KeySource::new(key, key_field);
     if ordered && keys == KeySource::Random {
         return Err(ToolError::new(Exit::Usage, "--ordered needs --key or --key-field"));
     }
     let account = Account::open(global).await?;
+    account.stack.announce();
     let file_as_stream = |error: ToolError| match name.as_deref().is_some_and(Path::is_file) {
         true => error.and("name the stream before the files: put STREAM FILE"),
         false => error,
@@ -86,6 +89,16 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
     if let Some(table) = stream.table() {
         let text = format!("only DynamoDB adds records to {stream}: write to the table {table}");
         return Err(ToolError::new(Exit::Usage, text));
+    }
+    if let Some(file) = named_file {
+        let mut hint = Hint::new("put");
+        if global.stream.is_none() {
+            hint = hint.word(typed.as_deref().unwrap_or(stream.name()));
+        }
+        let hint = hint.word(&file);
+        progress(format!(
+            "note: --data puts its text as it is; for the contents of {file}, use {hint}"
+        ));
     }
     let kinesis = account.kinesis().await?;
     let largest_kib = largest_record_kib(&kinesis, &stream).await.map_err(file_as_stream)?;
@@ -101,6 +114,13 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
     }
     let producer = Producer::new(&kinesis, stream.clone());
     put(producer, Feed::start(reader, inputs, ordered), &stream).await
+}
+
+/// The existing file that a text names in the manner of the AWS CLI or of curl.
+fn named_file(text: &str) -> Option<&str> {
+    let path =
+        ["file://", "fileb://", "@"].into_iter().find_map(|prefix| text.strip_prefix(prefix));
+    path.filter(|path| Path::new(path).is_file())
 }
 
 fn inputs(files: Vec<PathBuf>, data: Vec<String>) -> Result<Vec<Input>, ToolError> {
@@ -160,7 +180,7 @@ async fn put(mut producer: Producer, mut feed: Feed, stream: &StreamName) -> Res
 
 /// The first signal lets the current request finish, so that the count is exact.
 fn stop_on_signal() -> Result<CancellationToken, ToolError> {
-    let mut signals = Signals::listen().map_err(|error| {
+    let mut signals = Signals::listen_with_hangup().map_err(|error| {
         ToolError::new(Exit::Failed, format!("cannot listen for signals: {error}"))
     })?;
     let stop = CancellationToken::new();
