@@ -70,7 +70,7 @@ const GROUPS: [(&str, &[Entry]); 5] = [
         on_stream("pause", &["pause --function orders-reader --wait"]),
         on_stream("resume", &["resume --function orders-reader"]),
         on_stream("reset", &[
-            "pause --function orders-reader --wait && reset --function orders-reader --to '2h ago' --rewind-only --apply \
+            "pause --function orders-reader --wait && reset --function orders-reader --to '2h ago' --rewind-only \
              && resume --function orders-reader",
             "pause --function orders-reader --wait && reset --function orders-reader --restore before.json --apply \
              && resume --function orders-reader",
