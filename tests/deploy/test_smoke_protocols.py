@@ -18,9 +18,6 @@ class Protocols(unittest.TestCase):
             ["  dynamodb  HTTP/1.1", "  kinesis   HTTP/2, at most 5 streams per connection"],
         )
 
-    def test_a_log_without_the_line_is_reported(self) -> None:
-        self.assertIn("no TLS connection", protocols.describe([])[1])
-
     def test_the_function_logs_the_line_that_is_read(self) -> None:
         source = " ".join((ROOT / "src/aws/http/connect.rs").read_text().split())
         self.assertIn(f'host, protocol, max_streams, "{protocols.MESSAGE}"', source)

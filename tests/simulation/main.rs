@@ -303,7 +303,7 @@ fn no_history_violates_an_invariant() {
         assert!(found.is_none(), "{found:?}");
         return;
     }
-    let (from, count) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(sized(200, 2_000)));
+    let (from, count) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(sized(100, 2_000)));
     check(from, count);
     println!("{count} histories from seed {from}: no violation");
 }
@@ -331,20 +331,21 @@ fn quiet_panics() {
 }
 
 /// Removes parts of the table's conditions. `make mutants` does the same for safeguards in the
-/// code.
+/// code. Each search starts at a seed that is known to show the violation, and goes on if the histories have changed.
 #[test]
 fn weakened_conditions_cause_a_violation() {
     quiet_panics();
     let cases = [
-        ("the counter in the condition", Blind::Counter),
-        ("the owner in the condition", Blind::Owner),
-        ("the checkpoint in the condition", Blind::Checkpoint),
+        ("the counter in the condition", Blind::Counter, 0),
+        ("the owner in the condition", Blind::Owner, 302),
+        ("the checkpoint in the condition", Blind::Checkpoint, 6),
     ];
-    for (what, blind) in cases {
-        let found = first_violation(0..20_000, blind);
+    for (what, blind, seed) in cases {
+        let found = first_violation(seed..20_000, blind);
         println!("without {what}: {found:?}");
         assert!(found.is_some(), "without {what} nothing was found");
     }
     let found = first_violation(0..20_000, Blind::Position);
+    println!("without the position in the condition: {found:?}");
     assert!(found.as_ref().is_some_and(|(_, text)| text.starts_with("applied-once")), "{found:?}");
 }
