@@ -20,6 +20,7 @@
 //! | [`kinesis`] | the stream service |
 //! | [`kinesis_local`] | another Kinesis, from an npm package |
 //! | [`dynamo`] | the lease table |
+//! | [`conflicts`] | conflicts between transactions, and their bill |
 //! | [`streams`] | DynamoDB Streams |
 //! | [`proxy`] | network and service faults |
 //! | [`runtime`] | Lambda's runtime API: invocations and deadlines |
@@ -61,6 +62,7 @@
 
 pub mod audit;
 pub mod client;
+pub mod conflicts;
 pub mod deliveries;
 pub mod dynamo;
 pub mod function;
