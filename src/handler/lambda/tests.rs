@@ -423,6 +423,35 @@ async fn an_unclear_transactional_reply_fails_without_quoting_it() {
 }
 
 #[tokio::test]
+async fn an_untyped_value_names_its_action_and_the_remedy_and_is_not_quoted() {
+    let values = [
+        r#""secret""#,
+        "31337",
+        "true",
+        "null",
+        "{}",
+        r#"["secret"]"#,
+        r#"{"secret":1}"#,
+        r#"{"N":31337}"#,
+        r#"{"M":{"inner":"secret"}}"#,
+        r#"{"L":[31337]}"#,
+    ];
+    for value in values {
+        let reply = format!(
+            r#"{{"TransactItems":[{{"Put":null,"Delete":{{"Key":{{"id":{value}}},"TableName":"counts"}}}}]}}"#
+        );
+        let target = MockFunction::answering(&[&reply]).target;
+        let error = target.handle(transactional([plain(1)])).await.unwrap_err();
+        let text = error.text().to_owned();
+        for part in ["action 0", "Delete on table counts", "marshall"] {
+            assert!(text.contains(part), "{value}: {text}");
+        }
+        assert!(!text.contains("secret") && !text.contains("31337"), "{text}");
+        assert_eq!(error.type_only().text(), text);
+    }
+}
+
+#[tokio::test]
 async fn a_transactional_batch_is_one_request_or_is_split() {
     let many = format!(r#"{{"TransactItems":[{}]}}"#, ["{}"; 100].join(","));
     let function = MockFunction::answering(&[&many]);

@@ -11,7 +11,16 @@ use aws_sdk_dynamodb::types::{
 };
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+
+use super::writes::InvalidAction;
+
+const UNTYPED: &str = "a value is not in DynamoDB's JSON, such as {\"N\": \"1\"}: convert it with `marshall` (Node) or \
+                       `TypeSerializer` (Python)";
+const NOT_ONE_TYPE: &str = "a value must have exactly one type, as in {\"N\": \"1\"}: convert it with `marshall` (Node) \
+                            or `TypeSerializer` (Python)";
+const NOT_BASE64: &str = "a binary value must be base64";
 
 type JsonItem = HashMap<String, JsonValue>;
 
@@ -40,9 +49,28 @@ struct JsonOperation {
     _return_values: Option<String>,
 }
 
+/// What can still be read of an invalid operation.
 #[derive(Deserialize)]
-#[serde(try_from = "TypedValue")]
+#[serde(rename_all = "PascalCase")]
+struct JsonTarget {
+    table_name: String,
+}
+
 struct JsonValue(AttributeValue);
+
+impl<'de> Deserialize<'de> for JsonValue {
+    /// Replaces serde's errors, which quote the value.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let typed = TypedValue::deserialize(deserializer);
+        let typed = typed.map_err(|nested| value_fault(&nested.to_string()).unwrap_or(UNTYPED));
+        typed.and_then(Self::try_from).map_err(D::Error::custom)
+    }
+}
+
+/// The fault of a value that an error reports, if it does. Serde passes errors on only as text.
+fn value_fault(error: &str) -> Option<&'static str> {
+    [UNTYPED, NOT_ONE_TYPE, NOT_BASE64].into_iter().find(|fault| error.starts_with(fault))
+}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "UPPERCASE", deny_unknown_fields)]
@@ -63,9 +91,7 @@ impl TryFrom<TypedValue> for JsonValue {
     type Error = &'static str;
 
     fn try_from(value: TypedValue) -> Result<Self, Self::Error> {
-        let blob = |text: String| {
-            STANDARD.decode(text).map(Blob::new).map_err(|_| "a binary value must be base64")
-        };
+        let blob = |text: String| STANDARD.decode(text).map(Blob::new).map_err(|_| NOT_BASE64);
         let blobs = |texts: Vec<String>| texts.into_iter().map(blob).collect::<Result<_, _>>();
         let types = [
             value.s.map(AttributeValue::S),
@@ -81,7 +107,7 @@ impl TryFrom<TypedValue> for JsonValue {
         ];
         let mut types = types.into_iter().flatten();
         let only = types.next().filter(|_| types.next().is_none());
-        only.map(Self).ok_or("a value must have exactly one type, as in {\"N\": \"1\"}")
+        only.map(Self).ok_or(NOT_ONE_TYPE)
     }
 }
 
@@ -103,7 +129,24 @@ macro_rules! build {
 }
 
 /// Parses one element of `TransactItems`.
-pub(super) fn parse(json: &[u8]) -> Result<TransactWriteItem, String> {
+pub(super) fn parse(json: &[u8]) -> Result<TransactWriteItem, InvalidAction> {
+    convert(json).map_err(|error| {
+        let fault = value_fault(&error);
+        let place = describe(json).map(|action| format!("in its {action}, ")).unwrap_or_default();
+        InvalidAction { text: place + fault.unwrap_or(&error), may_quote: fault.is_none() }
+    })
+}
+
+/// An action's operation and table.
+fn describe(json: &[u8]) -> Option<String> {
+    let operations: HashMap<String, Option<JsonTarget>> = serde_json::from_slice(json).ok()?;
+    ["Put", "Update", "Delete", "ConditionCheck"].into_iter().find_map(|name| {
+        let table = &operations.get(name)?.as_ref()?.table_name;
+        Some(format!("{name} on table {}", table.escape_debug()))
+    })
+}
+
+fn convert(json: &[u8]) -> Result<TransactWriteItem, String> {
     let JsonAction { put, update, delete, condition_check } =
         serde_json::from_slice(json).map_err(|error| error.to_string())?;
     let has_only_key = |it: &JsonOperation| it.item.is_none() && it.update_expression.is_none();

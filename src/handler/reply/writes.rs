@@ -7,6 +7,13 @@ use crate::util::json;
 
 pub(crate) const TRANSACT_ITEMS: &str = "TransactItems";
 
+/// What is wrong with an element of `TransactItems`.
+pub(super) struct InvalidAction {
+    pub(super) text: String,
+    /// Whether the text may quote the element's values.
+    pub(super) may_quote: bool,
+}
+
 impl ReplyReader {
     /// The writes that `function` returned for `batch`. Anything unclear fails the batch, so that no write is lost.
     pub(crate) fn writes(
@@ -41,8 +48,12 @@ impl ReplyReader {
             let item = item.map_err(|_| invalid("is not valid JSON"))?;
             push(&mut writes, item).map_err(|error| {
                 let text = text(&format!("has an invalid action {index} in TransactItems"));
-                HandlerError::new(format!("{text}: {error}"))
-                    .with_summary(format!("{text} {WITHHELD}"))
+                let failure = HandlerError::new(format!("{text}: {}", error.text));
+                if error.may_quote {
+                    failure.with_summary(format!("{text} {WITHHELD}"))
+                } else {
+                    failure.payload_free()
+                }
             })?;
         }
         Ok(Handled::Commit(writes))
@@ -86,11 +97,12 @@ impl ReplyReader {
 }
 
 #[cfg(feature = "dynamodb-lease")]
-fn push(writes: &mut Writes, action: &[u8]) -> Result<(), String> {
+fn push(writes: &mut Writes, action: &[u8]) -> Result<(), InvalidAction> {
     super::actions::parse(action).map(|action| writes.push(action))
 }
 
 #[cfg(not(feature = "dynamodb-lease"))]
-fn push(_: &mut Writes, _: &[u8]) -> Result<(), String> {
-    Err("this program was built without the feature dynamodb-lease".to_owned())
+fn push(_: &mut Writes, _: &[u8]) -> Result<(), InvalidAction> {
+    let text = "this program was built without the feature dynamodb-lease";
+    Err(InvalidAction { text: text.to_owned(), may_quote: false })
 }
