@@ -21,6 +21,7 @@ use crate::engine::budget::Budget;
 use crate::engine::capacity::Capacity;
 use crate::engine::context::{Context, Phases};
 use crate::engine::coordinator::{Membership, SiblingStreams, StreamReport, supervise};
+use crate::engine::item_turns::ItemTurns;
 use crate::engine::recovery::Isolation;
 use crate::engine::run_settings::RunSettings;
 use crate::engine::target::Target;
@@ -75,6 +76,7 @@ pub struct Broker {
     budget: Arc<Budget>,
     capacity: Capacity,
     isolation: Isolation,
+    item_turns: ItemTurns,
     subscriptions: Vec<(Subscription, Arc<dyn ErasedHandler>)>,
     /// One per subscription. Subscriptions that share a handler share its target.
     targets: Vec<Arc<Target>>,
@@ -93,6 +95,7 @@ impl Broker {
             budget: Budget::new(DEFAULT_BUDGET),
             capacity: Capacity::default(),
             isolation: Isolation::default(),
+            item_turns: ItemTurns::default(),
             subscriptions: Vec::new(),
             targets: Vec::new(),
             observers: Vec::new(),
@@ -317,6 +320,7 @@ impl Broker {
                     budget: self.budget.clone(),
                     capacity: self.capacity.clone(),
                     isolation: self.isolation.clone(),
+                    item_turns: self.item_turns.clone(),
                     target: target.clone(),
                     stream: subscription.stream.clone(),
                     invocation: run.name.as_str().into(),

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::engine::budget::Budget;
 use crate::engine::capacity::Capacity;
+use crate::engine::item_turns::ItemTurns;
 use crate::engine::recovery::isolation::Isolation;
 use crate::engine::run_settings::RunSettings;
 use crate::engine::target::Target;
@@ -64,6 +65,7 @@ pub(crate) struct Context {
     pub(crate) budget: Arc<Budget>,
     pub(crate) capacity: Capacity,
     pub(crate) isolation: Isolation,
+    pub(crate) item_turns: ItemTurns,
     pub(crate) target: Arc<Target>,
     pub(crate) stream: StreamName,
     pub(crate) invocation: Arc<str>,

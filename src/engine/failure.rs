@@ -48,6 +48,10 @@ impl Operation {
         let half = run.scaled(LASTING_FAILURE, 2);
         match (self, evidence) {
             (Self::RowRead, Failures(streak)) => streak.span() >= quarter,
+            // Not shortened in a short run: shards that share an item are healthy as long as each commits now and then.
+            (Self::Batch, Failures(streak)) if is_conflict(&streak.problem) => {
+                streak.age() >= LASTING_CONTENTION
+            }
             // One failure does not last merely because its retry is waiting.
             (Self::Batch, Failures(streak)) => !streak.span().is_zero() && streak.age() >= quarter,
             (Self::FirstRead, Failures(streak))
@@ -67,6 +71,11 @@ impl Operation {
             (_, Unanswered(waited)) => waited >= LASTING_FAILURE,
         }
     }
+}
+
+/// Whether a transaction was cancelled because another write held one of its items.
+pub(crate) fn is_conflict(problem: &Problem) -> bool {
+    matches!(problem.cause(), Cause::Store(error) if error.is_conflict)
 }
 
 /// The consecutive failures of one operation.

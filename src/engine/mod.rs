@@ -12,6 +12,7 @@ pub(crate) mod coordinator;
 mod failure;
 pub(crate) mod gap;
 mod held_shard;
+pub(crate) mod item_turns;
 mod open_stream;
 pub(crate) mod processor;
 mod reader;

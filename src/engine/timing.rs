@@ -40,7 +40,7 @@ pub(crate) const JOIN_TIMEOUT: Duration = millis(100);
 
 /// A failure fails the run once it has lasted this long. Any run's last call may fail by chance.
 pub(crate) const LASTING_FAILURE: Duration = secs(5);
-/// The same for contention, which others cause and which often passes: throttled reads, or a full buffer.
+/// The same for contention, which others cause and which often passes: throttled reads, a full buffer, or conflicts.
 pub(crate) const LASTING_CONTENTION: Duration = secs(60);
 /// How often a reader that waits for memory checks whether other shards are starving it.
 pub(crate) const MEMORY_WAIT_CHECK: Duration = LASTING_FAILURE;
@@ -179,6 +179,15 @@ pub(crate) const CRASH_DELAY: Duration = secs(15);
 pub(crate) const ISOLATION_TIMEOUT: Duration = secs(300);
 
 shorter!(ISOLATION_TIMEOUT.saturating_mul(2), LONGEST_RUN, "a delayed call fits in half a run");
+
+// Transactions
+
+/// Other transactions wait at most this long for the commit whose turn it is at an item.
+pub(crate) const ITEM_TURN: Duration = millis(500);
+/// Conflicts and lost races. They last milliseconds, and a longer wait would lose to every writer that has just come.
+pub(crate) const CONFLICT_BACKOFF: Waits = Waits { first: millis(20), max: millis(200) };
+/// How much of the handler's time the free retries of a failed condition may take.
+pub(crate) const RACE_TIME: Duration = secs(5);
 
 // Tumbling windows
 

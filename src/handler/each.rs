@@ -14,7 +14,8 @@ pub struct Each<F>(F);
 /// A shard's records are handled sequentially. If a call fails, panics or is cancelled, the preceding records count as
 /// done. A failing record is retried on its own and, at the retry limit, given up on its own (see
 /// [`Subscription::maximum_retry_attempts`](crate::Subscription::maximum_retry_attempts)). If the function
-/// returns [`Writes`], each record has a transaction of its own.
+/// returns [`Writes`], each record has a transaction of its own, which limits a shard to some tens of records a second
+/// and adds a write to the lease table per record. A handler that takes the [`Batch`] can commit it in one.
 ///
 /// ```
 /// use leasehold::{Record, each};

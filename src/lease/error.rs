@@ -8,6 +8,8 @@ use crate::util::truncate::{ONE_ERROR, cut};
 pub struct StoreError {
     kind: StoreErrorKind,
     message: String,
+    /// Whether a transaction was cancelled because another write held one of its items.
+    pub(crate) is_conflict: bool,
     /// The class of the AWS error, if any, which decides the tool's exit code.
     #[cfg(feature = "aws")]
     pub(crate) meaning: Option<crate::aws::Meaning>,
@@ -40,6 +42,7 @@ impl StoreError {
         Self {
             kind,
             message: cut(message, ONE_ERROR),
+            is_conflict: false,
             #[cfg(feature = "aws")]
             meaning: None,
             #[cfg(feature = "aws")]

@@ -57,8 +57,8 @@ pub enum CancelReason {
     Unanswered,
     /// The writes exceed a limit, or name an item twice. The batch is split.
     TooLarge,
-    /// One of the handler's conditions failed. The batch is handled again, and then halved until one record is left.
-    /// Only that counts as a failed attempt.
+    /// One of the handler's conditions failed. The batch is handled again while its writes change, for at most ten
+    /// retries or 5 s, and is then halved. Only a single record's failure after such retries counts as an attempt.
     ConditionFailed,
     /// One of the handler's actions is invalid. This counts as a failed attempt.
     Invalid,
@@ -103,7 +103,9 @@ impl Cancellation {
             CancelReason::Unanswered => StoreErrorKind::Unavailable,
             _ => StoreErrorKind::Table,
         };
-        StoreError::new(kind, self.to_string())
+        let mut error = StoreError::new(kind, self.to_string());
+        error.is_conflict = self.reason == CancelReason::Conflict;
+        error
     }
 
     /// Whether the same writes may be committed if they are sent again.

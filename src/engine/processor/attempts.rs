@@ -11,9 +11,10 @@ use super::call::place;
 use super::delivery::{CallEnd, Work};
 use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
+use crate::engine::item_turns::ItemTurn;
 use crate::engine::recovery::{CallPlan, CallSlot, CrashTracker};
 use crate::engine::target::CallTurn;
-use crate::engine::timing::{ISOLATION_TIMEOUT, LOG_INTERVAL};
+use crate::engine::timing::{ISOLATION_TIMEOUT, LOG_INTERVAL, RACE_TIME};
 use crate::handler::HandlerError;
 use crate::lease::Attempts;
 use crate::report::problem::{Cause, Problem, Signature};
@@ -26,6 +27,8 @@ pub(super) struct CallPermit {
     /// A broken aggregate needs none.
     slot: Option<CallSlot>,
     pub(super) turn: Option<CallTurn>,
+    /// Set if the last call lost a race: the turn at its items, from before this call reads them.
+    pub(super) item_turn: Option<ItemTurn>,
 }
 
 /// A part as it was before its call was recorded, to restore if the call is rejected.
@@ -86,7 +89,7 @@ impl AttemptLog {
         was_throttled: bool,
     ) -> Result<CallPermit, ProcessEnd> {
         let before = *attempts;
-        let mut call = CallPermit { undo: None, slot: None, turn: None };
+        let mut call = CallPermit { undo: None, slot: None, turn: None, item_turn: None };
         if work.broken().is_some() {
             return Ok(call);
         }
@@ -101,6 +104,12 @@ impl AttemptLog {
         let record = plan.record.filter(|_| slot.is_alone() == plan.is_alone);
         call.slot = Some(slot);
         call.turn = Some(lane.unless_stopped(lane.shard.context.target.turn(was_throttled)).await?);
+        // Last, because the holders of item turns must not wait for a slot or the target.
+        if let Some(lost) = work.races.last_lost() {
+            let turn = lane.shard.context.item_turns.queue(&lost.writes, lost.call.min(RACE_TIME));
+            lane.unless_stopped(turn.begun()).await?;
+            call.item_turn = Some(turn);
+        }
         if let Some(record) = record {
             call.undo = Some(Undo { attempts: before, end: work.end() });
             work.cut(record.size);

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::delivery::Work;
 use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
-use crate::engine::failure::{FailureTracker, Operation};
+use crate::engine::failure::{FailureTracker, Operation, is_conflict};
 use crate::handler::FailureKind;
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::record::SequenceNumber;
@@ -88,7 +88,12 @@ impl Blockage {
         let context = &lane.shard.context;
         let lease = &lane.shard.lease;
         let earlier = lease.blocked(index);
-        let is_inherited = earlier.is_some() || (index == 0 && lane.shard.has_failed_before);
+        let is_inherited = if is_conflict(problem) {
+            // A conflict is normal, unless the table has blocked the earlier owner too.
+            earlier.as_ref().is_some_and(|earlier| earlier.cause == BlockedBy::Table)
+        } else {
+            earlier.is_some() || (index == 0 && lane.shard.has_failed_before)
+        };
         if !is_inherited && !self.is_lasting(lane) {
             return;
         }

@@ -157,8 +157,9 @@ impl GiveUp<'_> {
         let receipt = ReceiptWrite::issue(key, failed.at, *fencing_token, &batch);
         let lane = self.lane;
         let mut backoff = Backoff::between(COMMIT_BACKOFF);
-        while let Err(cancellation) =
-            lane.commit(work, &batch, Committed::Receipt(receipt.clone(), keys.clone())).await?
+        while let Err(cancellation) = lane
+            .commit(work, &batch, Committed::Receipt(receipt.clone(), keys.clone()), None)
+            .await?
         {
             self.blockage
                 .back_off(lane, work, backoff.next(), &table_problem(&cancellation))

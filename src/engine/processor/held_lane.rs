@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::delivery::Work;
 use super::end::ProcessEnd;
 use crate::engine::held_shard::HeldShard;
+use crate::engine::item_turns::ItemTurn;
 use crate::engine::renewal::commit_slot::{CommitRequest, Committed};
 use crate::handler::{Batch, BatchContext, BatchParts};
 use crate::lease::Cancellation;
@@ -105,12 +106,13 @@ impl HeldLane {
         work: &Work,
         batch: &Batch,
         what: Committed,
+        turn: Option<ItemTurn>,
     ) -> Result<Result<(), Cancellation>, ProcessEnd> {
         self.check_lease()?;
         let (reply, outcome) = oneshot::channel();
         let marks = work.marks().to_vec();
         let batch = batch.clone();
-        self.shard.lease.commits.submit(CommitRequest { marks, batch, what, reply });
+        self.shard.lease.commits.submit(CommitRequest { marks, batch, what, turn, reply });
         tokio::select! {
             biased;
             Ok(outcome) = outcome => Ok(outcome),

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::sleep;
+
 use super::attempts::{AttemptLog, CallPermit};
 use super::blockage::Blockage;
 use super::call::{BatchFailure, Called, place};
@@ -14,6 +16,7 @@ use super::give_up::GiveUp;
 use super::held_lane::HeldLane;
 use super::tumbling::{self, FinalCalls};
 use crate::destination::GivenUp;
+use crate::engine::item_turns::ItemTurn;
 use crate::engine::renewal::commit_slot::Committed;
 use crate::handler::{Batch, Writes};
 use crate::lease::Attempts;
@@ -25,11 +28,13 @@ pub(super) struct LaneHost {
     pub(super) attempts: AttemptLog,
     pub(super) blockage: Blockage,
     pub(super) caller: Caller,
+    /// The turn that a call has had, from its return until its writes are sent.
+    pub(super) item_turn: Option<ItemTurn>,
 }
 
 impl LaneHost {
     pub(super) fn final_calls(&mut self) -> FinalCalls<'_> {
-        let Self { lane, attempts, blockage, caller } = self;
+        let Self { lane, attempts, blockage, caller, .. } = self;
         FinalCalls { lane, attempts, blockage, caller }
     }
 
@@ -77,7 +82,7 @@ impl Host for LaneHost {
             }
             window => window,
         };
-        let Self { lane, attempts, blockage, caller } = self;
+        let Self { lane, attempts, blockage, caller, .. } = self;
         let call = attempts
             .prepare_call(lane, work, &mut before, blockage, caller.was_throttled())
             .await?;
@@ -98,7 +103,9 @@ impl Host for LaneHost {
         let beside = self.attempts.unrecord_after_timeout(&self.lane, work, call);
         let (called, done) = self.caller.call(&self.lane, batch, beside).await;
         self.caller.end_turn(call.turn.take(), &called);
+        let item_turn = call.item_turn.take();
         if let Called::Commit(_) = called {
+            self.item_turn = item_turn;
             // The call has returned, so a crash during its commit must not count against it.
             self.attempts.set(&self.lane, work, *before);
         }
@@ -111,10 +118,15 @@ impl Host for LaneHost {
         batch: &Batch,
         writes: &Writes,
     ) -> Result<CommitOutcome, ProcessEnd> {
+        // It is kept even if these writes have other items, since a new place in the queue would make them stale.
+        let held = self.item_turn.take();
         if writes.is_empty() {
             return Ok(CommitOutcome::Committed);
         }
-        Ok(match self.lane.commit(work, batch, Committed::Writes(writes.clone())).await? {
+        let turns = &self.lane.shard.context.item_turns;
+        let turn = held.unwrap_or_else(|| turns.queue(writes, Duration::ZERO));
+        let what = Committed::Writes(writes.clone());
+        Ok(match self.lane.commit(work, batch, what, Some(turn)).await? {
             Ok(()) => CommitOutcome::Committed,
             Err(cancellation) if cancellation.is_transient() && !self.is_too_old(batch) => {
                 CommitOutcome::Resend(cancellation)
@@ -137,6 +149,8 @@ impl Host for LaneHost {
     }
 
     async fn finish(&mut self, work: &mut Work, call: CallPermit, end: CallEnd) -> RetryHints {
+        // Invalid writes are never sent.
+        self.item_turn = None;
         self.attempts.finish_call(&self.lane, work, call, end).await;
         RetryHints {
             is_queued: self.caller.is_queued(),
@@ -162,6 +176,10 @@ impl Host for LaneHost {
         }
         let which = format!("{} of {}", place(&batch[done..]), self.lane.shard.id);
         self.caller.not_started(&self.lane, batch, &which)
+    }
+
+    async fn pause(&mut self, wait: Duration) -> Result<(), ProcessEnd> {
+        self.lane.unless_stopped(sleep(wait)).await
     }
 
     async fn back_off(

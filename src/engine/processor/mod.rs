@@ -89,6 +89,7 @@ impl Processor {
             attempts: AttemptLog { recovery },
             blockage: Blockage::default(),
             caller,
+            item_turn: None,
         };
         Self { batcher, delivery, host, front, single_lane, read_to }
     }

@@ -27,12 +27,12 @@ pub(super) enum AfterCommit {
 }
 
 impl Renewer {
-    /// Completes when there is a transaction to send: the pending one, or else a new one.
+    /// Completes when there is a transaction to send: the pending one, or else a new one whose turn has come.
     pub(super) async fn commit_due(&self) {
         match &self.pending {
             Some(PendingCommit { resend_at: Some(at), .. }) => sleep_until(*at).await,
             Some(_) => {}
-            None => self.shard.lease.commits.filled().await,
+            None => self.shard.lease.commits.ready().await,
         }
     }
 
@@ -46,6 +46,8 @@ impl Renewer {
         // Leaves the next renewal time to hang twice before the fence.
         let limit = (RENEWAL_INTERVAL + WRITE_TIMEOUT).saturating_sub(held.renewed_at().elapsed());
         let limit = limit.min(held.until_fence());
+        // Only the first request has a turn. A resend must not keep others waiting for an answer that may never come.
+        let turn = pending.request.turn.take();
         if limit.is_zero() {
             self.pending = Some(pending);
             return AfterCommit::Renew;
@@ -57,6 +59,7 @@ impl Renewer {
             // The release settles it.
             order = order => return AfterCommit::Obey(order),
         };
+        drop(turn);
         let outcome = match answer {
             Ok(Ok(CommitState::Committed)) => {
                 // Here and not in the processor, or the next renewal could store the earlier position.

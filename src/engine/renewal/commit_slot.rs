@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::watermark::{Mark, Watermark};
+use crate::engine::item_turns::ItemTurn;
 use crate::handler::Batch;
 use crate::lease::{Cancellation, ReceiptWrite, Writes};
 use crate::util::sync::lock;
@@ -22,6 +23,8 @@ pub(crate) struct CommitRequest {
     pub(crate) marks: Vec<Mark>,
     pub(crate) batch: Batch,
     pub(crate) what: Committed,
+    /// The transaction is sent in this turn, which ends with the first answer or timeout.
+    pub(crate) turn: Option<ItemTurn>,
     /// Receives the outcome. It is dropped if the lease ends while that is unknown.
     pub(crate) reply: oneshot::Sender<Result<(), Cancellation>>,
 }
@@ -49,9 +52,16 @@ impl CommitSlot {
         self.filled.notify_one();
     }
 
-    /// Completes when a request has been submitted.
-    pub(super) async fn filled(&self) {
-        self.filled.notified().await;
+    /// Completes when a request has been submitted, and has its turn.
+    pub(super) async fn ready(&self) {
+        while lock(&self.request).is_none() {
+            self.filled.notified().await;
+        }
+        let begun =
+            lock(&self.request).as_ref().and_then(|it| it.turn.as_ref().map(ItemTurn::begun));
+        if let Some(begun) = begun {
+            begun.await;
+        }
     }
 
     pub(super) fn take(&self) -> Option<CommitRequest> {

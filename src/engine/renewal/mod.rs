@@ -82,6 +82,8 @@ pub(super) struct Renewer {
 impl Drop for Renewer {
     fn drop(&mut self) {
         self.shard.lease.lose();
+        // Other shards may be queued behind a request that will not be sent.
+        drop(self.shard.lease.commits.take());
     }
 }
 

@@ -1,4 +1,6 @@
-//! The table and the size of a transaction's actions.
+//! The table, the key and the size of a transaction's actions.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use aws_sdk_dynamodb::types::{AttributeValue, TransactWriteItem};
 
@@ -14,6 +16,30 @@ pub(in crate::lease) fn table_of(action: &TransactWriteItem) -> Option<&str> {
     ];
     let mut tables = tables.into_iter().flatten();
     tables.next().filter(|_| tables.next().is_none())
+}
+
+/// The key of an action, unless it is a `Put`.
+pub(in crate::lease) fn key_of(action: &TransactWriteItem) -> Option<&Item> {
+    let update = action.update().map(|update| update.key());
+    let delete = action.delete().map(|delete| delete.key());
+    update.or(delete).or(action.condition_check().map(|check| check.key()))
+}
+
+/// A digest of a table and the values of a key, or `None` if one is missing or has a type that no key has.
+pub(in crate::lease) fn digest<'a>(
+    table: &str,
+    key: impl Iterator<Item = Option<&'a AttributeValue>>,
+) -> Option<u64> {
+    let mut hasher = DefaultHasher::new();
+    table.hash(&mut hasher);
+    for value in key {
+        match value? {
+            AttributeValue::S(text) | AttributeValue::N(text) => text.hash(&mut hasher),
+            AttributeValue::B(bytes) => bytes.as_ref().hash(&mut hasher),
+            _ => return None,
+        }
+    }
+    Some(hasher.finish())
 }
 
 /// A lower bound of the bytes that an action carries.

@@ -166,8 +166,8 @@ fn by_reasons(call: &Call<'_>, writes: &Writes, reasons: &[CancellationReason]) 
         return Transacted::Refused;
     }
     let cancellations = reasons.iter().enumerate().filter_map(|(index, found)| {
-let code = found.code()?;
-let message = found.message().unwrap_or_default();
+        let code = found.code()?;
+        let message = found.message().unwrap_or_default();
         let reason = match code {
             "None" => return None,
             "TransactionConflict" => CancelReason::Conflict,
@@ -185,8 +185,13 @@ let message = found.message().unwrap_or_default();
         Some(cancellation(reason, match reason {
             // Rows keep only the start of a message.
             CancelReason::ConditionFailed => format!(
-                "the condition of {action} failed (see \"Repeated payments\" in docs/exactly-once.md), which \
-                 cancelled {call} ({code}: {message})"
+                "the condition of {action} failed (see \"When a condition fails\" in docs/exactly-once.md), which \
+                 cancelled {call} ({code})"
+            ),
+            CancelReason::Conflict if index < own => format!(
+                "other writers hold the item of {action}; write it less often with a batching window, or split it \
+                 into a row per shard (see \"Items that shards share\" in docs/exactly-once.md); they cancelled \
+                 {call} ({code})"
             ),
             _ => format!("{call} was cancelled by {action} ({code}: {message})"),
         }))

@@ -114,6 +114,23 @@ async fn a_failed_condition_calls_the_handler_again_and_counts_no_attempt() {
 }
 
 #[seeded::test]
+async fn lasting_conflicts_name_the_table_and_the_remedy() {
+    let stage = Stage::with(0..3);
+    // Few requests suffice, because a shard that the table has blocked stays so until it commits.
+    stage.service.inject(|request| match request.is_transaction {
+        true if request.at < secs(9) => Fault::Cancelled(&["ThrottlingError"], "None"),
+        true => Fault::Cancelled(&["None", "TransactionConflict"], "None"),
+        false => Fault::None,
+    });
+    let broker = stage.writing(stage.without_retries(), increments);
+    let error = broker.run(Run::lasting(secs(15))).await.unwrap_err().to_string();
+    for part in ["action 1 on table counts", "a row per shard"] {
+        assert!(error.contains(part), "{error}");
+    }
+    assert_eq!((stage.given_up(), stage.calls()), (vec![], vec![3]));
+}
+
+#[seeded::test]
 async fn renewals_keep_the_lease_while_the_users_table_is_throttled() {
     let stage = Stage::with(0..3);
     stage.service.inject(|request| match request.is_transaction {

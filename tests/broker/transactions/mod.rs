@@ -4,6 +4,8 @@
 mod faults;
 mod first_handlers;
 mod service;
+mod shared_items;
+mod shared_table;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

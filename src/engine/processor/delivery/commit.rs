@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use super::{CommitOutcome, Host, Rules, Work};
 use crate::engine::processor::call::BatchFailure;
+use crate::engine::timing::CONFLICT_BACKOFF;
 use crate::handler::{Batch, FailureKind, HandlerError, Writes, WritesFault};
-use crate::lease::{Cancellation, MAX_ACTIONS};
+use crate::lease::{CancelReason, Cancellation, MAX_ACTIONS};
 use crate::report::problem::{Cause, Problem};
 use crate::util::backoff::{Backoff, Waits};
 
-/// The waits before the same writes are sent again. Most conflicts last milliseconds.
+/// The waits before the same writes are sent again to a table that is throttled or does not answer.
 pub(crate) const COMMIT_BACKOFF: Waits =
     Waits { first: Duration::from_millis(20), max: Duration::from_secs(2) };
 
@@ -129,7 +130,8 @@ impl Committer {
         if let Err(error) = rules.transactions.check_writes(writes) {
             return failed(error, None);
         }
-        let mut backoff = Backoff::between(COMMIT_BACKOFF);
+        let mut after_conflict = Backoff::between(CONFLICT_BACKOFF);
+        let mut after_error = Backoff::between(COMMIT_BACKOFF);
         loop {
             let cancellation = match host.commit(work, batch, writes).await? {
                 CommitOutcome::Committed => break,
@@ -140,7 +142,11 @@ impl Committer {
             };
             tracing::debug!(%cancellation, "retrying a transaction");
             rules.counters.retries.add(1);
-            host.back_off(work, Some(backoff.next()), &table_problem(&cancellation)).await?;
+            let wait = match cancellation.reason() {
+                CancelReason::Conflict => after_conflict.next(),
+                _ => after_error.next(),
+            };
+            host.back_off(work, Some(wait), &table_problem(&cancellation)).await?;
         }
         self.committed(batch.len(), writes.len());
         Ok(Ok(()))

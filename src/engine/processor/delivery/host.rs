@@ -69,6 +69,12 @@ pub(crate) trait Host {
         unfinished: Unfinished<'_>,
     ) -> Self::End;
 
+    /// Waits for a fraction of a second, before a retry that follows no failure.
+    async fn pause(&mut self, wait: Duration) -> Result<(), Self::End> {
+        tokio::time::sleep(wait).await;
+        Ok(())
+    }
+
     /// Records a failure, and waits before the retry. There is no `wait` if the retry is [queued](RetryHints).
     async fn back_off(
         &mut self,

@@ -5,15 +5,20 @@
 
 mod commit;
 mod host;
+mod races;
 mod retry;
 mod work;
 
 use std::mem::replace;
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 pub(super) use self::commit::{COMMIT_BACKOFF, table_problem};
 use self::commit::{Committer, Uncommitted};
 pub(crate) use self::host::{CallEnd, CommitOutcome, Host, Prepared, RetryHints, Unfinished};
+use self::races::Lost;
 use self::retry::Backoffs;
 pub(crate) use self::work::{Failed, Work};
 use super::call::{BatchFailure, Called};
@@ -53,6 +58,20 @@ struct FailedCall<'a> {
     before: Attempts,
 }
 
+/// A retry that counts no attempt.
+struct FreeRetry {
+    records: usize,
+    wait: Duration,
+    /// Whether later runs keep to this number of records too.
+    is_stored: bool,
+}
+
+impl FreeRetry {
+    fn of(records: usize) -> Self {
+        Self { records, wait: Duration::ZERO, is_stored: false }
+    }
+}
+
 impl Delivery {
     pub(crate) fn new(rules: Rules) -> Self {
         Self { rules, committer: Committer::default(), backoffs: Backoffs::default() }
@@ -90,13 +109,16 @@ impl Delivery {
         work: &mut Work,
         mut prepared: Prepared<H::Call>,
     ) -> Result<(), H::End> {
+        let began = Instant::now();
         let (mut called, mut done) = match work.broken() {
             Some(reason) => (Called::Failed(BatchFailure::broken(reason)), 0),
             None => host.call(work, &mut prepared).await,
         };
+        let took = began.elapsed();
         let Prepared { call, mut before, batch } = prepared;
         self.backoffs.note_call(&called);
         let mut cancellation = None;
+        let mut lost = None;
         if let Called::Commit(writes) = &called {
             match self.committer.commit(&self.rules, host, work, &batch, writes).await? {
                 Ok(()) => {
@@ -104,17 +126,29 @@ impl Delivery {
                     done = batch.len();
                 }
                 Err(Uncommitted { failure, cancellation: cause }) => {
+                    if cause.as_ref().is_some_and(|it| it.reason() == CancelReason::ConditionFailed)
+                    {
+                        lost =
+                            Some(Lost { writes: writes.clone(), records: batch.len(), call: took });
+                    }
                     called = Called::Failed(failure);
                     cancellation = cause;
                 }
             }
         }
-        if let Called::Failed(failure) = &called
-            && let Some(len) = self.free_retry(work, &batch, done, failure, cancellation.as_ref())
-        {
-            work.cut(u32::try_from(len).ok());
-            host.finish(work, call, CallEnd::Incomplete(before)).await;
-            return Ok(());
+        let free_retry = match (lost, &called) {
+            (Some(lost), _) => self.after_failed_condition(work, lost),
+            (None, Called::Failed(failure)) => {
+                self.shorter_part(&batch, done, failure, cancellation.as_ref()).map(FreeRetry::of)
+            }
+            (None, _) => None,
+        };
+        if let Some(FreeRetry { records, wait, is_stored }) = free_retry {
+            let size = u32::try_from(records).ok();
+            work.cut(size);
+            let attempts = if is_stored { Attempts { size, ..before } } else { before };
+            host.finish(work, call, CallEnd::Incomplete(attempts)).await;
+            return if wait.is_zero() { Ok(()) } else { host.pause(wait).await };
         }
         if let Err(failure) = host.complete(work, &batch, done) {
             called = Called::Failed(failure);
@@ -141,10 +175,24 @@ impl Delivery {
         }
     }
 
-    /// If a failure calls for an immediate retry that counts no attempt: the number of records in that retry.
-    fn free_retry(
+    /// Retries let the handler read fresh values. After them, halving finds the record at fault, which may take
+    /// longer than a run.
+    fn after_failed_condition(&self, work: &mut Work, lost: Lost) -> Option<FreeRetry> {
+        let records = lost.records;
+        let retry = match work.races.retry_after(lost) {
+            Some(wait) => FreeRetry { wait, ..FreeRetry::of(records) },
+            None if records > 1 => {
+                FreeRetry { is_stored: true, ..FreeRetry::of(records.div_ceil(2)) }
+            }
+            None => return None,
+        };
+        self.rules.counters.retries.add(1);
+        Some(retry)
+    }
+
+    /// If a failure calls for an immediate retry of fewer records, which counts no attempt: their number.
+    fn shorter_part(
         &mut self,
-        work: &mut Work,
         batch: &Batch,
         done: usize,
         failure: &BatchFailure,
@@ -156,12 +204,6 @@ impl Delivery {
         }
         if !batch.is_transactional() || batch.len() < 2 {
             return None;
-        }
-        if cancellation.is_some_and(|it| it.reason() == CancelReason::ConditionFailed) {
-            // The first retry lets the handler read fresh values. After that, halving finds the record at fault.
-            let is_repeated = replace(&mut work.has_failed_condition, true);
-            self.rules.counters.retries.add(1);
-            return Some(if is_repeated { batch.len().div_ceil(2) } else { batch.len() });
         }
         self.committer.split(&self.rules, failure, cancellation, batch.len())
     }

@@ -1,5 +1,6 @@
 //! Tracks progress through a batch, and which part of it to handle next.
 
+use super::races::Races;
 use crate::destination::FunctionReply;
 use crate::engine::processor::call::begun;
 use crate::engine::processor::item::Items;
@@ -33,8 +34,8 @@ pub(crate) struct Work {
     tried: Option<(u64, Attempts)>,
     /// Whether other records of the shard lie between this batch's records.
     pub(crate) is_apart: bool,
-    /// Whether a condition of this batch's writes has failed.
-    pub(super) has_failed_condition: bool,
+    /// The failed conditions of the next records.
+    pub(crate) races: Races,
     /// The last call's error and reply, for the failure document if the records are given up before the next call.
     pub(crate) last_call: Option<Failed>,
 }
@@ -54,7 +55,7 @@ impl Work {
             handed_out: false,
             tried: None,
             is_apart: false,
-            has_failed_condition: false,
+            races: Races::default(),
             last_call: None,
         }
     }
@@ -139,6 +140,7 @@ impl Work {
         self.from += count;
         if count > 0 {
             self.last_call = None;
+            self.races = Races::default();
         }
     }
 }
