@@ -3,10 +3,12 @@
 //!
 //! The faults are kills, freezes, lost and late replies, throttles, clock skew, reshards, slow and
 //! failing handlers, target outages, forced releases, manual checkpoint edits, and incomplete,
-//! stale or unordered Kinesis replies. A quarter of the histories use transactions. Every fourth
-//! seed reads a DynamoDB table, whose shards roll over to a single child and report no lag.
+//! stale or unordered Kinesis replies. A quarter of the histories use transactions, and most of those
+//! share an item between the shards and with another application. Every fourth seed
+//! reads a DynamoDB table, whose shards roll over to a single child and report no lag.
 //!
 //! `make simulate SEED=17` replays a seed, and `make simulate FROM=10000 SEEDS=50000` tries more.
+//! With `SHARED=1` in the environment, only the histories with a shared item are played.
 
 mod node;
 mod world;
@@ -17,7 +19,7 @@ use std::sync::{Arc, Mutex};
 
 use leasehold::Position;
 use node::{NetworkFaults, Node, Setup};
-use world::{Blind, ReplyFaults, Shared, World, lock};
+use world::{Blind, ReplyFaults, Shared, Sharing, World, lock};
 
 /// One step of simulated time, in milliseconds.
 const STEP: u64 = 50;
@@ -79,6 +81,9 @@ impl History {
         let reply_faults =
             ReplyFaults { percent, childless: rng.u32(0..4) == 0, catches_up: false };
         let is_transactional = lanes == 1 && rng.u32(0..3) == 0;
+        if is_transactional {
+            world.sharing = [Sharing::None, Sharing::Sum, Sharing::Versioned][rng.usize(..3)];
+        }
         let network = NetworkFaults { terse, ..network };
         let world = Arc::new(Mutex::new(world));
         let (nodes, thaws, runs) = (Vec::new(), BTreeMap::new(), 0);
@@ -190,6 +195,9 @@ impl History {
             world.down_until = world.now + for_ms;
             world.log(format!("the target is down for {for_ms} ms"));
         }
+        if world.sharing != Sharing::None && chance(&mut world, 20) {
+            world.interfere();
+        }
         let start = self.nodes.len() < 5 && chance(&mut world, 11);
         let twice = start && chance(&mut world, 200);
         let victim = (!self.nodes.is_empty()).then(|| world.rng.usize(..self.nodes.len()));
@@ -276,7 +284,11 @@ fn number(name: &str) -> Option<u64> {
 /// The first of these seeds that violates an invariant, with the violation.
 fn first_violation(seeds: std::ops::Range<u64>, blind: Blind) -> Option<(u64, String)> {
     seeds.into_iter().find_map(|seed| {
-        let (violations, events) = History::new(seed, blind).play();
+        let history = History::new(seed, blind);
+        if number("SHARED").is_some() && lock(&history.world).sharing == Sharing::None {
+            return None;
+        }
+        let (violations, events) = history.play();
         let first = violations.into_iter().next()?;
         if number("SEED").is_some() {
             println!("{}", events.join("\n"));
@@ -317,6 +329,17 @@ fn seed_determines_the_history() {
     let differ: Vec<_> =
         (from..from + count).filter(|seed| events(*seed) != events(*seed)).collect();
     assert!(differ.is_empty(), "{} of {count} seeds have two histories: {differ:?}", differ.len());
+}
+
+#[test]
+fn histories_have_conflicts_and_lost_races() {
+    quiet_panics();
+    let histories = (0..1_000).map(|seed| History::new(seed, Blind::No));
+    let mut sharing = histories.filter(|it| lock(&it.world).sharing == Sharing::Versioned).take(5);
+    assert!(sharing.any(|history| {
+        let events = history.play().1.concat();
+        events.contains("meets a held item") && events.contains("loses a race")
+    }));
 }
 
 /// Silences the handler's deliberate panics, and prints all others.

@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::Instant;
 
-use crate::world::{EFFECTS, EPOCH, RETRIES, ReplyFaults, Shared, World, lock, writes_of};
+use crate::world::{EFFECTS, EPOCH, RETRIES, ReplyFaults, Shared, World, lock};
 
 /// How often a run's ready tasks are polled in a step.
 const POLLS: usize = 12;
@@ -150,12 +150,16 @@ impl LeaseStore for Connection {
         let update = self.call({
             let (run, key, condition, change) =
                 (self.run, key.clone(), condition.clone(), change.clone());
-            move |world| world.update(run, &key, &condition, &change)
+            move |world| {
+                let is_free = !world.conflicts.is_held(key.as_str());
+                is_free.then(|| world.update(run, &key, &condition, &change))
+            }
         });
-        let reply = match update.await.map_err(store_error)? {
-            Update::Refused(_) if self.network.terse => Update::Refused(None),
-            reply => reply,
-        };
+        let reply =
+            match update.await.and_then(|it| it.ok_or(Lost::Refused)).map_err(store_error)? {
+                Update::Refused(_) if self.network.terse => Update::Refused(None),
+                reply => reply,
+            };
         lock(&self.world).note_reply(self.run, key, condition, &reply);
         Ok(reply)
     }
@@ -253,12 +257,16 @@ impl Drop for Call {
 impl leasehold::Handler for Worker {
     async fn handle(&self, batch: Batch) -> Result<Handled, HandlerError> {
         let numbers: Vec<_> = batch.iter().map(|record| record.sequence.clone()).collect();
-        let (time, fate) = {
+        let (time, fate, writes) = {
             let mut world = lock(&self.world);
             world.deliver(self.run, &self.owner, batch.shard(), &numbers, self.lanes);
             let slow = world.rng.u32(0..100) < 4;
             let time = if slow { world.rng.u64(3_000..12_000) } else { world.rng.u64(20..800) };
-            (time, world.rng.u32(0..100))
+            (
+                time,
+                world.rng.u32(0..100),
+                batch.is_transactional().then(|| world.writes_of(&numbers)),
+            )
         };
         let mut call = Call {
             world: self.world.clone(),
@@ -291,8 +299,8 @@ impl leasehold::Handler for Worker {
                 Err(HandlerError::new("the handler fails"))
             };
         }
-        if batch.is_transactional() {
-            return Ok(Handled::Commit(writes_of(&numbers)));
+        if let Some(writes) = writes {
+            return Ok(Handled::Commit(writes));
         }
         call.done = numbers;
         Ok(Handled::All)

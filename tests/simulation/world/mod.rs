@@ -15,10 +15,11 @@ use leasehold::Record;
 use leasehold::lease::{Attributes, Checkpoint, LeaseKey, Row};
 use leasehold::stream::Shard;
 use leasehold::time::Timestamp;
+use leasehold_testkit::conflicts::Conflicts;
 
 pub use replies::ReplyFaults;
 use replies::Seen;
-pub use transactions::{EFFECTS, writes_of};
+pub use transactions::{EFFECTS, Sharing};
 pub use work::RETRIES;
 
 /// The part of a condition that the table ignores, in histories that must find a violation.
@@ -139,6 +140,10 @@ pub struct World {
     seen: BTreeMap<usize, Seen>,
     /// The tokens of committed transactions.
     tokens: BTreeSet<String>,
+    pub sharing: Sharing,
+    pub conflicts: Conflicts,
+    /// The number of writes to the shared item.
+    pub version: u64,
 }
 
 /// The world, shared by all runs of a history.
@@ -170,6 +175,9 @@ impl World {
             next_sequence: 1,
             seen: BTreeMap::new(),
             tokens: BTreeSet::new(),
+            sharing: Sharing::None,
+            conflicts: Conflicts::new(seed),
+            version: 0,
         };
         for _ in 0..shards {
             world.add_shard(&[]);

@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 
 use aws_sdk_dynamodb::types::{AttributeValue, TransactWriteItem};
+use leasehold_testkit::conflicts::Conflicts;
 
 use super::*;
 use crate::destination::{Destination, DestinationError, FailedBatch, Fit};
 use crate::handler::Writes;
-use crate::lease::{Annotation, Transacted, Transaction};
+use crate::lease::{Annotation, CancelReason, Cancellation, Transacted, Transaction};
 use crate::record::Record;
 
 pub(super) const COUNTS: &str = "counts";
+
+/// An item beside the counts. Transactions that write it are subject to the model of conflicts.
+const SHARED: &str = "shared";
 
 /// What happens to a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,8 +37,27 @@ pub(super) struct Bank {
     counts: Arc<Mutex<BTreeMap<String, u32>>>,
     script: Arc<Mutex<Box<Script>>>,
     documents: Arc<Mutex<Vec<String>>>,
+    pub(super) conflicts: Conflicts,
+    shared: Arc<Mutex<SharedItem>>,
     /// How far this clone's clock is ahead.
     pub(super) ahead: Duration,
+}
+
+#[derive(Default)]
+struct SharedItem {
+    version: u64,
+    /// How many transactions had read an earlier version.
+    lost_races: u64,
+}
+
+impl SharedItem {
+    fn is_unchanged(&self) -> String {
+        format!("version = {}", self.version)
+    }
+}
+
+fn id_of(action: &TransactWriteItem) -> &str {
+    action.update().unwrap().key()["id"].as_s().unwrap()
 }
 
 pub(super) fn text(record: &Record) -> String {
@@ -65,8 +88,34 @@ impl Bank {
             counts,
             script: Arc::new(script.into()),
             documents,
+            conflicts: Conflicts::new(0),
+            shared: Arc::default(),
             ahead: Duration::ZERO,
         }
+    }
+
+    /// The [`increments`], and a write to the shared item on the condition that it stays as it is now.
+    pub(super) fn versioned_increments(&self, records: &[Record]) -> Writes {
+        let update = aws_sdk_dynamodb::types::Update::builder()
+            .table_name(COUNTS)
+            .key("id", AttributeValue::S(SHARED.to_owned()))
+            .update_expression("ADD version :one")
+            .condition_expression(self.shared.lock().unwrap().is_unchanged());
+        let mut writes = increments(records);
+        writes.push(TransactWriteItem::builder().update(update.build().unwrap()).build());
+        writes
+    }
+
+    /// Writes the shared item as another application would, which keeps it busy for `time`.
+    pub(super) async fn interfere(&self, time: Duration) {
+        if let Ok(_hold) = self.conflicts.hold(vec![SHARED.to_owned()]) {
+            self.shared.lock().unwrap().version += 1;
+            sleep(time).await;
+        }
+    }
+
+    pub(super) fn lost_races(&self) -> u64 {
+        self.shared.lock().unwrap().lost_races
     }
 
     pub(super) fn inject(&self, script: impl FnMut(&Transaction) -> Fault + Send + 'static) {
@@ -114,8 +163,31 @@ impl Bank {
         file
     }
 
-    /// Atomic, because the table in memory never waits.
     async fn apply(&self, transaction: &Transaction) -> Result<Transacted, StoreError> {
+        let actions = transaction.writes.actions();
+        let Some(shared) = actions.iter().find(|action| id_of(action) == SHARED) else {
+            return self.store(transaction).await;
+        };
+        let cancelled = |reason| Ok(Transacted::Cancelled(Cancellation::new(reason, SHARED)));
+        let write_if_unchanged = async {
+            let condition = shared.update().unwrap().condition_expression().unwrap();
+            if condition == self.shared.lock().unwrap().is_unchanged() {
+                return self.store(transaction).await;
+            }
+            // A failed condition of the row takes precedence, as in the store.
+            let row = self.table.read(std::slice::from_ref(&transaction.key)).await?.remove(0)?;
+            if !transaction.condition.holds(row.as_ref()) {
+                return Ok(Transacted::Refused);
+            }
+            self.shared.lock().unwrap().lost_races += 1;
+            cancelled(CancelReason::ConditionFailed)
+        };
+        let answer = self.conflicts.transact(vec![SHARED.to_owned()], write_if_unchanged).await;
+        answer.unwrap_or_else(|_| cancelled(CancelReason::Conflict))
+    }
+
+    /// Atomic, because the table in memory never waits.
+    async fn store(&self, transaction: &Transaction) -> Result<Transacted, StoreError> {
         let Transaction { key, condition, change, annotations, receipt, writes, .. } = transaction;
         if let Update::Refused(_) =
             self.update_annotated(key, condition, change, annotations).await?
@@ -127,9 +199,11 @@ impl Bank {
             self.update_annotated(&receipt.key, &Condition::Always, &change, &receipt.annotations)
                 .await?;
         }
-        for action in writes.actions() {
-            let id = action.update().unwrap().key()["id"].as_s().unwrap();
-            *self.counts.lock().unwrap().entry(id.clone()).or_default() += 1;
+        for id in writes.actions().iter().map(id_of) {
+            match id {
+                SHARED => self.shared.lock().unwrap().version += 1,
+                _ => *self.counts.lock().unwrap().entry(id.to_owned()).or_default() += 1,
+            }
         }
         Ok(Transacted::Committed)
     }

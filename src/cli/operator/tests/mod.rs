@@ -10,6 +10,7 @@ mod reading;
 mod receipts;
 mod redrive;
 mod reset;
+mod shared_items;
 mod simulation;
 mod skip;
 mod steering;

@@ -1,6 +1,7 @@
 //! Seeded histories in which an operator repairs at random, beside runs that crash and a table that loses and delays
 //! requests. The oracle is the totals: no payment ever counts twice, and in the end each counts once (§redrive-once).
 //! Whenever the stream is at rest, the receipts must owe exactly the payments that are passed and not counted.
+//! In a third of the histories, every batch also writes an item on a version, which another application writes too.
 //!
 //! `SEED=17` replays one history, and `FROM=1000 SEEDS=5000` plays a range.
 
@@ -31,7 +32,7 @@ const ACTIONS: usize = 12;
 const SETTLED: Duration = Duration::from_secs(6);
 
 /// What a set of histories must have seen, so that the oracle is known to have had work.
-const SIGHTS: [&str; 12] = [
+const SIGHTS: [&str; 14] = [
     "skipped",
     "redriven",
     "redrive killed",
@@ -44,6 +45,8 @@ const SIGHTS: [&str; 12] = [
     "rewound past an expired batch",
     "deleted in doubt",
     "owed exactly",
+    "conflict",
+    "lost race",
 ];
 
 /// A record, and the ids of its payments.
@@ -61,6 +64,7 @@ struct History {
     bank: Bank,
     random: Mutex<Rng>,
     subscription: Subscription,
+    shares_item: bool,
     /// Until this is set, the handler fails on payments whose id begins with `bad`, and sometimes on others.
     is_fixed: Arc<AtomicBool>,
     puts: Mutex<Vec<Put>>,
@@ -109,7 +113,18 @@ impl History {
             }
         };
         let (is_fixed, puts, days, sights) = Default::default();
-        Self { site, bank, random: random.into(), subscription, is_fixed, puts, days, sights }
+        let shares_item = seed % 3 == 1;
+        Self {
+            site,
+            bank,
+            random: random.into(),
+            subscription,
+            shares_item,
+            is_fixed,
+            puts,
+            days,
+            sights,
+        }
     }
 
     fn below(&self, end: u64) -> u64 {
@@ -123,7 +138,12 @@ impl History {
     fn handler(&self) -> impl Handler + use<> {
         let is_fixed = self.is_fixed.clone();
         let random = Mutex::new(self.random.lock().unwrap().fork());
+        let shared = self.shares_item.then(|| self.bank.clone());
         move |batch: Batch| {
+            let writes = match &shared {
+                Some(bank) => bank.versioned_increments(&batch),
+                None => increments(&batch),
+            };
             let mut random = random.lock().unwrap();
             let luck = random.u8(0..20);
             let takes = random.u64(0..400);
@@ -131,7 +151,7 @@ impl History {
             let fails = is_bad && !is_fixed.load(Ordering::SeqCst);
             async move {
                 sleep(Duration::from_millis(takes)).await;
-                if fails { Err(HandlerError::new("bad")) } else { Ok(increments(&batch)) }
+                if fails { Err(HandlerError::new("bad")) } else { Ok(writes) }
             }
         }
     }
@@ -189,6 +209,13 @@ impl History {
             let lifetime = Duration::from_millis(self.below(40_000));
             let _ = timeout(lifetime, self.run_once(secs(20))).await;
             sleep(Duration::from_millis(self.below(6_000))).await;
+        }
+    }
+
+    async fn interfere(&self) {
+        while self.shares_item {
+            sleep(Duration::from_millis(self.below(2_000))).await;
+            self.bank.interfere(Duration::from_millis(self.below(300))).await;
         }
     }
 
@@ -356,7 +383,7 @@ impl History {
         tokio::select! {
             biased;
             () = operate => {}
-            _ = async { tokio::join!(biased; self.schedule(), self.schedule()) } => {}
+            _ = async { tokio::join!(biased; self.schedule(), self.schedule(), self.interfere()) } => {}
         }
         self.is_fixed.store(true, Ordering::SeqCst);
         self.bank.inject(|_| Fault::None);
@@ -383,6 +410,8 @@ impl History {
         let _ = self.site.outcomes(self.bank.documents().path(), last, None).await;
         assert_eq!(self.bank.histogram(), [(1, payments)]);
         assert_eq!(self.site.owed().await.records(), 0);
+        self.see("conflict", self.bank.conflicts.bill().conflicts > 0);
+        self.see("lost race", self.bank.lost_races() > 0);
         self.sights.into_inner().unwrap()
     }
 }
