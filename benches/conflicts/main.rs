@@ -1,0 +1,88 @@
+//! Exactly-once writes when shards share an item, under the testkit's model of DynamoDB's conflicts.
+//!
+//! Each scene is measured with the function binary in `SHARD_PROCESSOR`, with an earlier release's if `OLD_PROCESSOR`
+//! names one, and with a handler that sends the same writes as plain `UpdateItem`s. Every measurement with transactions
+//! fails unless the totals are exact. The arguments are the seconds per measurement, and parts of the scenes' names.
+
+mod handler;
+#[path = "../../tests/support/processes.rs"]
+mod processes;
+mod trial;
+
+use std::time::Duration;
+
+use handler::Workload;
+use processes::{millis, secs};
+use trial::{Backlog, Figures, Reader, Scene, Traffic};
+
+/// An unoptimised build could not keep up with 16 shards that never wait, and would measure only its CPU.
+const DISJOINT_CALL: Duration =
+    Duration::from_millis(if cfg!(debug_assertions) { 400 } else { 20 });
+
+fn scenes() -> [Scene; 6] {
+    let backlog = |name, workload, processes, call| Scene {
+        name,
+        workload,
+        call,
+        processes,
+        traffic: Traffic::Backlog,
+        settings: &[("LEASEHOLD_BATCH_SIZE", "4")],
+    };
+    let live = |name, settings| Scene {
+        traffic: Traffic::Live,
+        settings,
+        ..backlog(name, Workload::PerKey, 1, Duration::ZERO)
+    };
+    let windowed =
+        &[("LEASEHOLD_BATCH_SIZE", "1000"), ("LEASEHOLD_MAXIMUM_BATCHING_WINDOW_IN_SECONDS", "5")];
+    [
+        backlog("counter, one process", Workload::Counter, 1, Duration::ZERO),
+        backlog("counter, four processes", Workload::Counter, 4, Duration::ZERO),
+        backlog("version", Workload::Version, 1, millis(20)),
+        backlog("disjoint", Workload::PerShard, 1, DISJOINT_CALL),
+        live("live, default batches", &[]),
+        live("live, window of 5 s", windowed),
+    ]
+}
+
+#[tokio::main]
+async fn main() {
+    let arguments = std::env::args().skip(1).filter(|argument| !argument.starts_with('-'));
+    let (numbers, names): (Vec<_>, Vec<_>) = arguments.partition(|it| it.parse::<u64>().is_ok());
+    let time = secs(numbers.first().and_then(|number| number.parse().ok()).unwrap_or(20));
+    let is_wanted =
+        |scene: &Scene| names.is_empty() || names.iter().any(|name| scene.name.contains(name));
+    let new = processes::binary();
+    let old = std::env::var("OLD_PROCESSOR").ok();
+    let backlog = Backlog::put(time).await;
+    for scene in scenes().into_iter().filter(is_wanted) {
+        println!("\n{}", scene.name);
+        println!(
+            "        records/s  of old  cancelled/commit  longest wait  blocked  given up  write units/record  CPU"
+        );
+        let measure = async |binary, is_transactional| {
+            scene.measure(&backlog, Reader { binary, is_transactional }, time).await
+        };
+        let mut old_rate = None;
+        if let Some(old) = &old {
+            let figures = measure(old, true).await;
+            print_row("old", &figures, None);
+            old_rate = Some(figures.records_per_second);
+        }
+        print_row("new", &measure(&new, true).await, old_rate);
+        print_row("plain", &measure(&new, false).await, None);
+    }
+}
+
+fn print_row(name: &str, figures: &Figures, old_rate: Option<f64>) {
+    let Figures { records_per_second, blocked, given_up, units_per_record, cpu_percent, .. } =
+        figures;
+    let shown = |value: Option<f64>, unit| value.map_or("-".into(), |it| format!("{it:.2}{unit}"));
+    let ratio = shown(old_rate.map(|old| records_per_second / old), "");
+    let cancelled = shown(figures.cancellations_per_commit, "");
+    let wait = shown(figures.longest_wait.map(|wait| wait.as_secs_f64()), " s");
+    println!(
+        "  {name:5} {records_per_second:9.1} {ratio:>7} {cancelled:>17} {wait:>13} {blocked:8} {given_up:9} \
+         {units_per_record:19.2} {cpu_percent:3.0}%"
+    );
+}
