@@ -9,10 +9,12 @@ use std::io::Write;
 use std::process::Command;
 use std::sync::Arc;
 
+use aws_sdk_dynamodb::types::AttributeValue;
 use leasehold::destination::{Destination, FailedBatch, Fit, GivenUp, OnFailure, from_setting};
 use leasehold::time::Timestamp;
 use leasehold::{Batch, Broker, DynamoLeaseStore, Position, Run, Subscription};
 use leasehold_testkit::World;
+use leasehold_testkit::conflicts::{ConflictProxy, Conflicts};
 use leasehold_testkit::function::{Builder, Function};
 use leasehold_testkit::moto::Moto;
 use leasehold_testkit::proxy::{Error, Rule};
@@ -72,6 +74,28 @@ async fn counting() -> Target {
     target
 }
 
+/// The Python handler of an example.
+async fn python(world: &World, example: &str) -> Target {
+    let python = Function::builder(format!("{ROOT}/.venv/bin/python"))
+        .args(["-m", "awslambdaric", "app.handler"])
+        .envs(leasehold_testkit::client::env())
+        .env("AWS_ENDPOINT_URL_DYNAMODB", world.dynamo.url())
+        .env("PYTHONPATH", format!("{ROOT}/examples/{example}"));
+    let python = Arc::new(python.spawn().await);
+    tokio::select! {
+        _ = within("Python's start", python.cold_start()) => {}
+        _ = python.wait() => panic!("run `make tools`: {}", python.output()),
+    }
+    Target::start(move |event| {
+        let outcome = within("Python's reply", python.invoke(Invocation::new(event)));
+        match tokio::task::block_in_place(|| Handle::current().block_on(outcome)) {
+            Ok(reply) => Reply::ok(reply),
+            Err(error) => Reply::function_error(&error.error_type, &error.message),
+        }
+    })
+    .await
+}
+
 fn given_up(world: &World, payloads: &[&'static str]) -> FailedBatch {
     FailedBatch {
         stream: STREAM.parse().unwrap(),
@@ -127,24 +151,7 @@ async fn python_example_counts_each_payment_once_and_needs_transactions() {
     let world = payments().await;
     world.dynamo.create_table("payments", "id", None).await;
     pay(&world, "2", "bob", 7).await;
-    let python = Function::builder(format!("{ROOT}/.venv/bin/python"))
-        .args(["-m", "awslambdaric", "app.handler"])
-        .envs(leasehold_testkit::client::env())
-        .env("AWS_ENDPOINT_URL_DYNAMODB", world.dynamo.url())
-        .env("PYTHONPATH", format!("{ROOT}/examples/balances"));
-    let python = Arc::new(python.spawn().await);
-    tokio::select! {
-        _ = within("Python's start", python.cold_start()) => {}
-        _ = python.wait() => panic!("run `make tools`: {}", python.output()),
-    }
-    let target = Target::start(move |event| {
-        let outcome = within("Python's reply", python.invoke(Invocation::new(event)));
-        match tokio::task::block_in_place(|| Handle::current().block_on(outcome)) {
-            Ok(reply) => Reply::ok(reply),
-            Err(error) => Reply::function_error(&error.error_type, &error.message),
-        }
-    })
-    .await;
+    let target = python(&world, "balances").await;
     let outdated = reader(&world, &target).spawn().await;
     let run = outdated.invoke(Invocation::default());
     assert!(outdated.printed("the reader does not commit writes").await, "{}", outdated.output());
@@ -160,6 +167,71 @@ async fn python_example_counts_each_payment_once_and_needs_transactions() {
     let summary = current.invoke(Invocation::default()).await.unwrap();
     assert_eq!((&summary["records"], target.calls() - calls), (&json!(2), 1));
     assert_eq!(totals(&world).await, json!({ "alice": 200, "bob": 8 }));
+}
+
+/// Puts a record for each of these plays.
+async fn play(world: &World, key: &str, plays: &[(&str, i64)]) {
+    for (player, points) in plays {
+        let data = json!({ "player": player, "points": points }).to_string().into_bytes();
+        let call = world.kinesis.client().put_record().stream_name(STREAM).partition_key(key);
+        call.data(data.into()).send().await.unwrap();
+    }
+}
+
+/// The attribute `n` of the recipes' items that have it, and each leader's points.
+async fn game(world: &World) -> BTreeMap<String, i64> {
+    let scan = world.dynamo.client().scan().table_name("game").send().await.unwrap();
+    let values = scan.items().iter().flat_map(|item| match item.get("players") {
+        Some(players) => {
+            let players = players.as_m().unwrap().iter();
+            players.map(|(player, points)| (format!("leader#{player}"), points)).collect()
+        }
+        None => vec![(item["id"].as_s().unwrap().clone(), &item["n"])],
+    });
+    values.map(|(id, n)| (id, n.as_n().unwrap().parse().unwrap())).collect()
+}
+
+/// Ann plays on all four shards. Bob's plays are on one, since a floor depends on their order.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
+async fn the_recipes_are_exact_when_shards_share_their_items() {
+    let world = world(4).await;
+    world.dynamo.create_table("game", "id", None).await;
+    for (key, points) in ["a", "b", "c", "d", "e", "f", "g", "h"].into_iter().zip(1..) {
+        play(&world, key, &[("ann", points), (key, 10 * points), ("ann", 1)]).await;
+    }
+    play(&world, "bob", &[("bob", 5), ("bob", -9), ("bob", 75), ("bob", -70)]).await;
+    let proxy = ConflictProxy::start(&world.dynamo.url(), Conflicts::new(0)).await;
+    let target = python(&world, "recipes").await;
+    let settings = [
+        (TABLES.0, "game"),
+        ("AWS_ENDPOINT_URL_DYNAMODB", &proxy.url()),
+        ("LEASEHOLD_BATCH_SIZE", "4"),
+        ("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", "0"),
+        ("LEASEHOLD_ON_FAILURE", "discard"),
+    ];
+    let function = reader(&world, &target).envs(settings).spawn().await;
+    assert_eq!(function.invoke(Invocation::default()).await.unwrap()["records"], 28);
+    assert!(proxy.commits().len() > 1, "several shards have records");
+    let items = game(&world).await;
+    let of = |player| ["total", "best", "credit"].map(|kind| items[&format!("{kind}#{player}")]);
+    assert_eq!((of("ann"), of("bob")), ([44, 8, 44], [1, 75, 5]));
+    let all = |kind: &'static str| items.iter().filter(move |(id, _)| id.starts_with(kind));
+    let leaders: Vec<_> = all("leader#").map(|(id, points)| (id.as_str(), *points)).collect();
+    assert_eq!(leaders, [("leader#bob", 75), ("leader#g", 70), ("leader#h", 80)]);
+    assert_eq!(all("plays#").map(|(_, plays)| plays).sum::<i64>(), 28);
+    assert!(all("plays#").count() > 1);
+
+    // Neither an earlier first sight nor a higher maximum is overwritten.
+    let seen = world.dynamo.client().put_item().table_name("game");
+    let seen = seen.item("id", AttributeValue::S("seen#ann".into()));
+    seen.item("n", AttributeValue::N("1".into())).send().await.unwrap();
+    play(&world, "a", &[("ann", 2)]).await;
+    function.invoke(Invocation::default()).await.unwrap();
+    let items = game(&world).await;
+    assert_eq!(["seen#ann", "best#ann", "total#ann"].map(|id| items[id]), [1, 8, 46]);
+    assert!(items["seen#bob"] > 1);
 }
 
 #[tokio::test]
@@ -236,6 +308,19 @@ async fn a_redrive_commits_the_writes_and_splits_what_does_not_fit() {
 fn the_guide_shows_the_tested_example() {
     let example = include_str!("../../examples/balances/app.py");
     assert!(include_str!("../../docs/exactly-once.md").contains(example));
+}
+
+#[test]
+fn the_guides_recipes_have_the_tested_expressions() {
+    let recipes = include_str!("../../examples/recipes/app.py");
+    let guide = include_str!("../../docs/exactly-once.md");
+    let section = guide.split("\n## ").find(|section| section.starts_with("Recipes")).unwrap();
+    let rows = section.lines().filter(|line| line.starts_with('|'));
+    let quoted: Vec<_> = rows.flat_map(|row| row.split('`').skip(1).step_by(2)).collect();
+    assert!(quoted.len() >= 12, "{quoted:?}");
+    for code in quoted {
+        assert!(recipes.contains(code), "{code}");
+    }
 }
 
 /// An older release gave up two records, crashed, and gave them up again with two more. The first redrive fails on those.

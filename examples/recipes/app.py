@@ -1,0 +1,92 @@
+"""Common writes for exactly-once handlers, from records such as `{"player": "alice", "points": 7}`."""
+
+import base64
+import json
+import time
+import zlib
+from typing import Any
+
+import boto3
+from boto3.dynamodb.types import TypeDeserializer, TypeSerializer
+
+TABLE = "game"
+ROWS = 16
+dynamodb = boto3.client("dynamodb")
+
+Action = dict[str, Any]
+
+
+def handler(event: dict[str, Any], context: object) -> dict[str, Any]:
+    """Folds the batch first, because reads do not see its writes, and a transaction may name an item only once."""
+    if event.get("transactional") is not True:
+        raise RuntimeError(f"the reader does not commit writes: set LEASEHOLD_TRANSACTION_TABLES={TABLE}")
+    points: dict[str, list[int]] = {}
+    for record in event["Records"]:
+        play = json.loads(base64.b64decode(record["kinesis"]["data"]))
+        points.setdefault(play["player"], []).append(play["points"])
+    # The event of a table's stream has `shardId` instead.
+    shard = event["Records"][0]["eventID"].partition(":")[0]
+    actions = [*leaders({player: max(won) for player, won in points.items()}), hot_total(shard, len(event["Records"]))]
+    for player, won in points.items():
+        actions += [total(player, won), first_seen(player), *maximum(player, won), floor_at_zero(player, won)]
+    return {"TransactItems": actions}
+
+
+def total(player: str, points: list[int]) -> Action:
+    return update(f"total#{player}", "ADD n :sum", sum=sum(points))
+
+
+def first_seen(player: str) -> Action:
+    return update(f"seen#{player}", "SET n = if_not_exists(n, :now)", now=int(time.time()))
+
+
+def maximum(player: str, points: list[int]) -> list[Action]:
+    """The condition alone would fail the batch whenever the stored value is higher."""
+    stored = read(f"best#{player}").get("n")
+    if stored is not None and stored >= max(points):
+        return []
+    return [update(f"best#{player}", "SET n = :best", "attribute_not_exists(n) OR n < :best", best=max(points))]
+
+
+def floor_at_zero(player: str, points: list[int]) -> Action:
+    old = new = read(f"credit#{player}").get("n", 0)
+    for change in points:
+        new = max(0, new + change)
+    return update(f"credit#{player}", "SET n = :new", "attribute_not_exists(n) OR n = :old", old=old, new=new)
+
+
+def leaders(best: dict[str, int]) -> list[Action]:
+    """The three best players, in one item with a version. A batch that changes nothing does not compete for it."""
+    stored = read("leaders")
+    old, version = stored.get("players", {}), stored.get("version", 0)
+    merged = old | {player: max(points, old.get(player, points)) for player, points in best.items()}
+    top = dict(sorted(merged.items(), key=lambda entry: -entry[1])[:3])
+    if top == old:
+        return []
+    expression = "SET players = :top, version = :next"
+    condition = "attribute_not_exists(version) OR version = :read"
+    return [update("leaders", expression, condition, top=top, read=version, next=version + 1)]
+
+
+def hot_total(shard: str, plays: int) -> Action:
+    """Readers add up the rows. Hashing keeps their number fixed when the stream is resharded."""
+    return update(f"plays#{zlib.crc32(shard.encode()) % ROWS}", "ADD n :plays", plays=plays)
+
+
+def read(key: str) -> dict[str, Any]:
+    item = dynamodb.get_item(TableName=TABLE, Key={"id": {"S": key}}, ConsistentRead=True).get("Item", {})
+    return {name: TypeDeserializer().deserialize(value) for name, value in item.items()}
+
+
+def update(key: str, expression: str, condition: str | None = None, **values: object) -> Action:
+    return {
+        "Update": {
+            "TableName": TABLE,
+            "Key": {"id": {"S": key}},
+            "UpdateExpression": expression,
+            "ConditionExpression": condition,
+            "ExpressionAttributeValues": {
+                f":{name}": TypeSerializer().serialize(value) for name, value in values.items()
+            },
+        }
+    }
