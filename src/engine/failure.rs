@@ -53,7 +53,9 @@ impl Operation {
                 streak.age() >= LASTING_CONTENTION
             }
             // One failure does not last merely because its retry is waiting.
-            (Self::Batch, Failures(streak)) => !streak.span().is_zero() && streak.age() >= quarter,
+            (Self::Batch, Failures(streak)) => streak
+                .first_error
+                .is_some_and(|first| streak.last > first && first.elapsed() >= quarter),
             (Self::FirstRead, Failures(streak))
                 if matches!(streak.problem.cause(), Cause::Source(_)) =>
             {
@@ -90,6 +92,8 @@ pub(crate) struct FailureTracker {
 #[derive(Clone, Debug)]
 pub(crate) struct Streak {
     first: Instant,
+    /// The first failure that was no conflict.
+    first_error: Option<Instant>,
     last: Instant,
     problem: Problem,
 }
@@ -121,7 +125,10 @@ impl FailureTracker {
     /// Records a failure. If it is the first of a streak, the streak counts from `began`.
     pub(crate) fn record_since(&mut self, began: Instant, problem: impl Into<Problem>) {
         let first = self.streak.as_ref().map_or(began, |streak| streak.first);
-        self.streak = Some(Streak { first, last: Instant::now(), problem: problem.into() });
+        let problem = problem.into();
+        let earlier_error = self.streak.as_ref().and_then(|streak| streak.first_error);
+        let first_error = earlier_error.or((!is_conflict(&problem)).then_some(began));
+        self.streak = Some(Streak { first, first_error, last: Instant::now(), problem });
     }
 
     /// Ends the streak, and returns it.
@@ -131,7 +138,11 @@ impl FailureTracker {
 
     /// Continues a streak that was cleared while the operation was not attempted, without counting that `pause`.
     pub(crate) fn resume(&mut self, streak: Option<Streak>, pause: Duration) {
-        self.streak = streak.map(|streak| Streak { first: streak.first + pause, ..streak });
+        self.streak = streak.map(|streak| Streak {
+            first: streak.first + pause,
+            first_error: streak.first_error.map(|first| first + pause),
+            ..streak
+        });
     }
 
     /// The latest failure, if the operation is failing.

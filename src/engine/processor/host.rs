@@ -178,6 +178,10 @@ impl Host for LaneHost {
         self.caller.not_started(&self.lane, batch, &which)
     }
 
+    fn can_repeat(&self, call: Duration) -> bool {
+        self.lane.shard.context.run.usual.is_none_or(|run| call < run / 2)
+    }
+
     async fn pause(&mut self, wait: Duration) -> Result<(), ProcessEnd> {
         self.lane.unless_stopped(sleep(wait)).await
     }

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::service::{Fault, LEASES, Request};
 use super::{Stage, increments, once_each, subscription};
+use crate::support::warnings::Warnings;
 
 fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -128,6 +129,20 @@ async fn lasting_conflicts_name_the_table_and_the_remedy() {
         assert!(error.contains(part), "{error}");
     }
     assert_eq!((stage.given_up(), stage.calls()), (vec![], vec![3]));
+}
+
+#[seeded::test]
+async fn one_throttle_after_many_conflicts_blocks_nothing() {
+    let stage = Stage::with(0..3);
+    let warnings = Warnings::listen();
+    stage.service.inject(|request| match (request.is_transaction, request.number) {
+        (true, ..45) => Fault::Cancelled(&["TransactionConflict"], "None"),
+        (true, 45) => Fault::Cancelled(&["ThrottlingError"], "None"),
+        _ => Fault::None,
+    });
+    stage.run(subscription()).await.unwrap();
+    assert!(stage.service.transactions()[45].at > secs(6));
+    warnings.assert_none();
 }
 
 #[seeded::test]

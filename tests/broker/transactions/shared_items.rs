@@ -212,6 +212,13 @@ async fn the_search_for_a_failing_condition_continues_in_the_next_run() {
 }
 
 #[seeded::test]
+async fn a_failed_condition_counts_at_once_if_a_run_has_time_for_only_one_call() {
+    let backlog = Backlog::new(1, 1, 1);
+    with_timestamp(&backlog, secs(40)).run(Run::lasting(secs(60))).await.unwrap();
+    assert_eq!((backlog.given_up(), backlog.calls()), (vec!["0".to_owned()], 1));
+}
+
+#[seeded::test]
 async fn progress_renews_the_free_retries() {
     let backlog = Backlog::new(1, 3, 3);
     let table = backlog.table.clone();

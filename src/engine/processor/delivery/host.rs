@@ -69,6 +69,11 @@ pub(crate) trait Host {
         unfinished: Unfinished<'_>,
     ) -> Self::End;
 
+    /// Whether a call of this length can ever be repeated before the delivery ends.
+    fn can_repeat(&self, _call: Duration) -> bool {
+        true
+    }
+
     /// Waits for a fraction of a second, before a retry that follows no failure.
     async fn pause(&mut self, wait: Duration) -> Result<(), Self::End> {
         tokio::time::sleep(wait).await;

@@ -137,7 +137,7 @@ impl Delivery {
             }
         }
         let free_retry = match (lost, &called) {
-            (Some(lost), _) => self.after_failed_condition(work, lost),
+            (Some(lost), _) => self.after_failed_condition(host, work, lost),
             (None, Called::Failed(failure)) => {
                 self.shorter_part(&batch, done, failure, cancellation.as_ref()).map(FreeRetry::of)
             }
@@ -177,9 +177,16 @@ impl Delivery {
 
     /// Retries let the handler read fresh values. After them, halving finds the record at fault, which may take
     /// longer than a run.
-    fn after_failed_condition(&self, work: &mut Work, lost: Lost) -> Option<FreeRetry> {
+    fn after_failed_condition(
+        &self,
+        host: &impl Host,
+        work: &mut Work,
+        lost: Lost,
+    ) -> Option<FreeRetry> {
         let records = lost.records;
-        let retry = match work.races.retry_after(lost) {
+        // Each run has its own free retries, so a call that fills a run would get them for ever.
+        let can_repeat = host.can_repeat(lost.call);
+        let retry = match work.races.retry_after(lost).filter(|_| can_repeat) {
             Some(wait) => FreeRetry { wait, ..FreeRetry::of(records) },
             None if records > 1 => {
                 FreeRetry { is_stored: true, ..FreeRetry::of(records.div_ceil(2)) }

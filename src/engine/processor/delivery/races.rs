@@ -26,8 +26,8 @@ pub(crate) struct Lost {
 #[derive(Debug)]
 pub(crate) struct Races {
     last: Option<Lost>,
-    /// Whether its writes were those of the call before.
-    is_unchanged: bool,
+    /// Whether it got no free retry.
+    is_spent: bool,
     /// The free retries since the part was last halved, and the handler's time for them.
     retries: u32,
     spent: Duration,
@@ -37,14 +37,14 @@ pub(crate) struct Races {
 impl Default for Races {
     fn default() -> Self {
         let backoff = Backoff::between(CONFLICT_BACKOFF);
-        Self { last: None, is_unchanged: false, retries: 0, spent: Duration::ZERO, backoff }
+        Self { last: None, is_spent: false, retries: 0, spent: Duration::ZERO, backoff }
     }
 }
 
 impl Races {
-    /// The latest call that failed a condition, if that may have been a race. The next one probably has the same items.
+    /// The latest call that failed a condition, if it was taken for a race. The next one probably has the same items.
     pub(crate) fn last_lost(&self) -> Option<&Lost> {
-        self.last.as_ref().filter(|_| !self.is_unchanged)
+        self.last.as_ref().filter(|_| !self.is_spent)
     }
 
     /// Records a failed condition. If the retry is free, returns the wait before it.
@@ -55,8 +55,8 @@ impl Races {
             _ => *self = Self::default(),
         }
         self.last = Some(lost);
-        self.is_unchanged = is_unchanged;
-        if is_unchanged || self.retries >= RETRIES || self.spent >= RACE_TIME {
+        self.is_spent = is_unchanged || self.retries >= RETRIES || self.spent >= RACE_TIME;
+        if self.is_spent {
             return None;
         }
         self.retries += 1;
