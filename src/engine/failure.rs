@@ -48,8 +48,14 @@ impl Operation {
         let half = run.scaled(LASTING_FAILURE, 2);
         match (self, evidence) {
             (Self::RowRead, Failures(streak)) => streak.span() >= quarter,
+            // Not shortened in a short run: shards that share an item are healthy as long as each commits now and then.
+            (Self::Batch, Failures(streak)) if is_conflict(&streak.problem) => {
+                streak.age() >= LASTING_CONTENTION
+            }
             // One failure does not last merely because its retry is waiting.
-            (Self::Batch, Failures(streak)) => !streak.span().is_zero() && streak.age() >= quarter,
+            (Self::Batch, Failures(streak)) => streak
+                .first_error
+                .is_some_and(|first| streak.last > first && first.elapsed() >= quarter),
             (Self::FirstRead, Failures(streak))
                 if matches!(streak.problem.cause(), Cause::Source(_)) =>
             {
@@ -69,6 +75,11 @@ impl Operation {
     }
 }
 
+/// Whether a transaction was cancelled because another write held one of its items.
+pub(crate) fn is_conflict(problem: &Problem) -> bool {
+    matches!(problem.cause(), Cause::Store(error) if error.is_conflict)
+}
+
 /// The consecutive failures of one operation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FailureTracker {
@@ -81,6 +92,8 @@ pub(crate) struct FailureTracker {
 #[derive(Clone, Debug)]
 pub(crate) struct Streak {
     first: Instant,
+    /// The first failure that was no conflict.
+    first_error: Option<Instant>,
     last: Instant,
     problem: Problem,
 }
@@ -112,7 +125,10 @@ impl FailureTracker {
     /// Records a failure. If it is the first of a streak, the streak counts from `began`.
     pub(crate) fn record_since(&mut self, began: Instant, problem: impl Into<Problem>) {
         let first = self.streak.as_ref().map_or(began, |streak| streak.first);
-        self.streak = Some(Streak { first, last: Instant::now(), problem: problem.into() });
+        let problem = problem.into();
+        let earlier_error = self.streak.as_ref().and_then(|streak| streak.first_error);
+        let first_error = earlier_error.or((!is_conflict(&problem)).then_some(began));
+        self.streak = Some(Streak { first, first_error, last: Instant::now(), problem });
     }
 
     /// Ends the streak, and returns it.
@@ -122,7 +138,11 @@ impl FailureTracker {
 
     /// Continues a streak that was cleared while the operation was not attempted, without counting that `pause`.
     pub(crate) fn resume(&mut self, streak: Option<Streak>, pause: Duration) {
-        self.streak = streak.map(|streak| Streak { first: streak.first + pause, ..streak });
+        self.streak = streak.map(|streak| Streak {
+            first: streak.first + pause,
+            first_error: streak.first_error.map(|first| first + pause),
+            ..streak
+        });
     }
 
     /// The latest failure, if the operation is failing.

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::service::{Fault, LEASES, Request};
 use super::{Stage, increments, once_each, subscription};
+use crate::support::warnings::Warnings;
 
 fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -111,6 +112,37 @@ async fn a_failed_condition_calls_the_handler_again_and_counts_no_attempt() {
     first(&stage, [Fault::Cancelled(&["ConditionalCheckFailed"], "TransactionConflict")]);
     stage.run(stage.without_retries()).await.unwrap();
     assert_eq!((stage.service.counts(), stage.calls()), (once_each(0..3), vec![3, 3]));
+}
+
+#[seeded::test]
+async fn lasting_conflicts_name_the_table_and_the_remedy() {
+    let stage = Stage::with(0..3);
+    // Few requests suffice, because a shard that the table has blocked stays so until it commits.
+    stage.service.inject(|request| match request.is_transaction {
+        true if request.at < secs(9) => Fault::Cancelled(&["ThrottlingError"], "None"),
+        true => Fault::Cancelled(&["None", "TransactionConflict"], "None"),
+        false => Fault::None,
+    });
+    let broker = stage.writing(stage.without_retries(), increments);
+    let error = broker.run(Run::lasting(secs(15))).await.unwrap_err().to_string();
+    for part in ["action 1 on table counts", "a row per shard"] {
+        assert!(error.contains(part), "{error}");
+    }
+    assert_eq!((stage.given_up(), stage.calls()), (vec![], vec![3]));
+}
+
+#[seeded::test]
+async fn one_throttle_after_many_conflicts_blocks_nothing() {
+    let stage = Stage::with(0..3);
+    let warnings = Warnings::listen();
+    stage.service.inject(|request| match (request.is_transaction, request.number) {
+        (true, ..45) => Fault::Cancelled(&["TransactionConflict"], "None"),
+        (true, 45) => Fault::Cancelled(&["ThrottlingError"], "None"),
+        _ => Fault::None,
+    });
+    stage.run(subscription()).await.unwrap();
+    assert!(stage.service.transactions()[45].at > secs(6));
+    warnings.assert_none();
 }
 
 #[seeded::test]
