@@ -1,6 +1,6 @@
 # The measurements behind `make bench NAME=…`. docs/internals/measurements.md has their methods and results.
 
-BENCHES := read compare transactions fan-out backfill memory costs takeover ticks capacity otel calls
+BENCHES := read compare transactions conflicts fan-out backfill memory costs takeover ticks capacity otel calls
 .PHONY: $(BENCHES:%=bench-%)
 
 bench-%:
@@ -21,6 +21,10 @@ bench-compare: $(OLD_RELEASED) released
 # Exactly-once writes against a bare loop of the same transactions. ARGS="RECORDS PAIRS".
 bench-transactions:
 	$(BENCH) transactions -- $(ARGS)
+
+# Shards that share an item, beside the last release. ARGS="SECONDS counter version disjoint live" selects.
+bench-conflicts: $(OLD_RELEASED) released
+	OLD_PROCESSOR=$(OLD_RELEASED) SHARD_PROCESSOR=$(RELEASED) $(DEV_BENCH) conflicts -- $(ARGS)
 
 # The delay and throughput of enhanced fan-out against a bare subscriber, over HTTP/2.
 bench-fan-out:
