@@ -1,5 +1,6 @@
 //! Local stand-ins for development: Kinesis on port 4567, DynamoDB on port 8000, with the stream
-//! `orders` (four shards), the table `orders` with a stream, and the lease table `leases`.
+//! `orders` (four shards), the table `orders` with a stream, the table `counts` and the lease table
+//! `leases`.
 //!
 //! ```text
 //! make local                                        # an empty stream
@@ -8,7 +9,8 @@
 //! ```
 //!
 //! It prints `ready` once everything is up and ends with Ctrl-C, with SIGTERM, or when its input is a
-//! pipe that closes. `http://127.0.0.1:4568/status` shows each shard's owner.
+//! pipe that closes. `http://127.0.0.1:4568/status` shows each shard's owner, and `/counts` the numbers
+//! in that table.
 
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Local stand-ins for Kinesis and DynamoDB, with the stream `orders` and the tables `orders` and `leases`.
+/// Local stand-ins for Kinesis and DynamoDB, with the stream `orders` and the tables `orders`, `counts` and `leases`.
 #[derive(Debug, Parser)]
 #[command(name = "local")]
 struct Options {
@@ -56,7 +58,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let producer = local.clone();
     let producing =
         tokio::spawn(async move { producer.produce(produce, total.unwrap_or(u64::MAX)).await });
-    let routes = Router::new().route("/status", get(status)).with_state(local.clone());
+    let routes = Router::new()
+        .route("/status", get(status))
+        .route("/counts", get(counts))
+        .with_state(local.clone());
     let serving = tokio::spawn(axum::serve(listener, routes).into_future());
     println!("ready");
 
@@ -70,6 +75,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 async fn status(State(local): State<Arc<Local>>) -> Json<Value> {
     let shards = local.status().await;
     Json(json!({ "put": local.put().total, "shards": shards }))
+}
+
+async fn counts(State(local): State<Arc<Local>>) -> String {
+    format!("{}\n", json!(local.counts().await))
 }
 
 /// Returns on Ctrl-C, on SIGTERM, or when standard input is a pipe that closes.

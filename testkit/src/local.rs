@@ -1,6 +1,7 @@
 //! The environment of `make demo` and `make local`: a stream, a table with a stream of its
-//! own, a lease table and a steady producer.
+//! own, a lease table, the tutorials' table and a steady producer.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
@@ -15,6 +16,8 @@ use crate::producer::{Number, Producer, Put};
 pub const STREAM: &str = "orders";
 /// The lease table's name.
 pub const TABLE: &str = "leases";
+/// The table that the tutorials' handlers write to.
+const COUNTS: &str = "counts";
 /// How many shards the stream has.
 pub const SHARDS: usize = 4;
 /// The interval between the producer's puts.
@@ -57,6 +60,7 @@ impl Local {
         kinesis.create_stream(STREAM, SHARDS).await;
         dynamo.create_lease_table(TABLE).await;
         dynamo.create_table_with_stream(STREAM, "id").await;
+        dynamo.create_table(COUNTS, "id", None).await;
         Self { kinesis, dynamo, put: Mutex::default() }
     }
 
@@ -76,6 +80,23 @@ impl Local {
     /// The records put so far.
     pub fn put(&self) -> MutexGuard<'_, Put> {
         self.put.lock().expect("not poisoned")
+    }
+
+    /// The whole numbers of each item in the table `counts`, by the item's id and the attribute's name.
+    ///
+    /// # Panics
+    /// If the table was deleted.
+    pub async fn counts(&self) -> BTreeMap<String, BTreeMap<String, i64>> {
+        let scan = self.dynamo.client().scan().table_name(COUNTS).into_paginator().items().send();
+        let items = scan.collect::<Result<Vec<Row>, _>>().await.expect("scan the table");
+        let numbers = |item: Row| {
+            let id = item["id"].as_s().expect("a string key").clone();
+            let numbers = item
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value.as_n().ok()?.parse().ok()?)));
+            (id, numbers.collect())
+        };
+        items.into_iter().map(numbers).collect()
     }
 
     /// Each shard's owner and lag.
