@@ -6,13 +6,13 @@ import platform
 import shlex
 import shutil
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from dist import bundle
 from dist.binaries import Binary
 
-from . import ACCESS_KEY, LOOPBACK, MINISTACK_PROGRAMS, REGION, SAM_PROGRAMS, EmulatorError
+from . import ACCESS_KEY, LOOPBACK, MINISTACK_PROGRAMS, REGION, ROOT, SAM_PROGRAMS, EmulatorError
 
 FUNCTION = "shard-processor"
 TOOL = "leasehold"
@@ -47,7 +47,8 @@ def client_environment(folder: Path, confined: Mapping[str, str], inherited: Map
     temporary = folder / ".tmp"
     temporary.mkdir()
     own = {"AWS_REGION": REGION, "AWS_DEFAULT_REGION": REGION, "PATH": path, "TMPDIR": str(temporary)}
-    return {**kept, **confined, **own}
+    # The tutorials find their projects beside the checkout.
+    return {**kept, **confined, **own, "CHECKOUT": str(ROOT)}
 
 
 def copy_binaries(binaries: Path, folder: Path) -> None:
@@ -78,7 +79,6 @@ def write_programs(folder: Path, confined: Mapping[str, str]) -> None:
     (sam_home / "metadata.json").write_text(json.dumps({"lastVersionCheck": time.time()}))
     variables = {**confined, "SAM_CLI_TELEMETRY": "0", "__SAM_CLI_APP_DIR": str(sam_home)}
     preamble = [
-        "#!/bin/sh",
         "unset AWS_PROFILE AWS_DEFAULT_PROFILE AWS_SESSION_TOKEN AWS_IGNORE_CONFIGURED_ENDPOINT_URLS",
         # A service's own endpoint would override the emulator's.
         r"unset $(env | sed -n 's/^\(AWS_ENDPOINT_URL[A-Z0-9_]*\)=.*/\1/p') AWS_ENDPOINT_URL",
@@ -93,6 +93,13 @@ def write_programs(folder: Path, confined: Mapping[str, str]) -> None:
     }
     (folder / "bin").mkdir()
     for name, command in programs.items():
-        script = folder / "bin" / name
-        script.write_text("\n".join([*preamble, f'exec {shlex.join(command)} "$@"\n']))
-        script.chmod(0o755)
+        # Only SAM gets the stand-in for cargo-lambda.
+        path = [f'export PATH={shlex.quote(str(sam_home))}:"$PATH"'] if name == "sam" else []
+        write_script(folder / "bin" / name, [*preamble, *path], command)
+    host_build = [str(SAM_PROGRAMS / "python"), "-m", "emulator.host_build", str(folder / "built")]
+    write_script(sam_home / "cargo-lambda", [f"export PYTHONPATH={shlex.quote(str(ROOT / 'tools'))}"], host_build)
+
+
+def write_script(path: Path, preamble: Sequence[str], command: Sequence[str]) -> None:
+    path.write_text("\n".join(["#!/bin/sh", *preamble, f'exec {shlex.join(command)} "$@"\n']))
+    path.chmod(0o755)
