@@ -77,7 +77,7 @@ const SETTINGS: &[SettingDoc] = &[
         "STREAM_ROLE_ARN",
         "the ARN of an IAM role",
         Unset,
-        "A role to assume for all Kinesis calls: see \
+        "A role to assume for reading the streams or tables: see \
          [Streams in another account](#streams-in-another-account).",
     ),
     text(
