@@ -101,8 +101,18 @@ class Docs(unittest.TestCase):
         [handler] = re.findall(r"```rust.+?```", PAGES[ROOT / "README.md"], re.S)
         self.assertIn(handler, PAGES[ROOT / "docs/exactly-once.md"].partition("\n## ")[0])
 
+    def test_the_project_template_has_the_readmes_program_and_manifest(self):
+        project = ROOT / "examples/rust-handler/template"
+        [program] = re.findall(r"```rust.*?\n(.+?)```", PAGES[ROOT / "README.md"], re.S)
+        source = re.sub(r"\A//!.*\n\n", "", (project / "src/main.rs").read_text("utf-8"))
+        self.assertEqual(source, program + "\n#[cfg(test)]\nmod tests;\n")
+        [manifest] = re.findall(r"```toml\n(.+?)```", PAGES[ROOT / "README.md"], re.S)
+        shown = {line.partition("#")[0].strip() for line in manifest.splitlines() if not line.startswith("leasehold")}
+        self.assertIn('panic = "unwind"', shown)
+        self.assertEqual(shown - set((project / "Cargo.toml{{nil}}").read_text("utf-8").splitlines()), set())
+
     def test_the_template_accepts_the_parameter_files_as_sam_reads_them(self):
-        for page in "deploy.md", "nightly.md":
+        for page in "deploy.md", "nightly.md", "production.md":
             [text] = re.findall(r"```yaml\n(?!Globals:)(.+?)```", PAGES[ROOT / "docs" / page], re.S)
             with self.subTest(page), tempfile.TemporaryDirectory() as folder:
                 Path(folder, "parameters.yaml").write_text(text)

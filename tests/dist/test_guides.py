@@ -122,7 +122,8 @@ class Guides(unittest.TestCase):
         self.assertRegex(text, r"\A# leasehold v\S+\n\n## Deploy\n")
         self.assertNotRegex(text, r"(?m)checkout|(^|`)(make|cargo) ")
         self.assertIn("sam deploy", shell_blocks(readme)[0])
-        self.assertEqual(deployments(text), deployments(PAGES[ROOT / "README.md"]))
+        self.assertEqual(deployments(text), deployments(PAGES[ROOT / "docs/deploy.md"])[:1])
+        self.assertEqual(set(re.findall(r"--(?:function|stack-name) (\S+)", text)), {"orders-reader"})
 
     def test_the_fan_out_guide_gives_both_arns_of_a_consumer(self):
         self.assertRegex((self.bundle / "docs/fan-out.md").read_text("utf-8"), r"\n(arn:\S+/consumer/NAME)\n\1:\*\n")

@@ -160,10 +160,14 @@ class Pages(unittest.TestCase):
         self.assertNotRegex(readme, r"\]\((?!https:|#)")
 
     def test_a_readme_that_the_edits_no_longer_fit_is_refused(self):
-        readme = (ROOT / "README.md").read_bytes()
-        for part, reason in (b"## Deploy", "no section 'Deploy'"), (b"make build", "make build.* 0 times"):
+        pages = [(ROOT / name).read_bytes() for name in ("README.md", "docs/deploy.md")]
+        for part, reason in {
+            b"## Steer it": "no section 'Steer it'",
+            b"## The first deployment": "no section 'The first deployment'",
+            b"make build": "make build.* 0 times",
+        }.items():
             with self.subTest(reason), self.assertRaisesRegex(DistError, reason):
-                bundle_readme(readme.replace(part, b"reworded"), "v1.0.0")
+                bundle_readme(*(page.replace(part, b"reworded") for page in pages), "v1.0.0")
 
 
 class Versions(unittest.TestCase):

@@ -1,11 +1,13 @@
 """A copy of the checkout in which make and cargo-lambda are real, but nothing is compiled or installed."""
 
+import json
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
 
-from emulator import ROOT, EmulatorError
+from emulator import LOOPBACK, ROOT, EmulatorError
 
 
 def copy_checkout(folder: Path, environment: dict[str, str]) -> dict[str, str]:
@@ -30,3 +32,15 @@ def copy_checkout(folder: Path, environment: dict[str, str]) -> dict[str, str]:
         "REAL_CARGO": shutil.which(os.environ.get("CARGO", "cargo")),
         "BINARIES": str(Path(os.environ["BINARIES"]).resolve()),
     }
+
+
+def use_stand_ins(settings: Path, printed: str) -> dict[str, str]:
+    """Points a local.env at the URLs that `make local LOCAL=--free-ports` has printed, and returns them."""
+    [urls] = map(json.loads, re.findall(r"^\{.*", printed, re.M))
+    variables = settings.read_text("utf-8")
+    for service, port in ("kinesis", 4567), ("dynamodb", 8000):
+        if f"http://{LOOPBACK}:{port}\n" not in variables:
+            raise EmulatorError(f"{settings} does not name port {port} of `make local`")
+        variables = variables.replace(f"http://{LOOPBACK}:{port}\n", f"{urls[service]}\n")
+    settings.write_text(variables, "utf-8")
+    return urls

@@ -1,10 +1,22 @@
 #!/bin/sh
-# Stands in for cargo in the tests of cargo-lambda: what would be compiled comes from the folder $BINARIES.
+# Stands in for cargo in the tests of the manual: what would be compiled comes from the folder $BINARIES.
 # `cargo lambda watch` calls it too, through $CARGO.
 set -eu
 
+# In the project that the Rust tutorial generates.
+if [ "${PWD##*/}" = order-counts ]; then
+    if [ -n "${BUILD_PROJECT-}" ]; then exec "$REAL_CARGO" "$@"; fi
+    example=$BINARIES/examples/rust-handler
+    case "$*" in
+        run | "run "*) exec "$example" ;;
+        "build "*) exec printf '{"target":{"name":"order-counts"},"executable":"%s"}\n' "$example" ;;
+        "lambda build "*) exec cargo-lambda "$@" ;;
+    esac
+fi
+
 case "$*" in
     "metadata "*) exec "$REAL_CARGO" "$@" ;;
+    "install "*"--bin leasehold"*) ln -sf "$BINARIES/leasehold" .venv/bin/leasehold ;;
     "build "*"--bin shard-processor"*) ;;
     "run "*"--bin shard-processor"*) exec "$BINARIES/shard-processor" ;;
     "run "*"--example local --"*)
@@ -18,7 +30,7 @@ case "$*" in
         strip -o target/lambda/shard-processor/bootstrap "$BINARIES/shard-processor"
         ;;
     "lambda deploy "*) exec cargo-lambda "$@" --endpoint-url "$AWS_ENDPOINT_URL" ;;
-    "lambda watch "* | "lambda invoke "*) exec cargo-lambda "$@" ;;
+    "lambda new "* | "lambda watch "* | "lambda invoke "*) exec cargo-lambda "$@" ;;
     *)
         echo "$0 has no stand-in for: cargo $*" >&2
         exit 2

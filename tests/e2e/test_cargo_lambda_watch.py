@@ -62,14 +62,8 @@ class Watch(unittest.TestCase):
     def start_stand_ins(self, command):
         """Runs `make local` on free ports, and points tools/local.env there."""
         self.start(command.replace('LOCAL="', 'LOCAL="--free-ports '), lambda output: "ready" in output.splitlines())
-        [urls] = map(json.loads, re.findall(r"^\{.*", (self.folder / "local.log").read_text("utf-8"), re.M))
-        self.status_url = urls["status"]
-        path = self.checkout / "tools/local.env"
-        variables = path.read_text("utf-8")
-        for service, port in ("kinesis", 4567), ("dynamodb", 8000):
-            self.assertIn(f"http://{LOOPBACK}:{port}\n", variables)
-            variables = variables.replace(f"http://{LOOPBACK}:{port}\n", f"{urls[service]}\n")
-        path.write_text(variables, "utf-8")
+        printed = (self.folder / "local.log").read_text("utf-8")
+        self.status_url = prebuilt.use_stand_ins(self.checkout / "tools/local.env", printed)["status"]
 
     def wait_for(self, description, probe):
         deadline = time.monotonic() + WAIT_SECONDS
@@ -99,8 +93,7 @@ class Watch(unittest.TestCase):
         return numbers
 
     def test_each_event_delivers_records_and_releases_the_leases(self):
-        local, watch, invoke = commands = manual.block_with(PAGE, "make watch")
-        self.assertEqual(manual.block_with("README.md", "make watch"), commands)
+        local, watch, invoke = manual.block_with(PAGE, "make watch")
         events = sorted(path.name for path in (ROOT / "events").iterdir())
         self.assertEqual(events, sorted(REASONS))
         self.assertEqual(sorted(re.findall(r"^\| \[events/(.+?)\]", (ROOT / PAGE).read_text("utf-8"), re.M)), events)

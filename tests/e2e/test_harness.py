@@ -2,6 +2,7 @@
 
 import os
 import select
+import shutil
 import signal
 import socket
 import subprocess
@@ -13,7 +14,7 @@ from pathlib import Path
 from unittest import mock
 from urllib.parse import urlsplit
 
-from emulator import LOOPBACK, ROOT, EmulatorError, manual, network, orders, shell, workspace
+from emulator import LOOPBACK, ROOT, EmulatorError, host_build, manual, network, orders, shell, workspace
 from emulator.__main__ import run_together
 from emulator.instance import Emulator
 from emulator.processes import ENDING_SIGNALS, process_group
@@ -53,6 +54,17 @@ class Blocks(unittest.TestCase):
     def test_console_blocks_lose_prompts_and_output(self):
         text = "```python\nx\n```\n- item\n  ```console\n  $ a \\\n      b\n  output\n  $ c\n  ```\n"
         self.assertEqual(manual.blocks(text), [["a b", "c"]])
+
+    def test_a_step_needs_each_shown_line_in_order(self):
+        [[step]] = manual.transcripts("```console\n$ a\ntea  5\n…\nlag … s # (1)\n```\n")
+        for printed, expected in {
+            "note\ntea\t5\nmore\nlag 12 s # (1)": True,
+            "tea 50\nlag 12 s # (1)": False,
+            "lag 12 s # (1)\ntea 5": False,
+            "tea 5\nlag 12 s": False,
+        }.items():
+            with self.subTest(printed):
+                self.assertEqual(step.is_shown_in(printed), expected)
 
     def test_a_missing_or_ambiguous_block_is_an_error(self):
         with self.assertRaisesRegex(EmulatorError, r"README\.md has 0 shell blocks with `no such command`"):
@@ -183,6 +195,33 @@ class Confinement(WithFolder):
             check=False,
         )
         self.assertIn("profile none", done.stdout)
+
+
+class HostBuild(WithFolder):
+    def install(self, word):
+        """Returns the bootstrap script of a build that prints the word."""
+        bootstrap = self.folder / "lambda/bootstrap"
+        host_build.install(self.script("binary", f"echo {word}"), self.copies, bootstrap)
+        return bootstrap
+
+    def setUp(self):
+        super().setUp()
+        self.copies = self.folder / "the copies"
+        self.copies.mkdir()
+
+    def test_the_script_changes_with_the_binary_and_starts_it(self):
+        old = self.install("old").read_text()
+        self.assertEqual(self.install("old").read_text(), old)
+        bootstrap = self.install("new")
+        self.assertNotEqual(bootstrap.read_text(), old)
+        self.assertEqual(subprocess.check_output(bootstrap, text=True, timeout=PATIENCE), "new\n")
+
+    def test_without_its_emulator_the_script_fails_and_says_to_build_again(self):
+        bootstrap = self.install("old")
+        shutil.rmtree(self.copies)
+        done = subprocess.run(bootstrap, capture_output=True, text=True, timeout=PATIENCE, check=False)
+        self.assertEqual(done.returncode, 1)
+        self.assertIn("`sam build`", done.stderr)
 
 
 class Failures(WithFolder):

@@ -1,4 +1,4 @@
-"""The README's stack and the DynamoDB guide's stack in one account, from deployment to deletion."""
+"""The deployment guide's stack and the DynamoDB guide's stack in one account, from deployment to deletion."""
 
 import re
 
@@ -22,7 +22,7 @@ class TwoStacks(Scenario):
             self.delete(emulator)
 
     def check_and_put(self, emulator):
-        check, watch, put, tail = manual.block_with("README.md", "orders-reader check")
+        check, watch, put, tail = manual.block_with(orders.STREAM_GUIDE, "aws logs tail")
         emulator.step("check the stacks")
         emulator.run(check)
         emulator.run(check.replace(orders.STREAM_STACK, orders.TABLE_STACK))
@@ -58,7 +58,8 @@ class TwoStacks(Scenario):
 
     def pause_and_rewind(self, emulator):
         emulator.step("pause, rewind and resume")
-        watch, steer = manual.block_with("README.md", "--rewind-only")
+        commands = manual.block_with("README.md", "--rewind-only")
+        watch, steer = (command.replace("order-counts", orders.STREAM_STACK) for command in commands)
         self.watch_until(emulator, watch, "1 held by")
         emulator.run(steer)
         emulator.wait_for("the replay", lambda: len(orders.delivered(emulator)) > 1)
@@ -69,7 +70,7 @@ class TwoStacks(Scenario):
         leases = emulator.outputs(orders.STREAM_STACK)["LeaseTableName"]
         function = emulator.outputs(orders.STREAM_STACK)["FunctionName"]
         own_zip, other_zip = (self.zip_of(emulator, stack) for stack in (orders.STREAM_STACK, orders.TABLE_STACK))
-        [delete] = manual.block_with("README.md", "sam delete")
+        [delete] = manual.block_with(orders.STREAM_GUIDE, "sam delete")
         emulator.run(delete, typed=CONFIRMATIONS)
 
         functions = [listed["FunctionName"] for listed in emulator.client("lambda").list_functions()["Functions"]]

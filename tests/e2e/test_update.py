@@ -1,4 +1,4 @@
-"""Updates of a running stack, as docs/deploy.md describes them."""
+"""Updates of a running stack, as docs/deploy.md and docs/upgrading.md describe them."""
 
 import re
 
@@ -38,9 +38,10 @@ class Update(Scenario):
         emulator.step("change the target, and let the next tick take over")
         orders.create_target(emulator, SECOND_TARGET, orders.STREAM_TARGET_SOURCE)
         earlier = self.logged(emulator, "run_superseded")
-        command = orders.stream_deployment().partition("--parameter-overrides")[0]
-        emulator.run(f"{command} --parameter-overrides TargetFunctionName={SECOND_TARGET}")
+        deploy, check, watch = manual.block_with("docs/upgrading.md", "sam deploy")
+        emulator.run(f"{deploy} --parameter-overrides TargetFunctionName={SECOND_TARGET}\n{check}")
         emulator.wait_for("the old run to give way", lambda: self.logged(emulator, "run_superseded") > earlier)
+        self.watch_until(emulator, watch, "1 held by")
         emulator.run("leasehold put orders --data second")
         group = f"/aws/lambda/{SECOND_TARGET}"
         self.assertEqual(emulator.wait_for("the second record", lambda: orders.delivered(emulator, group)), ["second"])

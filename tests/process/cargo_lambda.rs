@@ -1,5 +1,5 @@
-//! Takes a project from `cargo lambda new` through the steps of its README. That rebuilds the AWS
-//! SDK, so only `make new-project` runs it. `examples` also tests the project's code.
+//! Builds a project from `cargo lambda new` for Lambda, and deploys it with cargo-lambda. That rebuilds
+//! the AWS SDK, so only `make new-project` runs it. `tests/e2e/test_tutorials.py` has the local steps.
 #![allow(clippy::unwrap_used, reason = "helpers of tests may panic, as tests may")]
 
 use std::fs;
@@ -9,13 +9,11 @@ use std::time::Duration;
 
 use leasehold_testkit::client;
 use leasehold_testkit::moto::Moto;
-use leasehold_testkit::producer::Producer;
-use leasehold_testkit::wait::{beyond, until, within};
+use leasehold_testkit::wait::beyond;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use crate::processes::{BINARY, STREAM, assert_unowned, world};
+use crate::processes::BINARY;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -33,7 +31,7 @@ fn build_directory() -> PathBuf {
     Path::new(BINARY).with_file_name("new-project")
 }
 
-/// A command whose only AWS account is moto's, with the cheapest build settings.
+/// A command whose only AWS account is moto's.
 fn command(folder: &Path, line: &str) -> Command {
     let mut words = line.split(' ');
     let mut command = Command::new(words.next().unwrap());
@@ -45,8 +43,6 @@ fn command(folder: &Path, line: &str) -> Command {
         ("AWS_DEFAULT_REGION", client::REGION),
         ("AWS_ENDPOINT_URL", Moto::shared().url()),
         ("CARGO_INCREMENTAL", "0"),
-        ("CARGO_PROFILE_DEV_DEBUG", "false"),
-        ("CARGO_PROFILE_DEV_STRIP", "symbols"),
     ]);
     command
 }
@@ -62,7 +58,7 @@ async fn run(command: &mut Command) -> String {
 
 #[tokio::test]
 #[ignore = "builds the AWS SDK once more: make new-project"]
-async fn new_project_passes_its_tests_reads_and_deploys() {
+async fn new_project_builds_for_lambda_and_deploys() {
     let folder = tempfile::tempdir().unwrap();
     let mut new = command(folder.path(), "cargo lambda new --no-interactive reader");
     new.arg(format!("--template={ROOT}/examples/rust-handler"));
@@ -70,43 +66,21 @@ async fn new_project_passes_its_tests_reads_and_deploys() {
     let project = folder.path().join("reader");
     // Use this repository's tested versions rather than the latest.
     fs::copy(format!("{ROOT}/Cargo.lock"), project.join("Cargo.lock")).unwrap();
-    assert!(run(&mut command(&project, "cargo test")).await.contains("2 passed"));
-    watch(&project).await;
     run(&mut command(&project, "sam validate --lint")).await;
+    run(&mut command(&project, "sam build --beta-features")).await;
     let role = run(command(&project, "python -c").arg(MAKE_ROLE)).await;
-    deploy(&project, "reader", role.trim()).await;
+    let binary = project.join(".aws-sam/build/Function/bootstrap");
+    deploy(&project, "reader", role.trim(), &binary).await;
     // This checks only the repository's manifest: moto does not run the binary.
-    deploy(Path::new(ROOT), "shard-processor", role.trim()).await;
-}
-
-/// Invokes the project twice under `cargo lambda watch`. The second run continues from the first.
-async fn watch(project: &Path) {
-    let world = world(2).await;
-    // `make local` may be using the default ports.
-    let settings = fs::read_to_string(project.join("local.env")).unwrap();
-    let settings = settings.replace("http://127.0.0.1:4567", &world.kinesis.url());
-    let settings = settings.replace("http://127.0.0.1:8000", &world.dynamo.url());
-    fs::write(project.join("local.env"), settings).unwrap();
-    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let at = format!("--invoke-address {} --invoke-port {}", address.ip(), address.port());
-    let _watching = command(project, &format!("cargo lambda watch {at}")).spawn().unwrap();
-    until("cargo lambda watch", async || TcpStream::connect(address).await.is_ok()).await;
-    let mut producer = Producer::new(world.kinesis.client(), STREAM).size(0);
-    let invoke = format!("cargo lambda invoke {at} --data-file events/run.json");
-    for records in [10, 3] {
-        producer.put(records).await;
-        let summary = within("a run", run(&mut command(project, &invoke))).await;
-        assert_eq!(serde_json::from_str::<Value>(&summary).unwrap()["records"], records);
-        assert_unowned(&world).await;
-    }
+    deploy(Path::new(ROOT), "shard-processor", role.trim(), &binary).await;
 }
 
 /// Creates and then updates a function, and checks that it follows `[package.metadata.lambda]` and
 /// keeps its variables.
-async fn deploy(project: &Path, name: &str, role: &str) {
+async fn deploy(project: &Path, name: &str, role: &str, binary: &Path) {
     for options in [format!(" --role {role} --env-var LEASEHOLD_STREAMS=orders"), String::new()] {
         let line = format!("cargo lambda deploy {name}{options} --binary-path");
-        run(command(project, &line).arg(build_directory().join("debug/reader"))).await;
+        run(command(project, &line).arg(binary)).await;
     }
     let function = run(command(project, "python -c").args([SHOW_FUNCTION, name])).await;
     let function: Value = serde_json::from_str(&function).unwrap();

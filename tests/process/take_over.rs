@@ -50,11 +50,11 @@ async fn take_over(
             (&json!("nothing_to_take"), &json!(0))
         );
         deploy();
-        put(world, b"order").await;
+        put(world, br#"{"order":"old"}"#).await;
         let began = Instant::now();
         let delivery = async {
             until("the new run's leases", async || holds(world, "new").await).await;
-            put(world, b"new order").await;
+            put(world, br#"{"order":"new"}"#).await;
             until("the record", async || has_handled(&new)).await;
             began.elapsed()
         };
@@ -94,10 +94,12 @@ async fn a_changed_target_takes_over_at_its_first_tick() {
 #[tokio::test]
 async fn a_changed_handler_binary_takes_over_at_its_first_tick() {
     let world = world(2).await;
-    let deployments = ["esm-handler", "rust-handler"].map(|name| {
+    let deployments = ["rust-handler", "esm-handler"].map(|name| {
         let binary = Path::new(BINARY).with_file_name("examples").join(name);
         assert!(binary.exists(), "`cargo test --test` builds no examples: run `make examples`");
-        deployed(&world, binary)
+        // The first program would fail on its record.
+        deployed(&world, binary).env("LEASEHOLD_FILTER", r#"{"data": {"order": ["new"]}}"#)
     });
-    take_over(&world, deployments, || (), |new| new.stdout().contains(": new order")).await;
+    take_over(&world, deployments, || (), |new| new.stdout().contains(r#": {"order":"new"}"#))
+        .await;
 }

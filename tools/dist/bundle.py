@@ -12,7 +12,7 @@ from pathlib import Path
 from . import ROOT, Files, replace_once, version
 from .binaries import Binary
 from .links import without_dead_links
-from .readme import bundle_readme
+from .readme import GUIDE, bundle_readme
 
 EXECUTABLES = {"bootstrap", "leasehold"}
 MANUAL = ("README.md", "CHANGELOG.md", "SECURITY.md", "docs/**/*.md", "docs/*.svg", "docs/api.txt", "deploy/*/*.md")
@@ -78,7 +78,7 @@ def deployments(function: Binary, function_zip: bytes) -> Files:
     """Everything in a bundle that is the same on every platform. Paths are the checkout's, as the manual has them."""
     sam = {"template.yaml": template(function), "function.zip": function_zip}
     files = from_checkout("LICENSE-*", *MANUAL, *EXAMPLES, *SCRIPTS) | sam | terraform_module(function, function_zip)
-    files["README.md"] = bundle_readme(files["README.md"], version())
+    files["README.md"] = bundle_readme(files["README.md"], files[GUIDE], version())
     files = without_dead_links(files, source="a checkout")
     return files | cdk_library(files)
 

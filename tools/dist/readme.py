@@ -1,11 +1,15 @@
-"""Derives the bundle's README from the checkout's, so that the commands are written down once."""
+"""Derives the bundle's README from the checkout's and the deployment guide, so that each command stands once."""
 
+import posixpath
 import re
 
 from . import DistError, replace_once
 
+# The README deploys a Rust project, and a bundle the ready-made function.
+GUIDE = "docs/deploy.md"
+DEPLOYMENT = re.compile(r"^## The first deployment\n(.+?)^##", re.MULTILINE | re.DOTALL)
 # In the bundle's order. The other sections need a checkout.
-STEPS = ("Deploy", "Steer it")
+STEPS = ("Steer it",)
 REFERENCE = ("Main limits", "Documentation")
 
 PREREQUISITES = """\
@@ -19,20 +23,30 @@ REST_OF_PARAGRAPH = r".*\n(.+\n)*"
 EDITS = (
     (rf"^You need{REST_OF_PARAGRAPH}", PREREQUISITES),
     (r"^make build .*", 'export PATH="$PWD:$PATH"'.ljust(60) + "# the tool"),
-    (rf"^You can also deploy{REST_OF_PARAGRAPH}", OTHER_ROUTES),
     (r"^ *\[`make smoke-aws`\].*\n", ""),
     (rf"^To work on leasehold{REST_OF_PARAGRAPH}", "See [SECURITY.md](SECURITY.md) to report a vulnerability.\n"),
 )
 
 
-def bundle_readme(readme: bytes, tag: str) -> bytes:
+def deployment(guide: bytes) -> str:
+    """The guide's first deployment, with links that start at the bundle's root."""
+    found = DEPLOYMENT.search(guide.decode())
+    if not found:
+        raise DistError(f"{GUIDE} has no section 'The first deployment': update {__file__}")
+    folder, page = posixpath.split(GUIDE)
+    return re.sub(r"\]\((?![a-z]+:)([^)#]*)", lambda link: f"]({folder}/{link[1] or page}", found[1])
+
+
+def bundle_readme(readme: bytes, guide: bytes, tag: str) -> bytes:
     introduction, *parts = re.split(r"^## (.+)\n", readme.decode(), flags=re.MULTILINE)
     sections = dict(zip(parts[::2], parts[1::2], strict=True))
     if missing := [title for title in STEPS + REFERENCE if title not in sections]:
         raise DistError(f"README.md has no section {missing[0]!r}: update {__file__}")
+    sections["Deploy"] = f"{deployment(guide)}{OTHER_ROUTES}\n"
+    sections["Steer it"] = sections["Steer it"].replace("--function order-counts ", "--function orders-reader ")
     sections["What it is"] = introduction.partition("\n")[2]
-    body = "".join(f"## {title}\n{sections[title]}" for title in (*STEPS, "What it is", *REFERENCE))
+    body = "".join(f"## {title}\n{sections[title]}" for title in ("Deploy", *STEPS, "What it is", *REFERENCE))
     content = f"# leasehold {tag}\n\n{body}".encode()
     for pattern, replacement in EDITS:
-        content = replace_once(content, pattern, replacement, "README.md")
+        content = replace_once(content, pattern, replacement, f"README.md with {GUIDE}")
     return content

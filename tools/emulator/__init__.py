@@ -12,7 +12,7 @@ SAM_PROGRAMS = ROOT / ".venv/bin"
 MINISTACK_PROGRAMS = ROOT / ".venv/emulator/bin"
 
 ACCOUNT = "000000000000"
-# The README's region.
+# The manual's region.
 REGION = "eu-west-1"
 LOOPBACK = "127.0.0.1"
 # The emulator's root user, whom IAM never denies.

@@ -2,6 +2,7 @@
 
 import re
 import textwrap
+from dataclasses import dataclass, field
 
 from . import ROOT, EmulatorError
 
@@ -10,24 +11,46 @@ BLOCK = re.compile(r"^ *```(sh|console)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 QUOTED_OR_COMMENT = re.compile(r"""('[^']*'|"(?:\\.|[^"\\])*"|\\.)|(?:^|\s+)#.*""")
 CONTINUATIONS = ("\\", "&&", "|")
 PROMPT = "$ "
+OMISSION = "…"
+
+
+@dataclass
+class Step:
+    command: str
+    # The lines that the page shows after it.
+    output: list[str] = field(default_factory=list)
+
+    def is_shown_in(self, printed: str) -> bool:
+        """Whether the page's lines were printed, in their order. … stands for any text, and spacing does not count."""
+        remaining = (" ".join(line.split()) for line in printed.splitlines())
+        patterns = (".*".join(map(re.escape, " ".join(line.split()).split(OMISSION))) for line in self.output)
+        return all(any(re.fullmatch(pattern, line) for line in remaining) for pattern in patterns)
 
 
 def blocks(markdown: str) -> list[list[str]]:
-    """The commands of each `sh` and `console` block, without prompts, output and comments.
+    """The commands of each `sh` and `console` block, without prompts, output and comments."""
+    return [[step.command for step in block] for block in transcripts(markdown)]
 
-    Lines that end in a backslash, `&&` or `|` form one command with the next. Here-documents are not supported.
-    """
-    return [commands(textwrap.dedent(text), language == "console") for language, text in BLOCK.findall(markdown)]
+
+def transcripts(markdown: str) -> list[list[Step]]:
+    return [steps(textwrap.dedent(text), language == "console") for language, text in BLOCK.findall(markdown)]
 
 
 def commands(block: str, has_prompts: bool) -> list[str]:
-    found: list[str] = []
+    return [step.command for step in steps(block, has_prompts)]
+
+
+def steps(block: str, has_prompts: bool) -> list[Step]:
+    """Lines that end in a backslash, `&&` or `|` form one command with the next. Here-documents are not supported."""
+    found: list[Step] = []
     for line in block.splitlines():
         code = QUOTED_OR_COMMENT.sub(lambda match: match[1] or "", line).strip()
-        if found and found[-1].endswith(CONTINUATIONS):
-            found[-1] = found[-1].removesuffix("\\").rstrip() + " " + code
+        if found and found[-1].command.endswith(CONTINUATIONS):
+            found[-1].command = found[-1].command.removesuffix("\\").rstrip() + " " + code
         elif code and (not has_prompts or line.startswith(PROMPT)):
-            found.append(code.removeprefix(PROMPT))
+            found.append(Step(code.removeprefix(PROMPT)))
+        elif found and has_prompts and line.strip() not in ("", OMISSION):
+            found[-1].output.append(line)
     return found
 
 

@@ -13,6 +13,7 @@ STREAM_STACK = "orders-reader"
 TABLE_STACK = "order-totals-reader"
 STREAM_TARGET = "orders-handler"
 STREAM_TARGET_SOURCE = Path(__file__).with_name("orders_handler.py")
+STREAM_GUIDE = "docs/deploy.md"
 TABLE_GUIDE = "docs/dynamodb-streams.md"
 TARGET_TIMEOUT_SECONDS = 30
 # The stack in which `sam deploy --resolve-s3` keeps its bucket.
@@ -35,7 +36,7 @@ def create_target(emulator: Emulator, name: str, source: Path) -> None:
 
 
 def prepare_stream(emulator: Emulator) -> None:
-    """Creates the README's stream `orders`, and its function `orders-handler`, which logs each record."""
+    """Creates the deployment guide's stream `orders`, and its function `orders-handler`, which logs each record."""
     emulator.client("kinesis").create_stream(StreamName="orders", ShardCount=1)
     create_target(emulator, STREAM_TARGET, STREAM_TARGET_SOURCE)
 
@@ -65,15 +66,15 @@ def prepare_view(emulator: Emulator) -> None:
 
 
 def stream_deployment() -> str:
-    """The README's block without its first command, which builds the function for AWS."""
-    build, *commands = manual.block_with("README.md", "sam deploy")
+    """The guide's first deployment without its first command, which builds the function for AWS."""
+    build, *commands = manual.block_with(STREAM_GUIDE, "StartAt=latest")
     if not build.startswith("make build "):
-        raise EmulatorError(f"the README's deployment no longer starts with `make build`: update {__file__}")
+        raise EmulatorError(f"{STREAM_GUIDE}'s deployment no longer starts with `make build`: update {__file__}")
     return "\n".join(commands)
 
 
 def deploy_both(emulator: Emulator) -> None:
-    """Deploys the README's stack and the table's stack, at the same time."""
+    """Deploys the stream's stack and the table's stack, at the same time."""
 
     def has_bucket() -> bool:
         stacks = emulator.client("cloudformation").list_stacks(StackStatusFilter=["CREATE_COMPLETE"])

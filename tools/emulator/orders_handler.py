@@ -1,4 +1,4 @@
-"""The README's function `orders-handler`: it logs each record."""
+"""The deployment guide's function `orders-handler`: it logs each record."""
 
 import base64
 from typing import Any

@@ -13,6 +13,9 @@ Parameters:
     Description: Whether DynamoDB refuses to delete the lease table. Turn it on after the first deployment.
     AllowedValues: ["true", "false"]
 
+Conditions:
+  ProtectsLeaseTable: !Equals [!Ref DeletionProtection, "true"]
+
 Resources:
   # It holds the positions, so it outlives the stack.
   LeaseTable:
@@ -23,7 +26,7 @@ Resources:
       BillingMode: PAY_PER_REQUEST
       AttributeDefinitions: [{ AttributeName: lease_key, AttributeType: S }]
       KeySchema: [{ AttributeName: lease_key, KeyType: HASH }]
-      DeletionProtectionEnabled: !Ref DeletionProtection
+      DeletionProtectionEnabled: !If [ProtectsLeaseTable, true, false]
       PointInTimeRecoverySpecification: { PointInTimeRecoveryEnabled: true }
       SSESpecification: { SSEEnabled: true }
 
@@ -43,6 +46,10 @@ Resources:
         Variables:
           LEASEHOLD_STREAMS: !Ref StreamName
           LEASEHOLD_TABLE: !Ref LeaseTable
+          LEASEHOLD_TRANSACTION_TABLES: counts
+          # Live traffic would make tiny batches, and each is a billed transaction. A record now waits up to 5 s more.
+          LEASEHOLD_MAXIMUM_BATCHING_WINDOW_IN_SECONDS: "5"
+          LEASEHOLD_BATCH_SIZE: "1000"
           # One run works, and its successor waits for its end. More than the 119 s that may lie between two ticks.
           LEASEHOLD_RELAY_MS: "130000"
           # Without it glibc keeps the memory of large pages that are done with.
@@ -79,6 +86,13 @@ Resources:
               Condition:
                 ForAllValues:StringLike:
                   dynamodb:LeadingKeys: [!Ref StreamName, !Sub "${StreamName}:*"]
+            # The handler's writes. Add dynamodb:PutItem or dynamodb:DeleteItem if it returns those too.
+            - Effect: Allow
+              Action: dynamodb:UpdateItem
+              Resource: !Sub arn:${AWS::Partition}:dynamodb:${AWS::Region}:${AWS::AccountId}:table/counts
+              Condition:
+                ForAnyValue:StringEquals:
+                  dynamodb:EnclosingOperation: [TransactWriteItems]
 
   TickRole:
     Type: AWS::IAM::Role
@@ -99,3 +113,8 @@ Resources:
               - Effect: Allow
                 Action: lambda:InvokeFunction
                 Resource: !GetAtt Function.Arn
+
+Outputs:
+  LeaseTableName:
+    Description: Another stack continues at this one's positions if it is given this table.
+    Value: !Ref LeaseTable

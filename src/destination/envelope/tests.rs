@@ -28,6 +28,15 @@ fn payload(document: &Value) -> Value {
     serde_json::from_str(document["payload"].as_str().unwrap()).unwrap()
 }
 
+/// The manual's example without its payload, which is shortened there.
+fn shown_in_the_manual() -> Value {
+    let page = include_str!("../../../docs/handlers.md");
+    let block = page.split("```json").find(|block| block.contains("KinesisBatchInfo")).unwrap();
+    let mut shown: Value = serde_json::from_str(block.split_once("```").unwrap().0).unwrap();
+    shown.as_object_mut().unwrap().remove("payload").unwrap();
+    shown
+}
+
 #[test]
 fn the_document_is_that_of_the_event_source_mapping() {
     let mut batch = failed([record(98, "Hello, this is a test."), record(99, "")]);
@@ -65,6 +74,7 @@ fn the_document_is_that_of_the_event_source_mapping() {
         "leasehold": { "error": "KeyError: 'total'" },
     });
     assert_eq!(document, expected);
+    assert_eq!(document, shown_in_the_manual());
     let first = json!({
         "kinesis": {
             "kinesisSchemaVersion": "1.0",

@@ -155,6 +155,7 @@ mod tests {
     use super::*;
     use crate::handler::Batch;
     use crate::handler::testing::{SHARD, STREAM_ARN, batch, plain};
+    use crate::source::StreamName;
     use crate::time::Timestamp;
 
     fn source<'a>(batch: &'a Batch, identity_arn: &'a str) -> EventSource<'a> {
@@ -195,6 +196,27 @@ mod tests {
             "eventSourceARN": STREAM_ARN,
         }]});
         assert_eq!(event(vec![record]), expected);
+    }
+
+    #[test]
+    fn the_manual_shows_a_real_event() {
+        let sequence = "49590338271490256608559692538361571095921575989136588898";
+        let record = Record {
+            sequence: SequenceNumber::parse(sequence).unwrap(),
+            sub_sequence: None,
+            partition_key: Some("tea".to_owned()),
+            data: bytes::Bytes::from_static(br#"{"product":"tea","quantity":2}"#),
+            arrived_at: Some(Timestamp::from_millis(1_798_365_600_987)),
+        };
+        let stream = StreamName::parse("orders").unwrap();
+        let batch = Batch::of_records(vec![record]).stream(stream, STREAM_ARN).shard(SHARD);
+        let batch = batch.fencing_token(7).build();
+        let request = next_request(&EventSource::of(&batch, ""), &batch, REQUEST_LIMIT).unwrap();
+
+        let page = include_str!("../../../docs/handlers.md");
+        let block = page.split("```json").find(|block| block.contains("fencingToken\":")).unwrap();
+        let shown: Value = serde_json::from_str(block.split_once("```").unwrap().0).unwrap();
+        assert_eq!(serde_json::from_slice::<Value>(&request.body).unwrap(), shown);
     }
 
     #[test]

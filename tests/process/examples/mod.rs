@@ -3,7 +3,8 @@
 
 mod python_windows;
 // The tests of the project template, run here so that they need no binary of their own.
-#[path = "../../../examples/rust-handler/template/src/handler.rs"]
+#[path = "../../../examples/rust-handler/template/src/main.rs"]
+#[allow(dead_code, reason = "its `main` runs as the example")]
 mod rust_template;
 
 use std::path::Path;
@@ -24,6 +25,8 @@ use tokio::runtime::Handle;
 use crate::processes::{BINARY, STREAM, TABLE, assert_unowned, put, text, world};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+/// The records of the examples that print text.
+const TEXTS: [&[u8]; 4] = [b"one", b"two", b"\xFF", b"four"];
 
 fn example(world: &World, name: &str) -> Builder {
     let binary = Path::new(BINARY).with_file_name("examples").join(name);
@@ -42,11 +45,11 @@ async fn handled(process: &Function, last: &str) -> Vec<String> {
 
 /// One run over four records. The first has no partition key, and the third always fails. Only the
 /// third is given up, and the checkpoint passes all four.
-async fn run_past_a_bad_record(world: &World, function: Builder) -> Function {
-    for data in [&b"one"[..], b"two", b"\xFF"] {
-        put(world, data).await;
+async fn run_past_a_bad_record(world: &World, function: Builder, records: [&[u8]; 4]) -> Function {
+    let mut last = String::new();
+    for data in records {
+        last = put(world, data).await;
     }
-    let last = put(world, b"four").await;
     world.kinesis_proxy.rule(Rule::on("GetRecords").change_reply(|reply| {
         if let Some(Value::Object(record)) = reply.pointer_mut("/Records/0") {
             record.remove("PartitionKey");
@@ -74,15 +77,21 @@ async fn assert_released_at(world: &World, sequence: &str) {
 #[tokio::test]
 async fn rust_handler() {
     let world = world(1).await;
-    let function = run_past_a_bad_record(&world, example(&world, "rust-handler")).await;
-    assert_eq!(handled(&function, "four").await, ["one", "two", "four"]);
+    world.dynamo.create_table("counts", "id", None).await;
+    let order = |quantity: Value| json!({ "product": "tea", "quantity": quantity }).to_string();
+    let orders = [json!(1), json!(2), json!("three"), json!(4)].map(order);
+    let function = example(&world, "rust-handler").env("LEASEHOLD_TRANSACTION_TABLES", "counts");
+    run_past_a_bad_record(&world, function, orders.each_ref().map(String::as_bytes)).await;
+    let counts = world.dynamo.client().scan().table_name("counts").send().await.unwrap();
+    let sold: Vec<_> = counts.items().iter().map(|item| &item["sold"]).collect();
+    assert_eq!(sold, [&AttributeValue::N("7".into())]);
 }
 
 /// §same-handler, §key-may-be-absent
 #[tokio::test]
 async fn esm_handler() {
     let world = world(1).await;
-    let function = run_past_a_bad_record(&world, example(&world, "esm-handler")).await;
+    let function = run_past_a_bad_record(&world, example(&world, "esm-handler"), TEXTS).await;
     assert_eq!(handled(&function, "four").await, ["one", "two", "four"]);
     assert!(function.stdout().contains("4 records for arn:aws:lambda:"), "Lambda's own context");
 }
@@ -121,7 +130,7 @@ async fn python_powertools() {
         ("LEASEHOLD_START_AT", "trim_horizon"),
         ("AWS_ENDPOINT_URL_LAMBDA", &lambda.url()),
     ]);
-    run_past_a_bad_record(&world, function).await;
+    run_past_a_bad_record(&world, function, TEXTS).await;
     python.kill();
     python.wait().await;
     // Powertools continues after a failed record, so only the records after it are repeated.

@@ -1,10 +1,39 @@
-//! A Lambda function that reads the Kinesis streams in `LEASEHOLD_STREAMS`.
+//! Adds up orders such as `{"product":"tea","quantity":2}` in the table `counts`, exactly once.
 
-mod handler;
+use std::collections::BTreeMap;
 
-use leasehold::{Error, each, lambda};
+use leasehold::sdk::dynamodb::types::{AttributeValue, TransactWriteItem, Update};
+use leasehold::{Batch, HandlerError, Writes, lambda};
+
+#[derive(serde::Deserialize)]
+struct Order {
+    product: String,
+    quantity: u32,
+}
+
+async fn count(batch: Batch) -> Result<Writes, HandlerError> {
+    let mut sums = BTreeMap::<String, u64>::new();
+    for record in &batch {
+        let order: Order = serde_json::from_slice(&record.data)?;
+        *sums.entry(order.product).or_default() += u64::from(order.quantity);
+    }
+    let mut writes = Writes::new();
+    for (product, sum) in sums {
+        let update = Update::builder()
+            .table_name("counts")
+            .key("id", AttributeValue::S(product))
+            .update_expression("ADD sold :sum")
+            .expression_attribute_values(":sum", AttributeValue::N(sum.to_string()))
+            .build()?;
+        writes.push(TransactWriteItem::builder().update(update).build());
+    }
+    Ok(writes)
+}
 
 #[tokio::main]
-async fn main() -> Result<(), Error> {
-    lambda::run(each(handler::handle)).await
+async fn main() -> Result<(), leasehold::Error> {
+    lambda::run(count).await
 }
+
+#[cfg(test)]
+mod tests;

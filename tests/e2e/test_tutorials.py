@@ -1,0 +1,144 @@
+"""Types every command of both tutorials, and expects the output that they show.
+
+The Rust project's binary is the example `rust-handler`. `make new-project` sets BUILD_PROJECT=1, which compiles it.
+"""
+
+import contextlib
+import os
+import re
+import unittest
+from pathlib import Path
+
+import prebuilt
+from emulator import LOOPBACK, ROOT, manual, network, workspace
+from scenario import Scenario
+from terminal import Terminal
+
+RUST = "docs/tutorial.md"
+PYTHON = "docs/tutorial-python.md"
+BUILDS_PROJECT = bool(os.environ.get("BUILD_PROJECT"))
+BUILD_SECONDS = 3600
+# Commands whose output follows some time after the step before them.
+OBSERVATION = re.compile(r"aws dynamodb scan .*|leasehold --function \S+ status")
+
+
+def sections(page):
+    """The steps under each heading."""
+    _, *parts = re.split(r"^## (.+)\n", (ROOT / page).read_text("utf-8"), flags=re.M)
+    steps = ([step for block in manual.transcripts(text) for step in block] for text in parts[1::2])
+    return dict(zip(parts[::2], steps, strict=True))
+
+
+class Tutorials(Scenario):
+    def test_both_lead_to_the_totals_that_they_show(self):
+        with self.emulator("tutorials") as self.aws:
+            self.home = self.aws.folder / "home"
+            self.checkout = self.home / "leasehold"
+            self.outside = self.environment_outside_the_emulator()
+            self.follow_the_rust_tutorial()
+            self.follow_the_python_tutorial()
+
+    def environment_outside_the_emulator(self):
+        """It has no keys, and the refusing proxy as the endpoint of any service that local.env does not name."""
+        proxy = self.aws.environment["HTTPS_PROXY"]
+        self.home.mkdir()
+        environment = workspace.client_environment(self.home, workspace.confinement(proxy, proxy), os.environ)
+        for name in "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION", "AWS_DEFAULT_REGION":
+            del environment[name]
+        environment = prebuilt.copy_checkout(self.checkout, environment)
+        if BUILDS_PROJECT:
+            # The build is kept for the next time, and needs only crates that the tests' build has fetched.
+            target = Path(environment["BINARIES"], "new-project")
+            environment |= {"CARGO_TARGET_DIR": str(target), "CARGO_NET_OFFLINE": "true"}
+        return environment
+
+    def terminal(self, folder, environment):
+        terminal = Terminal(folder, environment, self.aws.logs, self.aws.check)
+        if BUILDS_PROJECT:
+            terminal.seconds = BUILD_SECONDS
+        return terminal
+
+    def follow(self, terminal, steps):
+        for step in steps:
+            (terminal.repeat if OBSERVATION.fullmatch(step.command) else terminal.follow)(step)
+
+    def follow_the_rust_tutorial(self):
+        page = sections(RUST)
+        project = self.home / "order-counts"
+        first = self.terminal(self.checkout, self.outside)
+        self.aws.step("Rust: create and test the project")
+        self.follow(first, page.pop("Create the project"))
+        [test] = page.pop("Test the handler")
+        if BUILDS_PROJECT:
+            first.run("cp leasehold/Cargo.lock order-counts")
+            first.follow(test)
+        else:
+            # tests/process/examples runs the same tests.
+            first.run(test.command.removesuffix(" && cargo test"))
+
+        self.aws.step("Rust: run it locally")
+        local, watch, *steps = page.pop("Run it locally")
+        with contextlib.ExitStack() as others:
+            self.start_stand_ins(project, local, steps, others)
+            with network.listen() as free:
+                address = f" --invoke-address {LOOPBACK} --invoke-port {free.getsockname()[1]}"
+            for step in watch, *steps:
+                step.command += address if "cargo lambda" in step.command else ""
+            self.terminal(project, self.outside).start(watch, others)
+            self.follow(first, steps)
+
+        self.deploy_and_repair("Rust", page, on_aws=page.pop("Deploy it to AWS"))
+
+    def follow_the_python_tutorial(self):
+        page = sections(PYTHON)
+        first = self.terminal(self.checkout, self.outside)
+        self.aws.step("Python: test the handler, and run it locally")
+        self.follow(first, page.pop("Test the handler"))
+        local, *steps = page.pop("Run it locally")
+        with contextlib.ExitStack() as others:
+            self.start_stand_ins(self.home / "python-counts", local, steps, others)
+            self.follow(first, steps)
+
+        # The emulator's folder has a built function already.
+        build, *on_aws = page.pop("Deploy it to AWS")
+        self.assertIn("make build", build.command)
+        self.deploy_and_repair("Python", page, on_aws)
+
+    def start_stand_ins(self, project, local, steps, lifetime):
+        """Runs `make local` on free ports, and points the project's local.env and the later steps there."""
+        local.command += " LOCAL=--free-ports"
+        printed = self.terminal(project, self.outside).start(local, lifetime)
+        urls = prebuilt.use_stand_ins(project / "local.env", printed)
+        for step in steps:
+            step.command = step.command.replace(f"{LOOPBACK}:4568", urls["status"].removesuffix("/status"))
+
+    def deploy_and_repair(self, language, page, on_aws):
+        """This test's emulator stands for both `make stack` and AWS, so the page's steps for AWS create the stream."""
+        stack, *deployment = page.pop("Deploy it to the emulator")
+        self.assertEqual(stack.command, "make -C ../leasehold stack")
+        path = os.pathsep.join([str(self.aws.folder / "bin"), self.outside["PATH"]])
+        account = {name: value for name, value in self.aws.environment.items() if name.startswith("AWS_")}
+        shell = self.terminal(self.aws.folder, self.outside | account | {"PATH": path, "CHECKOUT": str(self.checkout)})
+        self.aws.step(f"{language}: deploy")
+        self.follow(shell, [*on_aws, *deployment])
+        self.aws.step(f"{language}: repair a bad record")
+        self.follow(shell, page.pop("Repair a bad record"))
+        self.aws.step(f"{language}: clean up")
+        self.follow(shell, page.pop("Clean up"))
+
+        self.assertEqual(self.aws.client("lambda").list_functions()["Functions"], [])
+        self.assertEqual(self.aws.client("dynamodb").list_tables()["TableNames"], [])
+        self.assertEqual(self.aws.client("kinesis").list_streams()["StreamNames"], [])
+        self.assertEqual([title for title, steps in page.items() if steps], [], "no test follows these sections")
+
+
+class Pages(unittest.TestCase):
+    def test_the_readmes_commands_are_the_rust_tutorials(self):
+        readme = sections("README.md")
+        followed = [step.command for steps in sections(RUST).values() for step in steps]
+        for step in readme["Test it locally"] + readme["Deploy"]:
+            self.assertIn(step.command, followed)
+
+    def test_the_python_tutorial_shows_the_example(self):
+        [shown] = re.findall(r"```python\n(.+?)```", (ROOT / PYTHON).read_text("utf-8"), re.S)
+        self.assertEqual(shown, (ROOT / "examples/python-counts/app.py").read_text("utf-8"))
