@@ -363,7 +363,8 @@ examples: tools ## Run the examples against local stand-ins, and show what they 
 	$(TEST) --test process examples::$(EXAMPLE) -- --show-output --include-ignored $(if $(filter Linux,$(shell uname)),,--skip python)
 
 .PHONY: new-project
-new-project: tools cargo-lambda ## Make a project with cargo lambda new, then test, watch and deploy it locally (builds the AWS SDK once more)
+new-project: tools emulator cargo-lambda built ## Follow the tutorials with a compiled project, and build one for Lambda (builds the AWS SDK twice more)
+	BUILD_PROJECT=1 BINARIES=$(TARGET)/debug PYTHONPATH=tools:tests/e2e python -m unittest test_tutorials
 	$(TEST) --test process cargo_lambda:: -- --ignored --nocapture
 
 ##### Read about it
