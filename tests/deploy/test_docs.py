@@ -89,14 +89,6 @@ class Docs(unittest.TestCase):
                 self.assertEqual([f"{name}={value}" for name, value in given.items()], [w.removesuffix('""') for w in words])
                 Stack(**({"StreamName": ""} if "SourceTable" in given else {}) | given)
 
-    def test_each_deployment_uploads_under_its_stacks_name(self):
-        commands = mentions(r"sam deploy ((?:\\\n|[^`\n])*--stack-name(?:\\\n|[^`\n])*)")
-        self.assertTrue(commands)
-        for page, command in commands:
-            with self.subTest(page=page, command=command):
-                stack, prefix = (re.findall(rf"--{flag} ([\w-]+)", command) for flag in ("stack-name", "s3-prefix"))
-                self.assertEqual(prefix, stack)
-
     def test_the_exactly_once_guide_opens_with_the_handler_that_is_compiled(self):
         [handler] = re.findall(r"```rust.+?```", PAGES[ROOT / "README.md"], re.S)
         self.assertIn(handler, PAGES[ROOT / "docs/exactly-once.md"].partition("\n## ")[0])

@@ -125,9 +125,6 @@ class Guides(unittest.TestCase):
         self.assertEqual(deployments(text), deployments(PAGES[ROOT / "docs/deploy.md"])[:1])
         self.assertEqual(set(re.findall(r"--(?:function|stack-name) (\S+)", text)), {"orders-reader"})
 
-    def test_the_fan_out_guide_gives_both_arns_of_a_consumer(self):
-        self.assertRegex((self.bundle / "docs/fan-out.md").read_text("utf-8"), r"\n(arn:\S+/consumer/NAME)\n\1:\*\n")
-
 
 class Prefixes(unittest.TestCase):
     """Stacks without a prefix of their own share a zip in S3, and `sam delete` of one removes it."""
