@@ -7,7 +7,8 @@ use super::session::{Session, TableNeed};
 use super::text::progress;
 use super::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
 use super::{backfill, check, commands, redrive, watch};
-use crate::cli::operator::{Exit, ToolError, backfills, recreated};
+use crate::cli::operator::backfill::require_no_backfill;
+use crate::cli::operator::{Exit, ToolError, recreated};
 
 pub(super) async fn on_stream(
     global: &GlobalArguments,
@@ -27,7 +28,7 @@ pub(super) async fn on_stream(
     let session = &session;
     if conflicts_with_backfill(&command) {
         for context in &session.contexts {
-            backfills::require_none(context).await?;
+            require_no_backfill(context).await?;
         }
     }
     match command {

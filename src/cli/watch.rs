@@ -14,7 +14,7 @@ use super::text::{printable, progress, say_json};
 use crate::cli::operator::owed::Owed;
 use crate::cli::operator::status::{BackfillStatus, OwedStatus, StreamStatus};
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{ScanLimit, ToolError, backfills, receipts};
+use crate::cli::operator::{ScanLimit, ToolError, backfill, receipts};
 
 /// The shards are listed only this often: the runs share the account's limit for `DescribeStreamSummary`.
 const LISTING: Duration = Duration::from_secs(10);
@@ -83,7 +83,7 @@ async fn show(
             .map(|(status, owed)| StreamStatus { owed, ..status })
             .collect();
         for (status, context) in streams.iter_mut().zip(&session.contexts) {
-            status.backfill = backfills::read(context).await.ok().and_then(BackfillStatus::of);
+            status.backfill = backfill::read_row(context).await.ok().and_then(BackfillStatus::of);
         }
         let screens = screens(session, &surveys, &streams, arguments.all);
         match failure.take() {

@@ -12,7 +12,7 @@ pub(crate) struct Attribute<T> {
 }
 
 impl<T: Stored> Attribute<T> {
-    pub(super) const fn named(name: &'static str) -> Self {
+    pub(crate) const fn named(name: &'static str) -> Self {
         Self { name, value: PhantomData }
     }
 

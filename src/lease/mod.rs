@@ -8,8 +8,6 @@
 
 pub(crate) mod attribute;
 mod attributes;
-#[cfg(feature = "cli")]
-pub(crate) mod backfill;
 pub(crate) mod blocked;
 mod claim;
 mod condition;
@@ -34,7 +32,7 @@ pub(crate) mod rows;
 mod stream;
 mod transaction;
 pub(crate) mod tumbling;
-mod value;
+pub(crate) mod value;
 mod writes;
 
 #[cfg(feature = "cli")]

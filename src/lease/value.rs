@@ -69,7 +69,7 @@ impl Odd {
         Self { attribute, what: what.into() }
     }
 
-    pub(super) fn expected(attribute: &'static str, expected: &str, found: &Value) -> Self {
+    pub(crate) fn expected(attribute: &'static str, expected: &str, found: &Value) -> Self {
         let found = cut(found.to_string(), SHOWN);
         Self::new(attribute, format!("{found}, where {expected} is expected"))
     }

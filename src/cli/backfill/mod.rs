@@ -17,12 +17,11 @@ use super::text::{confirm, count, dry_run, plan, report, warn};
 use crate::cli::operator::backfill::{
     Backfill, Completed, DynamoTables, filled_view, must_continue,
 };
+use crate::cli::operator::backfill::{BackfillRow, Phase};
 use crate::cli::operator::paused::PauseState;
-use crate::cli::operator::redrive::{HandlingSettings, Unconfirmed};
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{Exit, ToolError, backfills};
+use crate::cli::operator::{Exit, ToolError, backfill};
 use crate::config::HandlerSetting;
-use crate::lease::backfill::{BackfillRow, Phase};
 use crate::time::SystemClock;
 
 pub(super) async fn run(
@@ -42,7 +41,7 @@ pub(super) async fn run(
     let survey = Survey::read_allowing_recreation(context).await?;
     let tables = DynamoTables::new(&session.aws, &session.aws_for_streams, &context.stream);
     let planned = Plan::make(session, &survey, &tables, &arguments).await?;
-    let row = backfills::read(context).await?;
+    let row = backfill::read_row(context).await?;
     plan(format!("Backfill of {key} to {}", target.name()))?;
     let mut warnings = Vec::new();
     let continues = must_continue(context, &row).await?;
@@ -124,21 +123,12 @@ async fn apply(
         stop,
         on_progress: &|step, time_left| display.show(step, time_left),
     };
-    let handling = HandlingSettings {
-        handler: target.handler(session),
-        output: None,
-        batch_size: planned.batch_size,
-        deaggregates: false,
-        transactions: session.transactions(),
-        unconfirmed: Unconfirmed::Keep,
-        keep_going: None,
-    };
-    backfill.run(row, continues, handling).await
+    backfill.run(row, continues, target.handler(session)).await
 }
 
 /// Adds what a failed backfill has left behind, unless the error already says what to do.
 async fn with_state(session: &Session, error: ToolError) -> ToolError {
-    let row = async { backfills::read(session.context()?).await }.await;
+    let row = async { backfill::read_row(session.context()?).await }.await;
     match row {
         _ if error.message.contains("`leasehold ") => error,
         Ok(row) if row.phase == Some(Phase::Delivering) => error.and(format!(

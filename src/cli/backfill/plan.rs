@@ -5,6 +5,7 @@ use std::time::Duration;
 use indicatif::{HumanBytes, HumanCount};
 
 use super::BackfillArguments;
+use crate::cli::operator::backfill::BackfillRow;
 use crate::cli::operator::backfill::{
     BackfillSettings, DynamoTables, Estimate, TableDescription, Tables, spool,
 };
@@ -13,7 +14,6 @@ use crate::cli::operator::{Exit, StreamContext, ToolError, recreated};
 use crate::cli::session::Session;
 use crate::cli::text::duration;
 use crate::filter::Filter;
-use crate::lease::backfill::BackfillRow;
 use crate::lineage::MIN_RETENTION;
 
 const EXACT_VIEW_TYPE: &str = "NEW_AND_OLD_IMAGES";
@@ -22,7 +22,6 @@ pub(super) struct Plan {
     pub(super) settings: BackfillSettings,
     pub(super) table: TableDescription,
     pub(super) estimate: Estimate,
-    pub(super) batch_size: usize,
     /// The tables that the handler's writes go to.
     written: Vec<String>,
     /// Those of them, other than the source, that have items.
@@ -69,13 +68,15 @@ impl Plan {
             key_names: table.key_names.clone(),
             view_type,
             filter: filter(session, context)?,
+            batch_size,
+            transactions: session.transactions(),
             views: if arguments.yes { Vec::new() } else { views },
             margin: arguments.margin,
             limit: max_age.unwrap_or(Duration::MAX).min(MIN_RETENTION),
             units_per_second: estimate.units_per_second,
             spool_directory: arguments.spool.clone().unwrap_or_else(std::env::temp_dir),
         };
-        Ok(Self { settings, table, estimate, batch_size, written, filled_views })
+        Ok(Self { settings, table, estimate, written, filled_views })
     }
 
     pub(super) fn lines(&self) -> Vec<String> {

@@ -13,12 +13,12 @@ use futures_util::future::try_join_all;
 use super::args::ReleaseArguments;
 use super::session::Session;
 use super::text::{count, dry_run, plan, progress, report, say, say_table, warn, with_progress};
+use crate::cli::operator::backfill::BackfillRow;
 use crate::cli::operator::backfill::spool;
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::tumbling::remove_void_window;
-use crate::cli::operator::{StreamContext, ToolError, backfills, clean, leases, pause, receipts};
-use crate::lease::backfill::BackfillRow;
+use crate::cli::operator::{StreamContext, ToolError, backfill, clean, leases, pause, receipts};
 
 /// A survey before an edit.
 async fn survey(context: &StreamContext) -> Result<Survey, ToolError> {
@@ -58,7 +58,7 @@ pub(super) async fn pause(session: &Session, wait: Option<Duration>) -> Result<(
 pub(super) async fn resume(session: &Session, force: bool) -> Result<(), ToolError> {
     // Before the survey, which fails for a replaced stream: only a reset or a new backfill can adopt that.
     for context in session.contexts.iter().filter(|_| force) {
-        if let Some(BackfillRow { id, .. }) = backfills::abandon(context).await? {
+        if let Some(BackfillRow { id, .. }) = backfill::abandon(context).await? {
             warn(format!("abandoned the backfill {id}: the view is INCOMPLETE until one finishes"));
             spool::remove(&std::env::temp_dir(), &id);
         }

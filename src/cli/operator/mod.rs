@@ -14,12 +14,12 @@
 //! the [`Survey`](survey::Survey) that they decide by. Nothing here prints, or knows of arguments: `cli` does.
 
 pub(crate) mod backfill;
-pub(crate) mod backfills;
 mod backlog;
 pub(crate) mod blockage;
 pub(crate) mod check;
 pub(crate) mod clean;
 mod context;
+mod delivery;
 pub(crate) mod edits;
 pub(crate) mod effect;
 mod error;

@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use super::moves::Move;
 use super::seek::{self, Oldest};
 use super::survey::Survey;
-use super::{SHARDS_AT_ONCE, ScanLimit, StreamContext, ToolError, backfills, receipts};
+use super::{SHARDS_AT_ONCE, ScanLimit, StreamContext, ToolError, backfill, receipts};
 use crate::lease::LeaseKey;
 use crate::lease::receipt::range::RecordRange;
 use crate::lease::receipt::rewinds::{Coverage, ReplayStart};
@@ -42,7 +42,7 @@ impl Owed {
         let prefix = context.shard_key(RECEIPT_PREFIX);
         let found = context.scan.rows_with(prefix.as_str(), limit).await?;
         let keys: Vec<_> = found.rows.keys().cloned().collect();
-        let backfill = backfills::read(context).await?;
+        let backfill = backfill::read_row(context).await?;
         let mut rewinds = BTreeMap::new();
         let mut batches = Vec::new();
         for (shard, key) in receipts::among(context, &keys) {

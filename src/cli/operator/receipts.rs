@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use super::backfill::BACKFILL_ROW;
 use super::edits::Place;
 use super::retry::retry;
 use super::survey::Survey;
-use super::{Exit, StreamContext, ToolError, backfills};
-use crate::lease::backfill::BACKFILL_ROW;
+use super::{Exit, StreamContext, ToolError, backfill};
 use crate::lease::receipt::rewinds::{REWINDS_PREFIX, ReplayStart, Rewind, Rewinds};
 use crate::lease::receipt::{RECEIPT_PREFIX, Receipt};
 use crate::lease::{Attributes, Change, Condition, LeaseKey, Odd, Partial, Row, Update, rows};
@@ -120,7 +120,7 @@ pub(crate) async fn spent(
     let now = context.store.now();
     let keys: Vec<_> = among(context, keys).into_iter().map(|(_, key)| key).collect();
     let receipts = read_all(context, &keys).await?;
-    let backfill = backfills::read(context).await?;
+    let backfill = backfill::read_row(context).await?;
     let is_spent = |receipt: &Receipt| {
         let covered = receipt.issue().map(|issue| issue.at).filter(|at| backfill.covers(*at));
         receipt.complete_since().or(covered).is_some_and(|at| at + RECEIPT_LIFETIME < now)

@@ -2,12 +2,12 @@
 
 use serde::{Serialize, Serializer};
 
+use super::backfill::{BackfillRow, Phase};
 use super::owed::Owed;
 use super::paused::PauseState;
 use super::survey::Survey;
 use super::{StreamContext, ToolError};
 use crate::lease::Row;
-use crate::lease::backfill::{BackfillRow, Phase};
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::lease::consumption::Consumption;
 use crate::lineage::Rows;

@@ -18,7 +18,7 @@ use crate::cli::operator::reset::ResetTo;
 use crate::cli::operator::snapshot::{Snapshot, UnknownField};
 use crate::cli::operator::survey::{Recreation, Survey};
 use crate::cli::operator::{
-    Exit, StreamContext, ToolError, backfills, effect, import, moves, recreated, reset,
+    Exit, StreamContext, ToolError, backfill, effect, import, moves, recreated, reset,
 };
 use crate::cli::parse::NamedRecord;
 use crate::cli::session::Session;
@@ -184,7 +184,7 @@ async fn finish(
         confirm(&format!("Move {shards} of {key} anyway?"))?;
     }
     // One may have begun while the plan was made, or the question was open.
-    backfills::require_none(context).await?;
+    backfill::require_no_backfill(context).await?;
     if survey.needs_pause(moves) {
         plan(
             "The stream is paused while the rows are written. If this is interrupted, run it again.",

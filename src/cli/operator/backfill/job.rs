@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use super::row::BackfillRow;
+use super::store;
 use super::table::Tables;
 use crate::cli::operator::pause::Editor;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::table::RawTable;
-use crate::cli::operator::{Exit, StreamContext, ToolError, backfills};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::filter::Filter;
-use crate::lease::backfill::BackfillRow;
 use crate::lineage::Rows;
+use crate::subscription::transactions::TransactionSettings;
 use crate::time::{SharedClock, Timestamp};
 
 /// How often a backfill looks whether it still has its pause.
@@ -28,6 +30,8 @@ pub(crate) struct BackfillSettings {
     pub(crate) key_names: Vec<String>,
     pub(crate) view_type: String,
     pub(crate) filter: Option<Filter>,
+    pub(crate) batch_size: usize,
+    pub(crate) transactions: TransactionSettings,
     /// The tables that must be empty.
     pub(crate) views: Vec<String>,
     /// How long before the scan the position is, and how long after it the stream is read.
@@ -90,7 +94,7 @@ impl Backfill<'_> {
         row: &mut BackfillRow,
         new: BackfillRow,
     ) -> Result<(), ToolError> {
-        if !backfills::replace(self.context, row, &new).await? {
+        if !store::replace(self.context, row, &new).await? {
             return Err(superseded());
         }
         *row = new;
@@ -99,7 +103,7 @@ impl Backfill<'_> {
 
     /// Takes over the stored count, which another process or a request without a reply may have advanced.
     pub(super) async fn reread(&self, row: &mut BackfillRow) -> Result<(), ToolError> {
-        let stored = backfills::read(self.context).await?;
+        let stored = store::read_row(self.context).await?;
         if stored.id != row.id || stored.phase != row.phase {
             return Err(superseded());
         }

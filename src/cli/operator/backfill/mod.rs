@@ -9,23 +9,26 @@ mod estimate;
 mod inserts;
 mod job;
 mod prepare;
+mod row;
 mod scan;
 pub(crate) mod spool;
+mod store;
 mod table;
 
 pub(crate) use self::estimate::Estimate;
 use self::job::START_OVER;
 pub(crate) use self::job::{Backfill, BackfillSettings, Step};
 pub(crate) use self::prepare::filled_view;
+pub(crate) use self::row::{BACKFILL_ROW, BackfillRow, Phase};
 use self::spool::Spool;
+pub(crate) use self::store::{abandon, read_row, require_no_backfill};
 pub(crate) use self::table::{DynamoTables, TableDescription, Tables};
 #[cfg(test)]
 pub(super) use self::table::{ScanPage, ScanRequest};
 use super::pause::Editor;
 use super::paused::PauseState;
-use super::redrive::HandlingSettings;
 use super::{Exit, StreamContext, ToolError};
-use crate::lease::backfill::{BackfillRow, Phase};
+use crate::handler::AnyHandler;
 use crate::time::Timestamp;
 
 /// A finished backfill.
@@ -58,7 +61,7 @@ impl Backfill<'_> {
         &self,
         mut row: BackfillRow,
         continues: bool,
-        handling: HandlingSettings,
+        handler: AnyHandler,
     ) -> Result<Completed, ToolError> {
         if continues {
             self.reread(&mut row).await?;
@@ -74,7 +77,7 @@ impl Backfill<'_> {
                 .map_err(cannot_continue)?;
             excluded = seal.excluded;
             self.editor(&row).begin().await?;
-            self.deliver(&mut row, &mut spool, &survey.description.arn, handling).await?;
+            self.deliver(&mut row, &mut spool, &survey.description.arn, handler).await?;
             self.finish(&mut row).await?;
         }
         self.require_time(&row)?;

@@ -9,15 +9,16 @@ use tokio::time::{Instant, sleep};
 use super::changes;
 use super::inserts::Inserts;
 use super::job::{Backfill, CHECK_INTERVAL, Step, interrupted, refusal, superseded};
+use super::row::{BackfillRow, Phase};
 use super::scan::Scan;
 use super::spool::{self, Spool};
+use super::store;
 use crate::cli::operator::edits::Place;
 use crate::cli::operator::moves::{self, Move};
 use crate::cli::operator::retry::retry;
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{ToolError, backfills, leases, pause, recreated};
+use crate::cli::operator::{ToolError, leases, pause, recreated};
 use crate::engine::coordinator::opening::row_of;
-use crate::lease::backfill::{BackfillRow, Phase};
 use crate::lease::rows::update_stream;
 use crate::source::timing::CLOCK_RESOLUTION;
 use crate::util::random;
@@ -181,7 +182,7 @@ impl Backfill<'_> {
             sleep(CHECK_INTERVAL).await;
             let check = async {
                 let progress = BackfillRow { items: scanned.get(), ..row.clone() };
-                if !backfills::replace(self.context, row, &progress).await? {
+                if !store::replace(self.context, row, &progress).await? {
                     return Err(superseded());
                 }
                 self.require_pause(row).await

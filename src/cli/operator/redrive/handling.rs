@@ -1,38 +1,32 @@
-//! Chooses which records of a stored batch to deliver, and passes them through the engine's retry loop.
+//! Chooses which records of a stored batch to deliver, and collects their outcomes.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
 use super::document::{FailureDocument, StoredBatch};
 use super::evidence::Evidence;
-use super::host::{Failures, Halt, StoredHost, delivery};
 use super::ledger::{Ledger, Uncertainty, Unconfirmed, Verdict};
 use super::outcome::{BatchOutcome, KeptBecause, RecordOutcome, StoredRecord};
 use super::settings::HandlingSettings;
-use super::worklist::Worklist;
+use super::worklist::{Worklist, interrupted};
+use crate::cli::operator::delivery::{Delivered, Deliverer, Halt, Origin};
 use crate::cli::operator::files::sync;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::destination::GivenUp;
-use crate::engine::processor::delivery::Delivery;
 use crate::engine::processor::item::Disposition;
 use crate::engine::unpack;
 use crate::record::{Record, SequenceNumber};
 
-/// How long a handler or a table that rejects calls is retried. Someone is waiting, and can repeat the command.
-const MAX_REJECTION: Duration = Duration::from_secs(5);
-
 /// The deliveries of one redrive.
 pub(crate) struct Handling {
     settings: HandlingSettings,
-    failures: Failures,
+    deliverer: Deliverer,
     shard: Option<ShardHandling>,
 }
 
 struct ShardHandling {
     id: String,
-    delivery: Delivery,
     evidence: Evidence,
     /// The outcomes of the shard's earlier records. A run that crashes before its checkpoint leaves a batch that the next
     /// run gives up again.
@@ -41,7 +35,7 @@ struct ShardHandling {
 
 impl Handling {
     pub(crate) fn new(settings: HandlingSettings) -> Self {
-        Self { settings, failures: Failures::default(), shard: None }
+        Self { deliverer: Deliverer::new(settings.for_delivery()), settings, shard: None }
     }
 
     pub(super) fn keeps_going(&self) -> bool {
@@ -66,45 +60,53 @@ impl Handling {
         document: &FailureDocument,
         records: Vec<Record>,
     ) -> Result<BatchOutcome, ToolError> {
-        let Self { settings, failures, shard } = self;
+        let Self { settings, deliverer, shard } = self;
         shard.take_if(|shard| shard.id != stored.shard);
-        let shard = shard.get_or_insert_with(|| ShardHandling::new(settings, &stored.shard, list));
+        let shard = shard.get_or_insert_with(|| ShardHandling::new(&stored.shard));
         let evidence = &mut shard.evidence;
         let opening =
             Ledger::open(context, list, document, &records, settings.unconfirmed, evidence);
-        let ledger = if settings.transactions.is_on() { Some(opening.await?) } else { None };
+        let mut ledger = if settings.transactions.is_on() { Some(opening.await?) } else { None };
         // Receipts tell copies apart better: after a rewind, a record that was applied may be owed again.
         let drops_copies = ledger.is_none() || stored.receipt.is_none();
-        let entries = records
+        let mut entries = records
             .iter()
             .cloned()
             .flat_map(|record| unpack(record, false))
             .map(StoredRecord::open)
             .collect();
-        let id = &stored.shard;
-        let mut host = StoredHost {
-            context,
-            list,
-            shard: id,
-            settings,
-            failures,
-            ledger,
-            entries,
-            invocation: "redrive",
-            max_rejection: MAX_REJECTION,
-            rejected_since: None,
+        let choice = Choice {
+            // A malformed aggregate was given up because it cannot be unpacked.
+            deaggregates: settings.deaggregates && document.reason() != GivenUp::BrokenAggregate,
+            unconfirmed: settings.unconfirmed,
+            seen: &shard.seen,
+            drops_copies,
         };
-        // A malformed aggregate was given up because it cannot be unpacked.
-        let deaggregates = settings.deaggregates && document.reason() != GivenUp::BrokenAggregate;
+        // The table may have a newer stream by now.
+        let stream_arn = document.stream_arn();
+        let pinned = context.stream.pinned(stream_arn);
+        let origin = Origin {
+            stream: pinned.as_ref().unwrap_or(&context.stream),
+            stream_arn,
+            shard: &stored.shard,
+            stop: &list.stop,
+            on_retry: &|_| {},
+        };
         let halt = loop {
-            choose(&mut host, deaggregates, &shard.seen, drops_copies);
-            match host.deliver_open(&mut shard.delivery).await {
-                Err(Halt::Outdated) => {}
-                result => break result.err(),
+            entries = choose(entries, ledger.as_mut(), choice);
+            let is_open = |entry: &&mut StoredRecord| entry.outcome == RecordOutcome::Open;
+            let open: Vec<_> = entries.iter_mut().filter(is_open).collect();
+            let items = open.iter().map(|entry| entry.item.clone()).collect();
+            let Delivered { outcomes, halt } =
+                deliverer.deliver(origin, items, ledger.as_mut()).await;
+            open.into_iter().zip(outcomes).for_each(|(entry, new)| entry.outcome = new.into());
+            if !matches!(halt, Some(Halt::Outdated)) {
+                break halt;
             }
         };
-        write_off(&host).await?;
-        let entries = host.entries;
+        if let Some(ledger) = &ledger {
+            write_off(ledger, &entries).await?;
+        }
         let has_delivered = entries.iter().any(|entry| entry.outcome == RecordOutcome::Delivered);
         settings.output.as_deref().filter(|_| has_delivered).map_or(Ok(()), sync)?;
         let all = entries.len();
@@ -128,24 +130,31 @@ impl Handling {
 }
 
 impl ShardHandling {
-    fn new(settings: &HandlingSettings, id: &str, list: &Worklist) -> Self {
-        let delivery = delivery(settings, id, &list.stream_arn);
-        Self { id: id.to_owned(), delivery, evidence: Evidence::default(), seen: HashMap::new() }
+    fn new(id: &str) -> Self {
+        Self { id: id.to_owned(), evidence: Evidence::default(), seen: HashMap::new() }
     }
+}
+
+/// What decides, apart from the ledger, which records are delivered.
+#[derive(Clone, Copy)]
+struct Choice<'a> {
+    deaggregates: bool,
+    unconfirmed: Unconfirmed,
+    seen: &'a HashMap<RecordIdentity, RecordOutcome>,
+    drops_copies: bool,
 }
 
 /// Unpacks the open records that need it, and closes those that must not be delivered.
 fn choose(
-    host: &mut StoredHost<'_, Ledger<'_>>,
-    deaggregates: bool,
-    seen: &HashMap<RecordIdentity, RecordOutcome>,
-    drops_copies: bool,
-) {
+    stored: Vec<StoredRecord>,
+    mut ledger: Option<&mut Ledger<'_>>,
+    Choice { deaggregates, unconfirmed, seen, drops_copies }: Choice<'_>,
+) -> Vec<StoredRecord> {
     let mut entries = Vec::new();
-    for entry in std::mem::take(&mut host.entries) {
+    for entry in stored {
         let record = &entry.item.record;
         let is_begun =
-            host.ledger.as_ref().is_some_and(|ledger| ledger.verdict(record) == Verdict::Unpack);
+            ledger.as_ref().is_some_and(|ledger| ledger.verdict(record) == Verdict::Unpack);
         if entry.outcome != RecordOutcome::Open
             || record.sub_sequence.is_some()
             || !(deaggregates || is_begun)
@@ -155,58 +164,57 @@ fn choose(
         }
         let sequence = record.sequence.clone();
         let items = unpack(entry.item.record, true);
-        if let Some(ledger) = &mut host.ledger {
+        if let Some(ledger) = &mut ledger {
             ledger.unpacked.insert(sequence, items.len() as u64);
         }
         entries.extend(items.into_iter().map(StoredRecord::open));
     }
-    for (index, StoredRecord { item, outcome }) in
-        entries.iter_mut().enumerate().filter(|(_, it)| it.outcome == RecordOutcome::Open)
+    for StoredRecord { item, outcome } in
+        entries.iter_mut().filter(|it| it.outcome == RecordOutcome::Open)
     {
-        item.mark.index = index as u64;
-        let is_in_doubt = host.ledger.as_ref().is_some_and(|it| it.is_in_doubt(&item.record));
+        let is_in_doubt = ledger.as_ref().is_some_and(|it| it.is_in_doubt(&item.record));
         let earlier = seen.get(&RecordIdentity::of(&item.record));
         let earlier = earlier.filter(|_| drops_copies || is_in_doubt);
-        *outcome =
-            match (host.ledger.as_ref().map(|ledger| ledger.verdict(&item.record)), earlier) {
-                (Some(Verdict::Applied | Verdict::Superseded), _)
-                | (_, Some(RecordOutcome::Delivered | RecordOutcome::Repeated)) => {
-                    RecordOutcome::Repeated
-                }
-                (
-                    Some(Verdict::Unconfirmed(Uncertainty::NoReceipt | Uncertainty::Rewound(_))),
-                    _,
-                ) if host.settings.unconfirmed == Unconfirmed::Delete => RecordOutcome::Deleted,
-                (Some(Verdict::Unconfirmed(uncertainty)), _) => {
-                    RecordOutcome::Kept(KeptBecause::Unconfirmed(uncertainty))
-                }
-                (Some(Verdict::Unpack), _) => RecordOutcome::Kept(KeptBecause::Failed(
-                    "it was partly applied as an aggregate, and is none now".into(),
-                )),
-                (_, Some(kept)) => kept.clone(),
-                _ if item.what == Disposition::Pass => RecordOutcome::Delivered,
-                _ => RecordOutcome::Open,
-            };
+        *outcome = match (ledger.as_ref().map(|ledger| ledger.verdict(&item.record)), earlier) {
+            (Some(Verdict::Applied | Verdict::Superseded), _)
+            | (_, Some(RecordOutcome::Delivered | RecordOutcome::Repeated)) => {
+                RecordOutcome::Repeated
+            }
+            (Some(Verdict::Unconfirmed(Uncertainty::NoReceipt | Uncertainty::Rewound(_))), _)
+                if unconfirmed == Unconfirmed::Delete =>
+            {
+                RecordOutcome::Deleted
+            }
+            (Some(Verdict::Unconfirmed(uncertainty)), _) => {
+                RecordOutcome::Kept(KeptBecause::Unconfirmed(uncertainty))
+            }
+            (Some(Verdict::Unpack), _) => RecordOutcome::Kept(KeptBecause::Failed(
+                "it was partly applied as an aggregate, and is none now".into(),
+            )),
+            (_, Some(kept)) => kept.clone(),
+            _ if item.what == Disposition::Pass => RecordOutcome::Delivered,
+            _ => RecordOutcome::Open,
+        };
     }
-    host.entries = entries;
+    entries
 }
 
 /// Marks the records that are settled without a commit, so that their receipt can become complete.
-async fn write_off(host: &StoredHost<'_, Ledger<'_>>) -> Result<(), ToolError> {
-    let Some(ledger) = &host.ledger else { return Ok(()) };
+async fn write_off(ledger: &Ledger<'_>, entries: &[StoredRecord]) -> Result<(), ToolError> {
     let is_unmarked = |entry: &&StoredRecord| match entry.outcome {
         RecordOutcome::Delivered => entry.item.what == Disposition::Pass,
         RecordOutcome::Repeated => ledger.verdict(&entry.item.record) != Verdict::Applied,
         RecordOutcome::Deleted => true,
         RecordOutcome::Open | RecordOutcome::Kept(_) => false,
     };
-    let unmarked = host.entries.iter().filter(is_unmarked);
+    let unmarked = entries.iter().filter(is_unmarked);
     ledger.write_off(&Vec::from_iter(unmarked.map(|entry| entry.item.record.clone()))).await
 }
 
 fn error_of(halt: Halt, done: usize, all: usize) -> Option<ToolError> {
     match halt {
         Halt::Outdated => None,
+        Halt::Interrupted => Some(interrupted()),
         Halt::Error(error) => Some(error),
         Halt::Failed(why) => {
             let text = format!(

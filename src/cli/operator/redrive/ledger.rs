@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::document::FailureDocument;
 use super::evidence::Evidence;
-use super::journal::{Entered, Journal};
 use super::worklist::Worklist;
+use crate::cli::operator::delivery::{Entered, Journal};
 use crate::cli::operator::retry::retry;
 use crate::cli::operator::{Exit, StreamContext, ToolError, receipts};
 use crate::handler::Writes;

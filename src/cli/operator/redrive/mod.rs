@@ -1,17 +1,14 @@
 //! Passes given-up batches to a handler again: in order, and each deleted when it is done (§redrive-in-order).
 //!
-//! This module finds, loads and deletes the batches. [`handling`] delivers their records through the engine's retry
-//! loop, and with transactions [`ledger`] has each applied once.
+//! This module finds, loads and deletes the batches. [`handling`] chooses the records to deliver,
+//! and with transactions [`ledger`] has each applied once.
 
 mod access;
 mod bucket;
 mod document;
 mod evidence;
-mod feed;
 mod file;
 mod handling;
-mod host;
-mod journal;
 mod ledger;
 #[cfg(test)]
 mod model;
@@ -28,20 +25,18 @@ pub(crate) use self::access::{RedriveSource, StoreAccess};
 use self::document::FailureDocument;
 pub(crate) use self::document::{LOCAL_RUN, StoredBatch};
 use self::evidence::Evidence;
-pub(super) use self::feed::{Feed, FeedEnd};
 pub(crate) use self::handling::Handling;
-pub(super) use self::journal::{Entered, Journal};
 use self::ledger::{Ledger, Verdict};
 pub(crate) use self::ledger::{Uncertainty, Unconfirmed};
 pub(crate) use self::outcome::{BatchOutcome, Kept, KeptBecause, RecordState};
-pub(crate) use self::settings::{HandlingSettings, KeepGoing};
+pub(crate) use self::settings::HandlingSettings;
 use self::store::{FailureStore, Remainder};
 pub(crate) use self::worklist::{Selection, Worklist};
+pub(crate) use super::delivery::KeepGoing;
 use super::failures::{documents, failed_batch};
 use super::survey::Survey;
-use super::{Exit, StreamContext, ToolError, backfills, seek};
+use super::{Exit, StreamContext, ToolError, backfill, seek};
 use crate::destination::FailedBatch;
-use crate::lease::backfill::BackfillRow;
 use crate::record::Record;
 use crate::record::kpl::{self, Unpacked};
 
@@ -57,8 +52,6 @@ pub(crate) struct Redrive<'a> {
     overlapped: Vec<String>,
     /// The evidence that [`Self::states`] has read, by shard.
     evidence: HashMap<String, Evidence>,
-    /// Read with the batches, and again before each: a backfill may begin during a redrive.
-    backfill: BackfillRow,
 }
 
 impl<'a> Redrive<'a> {
@@ -79,12 +72,11 @@ impl<'a> Redrive<'a> {
             shard: None,
             overlapped: Vec::new(),
             evidence: HashMap::new(),
-            backfill: BackfillRow::default(),
         })
     }
 
     pub(crate) async fn collect(&mut self) -> Result<(), ToolError> {
-        self.backfill = backfills::read(self.context).await?;
+        self.list.backfill = backfill::read_row(self.context).await?;
         self.store.collect(&mut self.list).await?;
         // After a typo, the batch that was meant would be handled and deleted.
         let Some(id) = self.list.selection.skip.first() else { return Ok(()) };
@@ -107,7 +99,7 @@ impl<'a> Redrive<'a> {
             self.store.collect_more(&mut self.list, shard).await?;
         }
         self.list.check_interrupt()?;
-        self.backfill = backfills::require_none(self.context).await?;
+        self.list.backfill = backfill::require_no_backfill(self.context).await?;
         let Some(batch) = self.list.batches.pop_first() else { return Ok(None) };
         self.shard = Some(batch.shard.clone());
         let id = &batch.id;
@@ -198,7 +190,7 @@ impl<'a> Redrive<'a> {
     /// Records of a document as a batch of their own. It keeps the run and the time, which identify it for a receipt.
     fn copy(&self, document: &FailureDocument, records: Vec<Record>) -> FailedBatch {
         let (invocation, at) = document.given_up();
-        let batch = failed_batch(self.context, &self.list.stream_arn, document.shard(), records);
+        let batch = failed_batch(self.context, document.stream_arn(), document.shard(), records);
         let reason = document.reason();
         let error = document.error().map(Into::into);
         FailedBatch { invocation: invocation.into(), at, reason, error, ..batch }
@@ -266,7 +258,7 @@ impl<'a> Redrive<'a> {
 
     /// Whether a later backfill has delivered what the batch would change (§backfill-covers).
     fn is_covered(&self, document: &FailureDocument) -> bool {
-        document.given_up_at().is_some_and(|time| self.backfill.covers(time))
+        document.given_up_at().is_some_and(|time| self.list.backfill.covers(time))
     }
 
     async fn with_records(

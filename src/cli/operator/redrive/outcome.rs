@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::document::StoredBatch;
 use super::ledger::Uncertainty;
 use crate::cli::operator::ToolError;
+use crate::cli::operator::delivery::Outcome;
 use crate::engine::processor::item::Item;
 use crate::record::Record;
 
@@ -115,6 +116,16 @@ pub(super) enum RecordOutcome {
     Repeated,
     Deleted,
     Kept(KeptBecause),
+}
+
+impl From<Outcome> for RecordOutcome {
+    fn from(outcome: Outcome) -> Self {
+        match outcome {
+            Outcome::Delivered => Self::Delivered,
+            Outcome::Failed(error) => Self::Kept(KeptBecause::Failed(error)),
+            Outcome::HeldBack => Self::Kept(KeptBecause::HeldBack),
+        }
+    }
 }
 
 pub(super) struct StoredRecord {

@@ -1,10 +1,15 @@
 //! The settings of a redrive that delivers records.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::ledger::Unconfirmed;
+use crate::cli::operator::delivery::{DeliverySettings, KeepGoing, OnFailure};
 use crate::handler::AnyHandler;
 use crate::subscription::transactions::TransactionSettings;
+
+/// How long a handler or a table that rejects calls is retried. Someone is waiting, and can repeat the command.
+const RETRY_TIME: Duration = Duration::from_secs(5);
 
 /// How a redrive delivers records.
 pub(crate) struct HandlingSettings {
@@ -21,11 +26,15 @@ pub(crate) struct HandlingSettings {
     pub(crate) keep_going: Option<KeepGoing>,
 }
 
-/// How a redrive goes on after a record that fails.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct KeepGoing {
-    /// It ends early after so many failed records in a row.
-    pub(crate) max_failures: usize,
-    /// Whether later records with the partition key of a failed one are kept too.
-    pub(crate) holds_keys: bool,
+impl HandlingSettings {
+    pub(super) fn for_delivery(&self) -> DeliverySettings {
+        DeliverySettings {
+            handler: self.handler.clone(),
+            batch_size: self.batch_size,
+            transactions: self.transactions.clone(),
+            invocation: "redrive",
+            on_failure: self.keep_going.map_or(OnFailure::Stop, OnFailure::KeepGoing),
+            retry_time: RETRY_TIME,
+        }
+    }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tokio_util::sync::CancellationToken;
 
 use super::document::{FailureDocument, StoredBatch};
+use crate::cli::operator::backfill::BackfillRow;
 use crate::cli::operator::{Exit, ToolError};
 use crate::lease::receipt::ReceiptId;
 use crate::lease::receipt::range::RecordRange;
@@ -48,6 +49,8 @@ pub(crate) struct Worklist {
     pub(crate) left: usize,
     /// How many messages of the mapping were found for this stream, and are left alone.
     pub(crate) left_of_mapping: usize,
+    /// Read with the batches, and again before each: a backfill may begin during a redrive.
+    pub(super) backfill: BackfillRow,
     /// Ends the redrive between two calls.
     pub(crate) stop: CancellationToken,
 }

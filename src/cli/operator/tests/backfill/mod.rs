@@ -11,15 +11,16 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::bank::{Bank, COUNTS, increments_of};
+use super::receipts::paying;
 use super::*;
+use crate::cli::operator::backfill::Phase;
 use crate::cli::operator::backfill::{
-    Backfill, BackfillSettings, Completed, ScanPage, ScanRequest, Tables, must_continue,
+    Backfill, BackfillSettings, Completed, ScanPage, ScanRequest, Tables, abandon, must_continue,
+    read_row, require_no_backfill,
 };
-use crate::cli::operator::redrive::{HandlingSettings, Unconfirmed};
 use crate::cli::operator::table::RawTable;
 use crate::filter::Filter;
 use crate::handler::{AnyHandler, HandlerError, Writes};
-use crate::lease::backfill::Phase;
 use crate::subscription::transactions::TransactionSettings;
 
 const STREAM: &str = "dynamodb:orders";
@@ -59,6 +60,8 @@ impl Orders {
             key_names: vec!["id".to_owned()],
             view_type: "NEW_AND_OLD_IMAGES".to_owned(),
             filter: None,
+            batch_size: 5,
+            transactions: TransactionSettings { tables: Some(vec![COUNTS.to_owned()]) },
             views: vec![COUNTS.to_owned()],
             margin: secs(60),
             limit: DAY,
@@ -147,21 +150,9 @@ impl Orders {
             stop: CancellationToken::new(),
             on_progress: &|_, _| {},
         };
-        let row = backfills::read(&self.site.context).await?;
+        let row = read_row(&self.site.context).await?;
         let continues = must_continue(&self.site.context, &row).await?;
-        backfill.run(row, continues, self.handling()).await
-    }
-
-    fn handling(&self) -> HandlingSettings {
-        HandlingSettings {
-            handler: AnyHandler::new(self.handler()),
-            output: None,
-            batch_size: 5,
-            deaggregates: false,
-            transactions: TransactionSettings { tables: Some(vec![COUNTS.to_owned()]) },
-            unconfirmed: Unconfirmed::Keep,
-            keep_going: None,
-        }
+        backfill.run(row, continues, AnyHandler::new(self.handler())).await
     }
 
     async fn run(&self, subscription: Subscription) {
@@ -187,7 +178,7 @@ impl Orders {
     }
 
     async fn phase(&self) -> Option<Phase> {
-        backfills::read(&self.site.context).await.unwrap().phase
+        read_row(&self.site.context).await.unwrap().phase
     }
 
     /// Kills a backfill after its first batch.
@@ -254,11 +245,7 @@ async fn a_view_with_items_is_refused_and_the_stream_stays_paused() {
     let orders = Orders::new(1, 10);
     orders.backfill().await.unwrap();
     assert_fails(orders.backfill().await, Exit::Refused, "the table counts has items");
-    assert_fails(
-        backfills::require_none(&orders.site.context).await,
-        Exit::Refused,
-        "resume --force",
-    );
+    assert_fails(require_no_backfill(&orders.site.context).await, Exit::Refused, "resume --force");
     assert!(orders.site.survey().await.pause.is_editing() && orders.spool_files().is_empty());
 
     orders.bank.forget(orders.bank.counts().into_keys());
@@ -310,14 +297,14 @@ async fn a_backfill_never_resumes_over_a_gap() {
 #[seeded::test]
 async fn an_abandoned_backfill_commits_nothing_more() {
     let orders = Orders::new(1, 100);
-    let abandon = async {
+    let abandoning = async {
         while orders.bank.counts().is_empty() {
             sleep(Duration::from_millis(100)).await;
         }
-        backfills::abandon(&orders.site.context).await.unwrap().unwrap();
+        abandon(&orders.site.context).await.unwrap().unwrap();
         orders.bank.counts()
     };
-    let (result, counts) = tokio::join!(orders.backfill(), timeout(secs(600), abandon));
+    let (result, counts) = tokio::join!(orders.backfill(), timeout(secs(600), abandoning));
     assert_fails(result, Exit::Refused, "abandoned this backfill");
     assert_eq!(orders.bank.counts(), counts.unwrap());
 }
@@ -371,7 +358,7 @@ async fn a_backfill_covers_what_was_given_up_before_it_and_releases_parked_keys(
     assert_eq!(orders.site.owed().await.records(), 1);
     let outcomes = orders
         .site
-        .outcomes(orders.bank.documents().path(), orders.handling(), None)
+        .outcomes(orders.bank.documents().path(), paying(orders.handler()), None)
         .await
         .unwrap();
     let results: Vec<_> = outcomes.iter().map(|it| (it.is_covered, it.delivered)).collect();

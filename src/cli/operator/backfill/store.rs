@@ -1,8 +1,8 @@
 //! The tool's reads and writes of a stream's backfill row, which other commands respect (§backfill-once).
 
-use super::retry::{TRIES, retry};
-use super::{Exit, StreamContext, ToolError};
-use crate::lease::backfill::{BACKFILL_ROW, BackfillRow, Phase};
+use super::row::{BACKFILL_ROW, BackfillRow, Phase};
+use crate::cli::operator::retry::{TRIES, retry};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::lease::{Change, LeaseKey, Update, rows};
 
 pub(super) fn key(context: &StreamContext) -> LeaseKey {
@@ -10,7 +10,7 @@ pub(super) fn key(context: &StreamContext) -> LeaseKey {
 }
 
 /// Makes no call for a Kinesis stream, which has no backfills.
-pub(crate) async fn read(context: &StreamContext) -> Result<BackfillRow, ToolError> {
+pub(crate) async fn read_row(context: &StreamContext) -> Result<BackfillRow, ToolError> {
     if context.stream.table().is_none() {
         return Ok(BackfillRow::default());
     }
@@ -39,9 +39,9 @@ pub(super) async fn replace(
     })
 }
 
-/// Like [`read`], but fails if a backfill is unfinished.
-pub(crate) async fn require_none(context: &StreamContext) -> Result<BackfillRow, ToolError> {
-    let row = read(context).await?;
+/// Like [`read_row`], but fails if a backfill is unfinished.
+pub(crate) async fn require_no_backfill(context: &StreamContext) -> Result<BackfillRow, ToolError> {
+    let row = read_row(context).await?;
     if !row.is_unfinished() {
         return Ok(row);
     }
@@ -56,7 +56,7 @@ pub(crate) async fn require_none(context: &StreamContext) -> Result<BackfillRow,
 /// Ends an unfinished backfill, so that none of its transactions commits any more. Returns its row, if there was one.
 pub(crate) async fn abandon(context: &StreamContext) -> Result<Option<BackfillRow>, ToolError> {
     for _ in 0..TRIES {
-        let row = read(context).await?;
+        let row = read_row(context).await?;
         if !row.is_unfinished() {
             return Ok(None);
         }
@@ -66,7 +66,7 @@ pub(crate) async fn abandon(context: &StreamContext) -> Result<Option<BackfillRo
         let edits = [edit];
         match retry(|| rows::update(&*context.store, &key, &condition, &change, &edits)).await? {
             Update::Applied(_) => return Ok(Some(row)),
-            Update::Refused(_) if read(context).await?.phase == Some(Phase::Abandoned) => {
+            Update::Refused(_) if read_row(context).await?.phase == Some(Phase::Abandoned) => {
                 return Ok(Some(row));
             }
             Update::Refused(_) => {}

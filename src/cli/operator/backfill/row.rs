@@ -1,8 +1,8 @@
 //! The permanent row of a table's backfills (§backfill-once). Only the tool reads it.
 
-use super::attribute::Attribute;
-use super::value::Stored;
-use super::{Annotation, Attributes, Condition, Edit, Odd, Value};
+use crate::lease::attribute::Attribute;
+use crate::lease::value::Stored;
+use crate::lease::{Annotation, Attributes, Condition, Edit, Odd, Value};
 use crate::time::Timestamp;
 
 /// Follows the stream's key and a colon in the row's key: `orders@dynamodb:backfill`.

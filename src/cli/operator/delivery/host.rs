@@ -1,0 +1,257 @@
+//! The tool as the host of the engine's retry loop. It has no lease, age limit, filter or destination.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::iter::repeat_n;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::journal::{Entered, Journal};
+use super::{Delivered, DeliverySettings, Halt, OnFailure, Origin, Outcome, cause_of};
+use crate::cli::operator::{Exit, ToolError};
+use crate::destination::GivenUp;
+use crate::engine::processor::call::{BatchFailure, Called, call};
+use crate::engine::processor::delivery::{
+    CallEnd, CommitOutcome, Delivery, Failed, Host, Prepared, RetryHints, Unfinished, Work,
+};
+use crate::engine::processor::item::{Item, Items};
+use crate::engine::processor::parked::cut_at_parked;
+use crate::handler::{Batch, BatchContext, FailureKind, HandlerError, Writes, WritesFault};
+use crate::lease::Attempts;
+use crate::record::Record;
+use crate::report::problem::{Cause, Problem};
+
+/// A table's error is reported only after this time. Most conflicts last milliseconds.
+const BRIEF_CONFLICT: Duration = Duration::from_secs(1);
+
+/// What the failures of earlier batches mean for later ones.
+#[derive(Default)]
+pub(super) struct Failures {
+    /// The partition keys of failed records, if later records of these keys are held back.
+    held_keys: BTreeSet<String>,
+    /// How many records have failed since the last success.
+    in_a_row: usize,
+}
+
+pub(super) struct ToolHost<'a, J> {
+    settings: &'a DeliverySettings,
+    origin: Origin<'a>,
+    failures: &'a mut Failures,
+    /// Set if transactions are on.
+    journal: Option<&'a mut J>,
+    outcomes: Vec<Outcome>,
+    /// How many records the last call had.
+    called: usize,
+    /// When the retry time began.
+    failing_since: Option<Instant>,
+}
+
+impl<'a, J: Journal> ToolHost<'a, J> {
+    pub(super) fn new(
+        settings: &'a DeliverySettings,
+        origin: Origin<'a>,
+        failures: &'a mut Failures,
+        journal: Option<&'a mut J>,
+    ) -> Self {
+        let outcomes = Vec::new();
+        Self { settings, origin, failures, journal, outcomes, called: 0, failing_since: None }
+    }
+
+    pub(super) async fn deliver(mut self, delivery: &mut Delivery, items: Vec<Item>) -> Delivered {
+        let mut items = VecDeque::from(items);
+        items.iter_mut().zip(0..).for_each(|(item, index)| item.mark.index = index);
+        let halt = loop {
+            let batch = next_batch(&mut items, delivery.batch_size(self.settings.batch_size));
+            if batch.len() == 0 {
+                break None;
+            }
+            let mut work = Work::new(batch, |records| self.batch_of(records));
+            if let Err(halt) = delivery.deliver(&mut self, &mut work).await {
+                break Some(halt);
+            }
+        };
+        Delivered { outcomes: self.outcomes, halt }
+    }
+
+    fn batch_of(&self, records: Vec<Record>) -> Batch {
+        let Origin { stream, stream_arn, shard, .. } = self.origin;
+        let batch = Batch::of_records(records).stream(stream.clone(), stream_arn);
+        let is_transactional = self.journal.is_some();
+        let context = BatchContext { fencing_token: None, is_transactional, is_redrive: true };
+        batch.shard(shard).invocation(self.settings.invocation).build().with_context(context)
+    }
+
+    /// Sets the outcome of the first `count` records of the current part.
+    fn decide(&mut self, work: &mut Work, count: usize, outcome: Outcome) {
+        self.outcomes.extend(repeat_n(outcome, count));
+        work.done(count);
+    }
+
+    /// Fails if a retry after this `wait` would be past the retry time.
+    fn check_retry_time(&mut self, problem: &Problem, wait: Duration) -> Result<(), Halt> {
+        let is_attempt = matches!(problem.cause(), Cause::Handler(error)
+            if !matches!(error.kind(), FailureKind::NotTried | FailureKind::Throttled));
+        if is_attempt && !matches!(self.settings.on_failure, OnFailure::Retry) {
+            // The failure policy limits these.
+            self.failing_since = None;
+            return Ok(());
+        }
+        let since = self.failing_since.get_or_insert_with(Instant::now);
+        match problem.cause() {
+            _ if since.elapsed() + wait <= self.settings.retry_time => Ok(()),
+            // Only a record that fails alone is at fault.
+            _ if is_attempt && self.called > 1 => Ok(()),
+            _ if is_attempt => Err(Halt::Failed(problem.clone())),
+            Cause::Handler(_) => Err(ended_by(problem)),
+            _ => Err(failed(problem.text())),
+        }
+    }
+}
+
+/// Takes up to `size` leading items that can share a batch.
+fn next_batch(items: &mut VecDeque<Item>, size: usize) -> Items {
+    let mut batch = Items::default();
+    while batch.len() < size
+        && let Some(item) = items.pop_front()
+    {
+        if let Some(item) = batch.push(item) {
+            items.push_front(item);
+            break;
+        }
+    }
+    batch
+}
+
+/// Fails if further calls could do harm: a handler that returns no writes may be applying them by itself.
+fn check_returns_writes(problem: &Problem) -> Result<(), Halt> {
+    match problem.cause() {
+        Cause::Handler(error) if error.fault() == Some(WritesFault::Missing) => {
+            Err(ended_by(problem))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn ended_by(problem: &Problem) -> Halt {
+    failed(format!("the handler failed: {}", problem.text()))
+}
+
+fn failed(text: impl Into<String>) -> Halt {
+    Halt::Error(ToolError::new(Exit::Failed, text))
+}
+
+impl<J: Journal> Host for ToolHost<'_, J> {
+    type End = Halt;
+    type Call = ();
+
+    async fn next_part(&mut self, work: &mut Work, _: bool) -> Result<Option<Attempts>, Halt> {
+        if cut_at_parked(&self.failures.held_keys, work) {
+            self.decide(work, work.records().len(), Outcome::HeldBack);
+            return Ok(None);
+        }
+        let before = work.attempts().unwrap_or_default();
+        work.cut(before.size);
+        Ok(Some(before))
+    }
+
+    async fn prepare(
+        &mut self,
+        work: &mut Work,
+        before: Attempts,
+    ) -> Result<Option<Prepared<()>>, Halt> {
+        let batch = work.batch(|records| self.batch_of(records));
+        self.called = batch.len();
+        Ok(Some(Prepared { batch, before, call: () }))
+    }
+
+    /// A call is never dropped, because it would go on in the target.
+    async fn call(&mut self, _: &mut Work, prepared: &mut Prepared<()>) -> (Called, usize) {
+        call(&self.settings.handler, &prepared.batch, &CancellationToken::new()).await
+    }
+
+    async fn commit(
+        &mut self,
+        _: &Work,
+        batch: &Batch,
+        writes: &Writes,
+    ) -> Result<CommitOutcome, Halt> {
+        // Without a journal, the call has already failed for returning writes.
+        let journal = self.journal.as_mut().ok_or_else(|| failed("transactions are off"))?;
+        match journal.commit(batch, writes).await.map_err(Halt::Error)? {
+            Entered::Committed => Ok(CommitOutcome::Committed),
+            Entered::Cancelled(cancellation) if cancellation.is_transient() => {
+                Ok(CommitOutcome::Resend(cancellation))
+            }
+            Entered::Cancelled(cancellation) => Ok(CommitOutcome::Failed(cancellation)),
+            Entered::Outdated => Err(Halt::Outdated),
+        }
+    }
+
+    fn complete(&mut self, work: &mut Work, _: &Batch, done: usize) -> Result<(), BatchFailure> {
+        if done > 0 {
+            self.failures.in_a_row = 0;
+            self.failing_since = None;
+        }
+        self.decide(work, done, Outcome::Delivered);
+        Ok(())
+    }
+
+    async fn finish(&mut self, work: &mut Work, (): (), end: CallEnd) -> RetryHints {
+        if let CallEnd::Incomplete(attempts) | CallEnd::Rejected { attempts, .. } = end {
+            work.set_attempts(attempts);
+        }
+        RetryHints::default()
+    }
+
+    async fn abandon(&mut self, _: &mut Work, (): (), _: Unfinished<'_>) -> Halt {
+        match self.origin.stop.is_cancelled() {
+            true => Halt::Interrupted,
+            false => failed("the handler did not start"),
+        }
+    }
+
+    async fn back_off(
+        &mut self,
+        _: &Work,
+        wait: Option<Duration>,
+        problem: &Problem,
+    ) -> Result<(), Halt> {
+        check_returns_writes(problem)?;
+        let wait = wait.unwrap_or_default();
+        self.check_retry_time(problem, wait)?;
+        let has_lasted = self.failing_since.is_some_and(|since| since.elapsed() >= BRIEF_CONFLICT);
+        if has_lasted || matches!(problem.cause(), Cause::Handler(_)) {
+            (self.origin.on_retry)(cause_of(problem));
+        }
+        self.origin.stop.run_until_cancelled(sleep(wait)).await.ok_or(Halt::Interrupted)
+    }
+
+    async fn give_up(
+        &mut self,
+        work: &mut Work,
+        reason: GivenUp,
+        _: Attempts,
+        last_call: Option<Failed>,
+    ) -> Result<(), Halt> {
+        let without_call = || {
+            Problem::new(Cause::Handler(HandlerError::new(reason.to_string())), reason.to_string())
+        };
+        let problem = last_call.map_or_else(without_call, |failed| failed.error);
+        check_returns_writes(&problem)?;
+        let OnFailure::KeepGoing(keep_going) = self.settings.on_failure else {
+            return Err(Halt::Failed(problem));
+        };
+        let keys = work.records().iter().filter_map(|record| record.partition_key.clone());
+        self.failures.held_keys.extend(keys.filter(|_| keep_going.holds_keys));
+        self.failures.in_a_row += work.records().len();
+        self.decide(work, work.records().len(), Outcome::Failed(problem.text().into()));
+        if self.failures.in_a_row < keep_going.max_failures {
+            return Ok(());
+        }
+        Err(failed(format!(
+            "ended early, because {} records in a row have failed: fix the handler, or raise --max-failures",
+            self.failures.in_a_row
+        )))
+    }
+}

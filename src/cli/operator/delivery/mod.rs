@@ -1,0 +1,158 @@
+//! Passes records from the tool to a handler, in order and through the engine's retry loop.
+//!
+//! A redrive and a backfill differ in their [`Journal`], and in what they do [on a failure](OnFailure).
+
+mod host;
+mod journal;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use self::host::{Failures, ToolHost};
+pub(super) use self::journal::{Entered, Journal};
+use super::ToolError;
+use crate::destination::Discard;
+use crate::engine::processor::delivery::{Delivery, Rules};
+use crate::engine::processor::item::Item;
+use crate::handler::{AnyHandler, Handler};
+use crate::report::problem::{Cause, Problem};
+use crate::source::StreamName;
+use crate::subscription::failure::FailurePolicy;
+use crate::subscription::transactions::TransactionSettings;
+
+pub(super) struct DeliverySettings {
+    pub(super) handler: AnyHandler,
+    pub(super) batch_size: usize,
+    pub(super) transactions: TransactionSettings,
+    /// The name that batches have in place of a run's.
+    pub(super) invocation: &'static str,
+    pub(super) on_failure: OnFailure,
+    /// How long calls and commits are retried without any progress.
+    pub(super) retry_time: Duration,
+}
+
+/// What follows a call that fails on its records. A call that is only rejected is always retried.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum OnFailure {
+    Stop,
+    /// Halve the batch down to the record that fails, and go on without it.
+    KeepGoing(KeepGoing),
+    /// Halve the batch likewise, and stop at a record that still fails after the retry time.
+    Retry,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeepGoing {
+    /// The delivery ends early after so many failed records in a row.
+    pub(crate) max_failures: usize,
+    /// Whether later records with the partition key of a failed one are held back.
+    pub(crate) holds_keys: bool,
+}
+
+/// Where records come from, and how their command follows the delivery.
+#[derive(Clone, Copy)]
+pub(super) struct Origin<'a> {
+    pub(super) stream: &'a StreamName,
+    pub(super) stream_arn: &'a str,
+    pub(super) shard: &'a str,
+    /// Ends the wait before a retry.
+    pub(super) stop: &'a CancellationToken,
+    /// Called with the error before a retry.
+    pub(super) on_retry: &'a dyn Fn(&str),
+}
+
+/// What has become of a record.
+#[derive(Clone, Debug)]
+pub(super) enum Outcome {
+    Delivered,
+    Failed(Arc<str>),
+    /// An earlier record of its key has failed.
+    HeldBack,
+}
+
+/// Why a delivery ends before its last record.
+pub(super) enum Halt {
+    /// The handler fails on the next record, or on a batch that begins with it.
+    Failed(Problem),
+    /// The journal has changed, so the records must be chosen again.
+    Outdated,
+    Interrupted,
+    Error(ToolError),
+}
+
+pub(super) struct Delivered {
+    /// One for each of the leading records.
+    pub(super) outcomes: Vec<Outcome>,
+    pub(super) halt: Option<Halt>,
+}
+
+/// The deliveries of one command.
+pub(super) struct Deliverer {
+    settings: DeliverySettings,
+    failures: Failures,
+    /// The last shard and its retry loop, which has learnt how many records fit in a transaction.
+    shard: Option<(String, Delivery)>,
+}
+
+impl Deliverer {
+    pub(super) fn new(settings: DeliverySettings) -> Self {
+        Self { settings, failures: Failures::default(), shard: None }
+    }
+
+    /// How many records fill one call.
+    pub(super) fn batch_size(&self) -> usize {
+        let configured = self.settings.batch_size;
+        self.shard.as_ref().map_or(configured, |(_, delivery)| delivery.batch_size(configured))
+    }
+
+    /// Delivers `items` in batches. The `journal` must be given if transactions are on.
+    pub(super) async fn deliver(
+        &mut self,
+        origin: Origin<'_>,
+        items: Vec<Item>,
+        journal: Option<&mut impl Journal>,
+    ) -> Delivered {
+        let Self { settings, failures, shard } = self;
+        shard.take_if(|(id, _)| id != origin.shard);
+        let (_, delivery) = shard.get_or_insert_with(|| {
+            (origin.shard.to_owned(), Delivery::new(settings.rules(origin)))
+        });
+        ToolHost::new(settings, origin, failures, journal).deliver(delivery, items).await
+    }
+}
+
+impl DeliverySettings {
+    fn rules(&self, origin: Origin<'_>) -> Rules {
+        let (retries, bisect) = match self.on_failure {
+            OnFailure::Stop => (Some(0), false),
+            OnFailure::KeepGoing(_) => (Some(1), true),
+            OnFailure::Retry => (None, true),
+        };
+        // The host decides what becomes of a record that is given up, but a policy without a destination gives none up.
+        let policy = FailurePolicy {
+            retries,
+            bisect,
+            destination: Some(Arc::new(Discard)),
+            ..FailurePolicy::default()
+        };
+        Rules {
+            shard: origin.shard.into(),
+            handler: Arc::new(self.handler.clone()),
+            is_remote: self.handler.function_arn(origin.stream_arn).is_some(),
+            policy,
+            transactions: self.transactions.clone(),
+            redacts_errors: false,
+            counters: Arc::default(),
+        }
+    }
+}
+
+/// The handler's or the table's error, without the records that it occurred on.
+pub(super) fn cause_of(problem: &Problem) -> &str {
+    match problem.cause() {
+        Cause::Handler(error) => error.text(),
+        _ => problem.text(),
+    }
+}
