@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::args::CheckArguments;
 use super::session::Session;
 use super::text::{reserve_stdout, say, say_json, say_table, warn};
-use crate::cli::operator::backfill::DynamoTables;
+use crate::cli::operator::backfill::{self, DynamoTables};
 use crate::cli::operator::check::{self, Access, Probe};
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError, clean, recreated};
@@ -87,6 +87,7 @@ async fn check_settings(session: &Session) {
     session.contexts.iter().flat_map(of_stream).collect::<BTreeSet<_>>().into_iter().for_each(warn);
     for context in &session.contexts {
         warn_of_existing_items(session, context).await;
+        warn_of_incomplete_view(context).await;
     }
     if let HandlerSetting::Lambda(function) = &session.handler {
         match check::target_timeout(&session.aws, function).await {
@@ -111,6 +112,20 @@ async fn warn_of_existing_items(session: &Session, context: &StreamContext) {
              `leasehold backfill --apply` before the first run"
         ));
     }
+}
+
+/// A read that fails has been reported by the probes of the lease table.
+async fn warn_of_incomplete_view(context: &StreamContext) {
+    let row = backfill::read_row(context).await.unwrap_or_default();
+    let Some(since) = row.incomplete_since() else { return };
+    let remedy = match row.is_unfinished() {
+        true => "see `leasehold status`",
+        false => "rebuild it with `leasehold backfill`",
+    };
+    warn(format!(
+        "the view of {} is INCOMPLETE since {since}, until a backfill finishes: {remedy}",
+        context.stream_key()
+    ));
 }
 
 fn filter_warnings(context: &StreamContext, filter: &Filter) -> Vec<String> {

@@ -76,7 +76,11 @@ const GROUPS: [(&str, &[Entry]); 5] = [
              && resume --function orders-reader",
         ]),
         on_stream("positions", &["positions --function orders-reader --output before.json"]),
-        on_stream("backfill", &["backfill --function order-totals-reader", "backfill --function order-totals-reader --apply"]),
+        on_stream("backfill", &[
+            "backfill --function order-totals-reader",
+            "backfill --function order-totals-reader --apply",
+            "backfill --function order-totals-reader --apply --restart",
+        ]),
         on_stream("import", &["import orders --table leases --from my-kcl-application"]),
     ]),
     ("Housekeeping", &[

@@ -7,7 +7,8 @@ use console::{Style, measure_text_width, style, truncate_str};
 
 use super::commands::consumption;
 use super::hint::Hint;
-use super::text::{count, printable, short_shard, span, table};
+use super::text::{count, duration, printable, short_shard, span, table};
+use crate::cli::operator::backfill::HEARTBEAT_TIMEOUT;
 use crate::cli::operator::status::{
     BackfillStatus, BlockedStatus, LeaseState, OwedStatus, ShardStatus, StreamStatus,
 };
@@ -160,13 +161,7 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
         false => Hint::new(command),
     };
     let warning = match stream {
-        StreamStatus { backfill: Some(BackfillStatus { items, delivered, .. }), .. } => {
-            let progress = match delivered {
-                Some(delivered) => format!("{delivered} of {items} items delivered"),
-                None => format!("{} scanned", count(*items as usize, "item")),
-            };
-            Some(format!("PAUSED by a backfill: {progress}; if it was interrupted, run it again"))
-        }
+        StreamStatus { backfill: Some(backfill), .. } => Some(backfill_line(backfill, stream.at)),
         StreamStatus { editing: true, .. } => {
             Some("PAUSED by a reset or an import; if that was interrupted, run it again".to_owned())
         }
@@ -180,6 +175,10 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
     // The remedy has a line of its own, because a narrow screen cuts lines off.
     let disabled = stream.disabled.iter().flat_map(|text| text.splitn(2, ": "));
     lines.extend(disabled.map(|line| style(printable(line)).red().bold()));
+    let incomplete = stream.incomplete_since.filter(|_| stream.backfill.is_none()).map(|since| {
+        format!("The view is INCOMPLETE since {since}: rebuild it with {}", hint("backfill"))
+    });
+    lines.extend(incomplete.map(|line| style(printable(&line)).red().bold()));
     let owed = stream.owed.as_ref().and_then(|owed| owed_line(owed, &hint("redrive")));
     lines.extend(owed.map(|line| style(printable(&line)).yellow().bold()));
     let mut blocked = stream.shards.iter().filter_map(|it| Some((&it.shard, it.blocked.as_ref()?)));
@@ -190,6 +189,20 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
         lines.push(style(error_line(shard, &first.root_error)).red());
     }
     lines.iter().map(ToString::to_string).collect()
+}
+
+fn backfill_line(backfill: &BackfillStatus, now: Timestamp) -> String {
+    let BackfillStatus { items, delivered, heartbeat, .. } = backfill;
+    let progress = match delivered {
+        Some(delivered) => format!("{delivered} of {items} items delivered"),
+        None => format!("{} scanned", count(*items as usize, "item")),
+    };
+    let state = match heartbeat.map(|last| now.since(last)) {
+        Some(age) if age < HEARTBEAT_TIMEOUT => format!("running, heartbeat {} ago", duration(age)),
+        Some(age) => format!("no heartbeat for {}, so run it again", duration(age)),
+        None => "if it was interrupted, run it again".to_owned(),
+    };
+    format!("PAUSED by a backfill: {progress}; {state}")
 }
 
 fn owed_line(owed: &OwedStatus, redrive: &Hint) -> Option<String> {
@@ -422,6 +435,7 @@ mod tests {
             consumption: None,
             disabled: None,
             backfill: None,
+            incomplete_since: None,
             owed: None,
             shards,
         }

@@ -12,7 +12,7 @@ use super::session::Session;
 use super::status::{Screen, render};
 use super::text::{printable, progress, say_json};
 use crate::cli::operator::owed::Owed;
-use crate::cli::operator::status::{BackfillStatus, OwedStatus, StreamStatus};
+use crate::cli::operator::status::{OwedStatus, StreamStatus};
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{ScanLimit, ToolError, backfill, receipts};
 
@@ -83,7 +83,7 @@ async fn show(
             .map(|(status, owed)| StreamStatus { owed, ..status })
             .collect();
         for (status, context) in streams.iter_mut().zip(&session.contexts) {
-            status.backfill = backfill::read_row(context).await.ok().and_then(BackfillStatus::of);
+            status.set_backfill(backfill::read_row(context).await.unwrap_or_default());
         }
         let screens = screens(session, &surveys, &streams, arguments.all);
         match failure.take() {

@@ -10,7 +10,7 @@ use crate::cli::program::ProgramArguments;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct BackfillArguments {
-    /// The most read units a second (default: a quarter of the table's capacity, or 1000 on demand)
+    /// The most read units a second (default: a quarter of the table's capacity or maximum; on demand at most 1000)
     #[arg(long, value_name = "UNITS", value_parser = units)]
     pub(super) read_units: Option<f64>,
     /// The directory that keeps the items until all are delivered (default: TMPDIR)
@@ -19,6 +19,9 @@ pub(in crate::cli) struct BackfillArguments {
     /// How long before and after the scan changes are read; shorten it only for tests
     #[arg(long, default_value = "60", value_name = "SECONDS", value_parser = seconds)]
     pub(super) margin: Duration,
+    /// Discard an unfinished backfill, and start over; the transaction tables must be empty, even with --yes
+    #[arg(long)]
+    pub(super) restart: bool,
     /// Pause the stream, deliver the items, and resume
     #[arg(long)]
     pub(super) apply: bool,

@@ -1,8 +1,10 @@
 //! `backfill`: plans the delivery of a table's existing items, asks if it needs care, and carries it out.
 
+mod access;
 mod args;
 mod display;
 mod plan;
+mod warnings;
 
 use std::sync::Arc;
 
@@ -13,14 +15,13 @@ use super::global::GlobalArguments;
 use super::hint::Hint;
 use super::session::Session;
 use super::target::Target;
-use super::text::{confirm, count, dry_run, plan, report, warn};
+use super::text::{confirm, count, dry_run, plan, report, warn, with_progress};
 use crate::cli::operator::backfill::{
-    Backfill, Completed, DynamoTables, filled_view, must_continue,
+    Backfill, Completed, Course, DynamoTables, Phase, Start, filled_view, read_row,
 };
-use crate::cli::operator::backfill::{BackfillRow, Phase};
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{Exit, ToolError, backfill};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::config::HandlerSetting;
 use crate::time::SystemClock;
 
@@ -41,22 +42,21 @@ pub(super) async fn run(
     let survey = Survey::read_allowing_recreation(context).await?;
     let tables = DynamoTables::new(&session.aws, &session.aws_for_streams, &context.stream);
     let planned = Plan::make(session, &survey, &tables, &arguments).await?;
-    let row = backfill::read_row(context).await?;
+    let display = Display::new(&planned.settings);
+    let backfill = Backfill {
+        context,
+        tables: &tables,
+        lease_table: &session.table(&session.lease_table),
+        settings: &planned.settings,
+        clock: Arc::new(SystemClock),
+        stop: target.stop(),
+        on_progress: &|step, time_left| display.show(step, time_left),
+        on_retry: &|error| display.show_retry(error),
+    };
+    let start = with_progress("Looking at the last backfill", backfill.examine()).await?;
+    access::probe(session, &target, &planned.settings).await?;
     plan(format!("Backfill of {key} to {}", target.name()))?;
-    let mut warnings = Vec::new();
-    let continues = must_continue(context, &row).await?;
-    if continues {
-        plan(format!(
-            "It continues: {} of {} are delivered.",
-            row.delivered,
-            count(row.items as usize, "item")
-        ))?;
-    } else {
-        planned.lines().iter().try_for_each(plan)?;
-        planned.require_room()?;
-        planned.filled_views.iter().for_each(|view| warn(filled_view(view)));
-        warnings = planned.warnings(&survey, &row);
-    }
+    let warnings = describe(context, &survey, &planned, &start).await?;
     warnings.iter().for_each(warn);
     if !arguments.apply {
         return dry_run(format!("pause {key}, deliver the table's items, and resume"));
@@ -64,11 +64,18 @@ pub(super) async fn run(
     if !(warnings.is_empty() || arguments.yes) {
         confirm("Backfill anyway?")?;
     }
-    let completed = apply(session, &tables, &planned, &target, row, continues).await;
+    let apply = async {
+        target.stop_on_signal(backfill.stop.clone())?;
+        // Before the pause, so that a program that cannot start changes nothing.
+        target.start().await?;
+        backfill.run(start, target.handler(session)).await
+    };
+    let completed = apply.await;
+    display.clear();
     let finished = target.finish().await;
     let Completed { items, excluded, pause, deadline } = match completed {
         Ok(completed) => completed,
-        Err(error) => return Err(with_state(session, error).await),
+        Err(error) => return Err(with_state(context, error, arguments.restart).await),
     };
     let excluded =
         planned.settings.filter.as_ref().map(|_| format!("; the filter excluded {excluded}"));
@@ -83,6 +90,46 @@ pub(super) async fn run(
     ));
     report(format!("Runs must have caught up by {deadline}, or the view will miss changes."));
     finished
+}
+
+/// Prints the plan, and returns the warnings that need a confirmation.
+async fn describe(
+    context: &StreamContext,
+    survey: &Survey,
+    planned: &Plan,
+    Start { row, course }: &Start,
+) -> Result<Vec<String>, ToolError> {
+    let settings = &planned.settings;
+    let delivered =
+        || format!("{} of {} are delivered", row.delivered, count(row.items as usize, "item"));
+    let discarded = match course {
+        Course::New { discarded } => discarded,
+        Course::Continue { spool, doubts } => {
+            let progress = match row.phase {
+                Some(Phase::Preparing) => {
+                    format!("the scan has {}", count(spool.scanned() as usize, "item"))
+                }
+                _ => delivered(),
+            };
+            plan(format!("It continues: {progress}."))?;
+            if let Some(target) = warnings::unchecked(settings).filter(|_| row.delivered > 0) {
+                plan(format!("If {target} was emptied meanwhile, add --restart instead."))?;
+            }
+            return Ok(doubts.clone());
+        }
+        Course::Resume => {
+            return plan(format!("It continues: {}.", delivered())).map(|()| Vec::new());
+        }
+    };
+    if let Some(why) = discarded {
+        plan(format!("It starts afresh: the last scan cannot be continued, because {why}."))?;
+    } else if settings.restarts && row.is_unfinished() {
+        plan(format!("It starts afresh, and discards the backfill {}.", row.id))?;
+    }
+    planned.lines().iter().try_for_each(plan)?;
+    planned.require_room()?;
+    planned.filled_views.iter().for_each(|view| warn(filled_view(view, settings.restarts)));
+    Ok(warnings::of_new_backfill(context, survey, settings, row).await)
 }
 
 fn target(
@@ -101,41 +148,18 @@ fn target(
     Err(ToolError::new(Exit::Usage, text))
 }
 
-async fn apply(
-    session: &Session,
-    tables: &DynamoTables,
-    planned: &Plan,
-    target: &Target,
-    row: BackfillRow,
-    continues: bool,
-) -> Result<Completed, ToolError> {
-    let stop = target.stop();
-    target.stop_on_signal(stop.clone())?;
-    // Before the pause, so that a program that cannot start changes nothing.
-    target.start().await?;
-    let display = Display::new(planned.table.items, planned.estimate.delivery);
-    let backfill = Backfill {
-        context: session.context()?,
-        tables,
-        lease_table: &session.table(&session.lease_table),
-        settings: &planned.settings,
-        clock: Arc::new(SystemClock),
-        stop,
-        on_progress: &|step, time_left| display.show(step, time_left),
-    };
-    backfill.run(row, continues, target.handler(session)).await
-}
-
 /// Adds what a failed backfill has left behind, unless the error already says what to do.
-async fn with_state(session: &Session, error: ToolError) -> ToolError {
-    let row = async { backfill::read_row(session.context()?).await }.await;
-    match row {
-        _ if error.message.contains("`leasehold ") => error,
-        Ok(row) if row.phase == Some(Phase::Delivering) => error.and(format!(
-            "the stream stays paused, and the same command continues after {} of {} items",
-            row.delivered, row.items
-        )),
-        Ok(row) if !row.is_unfinished() => error,
-        _ => error.and("the stream stays paused until the same command is repeated, or `leasehold resume --force`"),
-    }
+async fn with_state(context: &StreamContext, error: ToolError, restarts: bool) -> ToolError {
+    let command = if restarts { "the command without --restart" } else { "the same command" };
+    let state = match read_row(context).await {
+        _ if error.message.contains("`leasehold ") => return error,
+        Ok(row) if row.phase == Some(Phase::Delivering) => {
+            format!("{command} continues after {} of {} items", row.delivered, row.items)
+        }
+        Ok(row) if !row.is_unfinished() => return error,
+        Ok(row) if row.position.is_some() => format!("{command} continues the scan"),
+        _ => "the same command tries again; `leasehold resume --force` abandons the backfill"
+            .to_owned(),
+    };
+    error.and(format!("the stream stays paused, and {state}"))
 }

@@ -5,9 +5,8 @@ use std::time::Duration;
 use indicatif::{HumanBytes, HumanCount};
 
 use super::BackfillArguments;
-use crate::cli::operator::backfill::BackfillRow;
 use crate::cli::operator::backfill::{
-    BackfillSettings, DynamoTables, Estimate, TableDescription, Tables, spool,
+    BackfillSettings, DISK_RESERVE, DynamoTables, Estimate, TableDescription, Tables, spool,
 };
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError, recreated};
@@ -16,15 +15,13 @@ use crate::cli::text::duration;
 use crate::filter::Filter;
 use crate::lineage::MIN_RETENTION;
 
-const EXACT_VIEW_TYPE: &str = "NEW_AND_OLD_IMAGES";
+pub(super) const EXACT_VIEW_TYPE: &str = "NEW_AND_OLD_IMAGES";
 
 pub(super) struct Plan {
     pub(super) settings: BackfillSettings,
-    pub(super) table: TableDescription,
-    pub(super) estimate: Estimate,
-    /// The tables that the handler's writes go to.
-    written: Vec<String>,
-    /// Those of them, other than the source, that have items.
+    /// `None` if the description says that the table is empty, and it is not.
+    table: Option<TableDescription>,
+    /// The transaction tables, other than the source, that have items.
     pub(super) filled_views: Vec<String>,
 }
 
@@ -59,61 +56,74 @@ impl Plan {
                 filled_views.push(view.clone());
             }
         }
-        // So that a missing permission shows before the pause.
-        tables.source_has_items().await?;
+        // These two also show a missing permission before the pause.
+        let has_items = tables.source_has_items().await?;
         if survey.recreated.is_some() {
             recreated::obsolete_keys(context).await?;
         }
+        let filter = filter(session, context)?;
         let settings = BackfillSettings {
             key_names: table.key_names.clone(),
             view_type,
-            filter: filter(session, context)?,
+            filter_text: filter.as_ref().and(session.variables.get("LEASEHOLD_FILTER")).cloned(),
+            filter,
             batch_size,
             transactions: session.transactions(),
-            views: if arguments.yes { Vec::new() } else { views },
+            views,
+            accepts_filled_views: arguments.yes && !arguments.restart,
+            restarts: arguments.restart,
             margin: arguments.margin,
             limit: max_age.unwrap_or(Duration::MAX).min(MIN_RETENTION),
-            units_per_second: estimate.units_per_second,
+            estimate,
+            disk_reserve: DISK_RESERVE,
             spool_directory: arguments.spool.clone().unwrap_or_else(std::env::temp_dir),
         };
-        Ok(Self { settings, table, estimate, written, filled_views })
+        let is_known = !has_items || (table.items > 0 && table.bytes > 0);
+        Ok(Self { settings, table: is_known.then_some(table), filled_views })
     }
 
     pub(super) fn lines(&self) -> Vec<String> {
-        let Self { table, estimate, settings, .. } = self;
-        let written = match &self.written[..] {
-            [] => "none; without transactions, an interrupted batch is delivered again".to_owned(),
-            tables => tables.join(", "),
+        let BackfillSettings { estimate, spool_directory, transactions, .. } = &self.settings;
+        let rate = estimate.units_per_second;
+        let mut lines = match &self.table {
+            Some(table) => vec![
+                format!(
+                    "Table:   about {} items, {} (DynamoDB counts them every six hours)",
+                    HumanCount(table.items),
+                    HumanBytes(table.bytes)
+                ),
+                format!(
+                    "Scan:    {} read units, at most {rate} a second: {}",
+                    HumanCount(estimate.read_units),
+                    duration(estimate.scan)
+                ),
+                format!(
+                    "Time:    about {} with the stream paused, of which {} is the delivery at ten batches a second",
+                    duration(estimate.total),
+                    duration(estimate.delivery)
+                ),
+                format!("Spool:   up to {} in {spool_directory:?}", HumanBytes(estimate.disk_bytes)),
+            ],
+            None => vec![
+                "Table:   of unknown size: DynamoDB counts the items every six hours, and has not yet".to_owned(),
+                format!("Scan:    an unknown number of read units, at most {rate} a second"),
+                "Time:    unknown; the backfill warns if it may not finish in time".to_owned(),
+                format!("Spool:   in {spool_directory:?}; the scan stops before that disk is full"),
+            ],
         };
-        vec![
-            format!(
-                "Table:   about {} items, {} (DynamoDB counts them every six hours)",
-                HumanCount(table.items),
-                HumanBytes(table.bytes)
-            ),
-            format!(
-                "Scan:    {} read units, at most {} a second: {}",
-                HumanCount(estimate.read_units),
-                estimate.units_per_second,
-                duration(estimate.scan)
-            ),
-            format!(
-                "Time:    about {} with the stream paused, of which {} is the delivery at ten batches a second",
-                duration(estimate.total),
-                duration(estimate.delivery)
-            ),
-            format!(
-                "Spool:   up to {} in {:?}",
-                HumanBytes(estimate.disk_bytes),
-                settings.spool_directory
-            ),
-            format!("Commits: {written}"),
-        ]
+        lines.push(match &transactions.tables {
+            Some(tables) => format!("Commits: {}", tables.join(", ")),
+            None => "Commits: none; without transactions, a batch that fails or is interrupted is delivered again, \
+                     and repeats its partial effects"
+                .to_owned(),
+        });
+        lines
     }
 
     /// Fails if the backfill would run out of time or of disk space.
     pub(super) fn require_room(&self) -> Result<(), ToolError> {
-        let Self { estimate, settings, .. } = self;
+        let settings = &self.settings;
+        let estimate = &settings.estimate;
         if !estimate.fits(settings.limit) {
             let what = match settings.limit < MIN_RETENTION {
                 true => "LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS",
@@ -136,47 +146,6 @@ impl Plan {
             )));
         }
         Ok(())
-    }
-
-    /// What may make the result differ from what the user expects.
-    pub(super) fn warnings(&self, survey: &Survey, previous: &BackfillRow) -> Vec<String> {
-        let inexact = (self.settings.view_type != EXACT_VIEW_TYPE).then(|| {
-            "the stream has no old images, so the scanned values are delivered: copies converge, but sums cannot be \
-             exact"
-                .to_owned()
-        });
-        let fields = self.settings.filter.iter().flat_map(Filter::fields_of_history).map(|field| {
-            format!(
-                "the filter names {field}, but judges each item as an INSERT without an old image or an identity: it \
-                 may choose other items than it did their real changes"
-            )
-        });
-        let has_filter = survey.consumption.as_ref().is_some_and(|entry| entry.has_filter);
-        let unknown_filter = (has_filter && self.settings.filter.is_none()).then(|| {
-            "the stream's reader has a filter that is not in its variables, so EVERY item is delivered: set \
-             LEASEHOLD_FILTER"
-                .to_owned()
-        });
-        let repetition = self.repetition(survey, previous);
-        inexact.into_iter().chain(fields).chain(unknown_filter).chain(repetition).collect()
-    }
-
-    /// Why the handler may have seen some of the items before.
-    fn repetition(&self, survey: &Survey, previous: &BackfillRow) -> Option<String> {
-        let reason = match previous.covered_to {
-            Some(time) => format!("a backfill was made at {time}"),
-            None if previous.delivered > 0 => {
-                "an abandoned backfill has delivered items".to_owned()
-            }
-            // With transactions, the views themselves show it.
-            None if self.written.is_empty() && survey.has_checkpoints() => {
-                "runs have delivered changes".to_owned()
-            }
-            None => return None,
-        };
-        Some(format!(
-            "{reason}: this backfill delivers every item AGAIN, so totals need an empty view"
-        ))
     }
 }
 

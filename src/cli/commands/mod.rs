@@ -13,7 +13,6 @@ use futures_util::future::try_join_all;
 use super::args::ReleaseArguments;
 use super::session::Session;
 use super::text::{count, dry_run, plan, progress, report, say, say_table, warn, with_progress};
-use crate::cli::operator::backfill::BackfillRow;
 use crate::cli::operator::backfill::spool;
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
@@ -58,9 +57,17 @@ pub(super) async fn pause(session: &Session, wait: Option<Duration>) -> Result<(
 pub(super) async fn resume(session: &Session, force: bool) -> Result<(), ToolError> {
     // Before the survey, which fails for a replaced stream: only a reset or a new backfill can adopt that.
     for context in session.contexts.iter().filter(|_| force) {
-        if let Some(BackfillRow { id, .. }) = backfill::abandon(context).await? {
-            warn(format!("abandoned the backfill {id}: the view is INCOMPLETE until one finishes"));
-            spool::remove(&std::env::temp_dir(), &id);
+        if let Some(row) = backfill::abandon(context).await? {
+            let id = &row.id;
+            match row.incomplete_since() {
+                Some(_) => warn(format!(
+                    "abandoned the backfill {id}: the view is INCOMPLETE until one finishes"
+                )),
+                None => {
+                    progress(format!("Abandoned the backfill {id}, which had changed nothing."))
+                }
+            }
+            spool::remove(&std::env::temp_dir(), id);
         }
     }
     let surveys = try_join_all(session.contexts.iter().map(survey)).await?;

@@ -58,6 +58,8 @@ pub(crate) struct StreamStatus {
     pub(crate) owed: Option<OwedStatus>,
     /// Set while one is unfinished.
     pub(crate) backfill: Option<BackfillStatus>,
+    /// Set from when a backfill moves the shards until one finishes.
+    pub(crate) incomplete_since: Option<Timestamp>,
     pub(crate) shards: Vec<ShardStatus>,
 }
 
@@ -70,10 +72,11 @@ pub(crate) struct BackfillStatus {
     pub(crate) items: u64,
     /// `None` while it prepares.
     pub(crate) delivered: Option<u64>,
+    pub(crate) heartbeat: Option<Timestamp>,
 }
 
 impl BackfillStatus {
-    pub(crate) fn of(row: BackfillRow) -> Option<Self> {
+    fn of(row: BackfillRow) -> Option<Self> {
         let phase = row.phase.filter(|_| row.is_unfinished())?;
         let delivered = (phase == Phase::Delivering).then_some(row.delivered);
         Some(Self {
@@ -82,6 +85,7 @@ impl BackfillStatus {
             position: row.position,
             items: row.items,
             delivered,
+            heartbeat: row.heartbeat,
         })
     }
 }
@@ -189,6 +193,11 @@ fn cause_name<S: Serializer>(cause: &BlockedBy, serializer: S) -> Result<S::Ok, 
 }
 
 impl StreamStatus {
+    pub(crate) fn set_backfill(&mut self, row: BackfillRow) {
+        self.incomplete_since = row.incomplete_since();
+        self.backfill = BackfillStatus::of(row);
+    }
+
     pub(crate) fn of(context: &StreamContext, survey: &Survey) -> Self {
         Self {
             stream: context.stream.name().to_owned(),
@@ -201,6 +210,7 @@ impl StreamStatus {
             consumption: survey.consumption.clone(),
             owed: None,
             backfill: None,
+            incomplete_since: None,
             shards: survey.shards.values().map(|shard| of_shard(survey, shard)).collect(),
         }
     }

@@ -19,6 +19,10 @@ use crate::time::Timestamp;
 /// How many holders an error names.
 const HOLDERS_NAMED: usize = 3;
 
+/// How to go on when a table has a new stream, which lacks the changes since the old one ended.
+const TO_NEW_STREAM: &str = "move to the table's new stream: rebuild the view with `leasehold backfill --apply`, or, if \
+                             nothing was written between the two streams, run `leasehold reset --to trim_horizon --apply`";
+
 /// The creation times of a deleted stream, and of the one that has taken its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recreation {
@@ -144,9 +148,14 @@ async fn survey_of(
 fn recreation_refusal(context: &StreamContext, recreation: &Recreation) -> ToolError {
     let Recreation { old, new, old_arn } = recreation;
     let what = if old_arn.is_some() { "replaced" } else { "deleted and recreated" };
+    let remedy = match old_arn {
+        Some(_) => TO_NEW_STREAM,
+        None => {
+            "run `leasehold reset --to trim_horizon --apply` to read the new stream from its first record"
+        }
+    };
     let text = format!(
-        "stream {} was {what} at {new}, but its rows in {} belong to the stream created at {old}: run \
-         `leasehold reset --to trim_horizon --apply` to read the new stream from its first record",
+        "stream {} was {what} at {new}, but its rows in {} belong to the stream created at {old}: {remedy}",
         context.stream_key(),
         context.store.name()
     );
@@ -163,10 +172,7 @@ impl Survey {
     /// Explains a stream that is disabled, with the remedy.
     pub(crate) fn ending(&self, context: &StreamContext) -> Option<String> {
         let remedy = match context.is_previous {
-            true => {
-                "move to the table's new stream with `leasehold reset --to trim_horizon --apply`"
-                    .to_owned()
-            }
+            true => TO_NEW_STREAM.to_owned(),
             false => disabled_remedy(&context.stream),
         };
         // Until then, a reset would replay this stream.

@@ -37,8 +37,16 @@ pub(super) async fn run(
         .clone()
         .or_else(|| session.destination.clone().map(RedriveSource::Destination));
     let Some(from) = from else {
-        let text =
-            "no queue, bucket or file is given: use --from, --function or LEASEHOLD_ON_FAILURE";
+        let text = match &global.function {
+            Some(function) => format!(
+                "the stack of {function} has no OnFailure destination, so it keeps no failed records: give a file \
+                 from skip, or another queue or bucket, with --from"
+            ),
+            None => {
+                "no queue, bucket or file is given: use --from, --function or LEASEHOLD_ON_FAILURE"
+                    .to_owned()
+            }
+        };
         return Err(ToolError::new(Exit::Usage, text));
     };
     let target = handler::choose(session, global, &arguments, &from)?;

@@ -141,7 +141,9 @@ async fn a_mappings_batch_is_read_from_the_stream_that_it_names() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, document.to_string()).unwrap();
     let line = format!("redrive --from {} --include-mapping --apply -- cat", file.path().display());
-    assert!(tool.ok(&line).await.contains("alice"));
+    let event = tool.ok(&line).await;
+    let source = format!(r#""eventSourceARN":"{}""#, table.stream_arn());
+    assert!(event.contains("alice") && event.contains(&source), "{event}");
 }
 
 #[tokio::test]
@@ -207,8 +209,16 @@ async fn a_reset_moves_to_a_new_stream_only_after_the_old_one_is_read() {
     assert!(changed_items(tool).await.unwrap_err().contains("leasehold reset"));
     tool.fails("check", 5, "at its end: move to the table's new stream").await;
     let status = tool.ok("status").await;
-    assert!(status.contains("is DISABLED") && status.contains("leasehold reset"), "{status}");
-    tool.ok("reset --to trim_horizon --apply").await;
+    for part in ["is DISABLED", "leasehold backfill", "leasehold reset"] {
+        assert!(status.contains(part), "{status}");
+    }
+    assert!(!status.contains("INCOMPLETE"), "{status}");
+    let [plan, warning] = tool.run("reset --to trim_horizon --apply", 0).await;
+    assert!(
+        plan.contains("SKIPS any changes between") && !plan.contains("skips nothing"),
+        "{plan}"
+    );
+    assert!(warning.contains("rebuild it with `leasehold backfill"), "{warning}");
     tool.ok("check").await;
     assert_eq!(changed_items(tool).await.unwrap(), "c");
 }

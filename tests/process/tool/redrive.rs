@@ -459,3 +459,15 @@ async fn sighup_does_the_same_even_if_it_comes_twice() {
 async fn sighup_stays_ignored_under_nohup() {
     assert_eq!(signalled("nohup", "--ignore-signal=HUP", &["HUP"]).await, (Some(0), 2, 0));
 }
+
+#[tokio::test]
+async fn a_stack_without_a_destination_is_said_to_have_none() {
+    let variables = serde_json::json!({ "LEASEHOLD_STREAMS": STREAM, "LEASEHOLD_TABLE": TABLE });
+    let function =
+        serde_json::json!({ "FunctionName": "reader", "Environment": { "Variables": variables } });
+    let lambda = serve(axum::Router::new().fallback(async move || function.to_string())).await;
+    let world = world(1).await;
+    let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_LAMBDA", lambda);
+    tool.fails("redrive --function reader", 2, "has no OnFailure").await;
+    tool.fails("redrive", 2, "use --from, --function").await;
+}

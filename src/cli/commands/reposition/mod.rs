@@ -6,7 +6,8 @@ mod warnings;
 
 use std::path::PathBuf;
 
-use self::plan::{ForwardMove, Plan};
+pub(in crate::cli) use self::plan::ForwardMove;
+use self::plan::Plan;
 use self::warnings::ConsumerSettings;
 use super::note_if_unread;
 use crate::cli::args::{ImportArguments, ResetArguments};
@@ -45,7 +46,8 @@ pub(in crate::cli) async fn reset(
     let (mut moves, effects): (Vec<_>, _) = assessed.into_iter().unzip();
     let owed_warning = owed::prepare_moves(context, &survey, &mut moves).await;
     let forward = if snapshot.is_some() { ForwardMove::CancelsReplay } else { ForwardMove::Skips };
-    let planned = Plan { moves, effects, unmoved, forward };
+    let changes_stream = survey.recreated.is_some() && context.stream.table().is_some();
+    let planned = Plan { moves, effects, unmoved, forward, changes_stream };
     planned.lines().iter().try_for_each(plan)?;
 
     let mut warnings = Vec::new();
@@ -64,6 +66,7 @@ pub(in crate::cli) async fn reset(
         warnings.extend(snapshot.and_then(|it| warnings::unsaved(&it, &survey, &planned.moves)));
         warnings.extend(consumer.warnings(&survey, &planned.moves));
         warnings.extend(owed_warning);
+        warnings.extend(changes_stream.then(|| warnings::REPLACED.to_owned()));
         warnings.extend(survey.is_disabled.then(|| warnings::disabled(&context.stream)));
         let consent = Consent { apply: arguments.apply, yes: arguments.yes };
         finish(session, &survey, &planned.moves, &warnings, consent).await?

@@ -14,13 +14,32 @@ use crate::lease::Checkpoint;
 
 /// What it means that a shard moves past records.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ForwardMove {
+pub(in crate::cli) enum ForwardMove {
     Skips,
     /// The shard returns to a saved position, so it has passed these records before.
     CancelsReplay,
 }
 
 impl ForwardMove {
+    /// The total of the records that moves with these `effects` pass, if there are any.
+    pub(in crate::cli) fn total(self, effects: &[MoveEffect]) -> Option<String> {
+        let mut shards = 0;
+        let mut total = 0;
+        let mut is_all = true;
+        for effect in effects {
+            let (records, is_exact) = match *effect {
+                MoveEffect::Skips { records, is_exact } => (records, is_exact),
+                MoveEffect::Unknown(_) => (0, false),
+                MoveEffect::Replays | MoveEffect::Keeps => continue,
+            };
+            shards += 1;
+            total += records;
+            is_all &= is_exact;
+        }
+        let records = self.describe(total, is_all);
+        (shards > 0).then(|| format!("{records} in {}", count(shards, "shard")))
+    }
+
     fn describe(self, records: usize, is_exact: bool) -> String {
         let (verb, noun) = match self {
             Self::Skips => ("SKIPS", "unhandled record"),
@@ -41,6 +60,8 @@ pub(super) struct Plan {
     /// The shards that `--rewind-only` leaves in place.
     pub(super) unmoved: Vec<String>,
     pub(super) forward: ForwardMove,
+    /// Whether the moves lead to a table's new stream, past the time in which it had none.
+    pub(super) changes_stream: bool,
 }
 
 impl Plan {
@@ -49,6 +70,7 @@ impl Plan {
         for (planned, effect) in self.moves.iter().zip(&self.effects) {
             let effect = match effect {
                 MoveEffect::Replays => "replays".to_owned(),
+                MoveEffect::Keeps if self.changes_stream => "keeps all of its records".to_owned(),
                 MoveEffect::Keeps => "skips nothing".to_owned(),
                 MoveEffect::Skips { records, is_exact } => {
                     self.forward.describe(*records, *is_exact)
@@ -69,7 +91,10 @@ impl Plan {
     /// The last line. `repeated_writes` is its clause about transactions.
     pub(super) fn total(&self, repeated_writes: Option<String>) -> String {
         let replays = self.effects.iter().filter(|effect| **effect == MoveEffect::Replays).count();
-        let passed = self.passed().unwrap_or_else(|| "skips nothing".to_owned());
+        let between =
+            self.changes_stream.then(|| "SKIPS any changes between the two streams".into());
+        let passed: Vec<_> = self.passed().into_iter().chain(between).collect();
+        let passed = if passed.is_empty() { "skips nothing".to_owned() } else { passed.join(", ") };
         let writes = repeated_writes.map(|clause| format!(", {clause}")).unwrap_or_default();
         format!("Total: replays {}, {passed}{writes}.", count(replays, "shard"))
     }
@@ -87,23 +112,8 @@ impl Plan {
         ))
     }
 
-    /// The total of the records that the moves pass, if there are any.
     fn passed(&self) -> Option<String> {
-        let mut shards = 0;
-        let mut total = 0;
-        let mut is_all = true;
-        for effect in &self.effects {
-            let (records, is_exact) = match *effect {
-                MoveEffect::Skips { records, is_exact } => (records, is_exact),
-                MoveEffect::Unknown(_) => (0, false),
-                MoveEffect::Replays | MoveEffect::Keeps => continue,
-            };
-            shards += 1;
-            total += records;
-            is_all &= is_exact;
-        }
-        let records = self.forward.describe(total, is_all);
-        (shards > 0).then(|| format!("{records} in {}", count(shards, "shard")))
+        self.forward.total(&self.effects)
     }
 
     /// `applied` is the stream's state after the moves, if they were made.

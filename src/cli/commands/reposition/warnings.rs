@@ -15,6 +15,10 @@ use crate::subscription::transactions::TransactionSettings;
 
 const MAXIMUM_AGE: &str = "LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS";
 
+/// Warns of a reset to a table's new stream.
+pub(super) const REPLACED: &str = "writes that were made while the table had no stream are in neither, so a view will \
+                                   LACK them: if there were any, rebuild it with `leasehold backfill --apply` instead";
+
 /// How the stream is consumed: by the variables, or else by the stream's row.
 pub(super) struct ConsumerSettings {
     pub(super) deaggregates: bool,

@@ -14,7 +14,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio_util::sync::CancellationToken;
 
-use super::spool::{Spool, keys_text};
+use super::spool::{SharedSpool, Spool, keys_text};
 use crate::broker::Broker;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::handler::Batch;
@@ -76,7 +76,7 @@ pub(super) async fn undo(
     stream: StreamName,
     clock: SharedClock,
     times: Range<Timestamp>,
-    spool: Arc<Mutex<Spool>>,
+    spool: SharedSpool,
 ) -> Result<(), ToolError> {
     let failure = Arc::new(Mutex::new(None));
     let stop = CancellationToken::new();

@@ -2,22 +2,23 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use aws_sdk_dynamodb::types::TransactWriteItem;
 
 use super::estimate::BATCH_BYTES;
 use super::inserts::Inserts;
-use super::job::{Backfill, CHECK_INTERVAL, Step, interrupted, name_of};
+use super::job::{Backfill, Step, interrupted, name_of};
 use super::row::BackfillRow;
-use super::spool::Spool;
+use super::spool::SharedSpool;
 use super::store;
 use crate::cli::operator::delivery::{
-    Delivered, Deliverer, DeliverySettings, Entered, Halt, Journal, OnFailure, Origin, cause_of,
+    Delivered, Deliverer, DeliverySettings, Entered, Halt, Journal, OnFailure, Origin,
 };
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::engine::unpack;
 use crate::handler::{AnyHandler, Writes};
 use crate::lease::{CancelReason, Cancellation, Change, Transacted, Transaction};
 use crate::record::Record;
+use crate::util::sync::lock;
 
 /// How long a failing handler or table is retried. The backfill itself may overload it, and nobody may be watching.
 pub(crate) const RETRY_TIME: Duration = Duration::from_secs(300);
@@ -31,14 +32,17 @@ struct Count<'a> {
 
 impl Journal for Count<'_> {
     async fn commit(&mut self, records: &[Record], writes: &Writes) -> Result<Entered, ToolError> {
-        let new = BackfillRow {
+        let mut new = BackfillRow {
             delivered: self.row.delivered + records.len() as u64,
+            // The separate heartbeat may lose against a steady flow of transactions on its row.
+            heartbeat: Some(self.context.store.now()),
             ..self.row.clone()
         };
+        new.written.extend(writes.actions().iter().filter_map(filled_table).cloned());
         let key = store::key(self.context);
         let mut transaction =
             Transaction::new(key, self.row.is_unchanged(), Change::default(), writes.clone());
-        transaction.annotations = vec![new.count_annotation()];
+        transaction.annotations = new.changes_from(self.row);
         Ok(match self.context.store.transact(&transaction).await {
             Ok(Transacted::Committed) => {
                 *self.row = new;
@@ -53,16 +57,21 @@ impl Journal for Count<'_> {
     }
 }
 
+/// The table in which an action leaves an item.
+fn filled_table(action: &TransactWriteItem) -> Option<&String> {
+    action.put().map(|put| &put.table_name).or(action.update().map(|update| &update.table_name))
+}
+
 impl Backfill<'_> {
     /// Delivers the items that `row` does not count yet.
     pub(super) async fn deliver(
         &self,
         row: &mut BackfillRow,
-        spool: &mut Spool,
-        stream_arn: &str,
+        spool: &SharedSpool,
         handler: AnyHandler,
     ) -> Result<(), ToolError> {
         let context = self.context;
+        let stream_arn = &self.require_position(row).await?.description.arn;
         let position = row.position.unwrap_or_default();
         let inserts = Inserts::new(&row.id, stream_arn, &self.settings.view_type, position);
         let mut deliverer = Deliverer::new(DeliverySettings {
@@ -78,22 +87,17 @@ impl Backfill<'_> {
             stream_arn,
             shard: &name_of(row),
             stop: &self.stop,
-            on_retry: &|_| {},
+            on_retry: self.on_retry,
         };
-        let mut checked = Instant::now();
         loop {
             self.report(row, Step::Delivering { delivered: row.delivered, items: row.items });
             let before = row.delivered;
-            let items = spool.read(before, deliverer.batch_size(), BATCH_BYTES)?;
+            let items = lock(spool).read(before, deliverer.batch_size(), BATCH_BYTES)?;
             if items.is_empty() {
                 return Ok(());
             }
             if self.stop.is_cancelled() {
                 return Err(interrupted());
-            }
-            if checked.elapsed() >= CHECK_INTERVAL {
-                self.require_pause(row).await?;
-                checked = Instant::now();
             }
             let records =
                 (before + 1..).zip(&items).map(|(ordinal, item)| inserts.record(ordinal, item));
@@ -114,9 +118,11 @@ impl Backfill<'_> {
                 Some(Halt::Error(error)) => return Err(error),
                 Some(Halt::Failed(problem)) => {
                     let keys = &items[outcomes.len()].keys;
-                    let why = cause_of(&problem);
-                    let text =
-                        format!("the handler fails on the item {keys}: {why}; correct the handler");
+                    let why = problem.root_error();
+                    let text = format!(
+                        "the handler fails on the item {keys}: {why}; correct the handler, or exclude the item with \
+                         a filter, empty the view and add --restart"
+                    );
                     return Err(ToolError::new(Exit::Failed, text));
                 }
             }

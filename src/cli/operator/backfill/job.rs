@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use super::estimate::Estimate;
 use super::row::BackfillRow;
 use super::store;
 use super::table::Tables;
@@ -17,29 +18,36 @@ use crate::lineage::Rows;
 use crate::subscription::transactions::TransactionSettings;
 use crate::time::{SharedClock, Timestamp};
 
-/// How often a backfill looks whether it still has its pause.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-
 /// The part of the limit after which the stream is not resumed. Runs need the rest to read the oldest changes.
 const USABLE_PART: f64 = 0.9;
 
 /// The advice when a backfill cannot be completed.
-pub(super) const START_OVER: &str = "abandon it with `leasehold resume --force`, and start over with `leasehold backfill --apply` and an empty view";
+pub(super) const START_OVER: &str =
+    "empty the view and start over with `leasehold backfill --apply --restart`";
 
+#[derive(Clone)]
 pub(crate) struct BackfillSettings {
     pub(crate) key_names: Vec<String>,
     pub(crate) view_type: String,
     pub(crate) filter: Option<Filter>,
+    /// The setting that `filter` was parsed from.
+    pub(crate) filter_text: Option<String>,
     pub(crate) batch_size: usize,
     pub(crate) transactions: TransactionSettings,
-    /// The tables that must be empty.
+    /// The transaction tables, apart from the source.
     pub(crate) views: Vec<String>,
+    /// Whether they may have items before the delivery.
+    pub(crate) accepts_filled_views: bool,
+    /// Whether an unfinished backfill is replaced, instead of continued.
+    pub(crate) restarts: bool,
     /// How long before the scan the position is, and how long after it the stream is read.
     pub(crate) margin: Duration,
     /// The age at which changes expire, or runs give them up.
     pub(crate) limit: Duration,
-    pub(crate) units_per_second: f64,
+    pub(crate) estimate: Estimate,
     pub(crate) spool_directory: PathBuf,
+    /// The bytes that must stay free there.
+    pub(crate) disk_reserve: u64,
 }
 
 /// What a backfill is doing.
@@ -62,6 +70,8 @@ pub(crate) struct Backfill<'a> {
     pub(crate) stop: CancellationToken,
     /// Called after each advance, with the time that is left before the limit.
     pub(crate) on_progress: &'a dyn Fn(Step, Duration),
+    /// Called with the handler's or a table's error before a retry.
+    pub(crate) on_retry: &'a dyn Fn(&str),
 }
 
 /// The shard id of a backfill's events, and the name that it pauses the stream by.
@@ -76,6 +86,12 @@ pub(super) fn refusal(text: impl Into<String>) -> ToolError {
 pub(super) fn superseded() -> ToolError {
     refusal(
         "another command has finished or abandoned this backfill, or started a new one: see `leasehold status`",
+    )
+}
+
+pub(super) fn running() -> ToolError {
+    refusal(
+        "this backfill is still running in another process: follow it with `leasehold status --watch`",
     )
 }
 
@@ -94,6 +110,7 @@ impl Backfill<'_> {
         row: &mut BackfillRow,
         new: BackfillRow,
     ) -> Result<(), ToolError> {
+        let new = BackfillRow { heartbeat: Some(self.context.store.now()), ..new };
         if !store::replace(self.context, row, &new).await? {
             return Err(superseded());
         }
@@ -104,7 +121,7 @@ impl Backfill<'_> {
     /// Takes over the stored count, which another process or a request without a reply may have advanced.
     pub(super) async fn reread(&self, row: &mut BackfillRow) -> Result<(), ToolError> {
         let stored = store::read_row(self.context).await?;
-        if stored.id != row.id || stored.phase != row.phase {
+        if !stored.is_same_phase(row) {
             return Err(superseded());
         }
         *row = stored;

@@ -2,34 +2,43 @@
 //!
 //! An item's value at a position is the old image of its first change after that position. If it has no such change, it
 //! is the scanned value. [`prepare`] puts those values in a [`spool`], and [`deliver`] passes them to the handler.
+//! The [`row`] records how far that has come, and [`start`] decides whether a repeated command can continue from there.
 
 mod changes;
 mod deliver;
 mod estimate;
+mod heartbeat;
 mod inserts;
 mod job;
 mod prepare;
 mod row;
 mod scan;
 pub(crate) mod spool;
+mod start;
 mod store;
 mod table;
 
-pub(crate) use self::estimate::Estimate;
-use self::job::START_OVER;
+use std::sync::{Arc, Mutex};
+
+pub(crate) use self::deliver::RETRY_TIME;
+pub(crate) use self::estimate::{DISK_RESERVE, Estimate};
+pub(crate) use self::heartbeat::HEARTBEAT_TIMEOUT;
 pub(crate) use self::job::{Backfill, BackfillSettings, Step};
-pub(crate) use self::prepare::filled_view;
+use self::job::{running, superseded};
+pub(crate) use self::prepare::{MARKERS, filled_view};
 pub(crate) use self::row::{BACKFILL_ROW, BackfillRow, Phase};
-use self::spool::Spool;
+use self::spool::{SharedSpool, Spool};
+pub(crate) use self::start::{Course, Start};
 pub(crate) use self::store::{abandon, read_row, require_no_backfill};
 pub(crate) use self::table::{DynamoTables, TableDescription, Tables};
 #[cfg(test)]
 pub(super) use self::table::{ScanPage, ScanRequest};
-use super::pause::Editor;
+use super::ToolError;
 use super::paused::PauseState;
-use super::{Exit, StreamContext, ToolError};
 use crate::handler::AnyHandler;
 use crate::time::Timestamp;
+use crate::util::random;
+use crate::util::sync::lock;
 
 /// A finished backfill.
 #[derive(Debug)]
@@ -42,73 +51,79 @@ pub(crate) struct Completed {
     pub(crate) deadline: Timestamp,
 }
 
-/// Whether the backfill in `row` has begun its delivery, and must be completed instead of replaced.
-pub(crate) async fn must_continue(
-    context: &StreamContext,
-    row: &BackfillRow,
-) -> Result<bool, ToolError> {
-    match row.phase {
-        Some(Phase::Delivering) => Ok(true),
-        Some(Phase::Finished) => Editor::named(context, &job::name_of(row)).owns_pause().await,
-        _ => Ok(false),
-    }
-}
-
 impl Backfill<'_> {
-    /// Completes the backfill in `row` if it `continues`, as [`must_continue`] has said, or else makes a new one. It may
-    /// be stopped at any point, and repeated.
+    /// Carries out the course that [`Self::examine`] has chosen. It may be stopped at any point, and repeated.
     pub(crate) async fn run(
         &self,
-        mut row: BackfillRow,
-        continues: bool,
+        start: Start,
         handler: AnyHandler,
     ) -> Result<Completed, ToolError> {
-        if continues {
-            self.reread(&mut row).await?;
-        } else {
-            self.prepare(&mut row).await?;
+        // A question may have been open for long.
+        let mut row = read_row(self.context).await?;
+        if !row.is_same_phase(&start.row) {
+            return Err(superseded());
         }
-        let directory = &self.settings.spool_directory;
+        let spool = match start.course {
+            Course::New { .. } if row.heartbeat > start.row.heartbeat => return Err(running()),
+            Course::New { .. } => Some(self.replace(&mut row).await?),
+            Course::Continue { spool, .. } => Some(*spool),
+            Course::Resume => None,
+        };
         let mut excluded = 0;
-        if row.phase == Some(Phase::Delivering) {
-            let survey = self.require_position(&row).await?;
-            self.require_time(&row)?;
-            let (mut spool, seal) = Spool::open(spool::path_of(directory, &row.id), &row.id)
-                .map_err(cannot_continue)?;
-            excluded = seal.excluded;
-            self.editor(&row).begin().await?;
-            self.deliver(&mut row, &mut spool, &survey.description.arn, handler).await?;
-            self.finish(&mut row).await?;
+        if let Some(spool) = spool {
+            let spool = Arc::new(Mutex::new(spool));
+            if let Err(error) = self.complete(&mut row, &spool, handler).await {
+                self.leave(&row, &spool).await;
+                return Err(error);
+            }
+            excluded = lock(&spool).seal().map_or(0, |seal| seal.excluded);
         }
         self.require_time(&row)?;
         // Before the pause ends, because a repeat would not come back for it afterwards.
-        spool::remove(directory, &row.id);
+        spool::remove(&self.settings.spool_directory, &row.id);
         let pause = self.editor(&row).end(|state| state.editing(false)).await?;
         let deadline = row.position.unwrap_or_default() + self.settings.limit;
         Ok(Completed { items: row.items, excluded, pause, deadline })
     }
 
-    async fn finish(&self, row: &mut BackfillRow) -> Result<(), ToolError> {
+    /// Puts a new backfill in place of the one in `row`, which can commit nothing more afterwards.
+    async fn replace(&self, row: &mut BackfillRow) -> Result<Spool, ToolError> {
+        let directory = &self.settings.spool_directory;
+        let previous = row.id.clone();
+        let id = format!("{:016x}", random::uuid().as_u64_pair().1);
+        let spool = Spool::create(directory, &id, self.settings.filter_text.as_deref())?;
+        let replaced = self.advance(row, row.successor(id.clone())).await;
+        spool::remove(directory, if replaced.is_ok() { &previous } else { &id });
+        replaced.map(|()| spool)
+    }
+
+    async fn complete(
+        &self,
+        row: &mut BackfillRow,
+        spool: &SharedSpool,
+        handler: AnyHandler,
+    ) -> Result<(), ToolError> {
+        self.editor(row).begin().await?;
+        let id = row.id.clone();
+        // Boxed, because the futures would otherwise nest deeper than the compiler allows.
+        let work = async |job: &Backfill<'_>| {
+            if row.phase == Some(Phase::Preparing) {
+                Box::pin(job.prepare(row, spool)).await?;
+            }
+            Box::pin(job.deliver(row, spool, handler)).await
+        };
+        self.with_heartbeat(&id, spool, work).await?;
         self.require_position(row).await?;
         self.require_pause(row).await?;
-        // No run gives records up during the pause, so its middle is far from any such time by any clock.
-        let now = self.context.store.now();
-        let covered_to = now - now.since(row.paused_at.unwrap_or(now)) / 2;
-        let finished = BackfillRow {
-            phase: Some(Phase::Finished),
-            covered_to: Some(covered_to),
-            ..row.clone()
-        };
-        self.advance(row, finished).await
+        self.advance(row, row.finished(self.context.store.now())).await
     }
-}
 
-fn cannot_continue(error: ToolError) -> ToolError {
-    let message = format!("cannot continue the backfill: {error}");
-    match error.exit {
-        Exit::Refused if !error.is_transient => {
-            ToolError { message, ..error }.and(format!("or else {START_OVER}"))
+    /// Shows that the backfill no longer runs, and deletes its spool unless a repeat can use it.
+    async fn leave(&self, row: &BackfillRow, spool: &SharedSpool) {
+        store::annotate(self.context, row, &[BackfillRow::heartbeat_annotation(None)]).await;
+        let is_over = |stored: BackfillRow| stored.id != row.id || !stored.is_unfinished();
+        if read_row(self.context).await.is_ok_and(is_over) || !lock(spool).is_begun() {
+            spool::remove(&self.settings.spool_directory, &row.id);
         }
-        _ => ToolError { message, ..error },
     }
 }

@@ -1,18 +1,16 @@
 //! The steps before the delivery: pause, move, scan, and undo the changes since the position.
 
-use std::cell::Cell;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::task::yield_now;
+use tokio::time::Instant;
 
 use super::changes;
 use super::inserts::Inserts;
-use super::job::{Backfill, CHECK_INTERVAL, Step, interrupted, refusal, superseded};
+use super::job::{Backfill, Step, interrupted, refusal};
 use super::row::{BackfillRow, Phase};
-use super::scan::Scan;
-use super::spool::{self, Spool};
-use super::store;
+use super::scan::{self, Scan};
+use super::spool::{Item, Seal, SharedSpool};
 use crate::cli::operator::edits::Place;
 use crate::cli::operator::moves::{self, Move};
 use crate::cli::operator::retry::retry;
@@ -21,78 +19,72 @@ use crate::cli::operator::{ToolError, leases, pause, recreated};
 use crate::engine::coordinator::opening::row_of;
 use crate::lease::rows::update_stream;
 use crate::source::timing::CLOCK_RESOLUTION;
-use crate::util::random;
 use crate::util::sync::lock;
 
 /// A run releases its shards after the current call, and no run lasts longer.
 const RELEASED_WITHIN: Duration = Duration::from_secs(900);
 
+/// Why a rebuild must not keep the markers with which a handler recognises repeats.
+pub(crate) const MARKERS: &str = "Markers of handled eventIDs must go too: the last changes are undone and delivered \
+                                  again, and their markers would drop them";
+
 /// What is wrong with a view that has items.
-pub(crate) fn filled_view(view: &str) -> String {
+pub(crate) fn filled_view(view: &str, restarts: bool) -> String {
+    let alternative =
+        if restarts { "" } else { ", or add --yes if the handler only overwrites them" };
     format!(
-        "the table {view} has items, and totals would count them twice: empty it while the stream is paused, or add \
-         --yes if they do no harm"
+        "the table {view} has items, and totals would count them twice: empty it while the stream is \
+         paused{alternative}. {MARKERS}"
     )
 }
 
 impl Backfill<'_> {
-    /// Starts a new backfill in place of the one in `row`, and takes it to the start of its delivery.
-    pub(super) async fn prepare(&self, row: &mut BackfillRow) -> Result<(), ToolError> {
-        let directory = &self.settings.spool_directory;
-        let id = format!("{:016x}", random::uuid().as_u64_pair().1);
-        let spool = Spool::create(spool::path_of(directory, &id))?;
-        let new = BackfillRow {
-            id: id.clone(),
-            phase: Some(Phase::Preparing),
-            covered_to: row.covered_to,
-            ..BackfillRow::default()
-        };
-        let filling = async {
-            let previous = row.id.clone();
-            self.advance(row, new).await?;
-            spool::remove(directory, &previous);
-            self.fill(row, spool).await
-        };
-        let filled =
-            self.stop.run_until_cancelled(filling).await.unwrap_or_else(|| Err(interrupted()));
-        let items = filled.inspect_err(|_| spool::remove(directory, &id))?;
-        // If the reply to this is lost, the spool is needed.
-        let delivering = BackfillRow { phase: Some(Phase::Delivering), items, ..row.clone() };
-        self.advance(row, delivering).await
+    /// Takes the backfill to the start of its delivery, from wherever its spool has come.
+    pub(super) async fn prepare(
+        &self,
+        row: &mut BackfillRow,
+        spool: &SharedSpool,
+    ) -> Result<(), ToolError> {
+        let filled = self.stop.run_until_cancelled(self.fill(row, spool)).await;
+        let Seal { items, .. } = filled.ok_or_else(interrupted)??;
+        self.advance(row, BackfillRow { phase: Some(Phase::Delivering), items, ..row.clone() })
+            .await
     }
 
-    /// Returns the number of items to deliver.
-    async fn fill(&self, row: &mut BackfillRow, spool: Spool) -> Result<u64, ToolError> {
+    async fn fill(&self, row: &mut BackfillRow, spool: &SharedSpool) -> Result<Seal, ToolError> {
+        if row.position.is_none() {
+            self.take_position(row).await?;
+            lock(spool).begin_scan(scan::segments(self.settings.estimate.units_per_second))?;
+        }
+        let sealed = lock(spool).seal();
+        let seal = match sealed {
+            Some(seal) => seal,
+            None => {
+                let survey = self.require_position(row).await?;
+                self.read_items(row, &survey, spool).await?;
+                self.select_items(row, &survey, spool).await?
+            }
+        };
+        // A redrive's last commit may have landed since the first look, and so may anything during an interruption.
+        self.require_empty_views().await?;
+        Ok(seal)
+    }
+
+    async fn take_position(&self, row: &mut BackfillRow) -> Result<(), ToolError> {
         self.report(row, Step::Pausing);
-        let survey = self.pause(row).await?;
+        let survey = self.release_shards(row).await?;
+        // Before the move, so that a refused backfill can be abandoned without harm.
         self.require_empty_views().await?;
         let position = survey.profile.arrival_at(survey.stream_time() - self.settings.margin);
         let paused_at = Some(self.context.store.now());
         self.advance(row, BackfillRow { position: Some(position), paused_at, ..row.clone() })
             .await?;
-        self.move_all(&survey, Place::From(position)).await?;
-
-        let scanned = Cell::new(0);
-        let spool = Arc::new(Mutex::new(spool));
-        tokio::select! {
-            biased;
-            read = self.read_items(row, &survey, &spool, &scanned) => read?,
-            error = self.keep_checking(row, &scanned) => return Err(error),
-        }
-        let spool = lock(&spool);
-        let inserts =
-            Inserts::new(&row.id, &survey.description.arn, &self.settings.view_type, position);
-        let excluded = match &self.settings.filter {
-            Some(filter) => spool.retain(|item| Ok(filter.keeps(&inserts.record(1, item)?)))?,
-            None => 0,
-        };
-        Ok(spool.seal(&row.id, excluded)?.items)
+        self.move_all(&survey, Place::From(position)).await
     }
 
-    /// Pauses the stream, and returns all of its shards once they are released.
-    async fn pause(&self, row: &BackfillRow) -> Result<Survey, ToolError> {
+    /// Returns all shards of the paused stream, once the runs have released them.
+    async fn release_shards(&self, row: &BackfillRow) -> Result<Survey, ToolError> {
         let context = self.context;
-        self.editor(row).begin().await?;
         pause::until_noticed(context).await?;
         // Only now: a run may have started a new shard until it noticed the pause.
         let survey = Survey::read_allowing_recreation(context).await?;
@@ -106,9 +98,10 @@ impl Backfill<'_> {
     }
 
     async fn require_empty_views(&self) -> Result<(), ToolError> {
-        for view in &self.settings.views {
+        let settings = self.settings;
+        for view in settings.views.iter().filter(|_| !settings.accepts_filled_views) {
             if self.tables.view_has_items(view).await? {
-                return Err(refusal(filled_view(view)));
+                return Err(refusal(filled_view(view, settings.restarts)));
             }
         }
         Ok(())
@@ -145,21 +138,17 @@ impl Backfill<'_> {
         &self,
         row: &BackfillRow,
         survey: &Survey,
-        spool: &Arc<Mutex<Spool>>,
-        scanned: &Cell<u64>,
+        spool: &SharedSpool,
     ) -> Result<(), ToolError> {
         let Self { context, settings, .. } = self;
-        let on_items = |items| {
-            scanned.set(scanned.get() + items);
-            self.report(row, Step::Scanning { items: scanned.get() });
-        };
-        on_items(0);
+        let on_page = || self.report(row, Step::Scanning { items: lock(spool).scanned() });
+        on_page();
         let scan = Scan {
             tables: self.tables,
             spool,
             key_names: &settings.key_names,
-            units_per_second: settings.units_per_second,
-            on_items: &on_items,
+            units_per_second: settings.estimate.units_per_second,
+            on_page: &on_page,
         };
         scan.run().await?;
         if settings.view_type != "NEW_AND_OLD_IMAGES" {
@@ -176,21 +165,29 @@ impl Backfill<'_> {
         changes::undo(context, stream, self.clock.clone(), times, spool.clone()).await
     }
 
-    /// Stores the progress for `status`, until the backfill must end.
-    async fn keep_checking(&self, row: &BackfillRow, scanned: &Cell<u64>) -> ToolError {
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            let check = async {
-                let progress = BackfillRow { items: scanned.get(), ..row.clone() };
-                if !store::replace(self.context, row, &progress).await? {
-                    return Err(superseded());
-                }
-                self.require_pause(row).await
-            };
-            match check.await {
-                Err(error) if !error.is_transient => return error,
-                _ => {}
+    /// Applies the filter, counts the items, and seals the spool.
+    async fn select_items(
+        &self,
+        row: &BackfillRow,
+        survey: &Survey,
+        spool: &SharedSpool,
+    ) -> Result<Seal, ToolError> {
+        let position = row.position.unwrap_or_default();
+        let inserts =
+            Inserts::new(&row.id, &survey.description.arn, &self.settings.view_type, position);
+        let mut total = Seal::default();
+        let chunks = lock(spool).chunks()?;
+        for chunk in chunks {
+            if let Some(filter) = &self.settings.filter {
+                let keeps = |item: &Item| Ok(filter.keeps(&inserts.record(1, item)?));
+                lock(spool).retain(&chunk, keeps)?;
             }
+            let Seal { items, excluded } = lock(spool).count(&chunk)?;
+            total.items += items;
+            total.excluded += excluded;
+            // A large spool takes minutes, during which the heartbeat must go on.
+            yield_now().await;
         }
+        lock(spool).set_seal(&row.id, total).map(|()| total)
     }
 }

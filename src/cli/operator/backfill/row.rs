@@ -1,5 +1,7 @@
 //! The permanent row of a table's backfills (§backfill-once). Only the tool reads it.
 
+use std::collections::BTreeSet;
+
 use crate::lease::attribute::Attribute;
 use crate::lease::value::Stored;
 use crate::lease::{Annotation, Attributes, Condition, Edit, Odd, Value};
@@ -15,11 +17,15 @@ const PAUSED_AT: Attribute<Timestamp> = Attribute::named("paused_at");
 const ITEMS: Attribute<u64> = Attribute::named("items");
 const DELIVERED: Attribute<u64> = Attribute::named("delivered");
 const COVERED_TO: Attribute<Timestamp> = Attribute::named("covered_to");
+const HEARTBEAT: Attribute<Timestamp> = Attribute::named("heartbeat");
+const WRITTEN: Attribute<BTreeSet<String>> = Attribute::named("written");
+/// Not a phase, because older releases reject an unknown one.
+const INCOMPLETE: Attribute<Timestamp> = Attribute::named("incomplete");
 
 /// How far the latest backfill has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Nothing is delivered yet, so a repeat starts afresh.
+    /// Nothing is delivered yet.
     Preparing,
     Delivering,
     Finished,
@@ -65,6 +71,12 @@ pub(crate) struct BackfillRow {
     pub(crate) delivered: u64,
     /// A time during the pause of the last backfill that finished.
     pub(crate) covered_to: Option<Timestamp>,
+    /// When its process last showed that it runs. `None` if it has ended in an orderly way, or is an older release.
+    pub(crate) heartbeat: Option<Timestamp>,
+    /// The tables to which its transactions have added items.
+    pub(crate) written: BTreeSet<String>,
+    /// When an earlier backfill, which never finished, moved the shards.
+    pub(crate) incomplete: Option<Timestamp>,
 }
 
 impl BackfillRow {
@@ -84,6 +96,9 @@ impl BackfillRow {
             items: ITEMS.read(row)?.unwrap_or_default(),
             delivered: DELIVERED.read(row)?.unwrap_or_default(),
             covered_to: COVERED_TO.read(row)?,
+            heartbeat: HEARTBEAT.read(row)?,
+            written: WRITTEN.read(row)?.unwrap_or_default(),
+            incomplete: INCOMPLETE.read(row)?,
         })
     }
 
@@ -92,13 +107,42 @@ impl BackfillRow {
         matches!(self.phase, Some(Phase::Preparing | Phase::Delivering))
     }
 
+    /// Since when the view lacks items or changes, which only a backfill that finishes supplies (§incomplete-is-shown).
+    pub(crate) fn incomplete_since(&self) -> Option<Timestamp> {
+        // An older release finishes a backfill without removing the attribute.
+        let earlier = self.incomplete.filter(|since| self.covered_to < Some(*since));
+        earlier.or(self.paused_at).filter(|_| self.phase != Some(Phase::Finished))
+    }
+
+    /// The row of a new backfill that takes this one's place.
+    pub(super) fn successor(&self, id: String) -> Self {
+        Self {
+            id,
+            phase: Some(Phase::Preparing),
+            covered_to: self.covered_to,
+            incomplete: self.incomplete_since(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn finished(&self, now: Timestamp) -> Self {
+        // No run gives records up during the pause, so its middle is far from any such time by any clock.
+        let covered_to = Some(now - now.since(self.paused_at.unwrap_or(now)) / 2);
+        Self { phase: Some(Phase::Finished), covered_to, incomplete: None, ..self.clone() }
+    }
+
+    /// Whether both are of one backfill, in one phase.
+    pub(super) fn is_same_phase(&self, other: &Self) -> bool {
+        self.id == other.id && self.phase == other.phase
+    }
+
     /// Whether records that were given up at this time need no redrive (§backfill-covers).
     pub(crate) fn covers(&self, given_up_at: Timestamp) -> bool {
         self.covered_to.is_some_and(|covered_to| given_up_at < covered_to)
     }
 
     /// The condition that the row is of this backfill, in this phase, and has delivered as much.
-    pub(crate) fn is_unchanged(&self) -> Condition {
+    pub(super) fn is_unchanged(&self) -> Condition {
         let exists = self.phase.is_some();
         Condition::All(vec![
             ID.is(exists.then_some(&self.id)),
@@ -107,30 +151,69 @@ impl BackfillRow {
         ])
     }
 
-    /// The condition and the edit that abandon it. The count is left out, because it changes with every batch.
-    pub(crate) fn abandonment(&self) -> (Condition, Annotation) {
-        let is_this = Condition::All(vec![ID.is(Some(&self.id)), PHASE.is(self.phase.as_ref())]);
-        (is_this, PHASE.edit(&Edit::Set(Phase::Abandoned)))
+    /// The same without the count, which changes with every batch.
+    pub(super) fn is_in_phase(&self) -> Condition {
+        Condition::All(vec![ID.is(Some(&self.id)), PHASE.is(self.phase.as_ref())])
     }
 
-    /// The edit that stores its count alone.
-    pub(crate) fn count_annotation(&self) -> Annotation {
-        DELIVERED.edit(&Edit::Set(self.delivered))
+    pub(super) fn abandonment() -> Annotation {
+        PHASE.edit(&Edit::Set(Phase::Abandoned))
+    }
+
+    pub(super) fn heartbeat_annotation(time: Option<Timestamp>) -> Annotation {
+        HEARTBEAT.edit(&exactly(time))
+    }
+
+    pub(super) fn items_annotation(items: u64) -> Annotation {
+        ITEMS.edit(&Edit::Set(items))
     }
 
     /// The edits that store it.
-    pub(crate) fn annotations(&self) -> Vec<Annotation> {
-        fn exactly<T>(value: Option<T>) -> Edit<T> {
-            value.map_or(Edit::Remove, Edit::Set)
-        }
+    pub(super) fn annotations(&self) -> Vec<Annotation> {
         vec![
             ID.edit(&Edit::Set(self.id.clone())),
             PHASE.edit(&exactly(self.phase)),
             POSITION.edit(&exactly(self.position)),
             PAUSED_AT.edit(&exactly(self.paused_at)),
-            ITEMS.edit(&Edit::Set(self.items)),
-            self.count_annotation(),
+            Self::items_annotation(self.items),
+            DELIVERED.edit(&Edit::Set(self.delivered)),
             COVERED_TO.edit(&exactly(self.covered_to)),
+            Self::heartbeat_annotation(self.heartbeat),
+            WRITTEN.edit(&exactly(Some(self.written.clone()).filter(|it| !it.is_empty()))),
+            INCOMPLETE.edit(&exactly(self.incomplete)),
         ]
+    }
+
+    /// The edits that store it in place of `old`.
+    pub(super) fn changes_from(&self, old: &Self) -> Vec<Annotation> {
+        let pairs = self.annotations().into_iter().zip(old.annotations());
+        pairs.filter(|(new, old)| new != old).map(|(new, _)| new).collect()
+    }
+}
+
+fn exactly<T>(value: Option<T>) -> Edit<T> {
+    value.map_or(Edit::Remove, Edit::Set)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_view_is_incomplete_from_a_move_until_any_release_finishes_a_backfill() {
+        let at = |seconds| Some(Timestamp::from_secs(seconds));
+        let begun = BackfillRow::default().successor("a".into());
+        assert_eq!(begun.incomplete_since(), None);
+        let moved = BackfillRow { paused_at: at(10), phase: Some(Phase::Abandoned), ..begun };
+        let repeated = moved.successor("b".into());
+        assert_eq!([moved.incomplete_since(), repeated.incomplete_since()], [at(10); 2]);
+
+        let finished =
+            BackfillRow { paused_at: at(20), ..repeated }.finished(Timestamp::from_secs(30));
+        let by_older_release = BackfillRow { incomplete: at(10), ..finished.clone() };
+        let then_begun = BackfillRow { incomplete: at(10), ..finished.successor("c".into()) };
+        for row in [finished, by_older_release, then_begun] {
+            assert_eq!(row.incomplete_since(), None, "{row:?}");
+        }
     }
 }

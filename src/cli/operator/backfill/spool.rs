@@ -2,22 +2,35 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::ops::RangeInclusive;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, params};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row, params};
 use serde_json::Value;
 
+use super::table::{ScanKey, ScanRequest};
 use crate::cli::operator::{Exit, ToolError};
 
-/// The file is of no use until it is sealed, so it needs no journal. The exclusive lock keeps other processes out.
+/// Every transaction survives a crash of the machine. The exclusive lock keeps other processes out.
 const SETTINGS: &str =
-    "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;
-                        PRAGMA cache_size = -16000; BEGIN EXCLUSIVE; COMMIT;";
+    "PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = FULL; PRAGMA cache_size = -16000;
+                        BEGIN EXCLUSIVE; COMMIT;";
 
-/// `image` is null for an item that is not to be delivered.
+/// `image` is null for an item that is not to be delivered. `is_changed` is 0 for a scanned value, 1 for an old image,
+/// and 2 if the filter has excluded the item. Older releases know only `items` and `seal`.
 const SCHEMA: &str = "CREATE TABLE items (keys TEXT NOT NULL UNIQUE, is_changed INTEGER NOT NULL, image TEXT);
-                      CREATE TABLE seal (id TEXT NOT NULL, items INTEGER NOT NULL, excluded INTEGER NOT NULL);";
+                      CREATE TABLE seal (id TEXT NOT NULL, items INTEGER NOT NULL, excluded INTEGER NOT NULL);
+                      CREATE TABLE origin (id TEXT NOT NULL, filter TEXT);
+                      CREATE TABLE segments (number INTEGER PRIMARY KEY, items INTEGER NOT NULL DEFAULT 0,
+                                             last_key TEXT, is_finished INTEGER NOT NULL DEFAULT 0);";
+
+/// How many rows are filtered and counted at a time.
+const CHUNK_ROWS: usize = 5_000;
+
+pub(super) type SharedSpool = Arc<Mutex<Spool>>;
 
 /// An item's keys and attributes in DynamoDB's JSON.
 #[derive(Clone, Debug)]
@@ -32,16 +45,33 @@ pub(super) fn keys_text<'a>(keys: impl Iterator<Item = (&'a String, &'a Value)>)
 }
 
 /// The counts of a complete spool.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Seal {
     pub(super) items: u64,
     /// How many further items the filter has excluded.
     pub(super) excluded: u64,
 }
 
-pub(super) struct Spool {
+/// The settings with which a spool was begun.
+pub(super) struct Origin {
+    pub(super) filter: Option<String>,
+}
+
+pub(super) enum OpenError {
+    /// Another process is using it.
+    Locked,
+    /// Why it is of no use.
+    Unusable(String),
+}
+
+pub(crate) struct Spool {
     path: PathBuf,
     database: Connection,
+    origin: Option<Origin>,
+    /// 0 until the scan begins.
+    segments: u16,
+    scanned: u64,
+    seal: Option<Seal>,
     /// How many items the last read passed, and the row of the last one.
     cursor: (u64, i64),
 }
@@ -67,74 +97,143 @@ fn failed(path: &Path, error: &dyn std::error::Error) -> ToolError {
 }
 
 impl Spool {
-    /// Creates a file that only its owner can read.
-    pub(super) fn create(path: PathBuf) -> Result<Self, ToolError> {
+    /// Creates the spool of the backfill `id`, which only its owner can read.
+    pub(super) fn create(
+        directory: &Path,
+        id: &str,
+        filter: Option<&str>,
+    ) -> Result<Self, ToolError> {
+        let path = path_of(directory, id);
         let created = File::options().write(true).create_new(true).mode(0o600).open(&path);
         created.map_err(|error| failed(&path, &error))?;
-        let spool = Self::connect(path)?;
-        spool.checked(spool.database.execute_batch(SCHEMA))?;
-        Ok(spool)
+        let spool = Self::connect(&path).map_err(|error| failed(&path, &error))?;
+        spool.write(|database| {
+            database.execute_batch(SCHEMA)?;
+            database.execute("INSERT INTO origin VALUES (?, ?)", params![id, filter]).map(drop)
+        })?;
+        Ok(Self { origin: Some(Origin { filter: filter.map(str::to_owned) }), ..spool })
     }
 
-    /// Opens the complete spool of the backfill `id`.
-    pub(super) fn open(path: PathBuf, id: &str) -> Result<(Self, Seal), ToolError> {
+    /// Opens the spool of the backfill `id`, as its last complete transaction left it.
+    pub(super) fn open(directory: &Path, id: &str) -> Result<Self, OpenError> {
+        let path = path_of(directory, id);
+        let unusable = |why| OpenError::Unusable(format!("its spool {path:?} {why}"));
         if !path.exists() {
-            let text = format!(
-                "its spool {path:?} is missing: continue on the same machine, with the same --spool"
-            );
-            return Err(ToolError::new(Exit::Refused, text));
+            return Err(unusable("is missing".to_owned()));
         }
-        let spool = Self::connect(path)?;
-        let read = |row: &rusqlite::Row<'_>| Ok(Seal { items: row.get(0)?, excluded: row.get(1)? });
-        let seal =
-            spool.database.query_row("SELECT items, excluded FROM seal WHERE id = ?", [id], read);
-        match spool.checked(seal.optional())? {
-            Some(seal) => Ok((spool, seal)),
-            None => {
-                Err(ToolError::new(Exit::Refused, format!("{:?} is not its spool", spool.path)))
+        match Self::connect(&path).and_then(|spool| spool.load(id)) {
+            Ok(spool) if spool.origin.is_some() || spool.seal.is_some() => Ok(spool),
+            Ok(_) => Err(unusable("is of an older release's scan, or of another backfill".into())),
+            Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => {
+                Err(OpenError::Locked)
             }
+            Err(error) => Err(unusable(format!("cannot be read ({error})"))),
         }
     }
 
-    fn connect(path: PathBuf) -> Result<Self, ToolError> {
-        let connect = || {
-            let database = Connection::open_with_flags(&path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
-            database.busy_timeout(std::time::Duration::ZERO)?;
-            database.execute_batch(SETTINGS).map(|()| database)
-        };
-        match connect() {
-            Ok(database) => Ok(Self { path, database, cursor: (0, 0) }),
-            Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => {
-                let text = "another process is delivering it: wait for that one";
-                Err(ToolError { is_transient: true, ..ToolError::new(Exit::Refused, text) })
-            }
-            Err(error) => Err(failed(&path, &error)),
+    fn connect(path: &Path) -> rusqlite::Result<Self> {
+        let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+        database.busy_timeout(Duration::ZERO)?;
+        database.execute_batch(SETTINGS)?;
+        let path = path.to_owned();
+        Ok(Self {
+            path,
+            database,
+            origin: None,
+            segments: 0,
+            scanned: 0,
+            seal: None,
+            cursor: (0, 0),
+        })
+    }
+
+    fn load(mut self, id: &str) -> rusqlite::Result<Self> {
+        let database = &self.database;
+        let sql = "SELECT items, excluded FROM seal WHERE id = ?";
+        self.seal = database.query_row(sql, [id], read_counts).optional()?;
+        if database.table_exists(None, "origin")? {
+            let read = |row: &Row<'_>| Ok(Origin { filter: row.get(0)? });
+            let sql = "SELECT filter FROM origin WHERE id = ?";
+            self.origin = database.query_row(sql, [id], read).optional()?;
+            let sql = "SELECT count(*), coalesce(sum(items), 0) FROM segments";
+            (self.segments, self.scanned) = database.query_row(sql, [], |row| row.try_into())?;
         }
+        Ok(self)
+    }
+
+    /// `None` if an older release wrote the spool.
+    pub(super) fn origin(&self) -> Option<&Origin> {
+        self.origin.as_ref()
+    }
+
+    /// Whether its scan has begun.
+    pub(super) fn is_begun(&self) -> bool {
+        self.segments > 0 || self.seal.is_some()
+    }
+
+    /// How many items its scan has read.
+    pub(crate) fn scanned(&self) -> u64 {
+        self.scanned
+    }
+
+    /// `None` until it is complete.
+    pub(super) fn seal(&self) -> Option<Seal> {
+        self.seal
     }
 
     fn checked<T>(&self, result: rusqlite::Result<T>) -> Result<T, ToolError> {
         result.map_err(|error| failed(&self.path, &error))
     }
 
-    fn write_all<'a>(
+    /// Makes these `edits` in one durable transaction.
+    fn write(
         &self,
-        sql: &str,
-        rows: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+        edits: impl FnOnce(&Connection) -> rusqlite::Result<()>,
     ) -> Result<(), ToolError> {
-        let write = || {
-            let transaction = self.database.unchecked_transaction()?;
-            for (keys, image) in rows {
-                transaction.prepare_cached(sql)?.execute(params![keys, image])?;
-            }
-            transaction.commit()
-        };
-        self.checked(write())
+        let transaction = self.checked(self.database.unchecked_transaction())?;
+        self.checked(edits(&transaction).and_then(|()| transaction.commit()))
     }
 
-    /// Adds scanned items. All must come before the first change.
-    pub(super) fn add_scanned(&self, items: &[Item]) -> Result<(), ToolError> {
-        let rows = items.iter().map(|item| (item.keys.as_str(), Some(item.image.as_str())));
-        self.write_all("INSERT OR IGNORE INTO items VALUES (?, 0, ?)", rows)
+    /// Fixes the number of segments, which their last keys depend on.
+    pub(super) fn begin_scan(&mut self, segments: u16) -> Result<(), ToolError> {
+        let sql = "INSERT INTO segments (number) VALUES (?)";
+        self.write(|database| {
+            (0..segments).try_for_each(|number| database.execute(sql, [number]).map(drop))
+        })?;
+        self.segments = segments;
+        Ok(())
+    }
+
+    /// The next request of each segment that has pages left.
+    pub(super) fn unfinished_segments(&self, limit: u16) -> Result<Vec<ScanRequest>, ToolError> {
+        let sql = "SELECT number, last_key FROM segments WHERE NOT is_finished";
+        let mut statement = self.checked(self.database.prepare(sql))?;
+        let rows = self.checked(statement.query_map([], |row| row.try_into()))?;
+        let request = |row| {
+            let (segment, last_key): (u16, Option<String>) = self.checked(row)?;
+            let after = last_key.as_deref().map(serde_json::from_str).transpose();
+            let after = after.map_err(|error| failed(&self.path, &error))?;
+            Ok(ScanRequest { segment, segments: self.segments, after, limit })
+        };
+        rows.map(request).collect()
+    }
+
+    /// Adds a scanned page together with its last key, so that a continued scan loses no item.
+    pub(super) fn add_page(
+        &mut self,
+        segment: u16,
+        items: &[Item],
+        last_key: Option<&ScanKey>,
+    ) -> Result<(), ToolError> {
+        let last_key = last_key.map(|key| keys_text(key.iter()));
+        self.write(|database| {
+            let mut insert = database.prepare_cached("INSERT OR IGNORE INTO items VALUES (?, 0, ?)")?;
+            items.iter().try_for_each(|item| insert.execute([&item.keys, &item.image]).map(drop))?;
+            let sql = "UPDATE segments SET items = items + ?2, last_key = ?3, is_finished = ?3 IS NULL WHERE number = ?1";
+            database.execute(sql, params![segment, items.len(), last_key]).map(drop)
+        })?;
+        self.scanned += items.len() as u64;
+        Ok(())
     }
 
     /// Adds changes, as keys and old image. Only an item's first change counts, and it replaces the scanned value.
@@ -144,43 +243,55 @@ impl Spool {
     ) -> Result<(), ToolError> {
         let sql = "INSERT INTO items VALUES (?, 1, ?)
                    ON CONFLICT (keys) DO UPDATE SET is_changed = 1, image = excluded.image WHERE NOT is_changed";
-        self.write_all(sql, changes)
+        self.write(|database| {
+            let mut insert = database.prepare_cached(sql)?;
+            changes.into_iter().try_for_each(|change| insert.execute(change).map(drop))
+        })
     }
 
-    /// Drops the items that are not to be kept, and returns how many.
+    /// All rows, in ranges that each take a moment.
+    pub(super) fn chunks(
+        &self,
+    ) -> Result<impl Iterator<Item = RangeInclusive<i64>> + use<>, ToolError> {
+        let sql = "SELECT coalesce(max(rowid), 0) FROM items";
+        let last: i64 = self.checked(self.database.query_row(sql, [], |row| row.get(0)))?;
+        Ok((1..=last).step_by(CHUNK_ROWS).map(|first| first..=first + CHUNK_ROWS as i64 - 1))
+    }
+
+    /// Excludes the items of a `chunk` that are not to be kept. Repeating it changes nothing.
     pub(super) fn retain(
         &self,
+        chunk: &RangeInclusive<i64>,
         keeps: impl Fn(&Item) -> Result<bool, ToolError>,
-    ) -> Result<u64, ToolError> {
-        const CHUNK: usize = 1_000;
-        const CHUNK_BYTES: u64 = 4 * 1024 * 1024;
-        let mut excluded = 0;
-        let mut after = 0;
-        loop {
-            let mut dropped = Vec::new();
-            let items = self.checked(self.items_after(after, CHUNK, CHUNK_BYTES))?;
-            let Some((last, _)) = items.last() else { return Ok(excluded) };
-            after = *last;
-            for (_, item) in &items {
-                dropped.extend((!keeps(item)?).then_some((item.keys.as_str(), None)));
-            }
-            excluded += dropped.len() as u64;
-            self.write_all("UPDATE items SET image = ?2 WHERE keys = ?1", dropped.into_iter())?;
+    ) -> Result<(), ToolError> {
+        let sql = "SELECT rowid, keys, image FROM items WHERE rowid BETWEEN ? AND ? AND image IS NOT NULL";
+        let mut statement = self.checked(self.database.prepare_cached(sql))?;
+        let mut excluded = Vec::new();
+        for found in self.checked(statement.query_map([chunk.start(), chunk.end()], read_item))? {
+            let (row, item) = self.checked(found)?;
+            excluded.extend((!keeps(&item)?).then_some(row));
         }
+        self.write(|database| {
+            let sql = "UPDATE items SET is_changed = 2, image = NULL WHERE rowid = ?";
+            let mut update = database.prepare_cached(sql)?;
+            excluded.iter().try_for_each(|row| update.execute([row]).map(drop))
+        })
     }
 
-    /// Marks the spool as complete, and waits until it is on the disk.
-    pub(super) fn seal(&self, id: &str, excluded: u64) -> Result<Seal, ToolError> {
-        let seal = || {
-            let count = "SELECT count(*) FROM items WHERE image IS NOT NULL";
-            let items: u64 = self.database.query_row(count, [], |row| row.get(0))?;
-            // The commit then syncs the whole file. Opening it again to do so would release the lock.
-            self.database.execute_batch("PRAGMA synchronous = FULL")?;
-            self.database
-                .execute("INSERT INTO seal VALUES (?, ?, ?)", params![id, items, excluded])?;
-            Ok(Seal { items, excluded })
-        };
-        self.checked(seal())
+    pub(super) fn count(&self, chunk: &RangeInclusive<i64>) -> Result<Seal, ToolError> {
+        let sql = "SELECT count(*) FILTER (WHERE image IS NOT NULL), count(*) FILTER (WHERE is_changed = 2)
+                   FROM items WHERE rowid BETWEEN ? AND ?";
+        self.checked(self.database.query_row(sql, [chunk.start(), chunk.end()], read_counts))
+    }
+
+    /// Marks the spool as complete.
+    pub(super) fn set_seal(&mut self, id: &str, seal: Seal) -> Result<(), ToolError> {
+        let values = params![id, seal.items, seal.excluded];
+        self.write(|database| {
+            database.execute("INSERT INTO seal VALUES (?, ?, ?)", values).map(drop)
+        })?;
+        self.seal = Some(seal);
+        Ok(())
     }
 
     /// Up to `count` items after the first `skipped`, in an order that never changes.
@@ -218,15 +329,25 @@ impl Spool {
             && bytes < max_bytes
             && let Some(row) = rows.next()?
         {
-            let item = Item { keys: row.get(1)?, image: row.get(2)? };
+            let (number, item) = read_item(row)?;
             bytes += item.image.len() as u64;
-            items.push((row.get(0)?, item));
+            items.push((number, item));
         }
         Ok(items)
     }
 }
 
-/// Deletes a spool, if it exists.
+fn read_item(row: &Row<'_>) -> rusqlite::Result<(i64, Item)> {
+    Ok((row.get(0)?, Item { keys: row.get(1)?, image: row.get(2)? }))
+}
+
+fn read_counts(row: &Row<'_>) -> rusqlite::Result<Seal> {
+    Ok(Seal { items: row.get(0)?, excluded: row.get(1)? })
+}
+
+/// Deletes a spool and its journal, if they exist.
 pub(crate) fn remove(directory: &Path, id: &str) {
-    let _ = fs::remove_file(path_of(directory, id));
+    let path = path_of(directory, id);
+    let _ = fs::remove_file(&path);
+    let _ = fs::remove_file(path.with_extension("sqlite-journal"));
 }

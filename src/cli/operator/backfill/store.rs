@@ -3,7 +3,7 @@
 use super::row::{BACKFILL_ROW, BackfillRow, Phase};
 use crate::cli::operator::retry::{TRIES, retry};
 use crate::cli::operator::{Exit, StreamContext, ToolError};
-use crate::lease::{Change, LeaseKey, Update, rows};
+use crate::lease::{Annotation, Change, LeaseKey, Update, rows};
 
 pub(super) fn key(context: &StreamContext) -> LeaseKey {
     context.shard_key(BACKFILL_ROW)
@@ -32,11 +32,18 @@ pub(super) async fn replace(
     let condition = seen.is_unchanged();
     let change = Change::default();
     let edits = new.annotations();
+    let is_new = |stored| BackfillRow { heartbeat: new.heartbeat, ..stored } == *new;
     Ok(match retry(|| rows::update(&*context.store, &key, &condition, &change, &edits)).await? {
         Update::Applied(_) => true,
         // The reply to an earlier attempt may have been lost.
-        Update::Refused(row) => row.is_some_and(|row| BackfillRow::read(&row).as_ref() == Ok(new)),
+        Update::Refused(row) => row.is_some_and(|row| BackfillRow::read(&row).is_ok_and(is_new)),
     })
+}
+
+/// Makes one attempt to store a sign of life, if the backfill in `row` is still in that phase. No result depends on it.
+pub(super) async fn annotate(context: &StreamContext, row: &BackfillRow, edits: &[Annotation]) {
+    let change = Change::default();
+    let _ = rows::update(&*context.store, &key(context), &row.is_in_phase(), &change, edits).await;
 }
 
 /// Like [`read_row`], but fails if a backfill is unfinished.
@@ -46,8 +53,8 @@ pub(crate) async fn require_no_backfill(context: &StreamContext) -> Result<Backf
         return Ok(row);
     }
     let text = format!(
-        "a backfill of {} is under way or was interrupted: let it finish, run `leasehold backfill --apply` again, \
-         or abandon it with `leasehold resume --force`",
+        "a backfill of {} is under way or was interrupted: let it finish, continue it with `leasehold backfill \
+         --apply`, or abandon it with `leasehold resume --force`",
         context.stream_key()
     );
     Err(ToolError::new(Exit::Refused, text))
@@ -60,16 +67,15 @@ pub(crate) async fn abandon(context: &StreamContext) -> Result<Option<BackfillRo
         if !row.is_unfinished() {
             return Ok(None);
         }
-        let (condition, edit) = row.abandonment();
         let key = key(context);
+        let condition = row.is_in_phase();
         let change = Change::default();
-        let edits = [edit];
-        match retry(|| rows::update(&*context.store, &key, &condition, &change, &edits)).await? {
-            Update::Applied(_) => return Ok(Some(row)),
-            Update::Refused(_) if read_row(context).await?.phase == Some(Phase::Abandoned) => {
-                return Ok(Some(row));
-            }
-            Update::Refused(_) => {}
+        let edits = [BackfillRow::abandonment()];
+        retry(|| rows::update(&*context.store, &key, &condition, &change, &edits)).await?;
+        // It may have advanced since it was read, and a reply may have been lost.
+        let stored = read_row(context).await?;
+        if stored.phase == Some(Phase::Abandoned) {
+            return Ok(Some(stored));
         }
     }
     Err(ToolError::new(Exit::Failed, "a backfill keeps changing its row: try again"))

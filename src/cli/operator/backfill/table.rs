@@ -5,7 +5,10 @@ use std::collections::HashMap;
 use async_trait::async_trait;
 use aws_config::SdkConfig;
 use aws_sdk_dynamodb::Client;
+use aws_sdk_dynamodb::primitives::Blob;
 use aws_sdk_dynamodb::types::{AttributeValue, ReturnConsumedCapacity};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 
 use crate::aws::{Meaning, SdkFailure};
@@ -13,8 +16,8 @@ use crate::cli::operator::{Exit, ToolError, in_region};
 use crate::lease::item_json;
 use crate::source::StreamName;
 
-/// Where a segment's scan continues.
-pub(crate) type ScanKey = HashMap<String, AttributeValue>;
+/// Where a segment's scan continues, in DynamoDB's JSON.
+pub(crate) type ScanKey = Map<String, Value>;
 
 /// A table as DynamoDB describes it. The sizes are up to six hours old.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +27,8 @@ pub(crate) struct TableDescription {
     pub(crate) bytes: u64,
     /// `None` for an on-demand table.
     pub(crate) read_capacity: Option<u64>,
+    /// The limit of an on-demand table, if it has one.
+    pub(crate) max_read_units: Option<u64>,
     pub(crate) stream_arn: Option<String>,
 }
 
@@ -89,6 +94,9 @@ impl DynamoTables {
             read_capacity: positive(
                 table.provisioned_throughput().and_then(|it| it.read_capacity_units),
             ),
+            max_read_units: positive(
+                table.on_demand_throughput().and_then(|it| it.max_read_request_units),
+            ),
             stream_arn: table.latest_stream_arn,
         })
     }
@@ -99,9 +107,36 @@ impl DynamoTables {
 }
 
 async fn has_items(client: &Client, table: &str) -> Result<bool, ToolError> {
-    let reply = client.scan().table_name(table).consistent_read(true).limit(1).send().await;
     let failed = |error| ToolError::of_call("dynamodb:Scan", format!("table {table}"), &error);
-    Ok(!reply.map_err(failed)?.items().is_empty())
+    let mut after = None;
+    loop {
+        let request = client.scan().table_name(table).consistent_read(true).limit(1);
+        let reply = request.set_exclusive_start_key(after).send().await.map_err(failed)?;
+        if !reply.items().is_empty() {
+            return Ok(true);
+        }
+        // An empty page ends a scan only if it has no last key.
+        after = reply.last_evaluated_key.filter(|key| !key.is_empty());
+        if after.is_none() {
+            return Ok(false);
+        }
+    }
+}
+
+fn typed_key(key: &ScanKey) -> Result<HashMap<String, AttributeValue>, ToolError> {
+    let typed = |value: &Value| {
+        let text = |kind: &str| value[kind].as_str().map(str::to_owned);
+        let binary = || Some(AttributeValue::B(Blob::new(STANDARD.decode(text("B")?).ok()?)));
+        text("S").map(AttributeValue::S).or(text("N").map(AttributeValue::N)).or_else(binary)
+    };
+    let attributes = key.iter().map(|(name, value)| Some((name.clone(), typed(value)?)));
+    attributes.collect::<Option<_>>().ok_or_else(|| {
+        let key = Value::from(key.clone());
+        ToolError::new(
+            Exit::Failed,
+            format!("a scan cannot continue after the malformed key {key}"),
+        )
+    })
 }
 
 #[async_trait]
@@ -114,7 +149,7 @@ impl Tables for DynamoTables {
             .consistent_read(true)
             .segment(request.segment.into())
             .total_segments(request.segments.into())
-            .set_exclusive_start_key(request.after.clone())
+            .set_exclusive_start_key(request.after.as_ref().map(typed_key).transpose()?)
             .limit(request.limit.into())
             .return_consumed_capacity(ReturnConsumedCapacity::Total)
             .send();
@@ -128,7 +163,11 @@ impl Tables for DynamoTables {
         Ok(ScanPage {
             items: reply.items().iter().map(item_json::item).collect(),
             units: reply.consumed_capacity.and_then(|consumed| consumed.capacity_units),
-            next: reply.last_evaluated_key.filter(|key| !key.is_empty()),
+            next: reply
+                .last_evaluated_key
+                .filter(|key| !key.is_empty())
+                .as_ref()
+                .map(item_json::item),
         })
     }
 

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::journal::{Entered, Journal};
-use super::{Delivered, DeliverySettings, Halt, OnFailure, Origin, Outcome, cause_of};
+use super::{Delivered, DeliverySettings, Halt, OnFailure, Origin, Outcome};
 use crate::cli::operator::{Exit, ToolError};
 use crate::destination::GivenUp;
 use crate::engine::processor::call::{BatchFailure, Called, call};
@@ -222,7 +222,7 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         self.check_retry_time(problem, wait)?;
         let has_lasted = self.failing_since.is_some_and(|since| since.elapsed() >= BRIEF_CONFLICT);
         if has_lasted || matches!(problem.cause(), Cause::Handler(_)) {
-            (self.origin.on_retry)(cause_of(problem));
+            (self.origin.on_retry)(problem.root_error());
         }
         self.origin.stop.run_until_cancelled(sleep(wait)).await.ok_or(Halt::Interrupted)
     }

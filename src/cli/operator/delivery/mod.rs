@@ -17,7 +17,7 @@ use crate::destination::Discard;
 use crate::engine::processor::delivery::{Delivery, Rules};
 use crate::engine::processor::item::Item;
 use crate::handler::{AnyHandler, Handler};
-use crate::report::problem::{Cause, Problem};
+use crate::report::problem::Problem;
 use crate::source::StreamName;
 use crate::subscription::failure::FailurePolicy;
 use crate::subscription::transactions::TransactionSettings;
@@ -146,13 +146,5 @@ impl DeliverySettings {
             redacts_errors: false,
             counters: Arc::default(),
         }
-    }
-}
-
-/// The handler's or the table's error, without the records that it occurred on.
-pub(super) fn cause_of(problem: &Problem) -> &str {
-    match problem.cause() {
-        Cause::Handler(error) => error.text(),
-        _ => problem.text(),
     }
 }

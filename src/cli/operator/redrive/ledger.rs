@@ -7,7 +7,7 @@ use super::evidence::Evidence;
 use super::worklist::Worklist;
 use crate::cli::operator::delivery::{Entered, Journal};
 use crate::cli::operator::retry::retry;
-use crate::cli::operator::{Exit, StreamContext, ToolError, receipts};
+use crate::cli::operator::{Exit, StreamContext, ToolError, backfill, receipts};
 use crate::handler::Writes;
 use crate::lease::receipt::rewinds::{GivenUpAt, Rewind, Rewinds};
 use crate::lease::receipt::{Receipt, ReceiptId, RecordStatus};
@@ -62,6 +62,8 @@ pub(super) struct Ledger<'a> {
     /// If a run holds the shard, the arrival time from which it may have records in memory.
     held_from: Option<Timestamp>,
     evidence: &'a mut Evidence,
+    /// The id of the latest backfill when the batch was chosen.
+    backfill_id: String,
     /// The sizes of the aggregates that this redrive has unpacked.
     pub(super) unpacked: BTreeMap<SequenceNumber, u64>,
 }
@@ -92,6 +94,7 @@ impl<'a> Ledger<'a> {
             unread: receipts::unread(context, &row),
             held_from: row.is_live(now).then(|| row.done_to().unwrap_or_default()),
             evidence,
+            backfill_id: list.backfill.id.clone(),
             unpacked: BTreeMap::new(),
         };
         ledger.refresh().await?;
@@ -175,6 +178,16 @@ impl<'a> Ledger<'a> {
         retry(attempt).await
     }
 
+    /// A backfill that has begun since the batch was chosen includes its records (§backfill-covers).
+    async fn require_same_backfill(&self) -> Result<(), ToolError> {
+        if backfill::read_row(self.context).await?.id == self.backfill_id {
+            return Ok(());
+        }
+        let text = "a backfill has begun during this redrive, and would count its records twice: redrive again once \
+                    it has finished";
+        Err(ToolError::new(Exit::Refused, text))
+    }
+
     fn contested(&self) -> String {
         format!("another redrive keeps changing the receipt {}", self.key)
     }
@@ -192,6 +205,7 @@ impl Journal for Ledger<'_> {
         if !all_are(Verdict::Pending) {
             return Ok(Entered::Outdated);
         }
+        self.require_same_backfill().await?;
         let transaction =
             self.receipt.apply(self.key.clone(), records, &self.unpacked, writes.clone());
         Ok(Entered::Cancelled(match self.context.store.transact(&transaction).await {

@@ -1,6 +1,5 @@
 //! A backfill of generated items of 1 KB, against a bare loop of the same calls.
 
-use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -12,7 +11,6 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use leasehold_testkit::client;
 use leasehold_testkit::streams::{Options, Streams};
-use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::*;
 

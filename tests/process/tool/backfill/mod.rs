@@ -1,8 +1,10 @@
 //! `backfill` on a table of dynoxide, whose handler is a function that counts the items.
 
 mod bench;
+mod plan;
 
 use std::collections::HashMap;
+use std::process::Stdio;
 
 use aws_sdk_dynamodb::primitives::Blob;
 use aws_sdk_dynamodb::types::{
@@ -10,12 +12,14 @@ use aws_sdk_dynamodb::types::{
     ScalarAttributeType, StreamSpecification, StreamViewType,
 };
 use leasehold_testkit::function::Function;
+use leasehold_testkit::proxy::{Error, Rule};
 use leasehold_testkit::target::{Reply, Target};
 use serde_json::json;
 use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::*;
-use crate::processes::{binary, secs};
+use crate::processes::{binary, millis, secs};
 
 const APPLY: &str = "backfill --apply --margin 1";
 
@@ -31,6 +35,27 @@ fn count_items(event: &Value) -> Reply {
         "TableName": "totals", "Key": { "name": { "S": "items" } }, "UpdateExpression": "ADD n :n",
         "ExpressionAttributeValues": { ":n": { "N": sum.to_string() } },
     }}]}))
+}
+
+/// The requests of a backfill's scan.
+fn pages() -> Rule {
+    Rule::on("Scan").containing("TotalSegments")
+}
+
+/// Lets one run with the tool's settings read to the tip.
+async fn catch_up(tool: &Tool) {
+    let function = Function::builder(binary())
+        .envs(tool.0.clone())
+        .env("LEASEHOLD_START_AT", "trim_horizon")
+        .env("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true");
+    function.spawn().await.invoke(Invocation::default()).await.unwrap();
+}
+
+#[track_caller]
+fn assert_has<const N: usize>(text: &str, parts: [&str; N]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is not in:\n{text}");
+    }
 }
 
 /// The table `orders`, whose key is a number and a binary value.
@@ -93,6 +118,15 @@ impl Orders {
         request.item("value", value).send().await.unwrap();
     }
 
+    async fn delete(&self, id: u32) {
+        let request = self.world.dynamo.client().delete_item().table_name("orders");
+        request.set_key(Some(Self::key(id))).send().await.unwrap();
+    }
+
+    async fn status(&self) -> Value {
+        serde_json::from_str(&self.tool.ok("status --json").await).unwrap()
+    }
+
     /// Puts items, and waits until they are older than a backfill's position.
     async fn fill(&self, values: impl IntoIterator<Item = AttributeValue>) {
         for (id, value) in (0..).zip(values) {
@@ -134,13 +168,12 @@ async fn items_of_every_type_arrive_as_real_inserts_and_runs_continue_them() {
     assert!(world.dynamo.rows(TABLE).await.is_empty());
 
     target.keep(true);
+    let pages = world.dynamo_proxy.rule(pages().delay_reply(millis(1)));
     let meanwhile = async {
-        // The check, the two plans and the look at the view make the first six.
-        world.dynamo_proxy.reached("Scan", 7).await;
+        pages.hit(1).await;
         orders.put(0, text("changed")).await;
         orders.put(10, text("new")).await;
-        let deletion = world.dynamo.client().delete_item().table_name("orders");
-        deletion.set_key(Some(Orders::key(2))).send().await.unwrap();
+        orders.delete(2).await;
     };
     let (report, ()) = tokio::join!(tool.ok(APPLY), meanwhile);
     assert!(report.contains("Delivered 10 items."), "{report}");
@@ -163,15 +196,12 @@ async fn items_of_every_type_arrive_as_real_inserts_and_runs_continue_them() {
     }
 
     orders.put(11, text("later")).await;
-    let function = Function::builder(binary())
-        .envs(tool.0.clone())
-        .env("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true");
-    function.spawn().await.invoke(Invocation::default()).await.unwrap();
+    catch_up(tool).await;
     assert_eq!(orders.counted().await, "11");
     assert_eq!(orders.spools.path().read_dir().unwrap().count(), 0);
     assert!(!tool.run("check", 0).await[1].contains("backfill"));
     let [_, notes] = tool.run("backfill", 0).await;
-    assert!(notes.contains("every item AGAIN") && notes.contains("totals has items"), "{notes}");
+    assert_has(&notes, ["every item AGAIN", "totals has items", "eventIDs must go too"]);
 }
 
 #[tokio::test]
@@ -183,15 +213,23 @@ async fn other_commands_respect_an_interrupted_backfill() {
     let orders = Orders::start(StreamViewType::NewImage, handler).await;
     let tool = &orders.tool;
     orders.fill([AttributeValue::S("poison".into())]).await;
-    let [_, notes] = tool.run(APPLY, 1).await;
-    for part in [
-        "sums cannot be exact",
-        r#"the item {"id":{"N":"0"},"part":{"B":"AP8="}}"#,
-        "a bad item",
-        "continues after 0 of 1",
-    ] {
-        assert!(notes.contains(part), "{notes}");
+    let mut command = tokio::process::Command::from(tool.command(APPLY));
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = command.kill_on_drop(true).spawn().unwrap();
+    let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+    let mut notes = String::new();
+    while let Some(line) = within("a line", lines.next_line()).await.unwrap() {
+        if line.contains("retrying for up to") {
+            assert_has(&tool.ok("status").await, ["running, heartbeat"]);
+            assert!(orders.status().await["backfill"]["heartbeat"].is_u64());
+            tool.fails(APPLY, 5, "still running").await;
+            let interrupt = format!("kill -s INT {}", child.id().unwrap());
+            assert!(Command::new("sh").args(["-c", &interrupt]).status().unwrap().success());
+        }
+        notes += &line;
     }
+    assert_eq!(within("its end", child.wait()).await.unwrap().code(), Some(1));
+    assert_has(&notes, ["sums cannot be exact", "a bad item", "continues after 0 of 1"]);
     assert!(tool.ok("status").await.contains("PAUSED by a backfill: 0 of 1 items delivered"));
     let paused = orders.world.dynamo.row(TABLE, "orders@dynamodb").await.unwrap();
     assert!(paused["paused"].as_s().unwrap().starts_with("editing by backfill-"));
@@ -201,29 +239,73 @@ async fn other_commands_respect_an_interrupted_backfill() {
     assert!(tool.ok("clean --apply").await.contains("Nothing to delete"));
     assert!(tool.run("resume --force", 0).await[1].contains("the view is INCOMPLETE"));
     assert_eq!(orders.spools.path().read_dir().unwrap().count(), 0);
-    assert!(!tool.ok("status").await.contains("PAUSED"));
+    let status = tool.ok("status").await;
+    assert!(status.contains("view is INCOMPLETE") && !status.contains("PAUSED"), "{status}");
+    assert_has(&tool.run("check", 0).await[1], ["is INCOMPLETE"]);
+    assert!(orders.status().await["incomplete_since"].is_u64());
+
+    orders.put(0, AttributeValue::S("cured".into())).await;
+    tool.ok(APPLY).await;
+    assert!(orders.status().await["incomplete_since"].is_null());
+    let [_, notes] = tool.run(&format!("{APPLY} --restart --yes"), 5).await;
+    assert!(notes.contains("totals has items") && !notes.contains("add --yes"), "{notes}");
+    assert!(!tool.run("resume --force", 0).await[1].contains("INCOMPLETE"));
+    assert!(orders.status().await["incomplete_since"].is_null());
 }
 
 #[tokio::test]
-async fn a_backfill_that_cannot_work_is_refused_before_any_change() {
-    let Orders { world, tool, .. } =
-        &Orders::start(StreamViewType::NewAndOldImages, |_| Reply::raw("")).await;
-    for (name, value, code, part) in [
-        ("LEASEHOLD_STREAMS", "orders", 2, "is a Kinesis stream"),
-        ("LEASEHOLD_HANDLER", "count", 2, "needs the reader's handler"),
-        ("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", "10", 5, "tumbling windows"),
-        (
-            "LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS",
-            "120",
-            5,
-            "over half of LEASEHOLD_MAXIMUM_RECORD_AGE",
-        ),
-        ("LEASEHOLD_FILTER", "{", 2, "LEASEHOLD_FILTER cannot be used"),
-        ("TMPDIR", "/no/such/directory", 2, "see --spool"),
-    ] {
-        tool.clone().with(name, value).fails("backfill --apply", code, part).await;
+async fn a_failed_scan_continues_after_its_last_key() {
+    let orders = Orders::start(StreamViewType::NewImage, |event| count_items(&event)).await;
+    let Orders { world, tool, .. } = &orders;
+    for id in 0..25 {
+        orders.put(id, AttributeValue::Null(true)).await;
     }
-    assert!(world.dynamo.rows(TABLE).await.is_empty());
-    let keys_only = Orders::start(StreamViewType::KeysOnly, |_| Reply::raw("")).await;
-    keys_only.tool.fails("backfill --apply", 5, "view type is KEYS_ONLY").await;
+    let second_page = pages().containing("ExclusiveStartKey");
+    world.dynamo_proxy.rule(second_page.once().answer(Error::denied_dynamo("Scan")));
+    let [_, notes] = tool.run(&format!("{APPLY} --read-units 25"), 4).await;
+    assert_has(&notes, ["the same command continues the scan"]);
+
+    let pages = world.dynamo_proxy.rule(pages().delay_reply(millis(1)));
+    assert_has(&tool.ok(APPLY).await, ["the scan has 10 items", "Delivered 25 items"]);
+    assert!(pages.hits() <= 3, "{} pages", pages.hits());
+    assert_eq!(orders.counted().await, "25");
+    assert_eq!(orders.spools.path().read_dir().unwrap().count(), 0);
+}
+
+/// Runs a command on a terminal, closes that when the delivery has begun, and exits with the command's code.
+const CLOSING_TERMINAL: &str = "
+import os, pty, sys
+pid, terminal = pty.fork()
+if pid == 0:
+    os.execv(sys.argv[1], sys.argv[1:])
+screen = b''
+while b'1 of 20' not in screen:
+    screen += os.read(terminal, 1024)
+os.close(terminal)
+sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+";
+
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn closing_the_terminal_stops_a_backfill_after_its_batch() {
+    let slow = |event: Value| count_items(&event).after(millis(500));
+    let orders = Orders::start(StreamViewType::NewImage, slow).await;
+    for id in 0..20 {
+        orders.put(id, AttributeValue::Null(true)).await;
+    }
+    let tool = orders.tool.clone().with("LEASEHOLD_BATCH_SIZE", 1).with("TERM", "xterm");
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.venv/bin/python"));
+    command.env_clear().envs(tool.0).args([
+        "-c",
+        CLOSING_TERMINAL,
+        env!("CARGO_BIN_EXE_leasehold"),
+    ]);
+    command.args(APPLY.split(' ')).arg("--yes");
+    let output = wait::output(command).await;
+    let backfill = orders.status().await["backfill"].take();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert_eq!(
+        (&backfill["delivered"], &backfill["heartbeat"]),
+        (&json!(orders.target.calls()), &Value::Null)
+    );
 }

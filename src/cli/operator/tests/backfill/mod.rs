@@ -1,10 +1,12 @@
 //! Backfills of a table in memory, whose view counts each version of an item that it is given or loses.
 
+mod delivering;
 mod model;
+mod repeating;
+mod scanning;
 
 use std::collections::BTreeMap;
 
-use aws_sdk_dynamodb::types::AttributeValue;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
@@ -13,10 +15,9 @@ use tokio_util::sync::CancellationToken;
 use super::bank::{Bank, COUNTS, increments_of};
 use super::receipts::paying;
 use super::*;
-use crate::cli::operator::backfill::Phase;
 use crate::cli::operator::backfill::{
-    Backfill, BackfillSettings, Completed, ScanPage, ScanRequest, Tables, abandon, must_continue,
-    read_row, require_no_backfill,
+    Backfill, BackfillRow, BackfillSettings, Completed, Course, Estimate, Phase, ScanPage,
+    ScanRequest, TableDescription, Tables, abandon, read_row, require_no_backfill,
 };
 use crate::cli::operator::table::RawTable;
 use crate::filter::Filter;
@@ -41,11 +42,34 @@ struct Orders {
     rejected: Arc<Mutex<BTreeSet<String>>>,
     /// So many further scans are throttled.
     throttles: Mutex<u32>,
+    /// The requests that were answered.
+    scans: Mutex<Vec<ScanRequest>>,
+    /// What the operator was told before retries and about discarded scans, and when.
+    notes: Mutex<Vec<(Instant, String)>>,
     spools: TempDir,
 }
 
 fn image(id: u32, version: u32) -> Value {
     json!({ "id": { "N": id.to_string() }, "version": { "N": version.to_string() } })
+}
+
+fn at_rate(units_per_second: f64) -> Estimate {
+    Estimate::of(&TableDescription::default(), Some(units_per_second), 5, secs(60))
+}
+
+fn set_filter(settings: &mut BackfillSettings, text: &str) {
+    settings.filter = Some(Filter::parse(text).unwrap());
+    settings.filter_text = Some(text.to_owned());
+}
+
+/// Waits until a condition holds.
+async fn until(holds: impl AsyncFn() -> bool) {
+    let waiting = async {
+        while !holds().await {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(secs(3_600), waiting).await.unwrap();
 }
 
 impl Orders {
@@ -60,12 +84,16 @@ impl Orders {
             key_names: vec!["id".to_owned()],
             view_type: "NEW_AND_OLD_IMAGES".to_owned(),
             filter: None,
+            filter_text: None,
+            accepts_filled_views: false,
+            restarts: false,
+            disk_reserve: 0,
             batch_size: 5,
             transactions: TransactionSettings { tables: Some(vec![COUNTS.to_owned()]) },
             views: vec![COUNTS.to_owned()],
             margin: secs(60),
             limit: DAY,
-            units_per_second: 50.0,
+            estimate: at_rate(50.0),
             spool_directory: spools.path().to_owned(),
         };
         let items = (0..items).map(|id| (id, 0)).collect();
@@ -77,6 +105,8 @@ impl Orders {
             settings,
             rejected: Arc::default(),
             throttles: Mutex::new(0),
+            scans: Mutex::default(),
+            notes: Mutex::default(),
             spools,
         }
     }
@@ -138,28 +168,63 @@ impl Orders {
     }
 
     async fn backfill(&self) -> Result<Completed, ToolError> {
+        self.backfill_with(|_| {}).await
+    }
+
+    async fn restart(&self) -> Result<Completed, ToolError> {
+        self.backfill_with(|settings| settings.restarts = true).await
+    }
+
+    async fn backfill_with(
+        &self,
+        change: impl FnOnce(&mut BackfillSettings),
+    ) -> Result<Completed, ToolError> {
+        let mut settings = self.settings.clone();
+        change(&mut settings);
+        Box::pin(self.backfill_of(self, &settings)).await
+    }
+
+    async fn backfill_of(
+        &self,
+        tables: &dyn Tables,
+        settings: &BackfillSettings,
+    ) -> Result<Completed, ToolError> {
+        let note = |text: &str| self.notes.lock().unwrap().push((Instant::now(), text.to_owned()));
         let config = aws_sdk_dynamodb::Config::builder().behavior_version_latest();
         let client =
             aws_sdk_dynamodb::Client::from_conf(config.endpoint_url("http://127.0.0.1:1").build());
         let backfill = Backfill {
             context: &self.site.context,
-            tables: self,
+            tables,
             lease_table: &RawTable { client, name: "unused".to_owned() },
-            settings: &self.settings,
+            settings,
             clock: self.site.clock.clone(),
             stop: CancellationToken::new(),
             on_progress: &|_, _| {},
+            on_retry: &note,
         };
-        let row = read_row(&self.site.context).await?;
-        let continues = must_continue(&self.site.context, &row).await?;
-        backfill.run(row, continues, AnyHandler::new(self.handler())).await
+        let start = backfill.examine().await?;
+        match &start.course {
+            Course::New { discarded } => discarded.iter().for_each(|why| note(why)),
+            Course::Continue { doubts, .. } => doubts.iter().for_each(|doubt| note(doubt)),
+            Course::Resume => {}
+        }
+        Box::pin(backfill.run(start, AnyHandler::new(self.handler()))).await
+    }
+
+    fn has_noted(&self, part: &str) -> bool {
+        self.notes.lock().unwrap().iter().any(|(_, note)| note.contains(part))
     }
 
     async fn run(&self, subscription: Subscription) {
+        self.run_for(secs(600), subscription).await;
+    }
+
+    async fn run_for(&self, time: Duration, subscription: Subscription) {
         let subscription = subscription.transaction_tables([COUNTS]).batch_size(20);
         let broker =
             Broker::new(self.site.stream.clone(), self.bank.clone()).clock(self.site.clock.clone());
-        let run = Run::lasting(secs(600)).stop_when_caught_up(true);
+        let run = Run::lasting(time).stop_when_caught_up(true);
         assert_eq!(broker.subscribe(subscription, self.handler()).run(run).await.unwrap().gaps, 0);
     }
 
@@ -177,26 +242,65 @@ impl Orders {
         view == items.iter().map(|(id, version)| (format!("{id}:{version}"), 1)).collect()
     }
 
+    async fn row(&self) -> BackfillRow {
+        read_row(&self.site.context).await.unwrap()
+    }
+
     async fn phase(&self) -> Option<Phase> {
-        read_row(&self.site.context).await.unwrap().phase
+        self.row().await.phase
+    }
+
+    fn empty_view(&self) {
+        self.bank.forget(self.bank.counts().into_keys());
+    }
+
+    /// What `resume --force` does.
+    async fn resume_by_force(&self) {
+        abandon(&self.site.context).await.unwrap();
+        pause::resume(&self.site.context, true).await.unwrap();
+    }
+
+    async fn kill_when(&self, holds: impl AsyncFn() -> bool) {
+        tokio::select! {
+            biased;
+            result = self.backfill() => panic!("{result:?}"),
+            () = until(holds) => {}
+        }
+    }
+
+    /// Kills a backfill after so many pages.
+    async fn interrupt_scan(&self, pages: usize) {
+        self.kill_when(async || self.scans.lock().unwrap().len() >= pages).await;
+        assert_eq!(self.phase().await, Some(Phase::Preparing));
     }
 
     /// Kills a backfill after its first batch.
     async fn interrupt_delivery(&self) {
-        let has_begun = async {
-            while self.bank.counts().is_empty() {
-                sleep(Duration::from_millis(100)).await;
-            }
-        };
-        tokio::select! {
-            result = self.backfill() => panic!("{result:?}"),
-            () = has_begun => assert_eq!(self.phase().await, Some(Phase::Delivering)),
-        }
+        self.kill_when(async || !self.bank.counts().is_empty()).await;
+        assert_eq!(self.phase().await, Some(Phase::Delivering));
     }
 
     fn spool_files(&self) -> Vec<std::path::PathBuf> {
         self.spools.path().read_dir().unwrap().map(|entry| entry.unwrap().path()).collect()
     }
+
+    /// Removes from the row and the spool what release 0.1.1 does not write.
+    async fn make_older(&self) {
+        let spool = rusqlite::Connection::open(&self.spool_files()[0]).unwrap();
+        spool.execute_batch("DROP TABLE origin; DROP TABLE segments").unwrap();
+        let edits = ["heartbeat", "written", "incomplete"].map(|name| (name, Edit::Remove));
+        let key = self.site.context.shard_key("backfill");
+        let change = Change::default();
+        self.bank.update_annotated(&key, &Condition::Always, &change, &edits).await.unwrap();
+    }
+}
+
+fn key_of(id: u32) -> serde_json::Map<String, Value> {
+    [("id".to_owned(), json!({ "N": id.to_string() }))].into_iter().collect()
+}
+
+fn last_id(request: &ScanRequest) -> Option<u32> {
+    request.after.as_ref().map(|key| key["id"]["N"].as_str().unwrap().parse().unwrap())
 }
 
 /// A page has up to four items, and takes a second and a unit for each.
@@ -212,10 +316,10 @@ impl Tables for Orders {
                 ..ToolError::new(Exit::Failed, "throttled")
             });
         }
-        let after =
-            request.after.as_ref().map(|key| key["id"].as_n().unwrap().parse::<u32>().unwrap());
+        self.scans.lock().unwrap().push(request.clone());
         let is_next = |id: u32| {
-            id % u32::from(request.segments) == u32::from(request.segment) && Some(id) > after
+            id % u32::from(request.segments) == u32::from(request.segment)
+                && Some(id) > last_id(request)
         };
         let items = &self.contents.lock().unwrap().items;
         let page: Vec<_> = items
@@ -224,9 +328,7 @@ impl Tables for Orders {
             .take(request.limit.min(4).into())
             .collect();
         Ok(ScanPage {
-            next: page
-                .last()
-                .map(|(id, _)| [("id".to_owned(), AttributeValue::N(id.to_string()))].into()),
+            next: page.last().map(|(id, _)| key_of(**id)),
             units: Some(page.len() as f64),
             items: page
                 .iter()
@@ -235,8 +337,8 @@ impl Tables for Orders {
         })
     }
 
-    async fn view_has_items(&self, _: &str) -> Result<bool, ToolError> {
-        Ok(!self.bank.counts().is_empty())
+    async fn view_has_items(&self, table: &str) -> Result<bool, ToolError> {
+        Ok(table == COUNTS && !self.bank.counts().is_empty())
     }
 }
 
@@ -248,41 +350,9 @@ async fn a_view_with_items_is_refused_and_the_stream_stays_paused() {
     assert_fails(require_no_backfill(&orders.site.context).await, Exit::Refused, "resume --force");
     assert!(orders.site.survey().await.pause.is_editing() && orders.spool_files().is_empty());
 
-    orders.bank.forget(orders.bank.counts().into_keys());
+    orders.empty_view();
     assert_eq!(orders.backfill().await.unwrap().items, 10);
     assert!(orders.is_exact().await && orders.spool_files().is_empty());
-}
-
-/// §backfill-once
-#[seeded::test]
-async fn a_rejected_item_is_named_and_a_repeat_continues_with_it() {
-    let orders = Orders::new(1, 20);
-    orders.rejected.lock().unwrap().insert("+12:0".to_owned());
-    assert_fails(orders.backfill().await, Exit::Failed, r#"the item {"id":{"N":"12"}}: "#);
-    assert!(!orders.bank.counts().is_empty() && !orders.bank.has("+12:0"));
-    orders.rejected.lock().unwrap().clear();
-    orders.backfill().await.unwrap();
-    assert!(orders.is_exact().await);
-}
-
-#[seeded::test]
-async fn a_delivery_continues_only_with_its_spool_and_its_position() {
-    let orders = Orders::new(2, 20);
-    orders.interrupt_delivery().await;
-    let [spool] = &orders.spool_files()[..] else { panic!("one spool") };
-    let aside = spool.with_extension("aside");
-    std::fs::rename(spool, &aside).unwrap();
-    assert_fails(orders.backfill().await, Exit::Refused, "is missing");
-
-    let other = Orders::new(1, 20);
-    other.interrupt_delivery().await;
-    std::fs::copy(&other.spool_files()[0], spool).unwrap();
-    assert_fails(orders.backfill().await, Exit::Refused, "is not its spool");
-
-    std::fs::rename(&aside, spool).unwrap();
-    // An older tool takes the backfill's pause for that of an interrupted reset.
-    orders.site.reset(&[], LATEST).await.unwrap();
-    assert_fails(orders.backfill().await, Exit::Refused, "was moved or read");
 }
 
 #[seeded::test]
@@ -313,21 +383,30 @@ async fn an_abandoned_backfill_commits_nothing_more() {
 async fn the_filter_applies_to_the_inserts() {
     let mut orders = Orders::new(1, 30);
     let filter = r#"{"eventName": ["INSERT"], "dynamodb.Keys.id.N": [{"prefix": "2"}]}"#;
-    orders.settings.filter = Some(Filter::parse(filter).unwrap());
+    set_filter(&mut orders.settings, filter);
     let Completed { items, excluded, .. } = orders.backfill().await.unwrap();
     assert_eq!((items, excluded, orders.bank.counts().len()), (11, 19, 11));
     assert_eq!(orders.settings.filter.unwrap().fields_of_history(), ["eventName"]);
 }
 
+/// §incomplete-is-shown
 #[seeded::test]
-async fn the_scan_keeps_to_its_rate_and_outlasts_throttling() {
-    let mut orders = Orders::new(1, 200);
-    orders.settings.view_type = "NEW_IMAGE".to_owned();
-    orders.settings.units_per_second = 0.5;
-    *orders.throttles.lock().unwrap() = 10;
-    let began = Instant::now();
+async fn an_abandoned_view_is_incomplete_until_a_backfill_finishes() {
+    let orders = Orders::new(1, 20);
+    let is_incomplete = async || orders.row().await.incomplete_since().is_some();
     orders.interrupt_delivery().await;
-    assert!((secs(400)..secs(700)).contains(&began.elapsed()), "{:?}", began.elapsed());
+    orders.resume_by_force().await;
+    assert!(is_incomplete().await);
+    assert_fails(orders.backfill().await, Exit::Refused, "has items");
+    orders.resume_by_force().await;
+    assert!(is_incomplete().await);
+
+    orders.empty_view();
+    orders.backfill().await.unwrap();
+    assert!(!is_incomplete().await);
+    assert_fails(orders.restart().await, Exit::Refused, "has items");
+    orders.resume_by_force().await;
+    assert!(!is_incomplete().await && orders.is_exact().await);
 }
 
 /// §backfill-covers

@@ -1,0 +1,110 @@
+//! Shows other commands that a backfill is running, and stops it when it must not go on.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use indicatif::HumanBytes;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::job::{Backfill, refusal, running, superseded};
+use super::row::{BackfillRow, Phase};
+use super::spool::{self, SharedSpool};
+use super::store;
+use crate::cli::operator::{Exit, ToolError};
+use crate::util::sync::lock;
+
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// A backfill whose heartbeat is this old has stopped.
+pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How often another process's heartbeat is read.
+const POLL: Duration = Duration::from_secs(1);
+
+impl Backfill<'_> {
+    /// Does the `work` of the backfill `id`. If a check fails meanwhile, the work is stopped as by a signal.
+    pub(super) async fn with_heartbeat(
+        &self,
+        id: &str,
+        spool: &SharedSpool,
+        work: impl AsyncFnOnce(&Backfill<'_>) -> Result<(), ToolError>,
+    ) -> Result<(), ToolError> {
+        let job = Backfill { clock: self.clock.clone(), stop: self.stop.child_token(), ..*self };
+        let mut work = pin!(work(&job));
+        let checks = async {
+            let mut delivered = None;
+            loop {
+                match self.beat(id, spool, &mut delivered).await {
+                    Err(error) if !error.is_transient => return error,
+                    _ => sleep(INTERVAL).await,
+                }
+            }
+        };
+        let error = tokio::select! {
+            biased;
+            result = &mut work => return result,
+            error = checks => error,
+        };
+        job.stop.cancel();
+        let _ = work.await;
+        Err(error)
+    }
+
+    /// `delivered` is the count at the last beat.
+    async fn beat(
+        &self,
+        id: &str,
+        spool: &SharedSpool,
+        delivered: &mut Option<u64>,
+    ) -> Result<(), ToolError> {
+        let row = store::read_row(self.context).await?;
+        if row.id != id || !row.is_unfinished() {
+            return Err(superseded());
+        }
+        let mut edits = vec![BackfillRow::heartbeat_annotation(Some(self.context.store.now()))];
+        if row.phase == Some(Phase::Preparing) {
+            self.require_disk_space()?;
+            edits.push(BackfillRow::items_annotation(lock(spool).scanned()));
+        }
+        store::annotate(self.context, &row, &edits).await;
+        self.require_pause(&row).await?;
+        // An operator who repairs the handler during its retries may empty the view too. A failed read proves nothing.
+        if delivered.replace(row.delivered) == Some(row.delivered)
+            && let Ok(Err(error)) = timeout(INTERVAL, self.require_written(&row)).await
+            && error.exit == Exit::Refused
+        {
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    /// The plan's check is not enough, because a table may be far larger than its description says.
+    fn require_disk_space(&self) -> Result<(), ToolError> {
+        let directory = &self.settings.spool_directory;
+        let free = spool::free_bytes(directory)?;
+        if free >= self.settings.disk_reserve {
+            return Ok(());
+        }
+        Err(refusal(format!(
+            "{directory:?} has only {} free: make room, or move the spool to another directory and give that in \
+             --spool",
+            HumanBytes(free)
+        )))
+    }
+
+    /// Waits until the heartbeat in `row` has timed out, and fails if it advances instead.
+    pub(super) async fn require_stopped(&self, row: &BackfillRow) -> Result<(), ToolError> {
+        let Some(last) = row.heartbeat else { return Ok(()) };
+        let age = self.context.store.now().since(last);
+        let deadline = Instant::now() + HEARTBEAT_TIMEOUT.saturating_sub(age);
+        while Instant::now() < deadline {
+            sleep(POLL).await;
+            match store::read_row(self.context).await?.heartbeat {
+                Some(latest) if latest == last => {}
+                Some(_) => return Err(running()),
+                None => break,
+            }
+        }
+        Ok(())
+    }
+}

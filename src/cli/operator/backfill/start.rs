@@ -1,0 +1,159 @@
+//! Decides whether a command begins a new backfill, or continues one that is still valid (§backfill-continues).
+
+use super::job::{Backfill, START_OVER, refusal, running};
+use super::row::{BackfillRow, Phase};
+use super::spool::{OpenError, Spool};
+use super::store;
+use crate::cli::operator::{Exit, ToolError};
+use crate::filter::Filter;
+
+/// The latest backfill, and what the command does with it.
+pub(crate) struct Start {
+    pub(crate) row: BackfillRow,
+    pub(crate) course: Course,
+}
+
+pub(crate) enum Course {
+    /// `discarded` says why an interrupted scan is not continued.
+    New { discarded: Option<String> },
+    /// The scan or the delivery continues. `doubts` are the checks that an older release's backfill does not allow.
+    Continue { spool: Box<Spool>, doubts: Vec<String> },
+    /// All is delivered, and only the pause is left.
+    Resume,
+}
+
+impl Backfill<'_> {
+    /// Changes nothing, but keeps the spool locked if it is to be used.
+    ///
+    /// # Errors
+    /// If the latest backfill is running, or can be neither continued nor replaced without `--restart`.
+    pub(crate) async fn examine(&self) -> Result<Start, ToolError> {
+        let row = store::read_row(self.context).await?;
+        let course = self.course(&row).await?;
+        Ok(Start { row, course })
+    }
+
+    async fn course(&self, row: &BackfillRow) -> Result<Course, ToolError> {
+        let restarts = self.settings.restarts;
+        let new = Course::New { discarded: None };
+        if !row.is_unfinished() {
+            let is_finished = row.phase == Some(Phase::Finished);
+            if restarts || !is_finished || !self.editor(row).owns_pause().await? {
+                return Ok(new);
+            }
+            self.require_time(row)?;
+            return self.require_written(row).await.map(|()| Course::Resume);
+        }
+        // A running backfill has its spool locked, so only one on another machine needs watching.
+        let spool = match Spool::open(&self.settings.spool_directory, &row.id) {
+            Ok(spool) => Ok(spool),
+            Err(OpenError::Locked) => return Err(running()),
+            Err(OpenError::Unusable(why)) => self.require_stopped(row).await.map(|()| Err(why))?,
+        };
+        match (row.phase, spool) {
+            _ if restarts || row.position.is_none() => Ok(new),
+            (Some(Phase::Preparing), Ok(spool)) => self.continue_scan(row, spool).await,
+            (Some(Phase::Preparing), Err(why)) => Ok(Course::New { discarded: Some(why) }),
+            (_, Ok(spool)) => self.continue_delivery(row, spool).await,
+            (_, Err(why)) => Err(refusal(format!(
+                "cannot continue the backfill, because {why}: repeat it on the same machine with the same --spool, or \
+                 {START_OVER}"
+            ))),
+        }
+    }
+
+    async fn continue_scan(&self, row: &BackfillRow, spool: Spool) -> Result<Course, ToolError> {
+        let discarded = |why: &str| Ok(Course::New { discarded: Some(why.to_owned()) });
+        if spool.origin().is_none() {
+            return discarded("an older release wrote its spool");
+        }
+        if !spool.is_begun() {
+            return Ok(Course::New { discarded: None });
+        }
+        if self.settings.estimate.after_scanning(spool.scanned()) >= self.time_left(row) {
+            return discarded("it is too old to finish in time");
+        }
+        match self.require_position(row).await {
+            Err(error) if error.exit == Exit::Refused => {
+                return discarded("the stream is no longer at its position");
+            }
+            verified => verified?,
+        };
+        self.require_same_filter(&spool)?;
+        Ok(Course::Continue { spool: Box::new(spool), doubts: Vec::new() })
+    }
+
+    async fn continue_delivery(
+        &self,
+        row: &BackfillRow,
+        spool: Spool,
+    ) -> Result<Course, ToolError> {
+        let Some(seal) = spool.seal().filter(|seal| seal.items == row.items) else {
+            return Err(cannot_continue("its spool is an incomplete copy"));
+        };
+        self.require_time(row)?;
+        self.require_position(row).await?;
+        self.require_same_filter(&spool)?;
+        self.require_written(row).await?;
+        let doubts = match spool.origin() {
+            Some(_) => Vec::new(),
+            None => self.doubts(row, seal.excluded).await?,
+        };
+        Ok(Course::Continue { spool: Box::new(spool), doubts })
+    }
+
+    fn require_same_filter(&self, spool: &Spool) -> Result<(), ToolError> {
+        let parsed = |text: &Option<String>| text.as_deref().map(|it| Filter::parse(it).ok());
+        match spool.origin() {
+            Some(origin) if parsed(&origin.filter) != parsed(&self.settings.filter_text) => {
+                Err(cannot_continue("the filter has changed since it began"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if a table has lost the items that were delivered to it.
+    pub(super) async fn require_written(&self, row: &BackfillRow) -> Result<(), ToolError> {
+        match self.empty_among(&row.written).await?.first() {
+            Some(table) => Err(emptied(table)),
+            None => Ok(()),
+        }
+    }
+
+    /// An older release stored neither its filter nor the tables that it wrote to.
+    async fn doubts(&self, row: &BackfillRow, excluded: u64) -> Result<Vec<String>, ToolError> {
+        let views = &self.settings.views;
+        let empty = self.empty_among(views.iter().filter(|_| row.delivered > 0)).await?;
+        if let Some(table) = empty.first().filter(|_| empty.len() == views.len()) {
+            return Err(emptied(table));
+        }
+        let has_filter = excluded > 0 || self.settings.filter.is_some();
+        let filter = has_filter.then(|| "the filter has changed".to_owned());
+        let tables = empty.iter().map(|table| format!("the table {table} was emptied"));
+        let doubt = |what| {
+            format!("an older release began this backfill: if {what} since then, {START_OVER}")
+        };
+        Ok(tables.chain(filter).map(doubt).collect())
+    }
+
+    async fn empty_among<'t>(
+        &self,
+        tables: impl IntoIterator<Item = &'t String>,
+    ) -> Result<Vec<&'t String>, ToolError> {
+        let mut empty = Vec::new();
+        for table in tables {
+            if !self.tables.view_has_items(table).await? {
+                empty.push(table);
+            }
+        }
+        Ok(empty)
+    }
+}
+
+fn emptied(table: &str) -> ToolError {
+    cannot_continue(&format!("the table {table} is empty, and would lack the delivered items"))
+}
+
+fn cannot_continue(why: &str) -> ToolError {
+    refusal(format!("cannot continue the backfill, because {why}: {START_OVER}"))
+}
