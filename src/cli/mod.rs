@@ -25,6 +25,7 @@ mod status;
 mod streams;
 mod tail;
 mod target;
+mod terminal;
 mod text;
 mod timeline;
 mod top;

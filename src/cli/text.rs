@@ -14,11 +14,13 @@ use serde::Serialize;
 
 use super::escape::{is_control, write_json_escaped};
 use super::hint::with_typed_options;
+use super::terminal::draw_target;
 use crate::cli::operator::{Exit, ToolError};
 use crate::util::sync::lock;
 
 /// The progress displays on standard error. They are hidden while a line is printed.
-static DISPLAYS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
+static DISPLAYS: LazyLock<MultiProgress> =
+    LazyLock::new(|| MultiProgress::with_draw_target(draw_target()));
 
 /// Whether standard output carries JSON or a file's contents, so that lines for people go to standard error.
 static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);

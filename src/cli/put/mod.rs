@@ -160,7 +160,7 @@ async fn put(mut producer: Producer, mut feed: Feed, stream: &StreamName) -> Res
 
 /// The first signal lets the current request finish, so that the count is exact.
 fn stop_on_signal() -> Result<CancellationToken, ToolError> {
-    let mut signals = Signals::listen().map_err(|error| {
+    let mut signals = Signals::listen_with_hangup().map_err(|error| {
         ToolError::new(Exit::Failed, format!("cannot listen for signals: {error}"))
     })?;
     let stop = CancellationToken::new();

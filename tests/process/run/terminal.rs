@@ -82,3 +82,55 @@ async fn pdb_stops_in_a_handler_with_debug() {
     assert_has(&screen, "2222");
     assert_last_line(&screen, "2 records handled, 0 given up");
 }
+
+/// Runs the tool on a terminal, which it closes once the file `close` exists. Then it creates `closed`, and exits as the
+/// tool does. A signal gives a code above 128.
+const CLOSE_TERMINAL: &str = "
+import os, pty, select, sys
+pid, terminal = pty.fork()
+if pid == 0:
+    os.execv(sys.argv[1], sys.argv[1:])
+while not os.path.exists('close'):
+    if select.select([terminal], [], [], 0.02)[0]:
+        os.write(2, os.read(terminal, 4096))
+os.close(terminal)
+open('closed', 'w').close()
+sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+";
+
+fn on_closing_terminal(laptop: &Laptop, line: &str, more: &[&str]) -> Running {
+    let mut command = laptop.command(&format!("{ROOT}/.venv/bin/python"));
+    command
+        .env("TERM", "xterm")
+        .args(["-c", CLOSE_TERMINAL, TOOL])
+        .args(line.split(' '))
+        .args(more);
+    Running::start(command)
+}
+
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn closing_the_terminal_stops_a_redrive_after_its_batch() {
+    let (laptop, _) = Laptop::with_records(&["a", "b"]).await;
+    let give_up = format!("{DRAIN} --batch-size 1 --retries 0 --on-failure failed");
+    laptop.start(&give_up, "exit 2").ends(0).await;
+    let script = "cat >/dev/null; : >close; until [ -e closed ]; do sleep 0.05; done; sleep 0.3; echo done >>calls";
+    let line = "redrive --from failed --apply --yes";
+    let [_, screen] = on_closing_terminal(&laptop, line, &["--", "sh", "-c", script]).ends(1).await;
+    assert_has(&screen, "Handling the first batch");
+    assert_eq!(laptop.read("calls"), "done\n");
+}
+
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn closing_the_terminal_stops_a_put_after_its_request() {
+    let laptop = Laptop::new(1).await;
+    assert!(laptop.command("mkfifo").arg("input").status().unwrap().success());
+    let open = std::fs::File::options().read(true).write(true).open(laptop.path("input"));
+    let mut input = open.unwrap();
+    std::io::Write::write_all(&mut input, b"record\n").unwrap();
+    let put = on_closing_terminal(&laptop, "put orders input", &[]);
+    put.prints("Put 1 record").await;
+    std::fs::write(laptop.path("close"), "").unwrap();
+    put.ends(1).await;
+}
