@@ -114,9 +114,11 @@ async fn warn_of_existing_items(session: &Session, context: &StreamContext) {
     }
 }
 
-/// A read that fails has been reported by the probes of the lease table.
 async fn warn_of_incomplete_view(context: &StreamContext) {
-    let row = backfill::read_row(context).await.unwrap_or_default();
+    let row = match backfill::read_row(context).await {
+        Ok(row) => row,
+        Err(error) => return warn(format!("cannot see whether the view is complete: {error}")),
+    };
     let Some(since) = row.incomplete_since() else { return };
     let remedy = match row.is_unfinished() {
         true => "see `leasehold status`",

@@ -178,7 +178,9 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
     let incomplete = stream.incomplete_since.filter(|_| stream.backfill.is_none()).map(|since| {
         format!("The view is INCOMPLETE since {since}: rebuild it with {}", hint("backfill"))
     });
-    lines.extend(incomplete.map(|line| style(printable(&line)).red().bold()));
+    let unknown = stream.backfill_error.as_ref();
+    let unknown = unknown.map(|error| format!("Cannot see whether the view is complete: {error}"));
+    lines.extend(incomplete.or(unknown).map(|line| style(printable(&line)).red().bold()));
     let owed = stream.owed.as_ref().and_then(|owed| owed_line(owed, &hint("redrive")));
     lines.extend(owed.map(|line| style(printable(&line)).yellow().bold()));
     let mut blocked = stream.shards.iter().filter_map(|it| Some((&it.shard, it.blocked.as_ref()?)));
@@ -436,6 +438,7 @@ mod tests {
             disabled: None,
             backfill: None,
             incomplete_since: None,
+            backfill_error: None,
             owed: None,
             shards,
         }

@@ -83,7 +83,7 @@ async fn show(
             .map(|(status, owed)| StreamStatus { owed, ..status })
             .collect();
         for (status, context) in streams.iter_mut().zip(&session.contexts) {
-            status.set_backfill(backfill::read_row(context).await.unwrap_or_default());
+            status.set_backfill(backfill::read_row(context).await);
         }
         let screens = screens(session, &surveys, &streams, arguments.all);
         match failure.take() {

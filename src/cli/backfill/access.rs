@@ -1,7 +1,7 @@
 //! Tries the calls that a backfill first makes after its scan, so that a missing permission shows before the pause.
 
 use super::plan::EXACT_VIEW_TYPE;
-use crate::cli::operator::backfill::BackfillSettings;
+use crate::cli::operator::backfill::{BackfillSettings, Course, Phase, Start};
 use crate::cli::operator::check::{self, Access, Probe};
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::session::Session;
@@ -14,9 +14,12 @@ pub(super) async fn probe(
     session: &Session,
     target: &Target,
     settings: &BackfillSettings,
+    start: &Start,
 ) -> Result<(), ToolError> {
     let mut probes = Vec::new();
-    if settings.view_type == EXACT_VIEW_TYPE {
+    let scans =
+        matches!(start.course, Course::New { .. }) || start.row.phase == Some(Phase::Preparing);
+    if scans && settings.view_type == EXACT_VIEW_TYPE {
         let source = DynamoStreamsSource::new(&session.aws_for_streams);
         probes = check::dynamodb::probes(&source, &session.context()?.stream).await.0;
     }

@@ -53,8 +53,14 @@ pub(super) async fn run(
         on_progress: &|step, time_left| display.show(step, time_left),
         on_retry: &|error| display.show_retry(error),
     };
-    let start = with_progress("Looking at the last backfill", backfill.examine()).await?;
-    access::probe(session, &target, &planned.settings).await?;
+    let start = match with_progress("Looking at the last backfill", backfill.examine()).await {
+        Err(error) if error.exit == Exit::Refused && !arguments.apply => {
+            warn(format!("--apply would be refused: {error}"));
+            return Ok(());
+        }
+        start => start?,
+    };
+    access::probe(session, &target, &planned.settings, &start).await?;
     plan(format!("Backfill of {key} to {}", target.name()))?;
     let warnings = describe(context, &survey, &planned, &start).await?;
     warnings.iter().for_each(warn);
@@ -75,7 +81,13 @@ pub(super) async fn run(
     let finished = target.finish().await;
     let Completed { items, excluded, pause, deadline } = match completed {
         Ok(completed) => completed,
-        Err(error) => return Err(with_state(context, error, arguments.restart).await),
+        Err(error) => {
+            let error = match finished {
+                Ok(()) => error,
+                Err(of_program) => error.and(of_program),
+            };
+            return Err(with_state(context, error, arguments.restart).await);
+        }
     };
     let excluded =
         planned.settings.filter.as_ref().map(|_| format!("; the filter excluded {excluded}"));
@@ -112,10 +124,16 @@ async fn describe(
                 _ => delivered(),
             };
             plan(format!("It continues: {progress}."))?;
+            let mut warnings = doubts.clone();
             if let Some(target) = warnings::unchecked(settings).filter(|_| row.delivered > 0) {
-                plan(format!("If {target} was emptied meanwhile, add --restart instead."))?;
+                let advice = format!("if {target} was emptied meanwhile, add --restart instead");
+                // A killed backfill continues unattended. After an orderly stop, someone has intervened.
+                match row.heartbeat {
+                    Some(_) => plan(format!("note: {advice}"))?,
+                    None => warnings.push(advice),
+                }
             }
-            return Ok(doubts.clone());
+            return Ok(warnings);
         }
         Course::Resume => {
             return plan(format!("It continues: {}.", delivered())).map(|()| Vec::new());
@@ -127,7 +145,7 @@ async fn describe(
         plan(format!("It starts afresh, and discards the backfill {}.", row.id))?;
     }
     planned.lines().iter().try_for_each(plan)?;
-    planned.require_room()?;
+    planned.require_room(&row.id)?;
     planned.filled_views.iter().for_each(|view| warn(filled_view(view, settings.restarts)));
     Ok(warnings::of_new_backfill(context, survey, settings, row).await)
 }

@@ -120,8 +120,8 @@ impl Plan {
         lines
     }
 
-    /// Fails if the backfill would run out of time or of disk space.
-    pub(super) fn require_room(&self) -> Result<(), ToolError> {
+    /// Fails if the backfill would run out of time or of disk space. It deletes the spool of the `previous` one.
+    pub(super) fn require_room(&self, previous: &str) -> Result<(), ToolError> {
         let settings = &self.settings;
         let estimate = &settings.estimate;
         if !estimate.fits(settings.limit) {
@@ -136,7 +136,9 @@ impl Plan {
                 duration(settings.limit)
             )));
         }
-        let free = spool::free_bytes(&settings.spool_directory)?;
+        let old_spool = spool::path_of(&settings.spool_directory, previous).metadata();
+        let freed = old_spool.map_or(0, |file| file.len());
+        let free = spool::free_bytes(&settings.spool_directory)?.saturating_add(freed);
         if free < estimate.disk_bytes {
             return Err(refusal(format!(
                 "{:?} has {} free, and the spool may take {}: give another directory in --spool",

@@ -51,7 +51,10 @@ fn of_settings(survey: &Survey, settings: &BackfillSettings) -> Vec<String> {
 
 /// Whether runs or an unfinished backfill may have delivered anything. A move or a new stream hides the checkpoints.
 fn has_history(survey: &Survey, previous: &BackfillRow) -> bool {
-    survey.has_checkpoints() || survey.recreated.is_some() || previous.incomplete_since().is_some()
+    survey.has_checkpoints()
+        || survey.has_start_times()
+        || survey.recreated.is_some()
+        || previous.incomplete_since().is_some()
 }
 
 /// A target of which the tool cannot see whether it is empty.

@@ -60,6 +60,8 @@ pub(crate) struct StreamStatus {
     pub(crate) backfill: Option<BackfillStatus>,
     /// Set from when a backfill moves the shards until one finishes.
     pub(crate) incomplete_since: Option<Timestamp>,
+    /// Why the last two are unknown.
+    pub(crate) backfill_error: Option<String>,
     pub(crate) shards: Vec<ShardStatus>,
 }
 
@@ -193,9 +195,14 @@ fn cause_name<S: Serializer>(cause: &BlockedBy, serializer: S) -> Result<S::Ok, 
 }
 
 impl StreamStatus {
-    pub(crate) fn set_backfill(&mut self, row: BackfillRow) {
-        self.incomplete_since = row.incomplete_since();
-        self.backfill = BackfillStatus::of(row);
+    pub(crate) fn set_backfill(&mut self, row: Result<BackfillRow, ToolError>) {
+        match row {
+            Ok(row) => {
+                self.incomplete_since = row.incomplete_since();
+                self.backfill = BackfillStatus::of(row);
+            }
+            Err(error) => self.backfill_error = Some(error.message),
+        }
     }
 
     pub(crate) fn of(context: &StreamContext, survey: &Survey) -> Self {
@@ -211,6 +218,7 @@ impl StreamStatus {
             owed: None,
             backfill: None,
             incomplete_since: None,
+            backfill_error: None,
             shards: survey.shards.values().map(|shard| of_shard(survey, shard)).collect(),
         }
     }

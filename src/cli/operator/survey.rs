@@ -191,6 +191,11 @@ impl Survey {
         self.rows.keys().filter_map(|shard| self.row(shard)).any(|row| row.checkpoint.is_some())
     }
 
+    /// Whether a shard was given a start time, which has replaced any checkpoint.
+    pub(crate) fn has_start_times(&self) -> bool {
+        self.rows.keys().filter_map(|shard| self.row(shard)).any(|row| row.start_at.is_some())
+    }
+
     pub(crate) fn has_parked_keys(&self) -> bool {
         self.shards.keys().any(|shard| self.row(shard).is_some_and(|row| row.parked.is_some()))
     }

@@ -120,8 +120,8 @@ impl Backfill<'_> {
                     let keys = &items[outcomes.len()].keys;
                     let why = problem.root_error();
                     let text = format!(
-                        "the handler fails on the item {keys}: {why}; correct the handler, or exclude the item with \
-                         a filter, empty the view and add --restart"
+                        "the handler fails on the item {keys}: {why}; correct the handler and repeat, keeping the view. \
+                         To leave the item out instead, exclude it with a filter, empty the view and add --restart"
                     );
                     return Err(ToolError::new(Exit::Failed, text));
                 }

@@ -58,13 +58,18 @@ impl Backfill<'_> {
         start: Start,
         handler: AnyHandler,
     ) -> Result<Completed, ToolError> {
-        // A question may have been open for long.
+        // A question or a program's start may have taken long.
         let mut row = read_row(self.context).await?;
         if !row.is_same_phase(&start.row) {
             return Err(superseded());
         }
+        if row.heartbeat > start.row.heartbeat {
+            return Err(running());
+        }
+        if !matches!(start.course, Course::New { .. }) {
+            self.require_written(&row).await?;
+        }
         let spool = match start.course {
-            Course::New { .. } if row.heartbeat > start.row.heartbeat => return Err(running()),
             Course::New { .. } => Some(self.replace(&mut row).await?),
             Course::Continue { spool, .. } => Some(*spool),
             Course::Resume => None,

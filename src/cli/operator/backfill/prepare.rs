@@ -77,8 +77,12 @@ impl Backfill<'_> {
         self.require_empty_views().await?;
         let position = survey.profile.arrival_at(survey.stream_time() - self.settings.margin);
         let paused_at = Some(self.context.store.now());
-        self.advance(row, BackfillRow { position: Some(position), paused_at, ..row.clone() })
-            .await?;
+        let incomplete = row.incomplete.or(paused_at);
+        self.advance(
+            row,
+            BackfillRow { position: Some(position), paused_at, incomplete, ..row.clone() },
+        )
+        .await?;
         self.move_all(&survey, Place::From(position)).await
     }
 

@@ -75,7 +75,7 @@ pub(crate) struct BackfillRow {
     pub(crate) heartbeat: Option<Timestamp>,
     /// The tables to which its transactions have added items.
     pub(crate) written: BTreeSet<String>,
-    /// When an earlier backfill, which never finished, moved the shards.
+    /// When this backfill, or an earlier one that never finished, moved the shards.
     pub(crate) incomplete: Option<Timestamp>,
 }
 
@@ -109,9 +109,9 @@ impl BackfillRow {
 
     /// Since when the view lacks items or changes, which only a backfill that finishes supplies (§incomplete-is-shown).
     pub(crate) fn incomplete_since(&self) -> Option<Timestamp> {
-        // An older release finishes a backfill without removing the attribute.
-        let earlier = self.incomplete.filter(|since| self.covered_to < Some(*since));
-        earlier.or(self.paused_at).filter(|_| self.phase != Some(Phase::Finished))
+        // An older release neither sets the attribute nor removes it.
+        let stored = self.incomplete.filter(|since| self.covered_to < Some(*since));
+        stored.or(self.paused_at).filter(|_| self.phase != Some(Phase::Finished))
     }
 
     /// The row of a new backfill that takes this one's place.

@@ -44,12 +44,13 @@ impl Backfill<'_> {
             self.require_time(row)?;
             return self.require_written(row).await.map(|()| Course::Resume);
         }
-        // A running backfill has its spool locked, so only one on another machine needs watching.
         let spool = match Spool::open(&self.settings.spool_directory, &row.id) {
             Ok(spool) => Ok(spool),
             Err(OpenError::Locked) => return Err(running()),
-            Err(OpenError::Unusable(why)) => self.require_stopped(row).await.map(|()| Err(why))?,
+            Err(OpenError::Unusable(why)) => Err(why),
         };
+        // Even with the lock, because this spool may be a copy.
+        self.require_stopped(row).await?;
         match (row.phase, spool) {
             _ if restarts || row.position.is_none() => Ok(new),
             (Some(Phase::Preparing), Ok(spool)) => self.continue_scan(row, spool).await,

@@ -223,6 +223,7 @@ async fn other_commands_respect_an_interrupted_backfill() {
             assert_has(&tool.ok("status").await, ["running, heartbeat"]);
             assert!(orders.status().await["backfill"]["heartbeat"].is_u64());
             tool.fails(APPLY, 5, "still running").await;
+            assert_has(&tool.run("backfill", 0).await[1], ["still running"]);
             let interrupt = format!("kill -s INT {}", child.id().unwrap());
             assert!(Command::new("sh").args(["-c", &interrupt]).status().unwrap().success());
         }
@@ -270,6 +271,28 @@ async fn a_failed_scan_continues_after_its_last_key() {
     assert!(pages.hits() <= 3, "{} pages", pages.hits());
     assert_eq!(orders.counted().await, "25");
     assert_eq!(orders.spools.path().read_dir().unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn a_repeat_warns_if_it_cannot_see_whether_the_view_was_emptied() {
+    // A call that is too large is never retried.
+    let handler = |event: Value| match event.to_string().contains("000000000000000000002") {
+        true => Reply::refused(413, "RequestEntityTooLargeException", "too large"),
+        false => Reply::ok(Value::Null),
+    };
+    let mut orders = Orders::start(StreamViewType::NewImage, handler).await;
+    orders.tool.0.retain(|(name, _)| name != "LEASEHOLD_TRANSACTION_TABLES");
+    for id in 0..2 {
+        orders.put(id, AttributeValue::Null(true)).await;
+    }
+    let Orders { world, tool, .. } = &orders;
+    assert_has(&tool.run(APPLY, 1).await[1], ["fails on the item", "continues after 1 of 2"]);
+    assert_has(&tool.run("backfill", 0).await[1], ["warning: if the handler's target was emptied"]);
+
+    let malformed = [("phase".to_owned(), AttributeValue::S("unheard of".into()))];
+    world.dynamo.put_row(TABLE, "orders@dynamodb:backfill", malformed.into()).await;
+    assert_has(&tool.ok("status").await, ["Cannot see whether the view is complete"]);
+    assert_has(&tool.run("check", 0).await[1], ["cannot see whether the view is complete"]);
 }
 
 /// Runs a command on a terminal, closes that when the delivery has begun, and exits with the command's code.

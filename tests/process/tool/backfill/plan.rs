@@ -101,4 +101,7 @@ async fn a_rebuild_warns_of_what_it_cannot_check_and_of_the_changes_that_it_skip
     tokio::time::sleep(secs(3)).await;
     let [_, notes] = copying.run("backfill --margin 1", 0).await;
     assert_has(&notes, ["SKIPS 3 unhandled records", "COVERS any given-up", "KEEPS deleted items"]);
+
+    copying.ok("reset --to trim_horizon --apply").await;
+    assert_has(&in_source.run("backfill", 0).await[1], ["a view in the source table cannot"]);
 }

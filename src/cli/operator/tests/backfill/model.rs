@@ -6,6 +6,7 @@ use fastrand::Rng;
 
 use super::super::bank::Fault;
 use super::*;
+use crate::cli::operator::backfill::HEARTBEAT_TIMEOUT;
 
 const ITEMS: u32 = 30;
 
@@ -43,7 +44,11 @@ struct Operator<'a> {
 impl Operator<'_> {
     async fn play(&mut self) {
         sleep(secs(self.rng.u64(..20))).await;
-        for _ in 0..TROUBLED_COMMANDS {
+        for command in 0..TROUBLED_COMMANDS {
+            // Otherwise most commands would be killed while they watch the last one's heartbeat.
+            if command % 3 > 0 {
+                sleep(HEARTBEAT_TIMEOUT).await;
+            }
             self.troubled_command().await;
             if self.is_done().await {
                 self.needs_backfill = false;

@@ -69,7 +69,7 @@ async fn a_new_filter_needs_a_restart_which_passes_a_rejected_item() {
 }
 
 #[seeded::test]
-async fn a_running_backfill_is_left_alone_in_every_step() {
+async fn a_running_backfill_is_left_alone_with_or_without_its_spool() {
     let orders = Orders::new(1, 200);
     orders.rejected.lock().unwrap().insert("+100:0".to_owned());
     let elsewhere = tempfile::tempdir().unwrap();
@@ -83,6 +83,11 @@ async fn a_running_backfill_is_left_alone_in_every_step() {
             .await;
             assert_fails(orders.backfill().await, Exit::Refused, "still running");
             for restarts in [false, true] {
+                if restarts {
+                    let name = format!("leasehold-backfill-{}.sqlite", orders.row().await.id);
+                    std::fs::copy(orders.spools.path().join(&name), elsewhere.path().join(&name))
+                        .unwrap();
+                }
                 let repeat = orders.backfill_with(|settings| {
                     settings.spool_directory = elsewhere.path().to_owned();
                     settings.restarts = restarts;
