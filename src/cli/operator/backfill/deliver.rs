@@ -1,17 +1,27 @@
 //! Delivers the spool's items, and counts them in the backfill's row (§backfill-once).
 
-use tokio::time::Instant;
+use std::time::Duration;
+
+use aws_sdk_dynamodb::types::TransactWriteItem;
 
 use super::estimate::BATCH_BYTES;
 use super::inserts::Inserts;
-use super::job::{Backfill, CHECK_INTERVAL, Step, interrupted, name_of};
-use super::spool::Spool;
-use crate::cli::operator::redrive::{Entered, Feed, FeedEnd, HandlingSettings, Journal};
-use crate::cli::operator::{Exit, StreamContext, ToolError, backfills};
-use crate::handler::Writes;
-use crate::lease::backfill::BackfillRow;
+use super::job::{Backfill, Step, interrupted, name_of};
+use super::row::BackfillRow;
+use super::spool::SharedSpool;
+use super::store;
+use crate::cli::operator::delivery::{
+    Delivered, Deliverer, DeliverySettings, Entered, Halt, Journal, OnFailure, Origin,
+};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
+use crate::engine::unpack;
+use crate::handler::{AnyHandler, Writes};
 use crate::lease::{CancelReason, Cancellation, Change, Transacted, Transaction};
 use crate::record::Record;
+use crate::util::sync::lock;
+
+/// How long a failing handler or table is retried. The backfill itself may overload it, and nobody may be watching.
+pub(crate) const RETRY_TIME: Duration = Duration::from_secs(300);
 
 /// Advances the count in each transaction, on the condition that it is as expected. A request whose reply was lost is
 /// therefore either seen in the count, or can no longer be applied.
@@ -22,14 +32,17 @@ struct Count<'a> {
 
 impl Journal for Count<'_> {
     async fn commit(&mut self, records: &[Record], writes: &Writes) -> Result<Entered, ToolError> {
-        let new = BackfillRow {
+        let mut new = BackfillRow {
             delivered: self.row.delivered + records.len() as u64,
+            // The separate heartbeat may lose against a steady flow of transactions on its row.
+            heartbeat: Some(self.context.store.now()),
             ..self.row.clone()
         };
-        let key = backfills::key(self.context);
+        new.written.extend(writes.actions().iter().filter_map(filled_table).cloned());
+        let key = store::key(self.context);
         let mut transaction =
             Transaction::new(key, self.row.is_unchanged(), Change::default(), writes.clone());
-        transaction.annotations = vec![new.count_annotation()];
+        transaction.annotations = new.changes_from(self.row);
         Ok(match self.context.store.transact(&transaction).await {
             Ok(Transacted::Committed) => {
                 *self.row = new;
@@ -44,55 +57,72 @@ impl Journal for Count<'_> {
     }
 }
 
+/// The table in which an action leaves an item.
+fn filled_table(action: &TransactWriteItem) -> Option<&String> {
+    action.put().map(|put| &put.table_name).or(action.update().map(|update| &update.table_name))
+}
+
 impl Backfill<'_> {
     /// Delivers the items that `row` does not count yet.
     pub(super) async fn deliver(
         &self,
         row: &mut BackfillRow,
-        spool: &mut Spool,
-        stream_arn: &str,
-        handling: HandlingSettings,
+        spool: &SharedSpool,
+        handler: AnyHandler,
     ) -> Result<(), ToolError> {
         let context = self.context;
+        let stream_arn = &self.require_position(row).await?.description.arn;
         let position = row.position.unwrap_or_default();
         let inserts = Inserts::new(&row.id, stream_arn, &self.settings.view_type, position);
-        let mut feed = Feed::new(context, stream_arn, name_of(row), handling, self.stop.clone());
-        let mut checked = Instant::now();
+        let mut deliverer = Deliverer::new(DeliverySettings {
+            handler,
+            batch_size: self.settings.batch_size,
+            transactions: self.settings.transactions.clone(),
+            invocation: "backfill",
+            on_failure: OnFailure::Retry,
+            retry_time: RETRY_TIME,
+        });
+        let origin = Origin {
+            stream: &context.stream,
+            stream_arn,
+            shard: &name_of(row),
+            stop: &self.stop,
+            on_retry: self.on_retry,
+        };
         loop {
             self.report(row, Step::Delivering { delivered: row.delivered, items: row.items });
             let before = row.delivered;
-            let items = spool.read(before, feed.batch_size(), BATCH_BYTES)?;
+            let items = lock(spool).read(before, deliverer.batch_size(), BATCH_BYTES)?;
             if items.is_empty() {
                 return Ok(());
             }
             if self.stop.is_cancelled() {
                 return Err(interrupted());
             }
-            if checked.elapsed() >= CHECK_INTERVAL {
-                self.require_pause(row).await?;
-                checked = Instant::now();
-            }
             let records =
                 (before + 1..).zip(&items).map(|(ordinal, item)| inserts.record(ordinal, item));
-            let records = records.collect::<Result<_, _>>()?;
-            let (count, end) = feed.deliver(records, Count { context, row }).await;
+            let records = records.collect::<Result<Vec<_>, _>>()?;
+            let records = records.into_iter().flat_map(|record| unpack(record, false)).collect();
+            let mut count = self.settings.transactions.is_on().then_some(Count { context, row });
+            let Delivered { outcomes, halt } =
+                deliverer.deliver(origin, records, count.as_mut()).await;
             // Without transactions, nothing has counted them yet.
-            let delivered = before + count as u64;
+            let delivered = before + outcomes.len() as u64;
             if row.delivered < delivered {
                 self.advance(row, BackfillRow { delivered, ..row.clone() }).await?;
             }
-            match end {
+            match halt {
                 None => {}
-                Some(FeedEnd::Outdated) => self.reread(row).await?,
-                Some(FeedEnd::Error(error)) => return Err(error),
-                Some(FeedEnd::Rejected(why)) => {
-                    let keys = &items[count].keys;
-                    // The ordinal that it opens with means nothing to the user.
-                    let opening = why.strip_prefix("the handler failed on ");
-                    let why =
-                        opening.and_then(|rest| rest.split_once(": ")).map_or(&*why, |it| it.1);
-                    let text =
-                        format!("the handler fails on the item {keys}: {why}; correct the handler");
+                Some(Halt::Outdated) => self.reread(row).await?,
+                Some(Halt::Interrupted) => return Err(interrupted()),
+                Some(Halt::Error(error)) => return Err(error),
+                Some(Halt::Failed(problem)) => {
+                    let keys = &items[outcomes.len()].keys;
+                    let why = problem.root_error();
+                    let text = format!(
+                        "the handler fails on the item {keys}: {why}; correct the handler and repeat, keeping the view. \
+                         To leave the item out instead, exclude it with a filter, empty the view and add --restart"
+                    );
                     return Err(ToolError::new(Exit::Failed, text));
                 }
             }
