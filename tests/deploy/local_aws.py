@@ -133,6 +133,8 @@ class LocalAws:
                 self.run.deleted_rows.update(rows if request.headers["X-Amz-Target"].endswith(".DeleteItem") else [])
             if b'"ConsumerARN"' in body:
                 return self.consumer(json.loads(body))
+            if request.headers.get("X-Amz-Invocation-Type") == "DryRun":
+                return Response(status=204)
             if service == "lambda":
                 return self.target(json.loads(body))
         with self.lock:

@@ -160,7 +160,8 @@ pub(crate) fn disabled_remedy(name: &StreamName) -> String {
         false => " and",
     };
     format!(
-        "enable a new one,{deploy} run `leasehold reset --to trim_horizon --apply` to read that"
+        "enable a new one,{deploy} rebuild the view with `leasehold backfill --apply`, or, if nothing was written \
+         between the two streams, run `leasehold reset --to trim_horizon --apply`"
     )
 }
 
@@ -237,8 +238,8 @@ pub(crate) fn same_stream(
         row.created_at.zip(found.created_at),
     ) {
         (Some((stored, arn)), _) if stream.predecessor(stored, arn).is_some() => format!(
-            "the stream {stored} was replaced by {arn}, and changes between the two are in neither: run \
-             `leasehold reset --to trim_horizon --apply` to read the new stream from its first record"
+            "the stream {stored} was replaced by {arn}, and changes between the two are in neither: rebuild the view \
+             with `leasehold backfill --apply`, or, if there were none, run `leasehold reset --to trim_horizon --apply`"
         ),
         (Some((stored, arn)), _) if stored != arn => format!(
             "the lease table's rows for {stream} belong to {stored}, not to {arn}: to share one table \
