@@ -17,6 +17,7 @@ use crate::engine::processor::delivery::{
 };
 use crate::engine::processor::item::{Item, Items};
 use crate::engine::processor::parked::cut_at_parked;
+use crate::engine::timing::LASTING_CONTENTION;
 use crate::handler::{Batch, BatchContext, FailureKind, HandlerError, Writes, WritesFault};
 use crate::lease::Attempts;
 use crate::record::Record;
@@ -100,6 +101,10 @@ impl<'a, J: Journal> ToolHost<'a, J> {
         let since = self.failing_since.get_or_insert_with(Instant::now);
         match problem.cause() {
             _ if since.elapsed() + wait <= self.settings.retry_time => Ok(()),
+            // The tool takes no turns with runs, and gets as long to win an item as a shard does.
+            Cause::Store(error) if error.is_conflict && since.elapsed() < LASTING_CONTENTION => {
+                Ok(())
+            }
             // Only a record that fails alone is at fault.
             _ if is_attempt && self.called > 1 => Ok(()),
             _ if is_attempt => Err(Halt::Failed(problem.clone())),
@@ -211,6 +216,10 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         }
     }
 
+    async fn pause(&mut self, wait: Duration) -> Result<(), Halt> {
+        self.origin.stop.run_until_cancelled(sleep(wait)).await.ok_or(Halt::Interrupted)
+    }
+
     async fn back_off(
         &mut self,
         _: &Work,
@@ -224,7 +233,7 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         if has_lasted || matches!(problem.cause(), Cause::Handler(_)) {
             (self.origin.on_retry)(problem.root_error());
         }
-        self.origin.stop.run_until_cancelled(sleep(wait)).await.ok_or(Halt::Interrupted)
+        self.pause(wait).await
     }
 
     async fn give_up(

@@ -75,10 +75,7 @@ pub(crate) trait Host {
     }
 
     /// Waits for a fraction of a second, before a retry that follows no failure.
-    async fn pause(&mut self, wait: Duration) -> Result<(), Self::End> {
-        tokio::time::sleep(wait).await;
-        Ok(())
-    }
+    async fn pause(&mut self, wait: Duration) -> Result<(), Self::End>;
 
     /// Records a failure, and waits before the retry. There is no `wait` if the retry is [queued](RetryHints).
     async fn back_off(
