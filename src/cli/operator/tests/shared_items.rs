@@ -52,7 +52,7 @@ async fn a_redrive_commits_soon_after_conflicts_end() {
     let (site, bank) = given_up().await;
     let began = tokio::time::Instant::now();
     let redrive = site.repay(bank.documents(), paying(losing(&bank, 0)));
-    let ((), totals) = tokio::join!(biased; bank.interfere(secs(4)), redrive);
+    let ((), totals) = tokio::join!(biased; bank.interfere(secs(40)), redrive);
     assert_eq!((totals, bank.histogram()), ([1, 0, 0], vec![(1, 1)]));
-    assert!(began.elapsed() < Duration::from_millis(4_300), "{:?}", began.elapsed());
+    assert!(began.elapsed() < Duration::from_millis(40_300), "{:?}", began.elapsed());
 }
