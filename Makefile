@@ -73,7 +73,7 @@ invoke: cargo-lambda ## Start one run of it (in a third terminal); EVENT=events/
 EVERYTHING := --locked --workspace --all-features
 TEST = $(CARGO) test $(EVERYTHING)
 # For long explorations and measurements. The dependencies are still those of the tests.
-OPTIMISED := --config profile.dev.opt-level=2
+OPTIMISED := --config profile.dev.opt-level=2 --config profile.dev.package.leasehold.codegen-units=16
 
 # tools/run_checks.py lists the steps, each of which is a target here.
 .PHONY: test
