@@ -217,15 +217,16 @@ impl Orders {
     }
 
     async fn run(&self, subscription: Subscription) {
-        self.run_for(secs(600), subscription).await;
+        assert_eq!(self.gaps_of_run(secs(600), subscription).await, Ok(0));
     }
 
-    async fn run_for(&self, time: Duration, subscription: Subscription) {
+    async fn gaps_of_run(&self, time: Duration, subscription: Subscription) -> Result<u64, String> {
         let subscription = subscription.transaction_tables([COUNTS]).batch_size(20);
         let broker =
             Broker::new(self.site.stream.clone(), self.bank.clone()).clock(self.site.clock.clone());
         let run = Run::lasting(time).stop_when_caught_up(true);
-        assert_eq!(broker.subscribe(subscription, self.handler()).run(run).await.unwrap().gaps, 0);
+        let summary = broker.subscribe(subscription, self.handler()).run(run).await;
+        summary.map(|summary| summary.gaps).map_err(|error| error.to_string())
     }
 
     /// Lets a run catch up, and returns whether the view then has each item's current version once, and no other.

@@ -125,7 +125,11 @@ impl Operator<'_> {
     }
 
     async fn run(&self) {
-        self.orders.run_for(secs(20), Subscription::new(STREAM)).await;
+        match self.orders.gaps_of_run(secs(20), Subscription::new(STREAM)).await {
+            Ok(gaps) => assert_eq!(gaps, 0),
+            // The injected faults can last to the end of so short a run.
+            Err(error) => assert!(error.contains("nothing is committed"), "{error}"),
+        }
     }
 
     async fn empty_view(&mut self) {
