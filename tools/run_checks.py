@@ -38,6 +38,7 @@ STEPS = (
     Step("built", has_priority=True),
     Step("client-tests", READY, has_priority=True),
     Step("process-tests", READY, has_priority=True),
+    Step("chaos-tests", READY, CLIENTS, has_priority=True),
     Step("tests-needing-tools", READY, has_priority=True),
     Step("unit-tests", READY),
     Step("broker-tests", READY),

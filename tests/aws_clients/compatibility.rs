@@ -199,6 +199,8 @@ async fn rows_written_by_the_old_binaries_open_whole() {
             let mut stored = stored.unwrap().unwrap();
             let others = if key.is_streams() { &NOT_IN_STREAM_ROW[..] } else { &NOT_IN_ROW };
             stored.retain(|attribute, _| !others.contains(&attribute.as_str()));
+            // A pause may name its editor, which only the tool reads.
+            stored.entry("paused".into()).and_modify(|paused| paused.clone_from(&opened["paused"]));
             assert_eq!(opened, stored, "{version}: {name}");
         }
     }
