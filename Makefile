@@ -142,11 +142,15 @@ e2e: emulator $(BARE_CARGO_LAMBDA)/installed built ## Run the manual's deploymen
 only: tools ## Some of the tests (TESTS="--test broker reshards"; add "-- --include-ignored" for those that need Python)
 	$(TEST) $(TESTS)
 
-.PHONY: lint
-lint: rustdoc lint-scripts foreign-urls ## Formatting, clippy, rustdoc and the Python and TypeScript linters, warnings denied
+LINTING := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tools/clippy
+
+.PHONY: lint lint-rust
+lint: lint-rust lint-scripts foreign-urls ## Formatting, clippy, rustdoc and the Python and TypeScript linters, warnings denied
+
+lint-rust: rustdoc
 	$(CARGO) fmt --all --check
 	python3 tools/mutants.py --list >/dev/null
-	$(CARGO) clippy $(EVERYTHING) --all-targets -- --deny warnings
+	$(LINTING) $(CARGO) check $(EVERYTHING) --all-targets --keep-going
 
 LINTERS := $(call pinned,lint)
 
@@ -172,7 +176,7 @@ DOCS := $(TARGET)/doc
 
 .PHONY: rustdoc
 rustdoc:
-	RUSTDOC=$(CURDIR)/tools/rustdoc-json RUSTDOCFLAGS="--deny warnings" \
+	$(LINTING) RUSTDOC=$(CURDIR)/tools/rustdoc-json RUSTDOCFLAGS="--deny warnings" \
 		$(CARGO) doc $(EVERYTHING) --lib --example store-sqlite --no-deps
 
 .PHONY: test-tools
@@ -199,9 +203,13 @@ COMPATIBILITY := $(OFFLINE) SHARD_PROCESSOR=$(TARGET)/debug/shard-processor PYTH
 API_COMPATIBILITY := python3 tools/api_compatibility.py "$(DOCS)/leasehold.json"
 
 # Settings and lease rows are checked by tests/aws_clients/compatibility.rs, which `client-tests` runs.
-.PHONY: compatibility
-compatibility: tools built rustdoc ## Check that nothing released was removed or changed (see tests/compatibility/README.md)
+.PHONY: compatibility released-api released-interface
+compatibility: released-api released-interface ## Check that nothing released was removed or changed (see tests/compatibility/README.md)
+
+released-api: rustdoc
 	$(API_COMPATIBILITY) tests/compatibility/*/api.txt
+
+released-interface: tools built
 	$(COMPATIBILITY) -m unittest discover -s tests/compatibility
 
 .PHONY: freeze

@@ -16,6 +16,12 @@ ROOT = Path(__file__).resolve().parent.parent
 PROGRESS_SECONDS = 30
 POLL_SECONDS = 0.1
 
+# Values for `nice`. Tests with real leases or timeouts come first. Then come the steps that cannot use a second core
+# and would otherwise end last.
+FIRST = 0
+SECOND = 10
+LAST = 19
+
 
 @dataclass(frozen=True)
 class Step:
@@ -24,8 +30,7 @@ class Step:
     needs: tuple[str, ...] = ()
     # Steps that must have ended, with any result.
     follows: tuple[str, ...] = ()
-    # Its tests hold real leases or have real timeouts, so all other steps give way to it.
-    has_priority: bool = False
+    priority: int = LAST
 
 
 READY = ("built", "test-tools")
@@ -34,22 +39,25 @@ READY = ("built", "test-tools")
 CLIENTS = ("client-tests",)
 
 STEPS = (
-    Step("test-tools", has_priority=True),
-    Step("built", has_priority=True),
-    Step("client-tests", READY, has_priority=True),
-    Step("process-tests", READY, has_priority=True),
-    Step("chaos-tests", READY, CLIENTS, has_priority=True),
-    Step("tests-needing-tools", READY, has_priority=True),
+    Step("test-tools", priority=FIRST),
+    Step("built", priority=FIRST),
+    Step("client-tests", READY, priority=FIRST),
+    Step("process-tests", READY, priority=FIRST),
+    Step("chaos-tests", READY, priority=FIRST),
+    Step("tests-needing-tools", READY, priority=FIRST),
     Step("unit-tests", READY),
     Step("broker-tests", READY),
     Step("other-tests", READY),
     Step("doc-tests", READY),
-    Step("e2e", READY, CLIENTS, has_priority=True),
-    Step("rustdoc", READY, CLIENTS),
-    Step("lint", (*READY, "rustdoc")),
-    Step("api-check", (*READY, "rustdoc")),
-    Step("compatibility", (*READY, "rustdoc")),
-    Step("template", READY, CLIENTS),
+    Step("e2e", READY, CLIENTS, FIRST),
+    Step("released-interface", READY, CLIENTS, SECOND),
+    Step("rustdoc", READY, CLIENTS, SECOND),
+    Step("lint-rust", (*READY, "rustdoc"), priority=SECOND),
+    Step("api-check", ("rustdoc",)),
+    Step("released-api", ("rustdoc",)),
+    Step("lint-scripts", READY, CLIENTS),
+    Step("foreign-urls"),
+    Step("template", READY, CLIENTS, SECOND),
     Step("packing", READY, CLIENTS),
     Step("dependencies", READY, CLIENTS),
 )
@@ -83,7 +91,7 @@ class Run:
     def start(self, step: Step) -> None:
         path = self.folder / self.log_path(step.target)
         path.parent.mkdir(parents=True, exist_ok=True)
-        priority = [] if step.has_priority else ["nice", "-n", "19"]
+        priority = ["nice", "-n", str(step.priority)]
         make = [os.environ.get("MAKE", "make"), "--keep-going", *(f"--old-file={target}" for target in step.needs)]
         with path.open("wb") as log:
             self.running[step.target] = subprocess.Popen(

@@ -22,6 +22,7 @@ FLAG = r"(?<![\w-])--[a-z][a-z0-9-]*"
 FOREIGN_FLAGS = {"--parameter-overrides", "--s3-prefix", "--build-id", "--all-features", "--package"}
 # Metrics of AWS's own services, and parts of their APIs.
 FOREIGN_NAMES = {
+    "ConsistentRead",
     "IteratorAge",
     "ReadProvisionedThroughputExceeded",
     "EventSourceArn",
@@ -100,8 +101,9 @@ class Names(unittest.TestCase):
         self.assertEqual([it for it in named if it[1] not in EVENTS], [])
 
     def test_names_with_underscores_exist(self):
-        """This covers events in tables, and also fields, attributes and methods."""
-        words = set(re.findall(r"\w+", CODE + DEPLOYMENT))
+        """This covers events in tables, and also fields, attributes, methods and recipes."""
+        recipes = (ROOT / "examples/recipes/app.py").read_text("utf-8")
+        words = set(re.findall(r"\w+", CODE + DEPLOYMENT + recipes))
         pages = {page: text for page, text in CURRENT.items() if page != "assumptions.md"}
         named = [
             (page, name) for page, text in pages.items() for name in re.findall(r"`([a-z]+(?:_[a-z]+)+)`", prose(text))
