@@ -213,7 +213,10 @@ impl History {
     }
 
     async fn interfere(&self) {
-        while self.shares_item {
+        if !self.shares_item {
+            return;
+        }
+        loop {
             sleep(Duration::from_millis(self.below(2_000))).await;
             self.bank.interfere(Duration::from_millis(self.below(300))).await;
         }
