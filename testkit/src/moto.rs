@@ -55,6 +55,8 @@ impl Moto {
         );
         let mut process = Command::new(&python)
             .args(["-c", SERVE])
+            // Many containers set this, and each test would then compile moto again.
+            .env_remove("PYTHONDONTWRITEBYTECODE")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
