@@ -88,22 +88,17 @@ built:
 SUITES := $(notdir $(basename $(wildcard tests/*.rs tests/repository/*.rs testkit/tests/*.rs)) $(subst /main.rs,,$(wildcard tests/*/main.rs)))
 OTHER_SUITES := $(filter-out aws_clients broker chaos process,$(SUITES))
 
-.PHONY: client-tests process-tests chaos-tests tests-needing-tools unit-tests broker-tests other-tests doc-tests
+.PHONY: client-tests process-tests tests-needing-tools unit-tests broker-tests other-tests doc-tests
 client-tests: built
 	$(TEST) --test aws_clients
 
-# These mostly wait for real leases, so more run at once than a small machine has cores.
-WAITING := --test-threads 4
-
+# These mostly wait for real leases. More of them at once than there are cores would miss their deadlines.
 process-tests: built
-	$(TEST) --test process -- $(WAITING)
-
-chaos-tests:
-	$(TEST) --test chaos
+	$(TEST) --no-fail-fast --test process --test chaos
 
 # The tests that plain `cargo test` ignores because they need Python or Node.
 tests-needing-tools: test-tools built
-	names=$$(tools/tests-needing-tools) && $(TEST) --no-fail-fast --tests -- $(WAITING) --ignored $$names
+	names=$$(tools/tests-needing-tools) && $(TEST) --no-fail-fast --tests -- --ignored $$names
 
 # The excluded libraries have no tests, so `built` has not compiled any for them.
 unit-tests:

@@ -16,10 +16,11 @@ ROOT = Path(__file__).resolve().parent.parent
 PROGRESS_SECONDS = 30
 POLL_SECONDS = 0.1
 
-# Values for `nice`. Tests with real leases or timeouts come first. Then come the steps that cannot use a second core
-# and would otherwise end last.
+# Values for `nice`. Tests with real leases and short deadlines come first, and then the emulators, which are many but
+# patient. Steps that cannot use a second core are third, because they would otherwise end last.
 FIRST = 0
-SECOND = 10
+SECOND = 7
+THIRD = 13
 LAST = 19
 
 
@@ -43,21 +44,20 @@ STEPS = (
     Step("built", priority=FIRST),
     Step("client-tests", READY, priority=FIRST),
     Step("process-tests", READY, priority=FIRST),
-    Step("chaos-tests", READY, priority=FIRST),
     Step("tests-needing-tools", READY, priority=FIRST),
     Step("unit-tests", READY),
     Step("broker-tests", READY),
     Step("other-tests", READY),
     Step("doc-tests", READY),
-    Step("e2e", READY, CLIENTS, FIRST),
-    Step("released-interface", READY, CLIENTS, SECOND),
-    Step("rustdoc", READY, CLIENTS, SECOND),
-    Step("lint-rust", (*READY, "rustdoc"), priority=SECOND),
+    Step("e2e", READY, CLIENTS, SECOND),
+    Step("released-interface", READY, CLIENTS, THIRD),
+    Step("rustdoc", READY, CLIENTS, THIRD),
+    Step("lint-rust", (*READY, "rustdoc"), priority=THIRD),
     Step("api-check", ("rustdoc",)),
     Step("released-api", ("rustdoc",)),
     Step("lint-scripts", READY, CLIENTS),
     Step("foreign-urls"),
-    Step("template", READY, CLIENTS, SECOND),
+    Step("template", READY, CLIENTS, THIRD),
     Step("packing", READY, CLIENTS),
     Step("dependencies", READY, CLIENTS),
 )
