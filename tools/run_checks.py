@@ -20,8 +20,8 @@ POLL_SECONDS = 0.1
 # patient. Steps that cannot use a second core are third, because they would otherwise end last.
 FIRST = 0
 SECOND = 7
-THIRD = 13
-LAST = 19
+THIRD = 11
+LAST = 15
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,8 @@ STEPS = (
     Step("client-tests", READY, priority=FIRST),
     Step("process-tests", READY, priority=FIRST),
     Step("tests-needing-tools", READY, priority=FIRST),
-    Step("unit-tests", READY),
+    # Those of the HTTP client have real timeouts.
+    Step("unit-tests", READY, priority=SECOND),
     Step("broker-tests", READY),
     Step("other-tests", READY),
     Step("doc-tests", READY),
