@@ -304,11 +304,13 @@ OLD_RELEASED := $(TARGET)/old/shard-processor-$(OLD)
 #  - a workspace wrapper, here the no-op `env`, is part of the hash, so the old crates get their own fingerprints;
 #  - its own target directory keeps the old binary away from $(RELEASED);
 #  - `tar -m` dates the files now, so that one old release is not mistaken for another.
+# It has the features with which it was deployed. Without them it would need the AWS SDK built a second time.
 $(OLD_RELEASED):
 	rm -rf $(@D)/source && mkdir -p $(@D)/source
 	git archive $(OLD) | tar -x -m -C $(@D)/source
 	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) build --locked --release \
-		--bin shard-processor --manifest-path $(@D)/source/Cargo.toml --target-dir $(@D)
+		--bin shard-processor --manifest-path $(@D)/source/Cargo.toml --target-dir $(@D) \
+		--features "$$(grep -s '^features' $(@D)/source/CargoLambda.toml | cut -d= -f2 | tr -d '[]" ')"
 	cp $(@D)/release/shard-processor $@
 
 .PHONY: upgrade
