@@ -186,7 +186,7 @@ impl Delivery {
         let records = lost.records;
         // Each run has its own free retries, so a call that fills a run would get them for ever.
         let can_repeat = host.can_repeat(lost.call);
-        let retry = match work.races.retry_after(lost).filter(|_| can_repeat) {
+        let retry = match work.races.retry_after(lost, can_repeat) {
             Some(wait) => FreeRetry { wait, ..FreeRetry::of(records) },
             None if records > 1 => {
                 FreeRetry { is_stored: true, ..FreeRetry::of(records.div_ceil(2)) }

@@ -48,14 +48,15 @@ impl Races {
     }
 
     /// Records a failed condition. If the retry is free, returns the wait before it.
-    pub(super) fn retry_after(&mut self, lost: Lost) -> Option<Duration> {
+    pub(super) fn retry_after(&mut self, lost: Lost, can_repeat: bool) -> Option<Duration> {
         let is_unchanged = self.last.as_ref().is_some_and(|last| last.writes == lost.writes);
         match &self.last {
             Some(last) if lost.records >= last.records => self.spent += lost.call,
             _ => *self = Self::default(),
         }
         self.last = Some(lost);
-        self.is_spent = is_unchanged || self.retries >= RETRIES || self.spent >= RACE_TIME;
+        self.is_spent =
+            !can_repeat || is_unchanged || self.retries >= RETRIES || self.spent >= RACE_TIME;
         if self.is_spent {
             return None;
         }
