@@ -13,6 +13,8 @@ pub struct StoreError {
     /// The class of the AWS error, if any, which decides the tool's exit code.
     #[cfg(feature = "aws")]
     pub(crate) meaning: Option<crate::aws::Meaning>,
+    /// The failure without its remedy, if that is to correct the table's name.
+    pub(crate) wrong_name: Option<Box<str>>,
     /// The key that groups identical failures across shards.
     #[cfg(feature = "aws")]
     pub(crate) call: Option<Box<crate::aws::CallErrorKey>>,
@@ -45,6 +47,7 @@ impl StoreError {
             is_conflict: false,
             #[cfg(feature = "aws")]
             meaning: None,
+            wrong_name: None,
             #[cfg(feature = "aws")]
             call: None,
         }

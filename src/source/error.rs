@@ -11,6 +11,8 @@ pub struct SourceError {
     /// The class of the AWS error, if it was one. It decides the tool's exit code.
     #[cfg(feature = "aws")]
     pub(crate) meaning: Option<crate::aws::Meaning>,
+    /// The failure without its remedy, if that is to correct the stream's name.
+    pub(crate) wrong_name: Option<Box<str>>,
     /// The key that groups identical failures across shards.
     #[cfg(feature = "aws")]
     pub(crate) call: Option<Box<crate::aws::CallErrorKey>>,
@@ -47,6 +49,7 @@ impl SourceError {
             message: cut(message, ONE_ERROR),
             #[cfg(feature = "aws")]
             meaning: None,
+            wrong_name: None,
             #[cfg(feature = "aws")]
             call: None,
             is_cut_short: false,

@@ -127,10 +127,10 @@ async fn describe(
             let mut warnings = doubts.clone();
             if let Some(target) = warnings::unchecked(settings).filter(|_| row.delivered > 0) {
                 let advice = format!("if {target} was emptied meanwhile, add --restart instead");
-                // A killed backfill continues unattended. After an orderly stop, someone has intervened.
+                // A killed backfill continues without a question, unless its view is meant to be exact.
                 match row.heartbeat {
-                    Some(_) => plan(format!("note: {advice}"))?,
-                    None => warnings.push(advice),
+                    Some(_) if !settings.transactions.is_on() => plan(format!("note: {advice}"))?,
+                    _ => warnings.push(advice),
                 }
             }
             return Ok(warnings);
@@ -168,9 +168,11 @@ fn target(
 
 /// Adds what a failed backfill has left behind, unless the error already says what to do.
 async fn with_state(context: &StreamContext, error: ToolError, restarts: bool) -> ToolError {
+    if error.is_final {
+        return error;
+    }
     let command = if restarts { "the command without --restart" } else { "the same command" };
     let state = match read_row(context).await {
-        _ if error.message.contains("`leasehold ") => return error,
         Ok(row) if row.phase == Some(Phase::Delivering) => {
             format!("{command} continues after {} of {} items", row.delivered, row.items)
         }

@@ -47,11 +47,13 @@ pub(crate) struct ToolError {
     pub(crate) message: String,
     /// Whether the same call may succeed in a moment.
     pub(crate) is_transient: bool,
+    /// Whether the command must not be repeated as it is. The message says what to do instead.
+    pub(crate) is_final: bool,
 }
 
 impl ToolError {
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into(), is_transient: false }
+        Self { exit, message: message.into(), is_transient: false, is_final: false }
     }
 
     /// The same error, with what it has left behind or what to do next.
@@ -83,17 +85,13 @@ impl ToolError {
         };
         Self::new(Exit::of(Some(failure.meaning)), message)
     }
+}
 
-    /// An error of the engine. Where something is missing, its advice (after the colon) is about the function's
-    /// settings: the tool's `option` takes its place.
-    fn of_engine(text: String, meaning: Option<Meaning>, option: &str) -> Self {
-        let message = match (meaning, text.split_once(": ")) {
-            (Some(Meaning::Missing | Meaning::OtherKey), Some((fact, _))) => {
-                format!("{fact}: check {option}, --region and --profile")
-            }
-            _ => text,
-        };
-        Self::new(Exit::of(meaning), message)
+/// An error of the engine. Its remedy for a wrong name is a setting of the function, and the tool's is an `option`.
+fn engine_text(error: &impl Display, wrong_name: Option<&str>, option: &str) -> String {
+    match wrong_name {
+        Some(failure) => format!("{failure}: check {option}, --region and --profile"),
+        None => error.to_string(),
     }
 }
 
@@ -102,15 +100,15 @@ impl From<StoreError> for ToolError {
         if error.kind() == StoreErrorKind::Row {
             return Self::new(Exit::Refused, error.to_string());
         }
-        let is_transient = error.is_transient();
-        Self { is_transient, ..Self::of_engine(error.to_string(), error.meaning, "--table") }
+        let text = engine_text(&error, error.wrong_name.as_deref(), "--table");
+        Self { is_transient: error.is_transient(), ..Self::new(Exit::of(error.meaning), text) }
     }
 }
 
 impl From<SourceError> for ToolError {
     fn from(error: SourceError) -> Self {
-        let is_transient = error.is_transient();
-        Self { is_transient, ..Self::of_engine(error.to_string(), error.meaning, "--stream") }
+        let text = engine_text(&error, error.wrong_name.as_deref(), "--stream");
+        Self { is_transient: error.is_transient(), ..Self::new(Exit::of(error.meaning), text) }
     }
 }
 

@@ -32,6 +32,7 @@ impl Call<'_> {
     pub(super) fn failed(&self, failure: &SdkFailure) -> StoreError {
         let mut error = StoreError::new(self.kind(failure), self.text(failure));
         error.meaning = Some(failure.meaning);
+        error.wrong_name = self.wrong_name(failure.meaning).map(Into::into);
         error.call = CallErrorKey::of(self.action, failure);
         error
     }
@@ -90,8 +91,18 @@ impl Call<'_> {
         }
     }
 
+    fn wrong_name(&self, meaning: Meaning) -> Option<String> {
+        let Call { table, region, .. } = self;
+        match meaning {
+            Meaning::Missing => Some(format!("table {table} does not exist in {region}")),
+            Meaning::OtherKey => Some(format!("table {table} in {region} is not a lease table")),
+            _ => None,
+        }
+    }
+
     fn text(&self, failure: &SdkFailure) -> String {
-        let Call { action, table, region, .. } = self;
+        let action = self.action;
+        let wrong_name = self.wrong_name(failure.meaning).unwrap_or_default();
         match failure.meaning {
             Meaning::Throttled => format!("{self} was throttled: {failure}"),
             Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
@@ -103,13 +114,11 @@ impl Call<'_> {
                  it is enabled ({failure})"
             ),
             Meaning::Missing => format!(
-                "table {table} does not exist in {region}: create it (template.yaml does), or set \
-                 LEASEHOLD_TABLE to one that does"
+                "{wrong_name}: create it (template.yaml does), or set LEASEHOLD_TABLE to one that does"
             ),
             Meaning::OtherKey => format!(
-                "table {table} in {region} is not a lease table: it must have the string key {KEY} \
-                 and no sort key; set LEASEHOLD_TABLE to one that has, or create it \
-                 (template.yaml does) ({failure})"
+                "{wrong_name}: it must have the string key {KEY} and no sort key; set LEASEHOLD_TABLE \
+                 to one that has, or create it (template.yaml does) ({failure})"
             ),
             Meaning::Credentials => format!(
                 "{self} found no valid AWS credentials: give the function a role, or set \

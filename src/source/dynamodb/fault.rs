@@ -30,6 +30,7 @@ impl Call<'_> {
         let mut error = SourceError::new(self.kind(failure.meaning), self.text(failure));
         error.meaning = Some(failure.meaning);
         error.lacks_stream = failure.meaning == Meaning::Missing && self.action == "DescribeTable";
+        error.wrong_name = self.wrong_name(failure.meaning).map(Into::into);
         error.call = CallErrorKey::of(self.action, failure);
         error
     }
@@ -57,8 +58,23 @@ impl Call<'_> {
         }
     }
 
-    fn text(&self, failure: &SdkFailure) -> String {
+    fn wrong_name(&self, meaning: Meaning) -> Option<String> {
         let Self { action, stream, region, .. } = self;
+        match meaning {
+            Meaning::Missing if *action == "DescribeTable" => {
+                let table = stream.table().unwrap_or_default();
+                Some(format!("table {table} does not exist in {region}"))
+            }
+            Meaning::Missing if self.shard.is_none() => Some(format!(
+                "stream {stream:?} does not exist in {region}; a stream is deleted 24 hours after it was disabled"
+            )),
+            _ => None,
+        }
+    }
+
+    fn text(&self, failure: &SdkFailure) -> String {
+        let Self { action, stream, .. } = self;
+        let wrong_name = self.wrong_name(failure.meaning).unwrap_or_default();
         let table = stream.table().unwrap_or_default();
         let is_table_call = *action == "DescribeTable";
         match failure.meaning {
@@ -76,12 +92,10 @@ impl Call<'_> {
                  enabled ({failure})"
             ),
             Meaning::Missing if is_table_call => format!(
-                "table {table} does not exist in {region}: create it, or set LEASEHOLD_STREAMS (or \
-                 Subscription::new) to one that does"
+                "{wrong_name}: create it, or set LEASEHOLD_STREAMS (or Subscription::new) to one that does"
             ),
             Meaning::Missing if self.shard.is_none() => format!(
-                "stream {stream:?} does not exist in {region}; a stream is deleted 24 hours after it was \
-                 disabled: enable one, and set LEASEHOLD_STREAMS (or Subscription::new) to dynamodb:{table}"
+                "{wrong_name}: enable one, and set LEASEHOLD_STREAMS (or Subscription::new) to dynamodb:{table}"
             ),
             Meaning::Credentials => format!(
                 "{self} found no valid AWS credentials: give the function a role, or set AWS_PROFILE or \

@@ -31,7 +31,9 @@ impl fmt::Display for Call<'_> {
 impl Call<'_> {
     /// The error for a call that failed.
     pub(super) fn failed(&self, failure: &SdkFailure) -> SourceError {
-        self.error(failure, self.text(failure))
+        let mut error = self.error(failure, self.text(failure));
+        error.wrong_name = (failure.meaning == Meaning::Missing).then(|| self.missing().into());
+        error
     }
 
     /// The same, with another message.
@@ -67,8 +69,15 @@ impl Call<'_> {
         }
     }
 
+    fn missing(&self) -> String {
+        let Call { stream, region, .. } = self;
+        let may_be_table = cfg!(feature = "dynamodb-streams") && stream.arn().is_none();
+        let hint = may_be_table.then(|| format!(" (for a table, write dynamodb:{stream})"));
+        format!("stream {stream} does not exist in {region}{}", hint.unwrap_or_default())
+    }
+
     fn text(&self, failure: &SdkFailure) -> String {
-        let Call { action, stream, region, .. } = self;
+        let action = &self.action;
         match failure.meaning {
             Meaning::Throttled => format!("{self} was throttled: {failure}"),
             Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
@@ -85,15 +94,10 @@ impl Call<'_> {
                  it is enabled ({failure})"
             ),
             Meaning::MissingShard => format!("{self} failed: {failure}"),
-            Meaning::Missing => {
-                let may_be_table = cfg!(feature = "dynamodb-streams") && stream.arn().is_none();
-                let hint = may_be_table.then(|| format!(" (for a table, write dynamodb:{stream})"));
-                format!(
-                    "stream {stream} does not exist in {region}{}: create it, or set LEASEHOLD_STREAMS \
-                     (or Subscription::new) to one that does",
-                    hint.unwrap_or_default()
-                )
-            }
+            Meaning::Missing => format!(
+                "{}: create it, or set LEASEHOLD_STREAMS (or Subscription::new) to one that does",
+                self.missing()
+            ),
             Meaning::Credentials => format!(
                 "{self} found no valid AWS credentials: give the function a role, or set \
                  AWS_PROFILE or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; if they are set, \

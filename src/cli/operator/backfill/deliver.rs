@@ -32,12 +32,9 @@ struct Count<'a> {
 
 impl Journal for Count<'_> {
     async fn commit(&mut self, records: &[Record], writes: &Writes) -> Result<Entered, ToolError> {
-        let mut new = BackfillRow {
-            delivered: self.row.delivered + records.len() as u64,
-            // The separate heartbeat may lose against a steady flow of transactions on its row.
-            heartbeat: Some(self.context.store.now()),
-            ..self.row.clone()
-        };
+        let mut new = self.row.with_delivered(self.row.delivered + records.len() as u64);
+        // The separate heartbeat may lose against a steady flow of transactions on its row.
+        new.heartbeat = Some(self.context.store.now());
         new.written.extend(writes.actions().iter().filter_map(filled_table).cloned());
         let key = store::key(self.context);
         let mut transaction =
@@ -109,7 +106,7 @@ impl Backfill<'_> {
             // Without transactions, nothing has counted them yet.
             let delivered = before + outcomes.len() as u64;
             if row.delivered < delivered {
-                self.advance(row, BackfillRow { delivered, ..row.clone() }).await?;
+                self.advance(row, row.with_delivered(delivered)).await?;
             }
             match halt {
                 None => {}

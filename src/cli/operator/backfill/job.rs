@@ -83,14 +83,23 @@ pub(super) fn refusal(text: impl Into<String>) -> ToolError {
     ToolError::new(Exit::Refused, text)
 }
 
+/// A refusal after which repeating the command would not help.
+fn final_refusal(text: impl Into<String>) -> ToolError {
+    ToolError { is_final: true, ..refusal(text) }
+}
+
+pub(super) fn start_over(why: &str) -> ToolError {
+    final_refusal(format!("{why}: {START_OVER}"))
+}
+
 pub(super) fn superseded() -> ToolError {
-    refusal(
+    final_refusal(
         "another command has finished or abandoned this backfill, or started a new one: see `leasehold status`",
     )
 }
 
 pub(super) fn running() -> ToolError {
-    refusal(
+    final_refusal(
         "this backfill is still running in another process: follow it with `leasehold status --watch`",
     )
 }
@@ -142,9 +151,9 @@ impl Backfill<'_> {
     pub(super) fn require_time(&self, row: &BackfillRow) -> Result<(), ToolError> {
         match row.position.filter(|_| self.time_left(row).is_zero()) {
             None => Ok(()),
-            Some(position) => Err(refusal(format!(
+            Some(position) => Err(start_over(&format!(
                 "the changes since {position} are about to expire, or to exceed the maximum record age, so the view \
-                 could not become exact: {START_OVER}"
+                 could not become exact"
             ))),
         }
     }
@@ -162,13 +171,11 @@ impl Backfill<'_> {
     pub(super) async fn require_position(&self, row: &BackfillRow) -> Result<Survey, ToolError> {
         let survey = Survey::read_allowing_recreation(self.context).await?;
         if survey.recreated.is_some() || survey.is_disabled {
-            return Err(refusal(format!(
-                "the table's stream was disabled during the backfill: {START_OVER}"
-            )));
+            return Err(start_over("the table's stream was disabled during the backfill"));
         }
         match survey.shards.keys().find(|shard| !is_at(&survey, shard, row.position)) {
             Some(shard) => {
-                Err(refusal(format!("{shard} was moved or read during the backfill: {START_OVER}")))
+                Err(start_over(&format!("{shard} was moved or read during the backfill")))
             }
             None => Ok(survey),
         }

@@ -19,6 +19,7 @@ const DELIVERED: Attribute<u64> = Attribute::named("delivered");
 const COVERED_TO: Attribute<Timestamp> = Attribute::named("covered_to");
 const HEARTBEAT: Attribute<Timestamp> = Attribute::named("heartbeat");
 const WRITTEN: Attribute<BTreeSet<String>> = Attribute::named("written");
+const WRITTEN_TO: Attribute<u64> = Attribute::named("written_to");
 /// Not a phase, because older releases reject an unknown one.
 const INCOMPLETE: Attribute<Timestamp> = Attribute::named("incomplete");
 
@@ -75,6 +76,8 @@ pub(crate) struct BackfillRow {
     pub(crate) heartbeat: Option<Timestamp>,
     /// The tables to which its transactions have added items.
     pub(crate) written: BTreeSet<String>,
+    /// The count of delivered items when `written` was last updated. An older release advances only `delivered`.
+    pub(crate) written_to: u64,
     /// When this backfill, or an earlier one that never finished, moved the shards.
     pub(crate) incomplete: Option<Timestamp>,
 }
@@ -98,6 +101,7 @@ impl BackfillRow {
             covered_to: COVERED_TO.read(row)?,
             heartbeat: HEARTBEAT.read(row)?,
             written: WRITTEN.read(row)?.unwrap_or_default(),
+            written_to: WRITTEN_TO.read(row)?.unwrap_or_default(),
             incomplete: INCOMPLETE.read(row)?,
         })
     }
@@ -123,6 +127,11 @@ impl BackfillRow {
             incomplete: self.incomplete_since(),
             ..Self::default()
         }
+    }
+
+    /// The row after so many items in all.
+    pub(super) fn with_delivered(&self, delivered: u64) -> Self {
+        Self { delivered, written_to: delivered, ..self.clone() }
     }
 
     pub(super) fn finished(&self, now: Timestamp) -> Self {
@@ -180,6 +189,7 @@ impl BackfillRow {
             COVERED_TO.edit(&exactly(self.covered_to)),
             Self::heartbeat_annotation(self.heartbeat),
             WRITTEN.edit(&exactly(Some(self.written.clone()).filter(|it| !it.is_empty()))),
+            WRITTEN_TO.edit(&exactly(Some(self.written_to).filter(|count| *count > 0))),
             INCOMPLETE.edit(&exactly(self.incomplete)),
         ]
     }

@@ -1,6 +1,6 @@
 //! Decides whether a command begins a new backfill, or continues one that is still valid (§backfill-continues).
 
-use super::job::{Backfill, START_OVER, refusal, running};
+use super::job::{Backfill, START_OVER, refusal, running, start_over};
 use super::row::{BackfillRow, Phase};
 use super::spool::{OpenError, Spool};
 use super::store;
@@ -96,10 +96,11 @@ impl Backfill<'_> {
         self.require_position(row).await?;
         self.require_same_filter(&spool)?;
         self.require_written(row).await?;
-        let doubts = match spool.origin() {
-            Some(_) => Vec::new(),
-            None => self.doubts(row, seal.excluded).await?,
-        };
+        let mut doubts = self.doubts_about_views(row).await?;
+        // An older release does not store its filter.
+        if spool.origin().is_none() && (seal.excluded > 0 || self.settings.filter.is_some()) {
+            doubts.push(doubt("the filter has changed"));
+        }
         Ok(Course::Continue { spool: Box::new(spool), doubts })
     }
 
@@ -121,20 +122,17 @@ impl Backfill<'_> {
         }
     }
 
-    /// An older release stored neither its filter nor the tables that it wrote to.
-    async fn doubts(&self, row: &BackfillRow, excluded: u64) -> Result<Vec<String>, ToolError> {
+    /// An older release does not store the tables that it writes to, so any empty view may have been emptied.
+    async fn doubts_about_views(&self, row: &BackfillRow) -> Result<Vec<String>, ToolError> {
+        if row.written_to == row.delivered {
+            return Ok(Vec::new());
+        }
         let views = &self.settings.views;
-        let empty = self.empty_among(views.iter().filter(|_| row.delivered > 0)).await?;
+        let empty = self.empty_among(views).await?;
         if let Some(table) = empty.first().filter(|_| empty.len() == views.len()) {
             return Err(emptied(table));
         }
-        let has_filter = excluded > 0 || self.settings.filter.is_some();
-        let filter = has_filter.then(|| "the filter has changed".to_owned());
-        let tables = empty.iter().map(|table| format!("the table {table} was emptied"));
-        let doubt = |what| {
-            format!("an older release began this backfill: if {what} since then, {START_OVER}")
-        };
-        Ok(tables.chain(filter).map(doubt).collect())
+        Ok(empty.iter().map(|table| doubt(&format!("the table {table} was emptied"))).collect())
     }
 
     async fn empty_among<'t>(
@@ -151,10 +149,14 @@ impl Backfill<'_> {
     }
 }
 
+fn doubt(change: &str) -> String {
+    format!("an older release worked on this backfill: if {change} since then, {START_OVER}")
+}
+
 fn emptied(table: &str) -> ToolError {
     cannot_continue(&format!("the table {table} is empty, and would lack the delivered items"))
 }
 
 fn cannot_continue(why: &str) -> ToolError {
-    refusal(format!("cannot continue the backfill, because {why}: {START_OVER}"))
+    start_over(&format!("cannot continue the backfill, because {why}"))
 }

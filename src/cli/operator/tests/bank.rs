@@ -94,14 +94,18 @@ impl Bank {
         }
     }
 
-    /// The [`increments`], and a write to the shared item on the condition that it stays as it is now.
+    /// The [`increments`], [with a version](Self::versioned).
     pub(super) fn versioned_increments(&self, records: &[Record]) -> Writes {
+        self.versioned(increments(records))
+    }
+
+    /// Adds a write to the shared item, on the condition that it stays as it is now.
+    pub(super) fn versioned(&self, mut writes: Writes) -> Writes {
         let update = aws_sdk_dynamodb::types::Update::builder()
             .table_name(COUNTS)
             .key("id", AttributeValue::S(SHARED.to_owned()))
             .update_expression("ADD version :one")
             .condition_expression(self.shared.lock().unwrap().is_unchanged());
-        let mut writes = increments(records);
         writes.push(TransactWriteItem::builder().update(update.build().unwrap()).build());
         writes
     }

@@ -1,4 +1,4 @@
-//! Redrives of writes to an item that others write too (§redrive-once). A backfill has the same host.
+//! Redrives of writes to an item that others write too (§redrive-once).
 
 use std::sync::atomic::AtomicU32;
 

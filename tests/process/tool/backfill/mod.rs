@@ -273,13 +273,36 @@ async fn a_failed_scan_continues_after_its_last_key() {
     assert_eq!(orders.spools.path().read_dir().unwrap().count(), 0);
 }
 
+/// Refuses the second item as too large, which is never retried.
+fn refusing_second_item(reply: Value) -> impl Fn(Value) -> Reply {
+    move |event| match event.to_string().contains("000000000000000000002") {
+        true => Reply::refused(413, "RequestEntityTooLargeException", "too large"),
+        false => Reply::ok(reply.clone()),
+    }
+}
+
+#[tokio::test]
+async fn a_killed_backfill_warns_of_a_view_in_the_source_table() {
+    let handler = refusing_second_item(json!({ "TransactItems": [] }));
+    let orders = Orders::start(StreamViewType::NewImage, handler).await;
+    let tool = (orders.tool.clone().with("LEASEHOLD_TRANSACTION_TABLES", "orders"))
+        .with("LEASEHOLD_FILTER", r#"{"dynamodb.Keys.id.N":[{"anything-but":"-1"}]}"#);
+    for id in 0..2 {
+        orders.put(id, AttributeValue::Null(true)).await;
+    }
+    assert_has(&tool.run(APPLY, 1).await[1], ["continues after 1 of 2"]);
+
+    let dynamo = &orders.world.dynamo;
+    let mut killed = dynamo.row(TABLE, "orders@dynamodb:backfill").await.unwrap();
+    killed.insert("heartbeat".to_owned(), AttributeValue::N("1".into()));
+    dynamo.put_row(TABLE, "orders@dynamodb:backfill", killed).await;
+    let [_, notes] = tool.run("backfill", 0).await;
+    assert_has(&notes, ["warning: if a view in the source table was emptied"]);
+}
+
 #[tokio::test]
 async fn a_repeat_warns_if_it_cannot_see_whether_the_view_was_emptied() {
-    // A call that is too large is never retried.
-    let handler = |event: Value| match event.to_string().contains("000000000000000000002") {
-        true => Reply::refused(413, "RequestEntityTooLargeException", "too large"),
-        false => Reply::ok(Value::Null),
-    };
+    let handler = refusing_second_item(Value::Null);
     let mut orders = Orders::start(StreamViewType::NewImage, handler).await;
     orders.tool.0.retain(|(name, _)| name != "LEASEHOLD_TRANSACTION_TABLES");
     for id in 0..2 {

@@ -1,4 +1,4 @@
-//! A handler that fails during a backfill, and a redrive beside one.
+//! A handler that fails or shares an item during a backfill, and a redrive beside one.
 
 use super::*;
 use crate::cli::operator::backfill::RETRY_TIME;
@@ -66,6 +66,41 @@ async fn abandoning_a_backfill_ends_its_retries() {
     let (result, abandoned) = tokio::join!(biased; orders.backfill(), abandoning);
     assert_fails(result, Exit::Refused, "abandoned this backfill");
     assert!(abandoned.elapsed() < secs(5) && orders.spool_files().is_empty());
+}
+
+#[seeded::test]
+async fn a_backfill_outlasts_conflicts_and_lost_races() {
+    let orders = Orders { shares_item: true, ..Orders::new(1, 40) };
+    let other_writer = async {
+        until(async || !orders.bank.counts().is_empty()).await;
+        for _ in 0..10 {
+            orders.bank.interfere(Duration::from_millis(1_300)).await;
+            sleep(Duration::from_millis(400)).await;
+        }
+    };
+    let (result, ()) = tokio::join!(biased; orders.backfill(), other_writer);
+    assert_eq!(result.unwrap().items, 40);
+    assert!(orders.bank.lost_races() > 0 && orders.is_exact().await);
+}
+
+#[seeded::test]
+async fn an_interrupt_ends_the_free_retries() {
+    let orders = Orders { shares_item: true, ..Orders::new(1, 20) };
+    let other_writer = async {
+        loop {
+            orders.bank.interfere(Duration::ZERO).await;
+            sleep(Duration::from_millis(100)).await;
+            if orders.bank.lost_races() >= 3 {
+                orders.stop.cancel();
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        result = orders.backfill() => assert_fails(result, Exit::Failed, "interrupted"),
+        () = other_writer => {}
+    }
+    assert!((3..=4).contains(&orders.bank.lost_races()), "{}", orders.bank.lost_races());
 }
 
 /// §backfill-covers

@@ -40,6 +40,11 @@ struct Orders {
     settings: BackfillSettings,
     /// The items on which the handler fails.
     rejected: Arc<Mutex<BTreeSet<String>>>,
+    /// Whether the handler also writes the bank's shared item.
+    shares_item: bool,
+    /// How long the operator takes to confirm the plan.
+    answer_time: Duration,
+    stop: CancellationToken,
     /// So many further scans are throttled.
     throttles: Mutex<u32>,
     /// The requests that were answered.
@@ -104,6 +109,9 @@ impl Orders {
             contents,
             settings,
             rejected: Arc::default(),
+            shares_item: false,
+            answer_time: Duration::ZERO,
+            stop: CancellationToken::new(),
             throttles: Mutex::new(0),
             scans: Mutex::default(),
             notes: Mutex::default(),
@@ -142,6 +150,7 @@ impl Orders {
     /// Counts `+ID:VERSION` for each new image, and `-ID:VERSION` for each old one.
     fn handler(&self) -> impl Handler + use<> {
         let rejected = self.rejected.clone();
+        let sharing = self.shares_item.then(|| self.bank.clone());
         move |batch: Batch| {
             let mut ids = Vec::new();
             for record in batch.iter() {
@@ -160,6 +169,10 @@ impl Orders {
                     Some(id) => Err(HandlerError::new(format!("{id} is bad"))),
                     None => Ok(increments_of(ids.into_iter())),
                 };
+            let result = match &sharing {
+                Some(bank) => result.map(|writes| bank.versioned(writes)),
+                None => result,
+            };
             async move {
                 sleep(Duration::from_millis(500)).await;
                 result
@@ -199,7 +212,7 @@ impl Orders {
             lease_table: &RawTable { client, name: "unused".to_owned() },
             settings,
             clock: self.site.clock.clone(),
-            stop: CancellationToken::new(),
+            stop: self.stop.clone(),
             on_progress: &|_, _| {},
             on_retry: &note,
         };
@@ -208,6 +221,9 @@ impl Orders {
             Course::New { discarded } => discarded.iter().for_each(|why| note(why)),
             Course::Continue { doubts, .. } => doubts.iter().for_each(|doubt| note(doubt)),
             Course::Resume => {}
+        }
+        if !self.answer_time.is_zero() {
+            sleep(self.answer_time).await;
         }
         Box::pin(backfill.run(start, AnyHandler::new(self.handler()))).await
     }
@@ -289,7 +305,11 @@ impl Orders {
     async fn make_older(&self) {
         let spool = rusqlite::Connection::open(&self.spool_files()[0]).unwrap();
         spool.execute_batch("DROP TABLE origin; DROP TABLE segments").unwrap();
-        let edits = ["heartbeat", "written", "incomplete"].map(|name| (name, Edit::Remove));
+        self.remove_from_row(&["heartbeat", "written", "written_to", "incomplete"]).await;
+    }
+
+    async fn remove_from_row(&self, attributes: &[&'static str]) {
+        let edits: Vec<_> = attributes.iter().map(|name| (*name, Edit::Remove)).collect();
         let key = self.site.context.shard_key("backfill");
         let change = Change::default();
         self.bank.update_annotated(&key, &Condition::Always, &change, &edits).await.unwrap();
@@ -408,6 +428,16 @@ async fn an_abandoned_view_is_incomplete_until_a_backfill_finishes() {
     assert_fails(orders.restart().await, Exit::Refused, "has items");
     orders.resume_by_force().await;
     assert!(!is_incomplete().await && orders.is_exact().await);
+}
+
+/// §incomplete-is-shown
+#[seeded::test]
+async fn a_view_stays_incomplete_when_an_older_release_begins_a_backfill() {
+    let orders = Orders::new(1, 20);
+    orders.interrupt_delivery().await;
+    orders.resume_by_force().await;
+    orders.remove_from_row(&["position", "paused_at"]).await;
+    assert!(orders.row().await.incomplete_since().is_some());
 }
 
 /// §backfill-covers

@@ -136,3 +136,25 @@ async fn an_older_releases_delivery_continues_unless_its_views_are_empty() {
     orders.empty_view();
     assert_fails(orders.backfill().await, Exit::Refused, "the table counts is empty");
 }
+
+#[seeded::test]
+async fn an_emptied_view_is_noticed_after_an_older_release_has_continued_the_delivery() {
+    let orders = Orders::new(1, 20);
+    orders.interrupt_delivery().await;
+    orders.remove_from_row(&["written", "written_to"]).await;
+    orders.empty_view();
+    assert_fails(orders.backfill().await, Exit::Refused, "the table counts is empty");
+}
+
+#[seeded::test]
+async fn a_view_that_is_emptied_after_the_plan_is_noticed() {
+    let mut orders = Orders::new(1, 20);
+    orders.interrupt_delivery().await;
+    orders.answer_time = secs(60);
+    let emptying = async {
+        sleep(secs(30)).await;
+        orders.empty_view();
+    };
+    let (result, ()) = tokio::join!(biased; orders.backfill(), emptying);
+    assert_fails(result, Exit::Refused, "the table counts is empty");
+}
