@@ -17,7 +17,8 @@ use super::session::Session;
 use super::target::Target;
 use super::text::{confirm, count, dry_run, plan, report, warn, with_progress};
 use crate::cli::operator::backfill::{
-    Backfill, Completed, Course, DynamoTables, Phase, Start, filled_view, read_row,
+    Backfill, BackfillRow, BackfillSettings, Completed, Course, DynamoTables, Phase, Start,
+    filled_view, read_row,
 };
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
@@ -112,32 +113,13 @@ async fn describe(
     Start { row, course }: &Start,
 ) -> Result<Vec<String>, ToolError> {
     let settings = &planned.settings;
-    let delivered =
-        || format!("{} of {} are delivered", row.delivered, count(row.items as usize, "item"));
     let discarded = match course {
         Course::New { discarded } => discarded,
         Course::Continue { spool, doubts } => {
-            let progress = match row.phase {
-                Some(Phase::Preparing) => {
-                    format!("the scan has {}", count(spool.scanned() as usize, "item"))
-                }
-                _ => delivered(),
-            };
-            plan(format!("It continues: {progress}."))?;
-            let mut warnings = doubts.clone();
-            if let Some(target) = warnings::unchecked(settings).filter(|_| row.delivered > 0) {
-                let advice = format!("if {target} was emptied meanwhile, add --restart instead");
-                // A killed backfill continues without a question, unless its view is meant to be exact.
-                match row.heartbeat {
-                    Some(_) if !settings.transactions.is_on() => plan(format!("note: {advice}"))?,
-                    _ => warnings.push(advice),
-                }
-            }
-            return Ok(warnings);
+            let unchecked = describe_repeat(settings, row, spool.scanned())?;
+            return Ok(doubts.iter().cloned().chain(unchecked).collect());
         }
-        Course::Resume => {
-            return plan(format!("It continues: {}.", delivered())).map(|()| Vec::new());
-        }
+        Course::Resume => return describe_repeat(settings, row, row.items).map(Vec::from_iter),
     };
     if let Some(why) = discarded {
         plan(format!("It starts afresh: the last scan cannot be continued, because {why}."))?;
@@ -148,6 +130,28 @@ async fn describe(
     planned.require_room(&row.id)?;
     planned.filled_views.iter().for_each(|view| warn(filled_view(view, settings.restarts)));
     Ok(warnings::of_new_backfill(context, survey, settings, row).await)
+}
+
+/// Prints how far a backfill has come, and returns a warning if its target may have been emptied.
+fn describe_repeat(
+    settings: &BackfillSettings,
+    row: &BackfillRow,
+    scanned: u64,
+) -> Result<Option<String>, ToolError> {
+    let progress = match row.phase {
+        Some(Phase::Preparing) => format!("the scan has {}", count(scanned as usize, "item")),
+        _ => format!("{} of {} are delivered", row.delivered, count(row.items as usize, "item")),
+    };
+    plan(format!("It continues: {progress}."))?;
+    let Some(target) = warnings::unchecked(settings).filter(|_| row.delivered > 0) else {
+        return Ok(None);
+    };
+    let advice = format!("if {target} was emptied meanwhile, add --restart instead");
+    // A killed backfill continues without a question, unless its view is meant to be exact.
+    match row.heartbeat {
+        Some(_) if !settings.transactions.is_on() => plan(format!("note: {advice}")).map(|()| None),
+        _ => Ok(Some(advice)),
+    }
 }
 
 fn target(

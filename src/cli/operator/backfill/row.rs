@@ -76,7 +76,7 @@ pub(crate) struct BackfillRow {
     pub(crate) heartbeat: Option<Timestamp>,
     /// The tables to which its transactions have added items.
     pub(crate) written: BTreeSet<String>,
-    /// The count of delivered items when `written` was last updated. An older release advances only `delivered`.
+    /// How many of the first items `written` covers.
     pub(crate) written_to: u64,
     /// When this backfill, or an earlier one that never finished, moved the shards.
     pub(crate) incomplete: Option<Timestamp>,
@@ -131,7 +131,13 @@ impl BackfillRow {
 
     /// The row after so many items in all.
     pub(super) fn with_delivered(&self, delivered: u64) -> Self {
-        Self { delivered, written_to: delivered, ..self.clone() }
+        let written_to = if self.knows_written() { delivered } else { self.written_to };
+        Self { delivered, written_to, ..self.clone() }
+    }
+
+    /// Whether `written` covers all deliveries. An older release does not store the tables that it writes to.
+    pub(super) fn knows_written(&self) -> bool {
+        self.written_to == self.delivered
     }
 
     pub(super) fn finished(&self, now: Timestamp) -> Self {

@@ -42,7 +42,7 @@ impl Backfill<'_> {
                 return Ok(new);
             }
             self.require_time(row)?;
-            return self.require_written(row).await.map(|()| Course::Resume);
+            return self.require_written(row).await.map(|_| Course::Resume);
         }
         let spool = match Spool::open(&self.settings.spool_directory, &row.id) {
             Ok(spool) => Ok(spool),
@@ -95,8 +95,11 @@ impl Backfill<'_> {
         self.require_time(row)?;
         self.require_position(row).await?;
         self.require_same_filter(&spool)?;
-        self.require_written(row).await?;
-        let mut doubts = self.doubts_about_views(row).await?;
+        let empty_views = self.require_written(row).await?;
+        let mut doubts: Vec<_> = empty_views
+            .iter()
+            .map(|view| doubt(&format!("the table {view} was emptied")))
+            .collect();
         // An older release does not store its filter.
         if spool.origin().is_none() && (seal.excluded > 0 || self.settings.filter.is_some()) {
             doubts.push(doubt("the filter has changed"));
@@ -114,25 +117,23 @@ impl Backfill<'_> {
         }
     }
 
-    /// Fails if a table has lost the items that were delivered to it.
-    pub(super) async fn require_written(&self, row: &BackfillRow) -> Result<(), ToolError> {
-        match self.empty_among(&row.written).await?.first() {
-            Some(table) => Err(emptied(table)),
-            None => Ok(()),
+    /// Fails if a table has lost the items that were delivered to it. Returns the views that may have.
+    pub(super) async fn require_written(
+        &self,
+        row: &BackfillRow,
+    ) -> Result<Vec<&String>, ToolError> {
+        if let Some(table) = self.empty_among(&row.written).await?.first() {
+            return Err(emptied(table));
         }
-    }
-
-    /// An older release does not store the tables that it writes to, so any empty view may have been emptied.
-    async fn doubts_about_views(&self, row: &BackfillRow) -> Result<Vec<String>, ToolError> {
-        if row.written_to == row.delivered {
+        if row.knows_written() {
             return Ok(Vec::new());
         }
         let views = &self.settings.views;
         let empty = self.empty_among(views).await?;
-        if let Some(table) = empty.first().filter(|_| empty.len() == views.len()) {
-            return Err(emptied(table));
+        match empty.first() {
+            Some(table) if empty.len() == views.len() => Err(emptied(table)),
+            _ => Ok(empty),
         }
-        Ok(empty.iter().map(|table| doubt(&format!("the table {table} was emptied"))).collect())
     }
 
     async fn empty_among<'t>(

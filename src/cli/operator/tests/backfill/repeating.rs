@@ -127,6 +127,9 @@ async fn an_older_releases_delivery_continues_unless_its_views_are_empty() {
     orders.settings.views.push("rare".to_owned());
     orders.interrupt_delivery().await;
     orders.make_older().await;
+    let delivered = orders.row().await.delivered;
+    orders.kill_when(async || orders.row().await.delivered > delivered).await;
+    orders.notes.lock().unwrap().clear();
     orders.backfill().await.unwrap();
     assert!(orders.has_noted("if the table rare was emptied") && orders.is_exact().await);
 
