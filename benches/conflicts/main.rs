@@ -15,10 +15,6 @@ use handler::Workload;
 use processes::{millis, secs};
 use trial::{Backlog, Figures, Reader, Scene, Traffic};
 
-/// An unoptimised build could not keep up with 16 shards that never wait, and would measure only its CPU.
-const DISJOINT_CALL: Duration =
-    Duration::from_millis(if cfg!(debug_assertions) { 400 } else { 20 });
-
 fn scenes() -> [Scene; 6] {
     let backlog = |name, workload, processes, call| Scene {
         name,
@@ -39,7 +35,7 @@ fn scenes() -> [Scene; 6] {
         backlog("counter, one process", Workload::Counter, 1, Duration::ZERO),
         backlog("counter, four processes", Workload::Counter, 4, Duration::ZERO),
         backlog("version", Workload::Version, 1, millis(20)),
-        backlog("disjoint", Workload::PerShard, 1, DISJOINT_CALL),
+        backlog("disjoint", Workload::PerShard, 1, millis(20)),
         live("live, default batches", &[]),
         live("live, window of 5 s", windowed),
     ]

@@ -19,7 +19,7 @@ use crate::processes::{STREAM, TABLE, secs};
 const BACKLOG_SHARDS: usize = 16;
 
 /// More than a shard commits in a second, in batches of four.
-const BACKLOG_PER_SHARD_SECOND: u64 = if cfg!(debug_assertions) { 60 } else { 150 };
+const BACKLOG_PER_SHARD_SECOND: u64 = 150;
 
 /// Live shards share no item, so a few show the cost of many.
 const LIVE_SHARDS: u64 = 4;
