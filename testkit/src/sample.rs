@@ -16,3 +16,12 @@ pub fn sized<T>(sample: T, full: T) -> T {
 pub fn cases(count: u64) -> Range<u64> {
     0..sized(count.div_ceil(10), count)
 }
+
+/// The number in an environment variable that sizes an exploration, such as `SEEDS`.
+///
+/// # Panics
+/// If the variable is set to anything else, which would otherwise run the default size unnoticed.
+pub fn number(variable: &str) -> Option<u64> {
+    let text = std::env::var(variable).ok().filter(|text| !text.is_empty())?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a number, and is {text:?}")))
+}

@@ -18,7 +18,7 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
 
 use leasehold::Position;
-use leasehold_testkit::sample::sized;
+use leasehold_testkit::sample::{number, sized};
 use node::{NetworkFaults, Node, Setup};
 use world::{Blind, ReplyFaults, Shared, Sharing, World, lock};
 
@@ -276,10 +276,6 @@ impl History {
         let mut world = lock(&self.world);
         (std::mem::take(&mut world.violations), std::mem::take(&mut world.events))
     }
-}
-
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|text| text.parse().ok())
 }
 
 /// The first of these seeds that violates an invariant, with the violation.

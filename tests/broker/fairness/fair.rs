@@ -1,15 +1,10 @@
 //! Shares converge and stay stable (§fair-share).
 
-use leasehold_testkit::sample::{self, sized};
+use leasehold_testkit::sample::{self, number, sized};
 use leasehold_testkit::seed;
 
 use super::analysis::part;
 use super::scene::{Case, case};
-
-/// Reads a number from an environment variable.
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|text| text.parse().ok())
-}
 
 /// Checks that the shares become `expected`, that no run reacquires a shard that it gave away, and that
 /// no shard moves more than `most_moves` times. That takes 8 s, or rarely a further round of claims.

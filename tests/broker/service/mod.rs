@@ -29,8 +29,3 @@ fn secs(secs: u64) -> Duration {
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
-
-/// Reads a test parameter from an environment variable.
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|text| text.parse().ok())
-}

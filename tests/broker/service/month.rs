@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold_testkit::sample::sized;
+use leasehold_testkit::sample::{number, sized};
 use tokio::time::{Instant, sleep};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
@@ -16,7 +16,7 @@ use leasehold_testkit::seed;
 
 use super::instances::Service;
 use super::troubles::{ALL, Producer, RETENTION, Trouble};
-use super::{MINUTE, number, secs};
+use super::{MINUTE, secs};
 
 /// The longest latency of a record without faults: one poll interval, plus slack.
 const SOON: Duration = Duration::from_secs(7);

@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use leasehold::lease::{LEASE_DURATION, OwnerId};
 use leasehold::{Batch, Broker, Error, HandlerError, Position, Run, Subscription, Summary};
-use leasehold_testkit::sample::sized;
+use leasehold_testkit::sample::{number, sized};
 use leasehold_testkit::seed;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::instances::Service;
+use super::secs;
 use super::streams::OTHER;
 use super::troubles::{Producer, RETENTION, Trouble};
-use super::{number, secs};
 use crate::support::{STREAM, WriteFault, is_acquisition, messages, stranger};
 
 /// The settings and timing of the runs.

@@ -22,6 +22,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold_testkit::sample::{number, sized};
 use tokio::time::sleep;
 
 use super::context::{RowScan, ScannedRows};
@@ -259,12 +260,8 @@ where
     F: Future<Output = BTreeSet<&'static str>>,
 {
     const ENOUGH: u64 = 40;
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let from = number("SEED").or(number("FROM")).unwrap_or(0);
-    let count = number("SEED")
-        .map(|_| 1)
-        .or(number("SEEDS"))
-        .unwrap_or(leasehold_testkit::sample::sized(4, ENOUGH));
+    let count = number("SEED").map(|_| 1).or(number("SEEDS")).unwrap_or(sized(4, ENOUGH));
     let mut sights = BTreeSet::new();
     for seed in from..from + count {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
