@@ -101,6 +101,12 @@ impl Context {
         Some(OwnerLoad { owner: self.owner.clone(), cpu_percent, needed_percent })
     }
 
+    /// Advice that names a command of the tool, or nothing if the leases are not in a DynamoDB table. The tool can act on
+    /// no other store.
+    pub(crate) fn tool_advice<'a>(&self, advice: &'a str) -> &'a str {
+        if self.store.transaction_table().is_some() { advice } else { "" }
+    }
+
     pub(crate) fn stream_key(&self) -> LeaseKey {
         LeaseKey::stream(self.read.namespace.as_deref(), self.stream.name())
     }

@@ -280,6 +280,10 @@ impl Table {
 
 #[async_trait]
 impl LeaseStore for Table {
+    fn transaction_table(&self) -> Option<&str> {
+        Some("leases")
+    }
+
     fn now(&self) -> Timestamp {
         self.store.now()
     }

@@ -8,7 +8,7 @@ use super::context::RowsByShard;
 use super::paused::{Pause, PauseState};
 use super::retry::retry;
 use super::{Exit, StreamContext, ToolError};
-use crate::engine::coordinator::opening::{disabled_remedy, known, same_stream};
+use crate::engine::coordinator::opening::{disabled_remedy, foreign_rows, known};
 use crate::lease::consumption::Consumption;
 use crate::lease::extras::Extras;
 use crate::lease::{LeaseKey, Row, StreamRow};
@@ -106,10 +106,11 @@ async fn survey_of(
     let now = context.store.now();
     let is_replaced = |old: &String| context.stream.predecessor(old, &description.arn).is_some();
     let old_arn = stored.arn.clone().filter(is_replaced);
-    if old_arn.is_none() {
-        let named = StreamRow { arn: found.arn, ..StreamRow::default() };
-        same_stream(&context.stream, &key, &stored, &named)
-            .map_err(|other| ToolError::new(Exit::Refused, other.text()))?;
+    if let (Some(stored), Some(found)) = (&stored.arn, &found.arn)
+        && stored != found
+        && old_arn.is_none()
+    {
+        return Err(ToolError::new(Exit::Refused, foreign_rows(&context.stream, stored, found)));
     }
     let is_newer = stored.created_at.zip(found.created_at).is_some_and(|(old, new)| old != new);
     let recreated = (is_newer || old_arn.is_some()).then(|| Recreation {

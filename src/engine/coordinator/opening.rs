@@ -11,7 +11,7 @@ use crate::engine::gap;
 use crate::engine::open_stream::{OpenStream, retention};
 use crate::engine::timing::CLOCK_RESOLUTION;
 use crate::lease::rows::update_stream;
-use crate::lease::{LeaseKey, Retention, StoreError, StreamRow};
+use crate::lease::{Retention, StoreError, StreamRow};
 use crate::record::position::{Position, is_ahead};
 use crate::report::problem::{Cause, Problem};
 use crate::source::{Shard, SourceError, SourceErrorKind, StreamDescription, StreamName};
@@ -50,7 +50,7 @@ pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenS
     let now = description.server_time.unwrap_or(local_time);
     // Before any write: missing attributes must not be filled in from another stream.
     let found = row_of(stream, &description, &stored, now);
-    same_stream(stream, &key, &known(stored.clone()), &found)?;
+    same_stream(context, &known(stored.clone()), &found)?;
     let opened_at = stored.opened_at.or(found.opened_at).unwrap_or_default();
     if let Some(text) =
         why_range_is_empty(context, opened_at, now, description.server_time.is_some())
@@ -63,7 +63,7 @@ pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenS
     }
     let write = || update_stream(&*context.store, &key, stored.clone(), &found);
     let row = known(calls.retry(Call::WRITE_STREAM_ROW, write, StoreError::is_transient).await?);
-    same_stream(stream, &key, &row, &found)?;
+    same_stream(context, &row, &found)?;
     let row = StreamRow {
         arn: found.arn.or(row.arn),
         opened_at: row.opened_at.or(found.opened_at),
@@ -144,10 +144,10 @@ async fn why_ended(context: &Context, stream: &OpenStream) -> Problem {
     let row = stream.row();
     let latest = context.source.catalog.describe(name).await.ok();
     let found = StreamRow { arn: latest.map(|latest| latest.arn), ..StreamRow::default() };
-    same_stream(name, &context.stream_key(), &row, &found).err().unwrap_or_else(|| {
-        let remedy = disabled_remedy(name);
-        let text =
-            format!("the stream {} is disabled and was read to its end: {remedy}", stream.arn);
+    same_stream(context, &row, &found).err().unwrap_or_else(|| {
+        let remedy = format!(": {}", disabled_remedy(name));
+        let remedy = context.tool_advice(&remedy);
+        let text = format!("the stream {} is disabled and was read to its end{remedy}", stream.arn);
         Problem::new(Cause::OtherStream, text)
     })
 }
@@ -176,7 +176,7 @@ async fn refresh(context: &Context, stream: &OpenStream) -> Result<(), Problem> 
     let now = description.server_time.unwrap_or_else(|| context.store.now());
     let described = Instant::now();
     let found = row_of(&context.stream, &description, &row, now);
-    same_stream(&context.stream, &key, &row, &found)?;
+    same_stream(context, &row, &found)?;
     let corrected = |retention: Retention| Retention {
         gone: stream.survivor().map_or(retention.gone, |at| retention.gone.min(at)),
         ..retention
@@ -226,32 +226,39 @@ pub(crate) fn known(row: StreamRow) -> StreamRow {
     }
 }
 
-/// Checks that the `row` at `key` describes the stream that was `found` (§same-stream). Unknown values are not compared.
-pub(crate) fn same_stream(
-    stream: &StreamName,
-    key: &LeaseKey,
-    row: &StreamRow,
-    found: &StreamRow,
-) -> Result<(), Problem> {
+/// Checks that the stream's `row` describes the stream that was `found` (§same-stream). Unknown values are not compared.
+fn same_stream(context: &Context, row: &StreamRow, found: &StreamRow) -> Result<(), Problem> {
+    let stream = &context.stream;
     let text = match (
         row.arn.as_ref().zip(found.arn.as_ref()),
         row.created_at.zip(found.created_at),
     ) {
         (Some((stored, arn)), _) if stream.predecessor(stored, arn).is_some() => format!(
-            "the stream {stored} was replaced by {arn}, and changes between the two are in neither: rebuild the view \
-             with `leasehold backfill --apply`, or, if there were none, run `leasehold reset --to trim_horizon --apply`"
+            "the stream {stored} was replaced by {arn}, and changes between the two are in neither{}",
+            context.tool_advice(
+                ": rebuild the view with `leasehold backfill --apply`, or, if there were none, run \
+                 `leasehold reset --to trim_horizon --apply`"
+            )
         ),
-        (Some((stored, arn)), _) if stored != arn => format!(
-            "the lease table's rows for {stream} belong to {stored}, not to {arn}: to share one table \
-             between streams of one name, give this one a namespace (LEASEHOLD_NAMESPACE), and set \
-             LEASEHOLD_START_AT, because a new namespace starts at latest"
-        ),
+        (Some((stored, arn)), _) if stored != arn => foreign_rows(stream, stored, arn),
         (_, Some((stored, created))) if stored != created => format!(
             "the stream {stream} was deleted and recreated at {created}, but the lease table's checkpoints \
-             (\"{key}\") belong to the stream created at {stored}: run `leasehold reset --to trim_horizon \
-             --apply` to read the new stream from its first record"
+             (\"{}\") belong to the stream created at {stored}{}",
+            context.stream_key(),
+            context.tool_advice(
+                ": run `leasehold reset --to trim_horizon --apply` to read the new stream from its first record"
+            )
         ),
         _ => return Ok(()),
     };
     Err(Problem::new(Cause::OtherStream, text))
+}
+
+/// The error for rows that belong to the stream `stored`, which has the same name as the stream `arn`.
+pub(crate) fn foreign_rows(stream: &StreamName, stored: &str, arn: &str) -> String {
+    format!(
+        "the lease table's rows for {stream} belong to {stored}, not to {arn}: to share one table \
+         between streams of one name, give this one a namespace (LEASEHOLD_NAMESPACE), and set \
+         LEASEHOLD_START_AT, because a new namespace starts at latest"
+    )
 }

@@ -62,11 +62,12 @@ pub(super) fn report_in_shard(
         report(context, Some(shard), &gap);
     } else if context.read.on_gap == OnGap::Fail {
         context.counters.gaps.add(1);
+        let reset = format!("run {}, or ", accepting_command(shard));
         let text = format!(
             "stopped reading {shard} of {}, because records may be lost: {gap}; to accept the loss, \
-             run {}, or set LEASEHOLD_ON_GAP=continue (or OnGap::Continue)",
+             {}set LEASEHOLD_ON_GAP=continue (or OnGap::Continue)",
             context.stream,
-            accepting_command(shard)
+            context.tool_advice(&reset)
         );
         return Err(SourceError::new(SourceErrorKind::Shard, text));
     } else {

@@ -109,11 +109,7 @@ impl Blockage {
         };
         if self.reported.replace(blocked.cause) != Some(blocked.cause) {
             let Blocked { since, cause, error, root_error, first, last, records } = &blocked;
-            // The tool can read only a DynamoDB table.
-            let advice = match context.store.transaction_table() {
-                Some(_) => "; see `leasehold status` and `leasehold inspect`",
-                None => "",
-            };
+            let advice = context.tool_advice("; see `leasehold status` and `leasehold inspect`");
             tracing::warn!(
                 event = "shard_blocked", %since, cause = cause.stored_name(), error, root_error, %first, %last,
                 records, "the shard is blocked{advice}"

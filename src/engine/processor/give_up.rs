@@ -282,11 +282,12 @@ impl GiveUp<'_> {
     }
 
     fn too_many_keys(&self, records: &[Record], keys: usize, parked: usize) -> Problem {
-        let smaller = if keys > MAX_PARKED { "lower LEASEHOLD_BATCH_SIZE, and " } else { "" };
+        let smaller = if keys > MAX_PARKED { "; lower LEASEHOLD_BATCH_SIZE" } else { "" };
+        let context = &self.lane.shard.context;
+        let release = context.tool_advice("; redrive and release some keys (`leasehold parked`)");
         blocked(format!(
             "{} of {} can be given up only if their keys are parked, and that would be more than \
-             {MAX_PARKED}: {keys} beside the {parked} that are parked already; {smaller}redrive and release \
-             some keys (`leasehold parked`)",
+             {MAX_PARKED}: {keys} beside the {parked} that are parked already{smaller}{release}",
             place(records),
             self.lane.shard.id,
         ))
@@ -294,9 +295,11 @@ impl GiveUp<'_> {
 
     /// An earlier run, which had a destination, has parked the keys of these records.
     fn no_destination(&self, records: &[Record]) -> Problem {
+        let context = &self.lane.shard.context;
+        let release = context.tool_advice(", or release the keys (`leasehold parked`)");
         blocked(format!(
             "the keys of {} of {} are parked, and there is no on-failure destination to write them to: \
-             set LEASEHOLD_ON_FAILURE, or release the keys (`leasehold parked`)",
+             set LEASEHOLD_ON_FAILURE{release}",
             place(records),
             self.lane.shard.id
         ))

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::keeper::WindowKeeper;
 use super::schedule::{OpenWindow, WindowProgress};
+use crate::engine::context::Context;
 use crate::engine::held_shard::HeldShard;
 use crate::engine::processor::end::ProcessEnd;
 use crate::engine::timing::{ROW_READ_BACKOFF, STATE_CALL_TIMEOUT, STATE_RELEASE_TIMEOUT};
@@ -49,9 +50,10 @@ impl<'a> WindowStorage<'a> {
         };
         let (progress, rows) = loaded.map_err(|error| {
             let remedy = match error.kind() {
-                StoreErrorKind::Row => {
-                    "; use `leasehold reset` to replay the window or to discard it"
-                }
+                StoreErrorKind::Row => self
+                    .shard
+                    .context
+                    .tool_advice("; use `leasehold reset` to replay the window or to discard it"),
                 _ => "",
             };
             let text =
@@ -76,7 +78,7 @@ impl<'a> WindowStorage<'a> {
             RowWindow::Malformed => return Err(invalid("has a malformed `window`")),
             RowWindow::Current(window) if is_resumed => window,
             RowWindow::Current(window) | RowWindow::Void(window) => {
-                window.open.iter().for_each(|_| warn_of_void(&window));
+                window.open.iter().for_each(|_| warn_of_void(&self.shard.context, &window));
                 return Ok((WindowProgress::default(), window.rows().cloned()));
             }
         };
@@ -165,9 +167,10 @@ impl<'a> WindowStorage<'a> {
     async fn delete_garbage(self) {
         while let Some(rows) = self.keeper.next_garbage() {
             if let Err(error) = self.delete(&rows).await {
+                let advice = self.shard.context.tool_advice("; `leasehold clean` removes it later");
                 tracing::warn!(
                     event = "window_state_not_deleted", %error,
-                    "failed to delete a replaced window state; `leasehold clean` removes it later"
+                    "failed to delete a replaced window state{advice}"
                 );
             }
             self.keeper.forget(&rows);
@@ -209,11 +212,13 @@ impl<'a> WindowStorage<'a> {
     }
 }
 
-fn warn_of_void(window: &StoredWindow) {
+fn warn_of_void(context: &Context, window: &StoredWindow) {
+    let advice =
+        context.tool_advice("; to replay the window, use `leasehold reset` with its start");
     tracing::warn!(
         event = "window_discarded", start = %window.start,
         "discarding an open window without its final call: the checkpoint was moved manually, or by a run \
-         without tumbling windows; to replay the window, use `leasehold reset` with its start"
+         without tumbling windows{advice}"
     );
 }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use leasehold::OnGap;
+use leasehold::handler::Count;
 use leasehold_testkit::streams::Listing;
 
 use super::*;
@@ -71,6 +72,29 @@ async fn runs_keep_failing_after_an_outage_and_name_the_waiting_shards() {
             aging.wait(4).await;
         }
     }
+}
+
+#[seeded::test]
+async fn errors_name_no_command_without_a_table() {
+    let scene = Scene::new(1);
+    let mut aging = Aging::of(&scene);
+    let source = DynamoStreamsSource::new(&in_process::config(&scene.service));
+    let leases = MemoryLeaseStore::with_clock(scene.clock.clone());
+    let broker = Broker::new(source, leases).clock(scene.clock.clone()).subscribe(failing(), Count);
+    let assert_fails_with = async |fact: &str| {
+        let error = broker.run(until_caught_up()).await.unwrap_err().to_string();
+        assert!(error.contains(fact) && !error.contains("`leasehold"), "{error}");
+    };
+    scene.put("a");
+    broker.run(until_caught_up()).await.unwrap();
+    scene.put("a");
+    aging.wait(29).await;
+    assert_fails_with("LEASEHOLD_ON_GAP=continue").await;
+
+    scene.table.disable();
+    scene.table.remove_stream();
+    scene.service.enable("orders", 1);
+    assert_fails_with("was replaced").await;
 }
 
 #[seeded::test]

@@ -282,3 +282,21 @@ async fn parked_key_limit_error_names_the_remedy() {
         assert!(error.contains(remedy), "{error}");
     }
 }
+
+#[seeded::test]
+async fn parked_key_limit_error_names_no_command_without_a_table() {
+    let scene = Scene::new(1);
+    for n in 0..101 {
+        scene.stream.put(&scene.shard(0), &format!("key-{n}"), "poison").unwrap();
+    }
+    let subscription = subscription(&Letters::default())
+        .batch_size(1_000)
+        .maximum_retry_attempts(0)
+        .park_failing_keys(true);
+    let leases = leasehold::MemoryLeaseStore::with_clock(scene.clock.clone());
+    let broker =
+        Broker::new(scene.stream.clone(), leases).clock(scene.clock.clone()).read_ahead(1 << 30);
+    let broker = broker.subscribe(subscription, failing_on(&scene.notes, &["poison"]));
+    let error = broker.run(Run::lasting(secs(10))).await.unwrap_err().to_string();
+    assert!(error.contains("LEASEHOLD_BATCH_SIZE") && !error.contains("`leasehold"), "{error}");
+}

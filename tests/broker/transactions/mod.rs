@@ -18,8 +18,8 @@ use leasehold::destination::{DestinationError, FailedBatch, GivenUp};
 use leasehold::handler::Count;
 use leasehold::time::Timestamp;
 use leasehold::{
-    Aggregate, Batch, Broker, Destination, Error, Filter, Handled, Handler, HandlerError, Position,
-    Record, Run, Subscription, Summary, Writes, each,
+    Aggregate, Batch, Broker, Destination, Error, Filter, Handled, Handler, HandlerError,
+    MemoryLeaseStore, Position, Record, Run, Subscription, Summary, Writes, each,
 };
 
 use self::service::{COUNTS, LEASES, Service};
@@ -272,6 +272,7 @@ async fn settings_that_break_the_guarantee_are_rejected() {
     let stage = Stage::with(["a"]);
     let with = |subscription| stage.writing(subscription, increments);
     let no_writes = |_: Batch| async { Writes::new() };
+    let in_memory = Broker::new(stage.scene.stream.clone(), MemoryLeaseStore::new());
     for (broker, says) in [
         (with(subscription().parallelization_factor(NonZeroUsize::new(2).unwrap())), "give 1"),
         (with(subscription().until(Timestamp::from_secs(1_900_000_000))), "a read with an end"),
@@ -279,7 +280,7 @@ async fn settings_that_break_the_guarantee_are_rejected() {
         (with(subscription().transaction_tables([""; 0])), "one or more tables"),
         (with(subscription().transaction_tables(["arn:aws:dynamodb:r:1:table/a"])), "not ARNs"),
         (stage.broker(subscription(), Count), "cannot return writes"),
-        (stage.scene.broker().subscribe(subscription(), no_writes), "has no transactions"),
+        (in_memory.subscribe(subscription(), no_writes), "has no transactions"),
     ] {
         let error = broker.run(stage.scene.once()).await.unwrap_err();
         assert!(matches!(error, Error::Config(_)) && error.to_string().contains(says), "{error}");

@@ -71,6 +71,10 @@ impl StateTable {
 
 #[async_trait]
 impl LeaseStore for StateTable {
+    fn transaction_table(&self) -> Option<&str> {
+        Some("leases")
+    }
+
     fn now(&self) -> Timestamp {
         self.store.now()
     }

@@ -85,6 +85,10 @@ impl TableLink {
 
 #[async_trait]
 impl LeaseStore for TableLink {
+    fn transaction_table(&self) -> Option<&str> {
+        Some("leases")
+    }
+
     fn now(&self) -> Timestamp {
         self.table.now()
     }
