@@ -16,15 +16,24 @@ pub(crate) struct Items {
     pub(crate) unknown_tables: Vec<String>,
 }
 
-/// The sorted names of each table's key attributes, as far as they are known. A `Put` does not say which of its
-/// attributes are the key, but the other actions do.
+/// The names of each table's key attributes, as far as they are known. A `Put` does not say which of its attributes
+/// are the key, but the other actions do.
 #[derive(Debug, Default)]
-pub(crate) struct KeyNames(BTreeMap<String, Vec<String>>);
+pub(crate) struct KeyNames(BTreeMap<String, TableKey>);
+
+#[derive(Debug)]
+#[cfg_attr(not(feature = "dynamodb-lease"), allow(dead_code))]
+struct TableKey {
+    sorted_names: Vec<String>,
+    /// Whether the store gave the names. Otherwise they are those of an action, which may have misspelt them.
+    is_described: bool,
+}
 
 impl KeyNames {
+    /// Records the key that the store has described. No action replaces it, because the store is asked only once.
     pub(crate) fn learn(&mut self, table: &str, mut names: Vec<String>) {
         names.sort_unstable();
-        self.0.insert(table.to_owned(), names);
+        self.0.insert(table.to_owned(), TableKey { sorted_names: names, is_described: true });
     }
 
     #[cfg(not(feature = "dynamodb-lease"))]
@@ -38,11 +47,15 @@ impl KeyNames {
         use super::dynamo::actions::{digest, key_of, table_of};
         let actions = || writes.actions().iter().filter_map(|it| Some((table_of(it)?, it)));
         for (table, key) in actions().filter_map(|(table, action)| Some((table, key_of(action)?))) {
-            let is_known = self.0.get(table).is_some_and(|names| {
-                names.len() == key.len() && key.keys().all(|name| names.contains(name))
+            let is_known = self.0.get(table).is_some_and(|known| {
+                let names = &known.sorted_names;
+                known.is_described
+                    || (names.len() == key.len() && key.keys().all(|name| names.contains(name)))
             });
             if !is_known {
-                self.learn(table, key.keys().cloned().collect());
+                let mut sorted_names: Vec<String> = key.keys().cloned().collect();
+                sorted_names.sort_unstable();
+                self.0.insert(table.to_owned(), TableKey { sorted_names, is_described: false });
             }
         }
 
@@ -51,7 +64,8 @@ impl KeyNames {
         for (table, action) in actions() {
             let put = action.put().map(|put| put.item());
             let id = key_of(action).or(put).and_then(|attributes| {
-                digest(table, self.0.get(table)?.iter().map(|name| attributes.get(name)))
+                let names = &self.0.get(table)?.sorted_names;
+                digest(table, names.iter().map(|name| attributes.get(name)))
             });
             ids.extend(id);
             if id.is_none() && put.is_some() && !unknown_tables.iter().any(|it| it == table) {
@@ -124,5 +138,19 @@ mod tests {
         names.learn("days", vec!["id".to_owned(), "day".to_owned()]);
         let deleted = KeyNames::default().items(&vec![delete("days", "1")].into());
         assert_eq!(names.items(&vec![put("1")].into()), deleted);
+    }
+
+    #[test]
+    fn a_misspelt_key_does_not_replace_a_described_one() {
+        let mut names = KeyNames::default();
+        names.learn("days", vec!["id".to_owned(), "day".to_owned()]);
+        let before = names.items(&vec![put("1")].into());
+
+        let misspelt = Delete::builder().table_name("days").key("dya", AttributeValue::Null(true));
+        let misspelt = TransactWriteItem::builder().delete(misspelt.build().unwrap()).build();
+        names.items(&vec![misspelt].into());
+
+        assert_eq!(before.ids.len(), 1);
+        assert_eq!(names.items(&vec![put("1")].into()), before);
     }
 }
