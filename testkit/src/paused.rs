@@ -5,9 +5,11 @@
 //! rely on tokio not moving the clock while one of the runtime's blocking tasks is running.
 
 use std::sync::mpsc::{Sender, channel};
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::wait::PATIENCE;
@@ -40,6 +42,7 @@ impl HeldClock {
 /// Moves the paused clock in small steps until it is dropped, for a test that needs its timers.
 ///
 /// The clock is never faster than real time, and stands still while the test's thread is stalled.
+/// It jumps again after [`PATIENCE`] of real time, and a test that hangs then times out.
 #[derive(Debug)]
 #[must_use = "the clock jumps again when this is dropped"]
 pub struct PacedClock {
@@ -47,11 +50,16 @@ pub struct PacedClock {
 }
 
 impl PacedClock {
-    /// Paces the clock of the current runtime.
-    pub fn start() -> Self {
-        let steps = tokio::spawn(async {
-            while spawn_blocking(|| std::thread::sleep(STEP)).await.is_ok() {
-                tokio::time::sleep(STEP).await;
+    /// Moves the paused clock of the current runtime far ahead, and paces it from there. Call this first.
+    pub async fn start() -> Self {
+        // The threads of other runtimes see the real clock, which gains on a paced one. Without this
+        // lead, a handler there would soon find every lease too old to work on, however fresh it is.
+        sleep(2 * PATIENCE).await;
+
+        let end = Instant::now() + PATIENCE;
+        let steps = tokio::spawn(async move {
+            while Instant::now() < end && spawn_blocking(|| thread::sleep(STEP)).await.is_ok() {
+                sleep(STEP).await;
             }
         });
         Self { _steps: AbortOnDropHandle::new(steps) }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::support::{Scene, WriteFault, is_renewal, messages, name};
+use leasehold::lease::FENCE_AFTER;
 use leasehold::{Batch, Error, Outcome, Position, Run, Subscription, Summary};
 use leasehold_testkit::paused::PacedClock;
 use leasehold_testkit::wait;
@@ -133,11 +134,15 @@ async fn run_ends_although_its_own_handler_threads_are_all_blocked() {
     let Err(Error::Failed { summary, failures }) = result else { panic!("{result:?}") };
     assert!(summary.stuck);
     assert!(messages(&failures).contains("blocks its thread"), "{failures:?}");
+    // Whether the remaining shard is released in time depends on the machine.
+    let errors = summary.shards.iter().filter_map(|shard| shard.error.as_ref());
+    let stuck = errors.filter(|error| error.to_string().contains("blocks its thread"));
+    assert_eq!(stuck.count(), count - 1, "{summary:?}");
 }
 
 #[seeded::test]
 async fn run_with_blocked_handlers_ends_and_names_their_shards() {
-    let _time = PacedClock::start();
+    let _time = PacedClock::start().await;
     let (go_on, until) = channel();
     let threads = threads(THREADS);
     let scene = closed_scene(THREADS + 1);
@@ -182,8 +187,9 @@ async fn short_run_with_a_blocked_handler_meets_its_deadline() {
     }
 }
 
-#[tokio::test]
+#[seeded::test]
 async fn blocked_handlers_do_not_delay_renewals() {
+    let _time = PacedClock::start().await;
     let (go_on, until) = channel::<()>();
     let threads = threads(THREADS);
     let scene = scene(THREADS + 1);
@@ -205,14 +211,28 @@ async fn blocked_handlers_do_not_delay_renewals() {
     });
     let broker = scene.broker().handlers_on(threads.handle().clone());
     let broker = broker.subscribe(subscription(), handler);
-    let summary = timeout(TOO_LONG, broker.run(scene.once())).await;
+    let summary = timeout(TOO_LONG, broker.run(until_caught_up())).await;
     threads.shutdown_background();
-    assert_eq!(summary.expect("the run should end").unwrap().records, THREADS as u64 + 1);
+    let summary = summary.expect("the run should end").unwrap();
+    assert_eq!((summary.records, summary.lost), (THREADS as u64 + 1, 0));
+}
+
+/// The handlers' threads see the real clock, which a stall puts ahead of the run's.
+#[seeded::test]
+async fn handlers_still_work_after_a_stall_of_the_paced_clock() {
+    let _time = PacedClock::start().await;
+    let threads = threads(1);
+    let scene = scene(1);
+    std::thread::sleep(FENCE_AFTER);
+    let broker = scene.noting(Position::TrimHorizon).handlers_on(threads.handle().clone());
+    let summary = broker.run(scene.once()).await;
+    threads.shutdown_background();
+    assert_eq!(summary.unwrap().records, 1);
 }
 
 #[seeded::test]
 async fn blocking_observer_does_not_delay_the_run() {
-    let _time = PacedClock::start();
+    let _time = PacedClock::start().await;
     let (go_on, until) = channel::<()>();
     let threads = threads(THREADS);
     let until = Mutex::new(until);
@@ -231,7 +251,7 @@ async fn blocking_observer_does_not_delay_the_run() {
 /// For example, the observer that logs the function's metrics must still be called.
 #[seeded::test]
 async fn blocking_observer_does_not_block_other_observers() {
-    let _time = PacedClock::start();
+    let _time = PacedClock::start().await;
     let (go_on, until) = channel::<()>();
     let threads = threads(THREADS);
     let until = Mutex::new(until);

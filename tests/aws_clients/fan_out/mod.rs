@@ -11,6 +11,7 @@ use leasehold::time::{TestClock, Timestamp};
 use leasehold::{
     Batch, Broker, CancellationToken, Handler, MemoryLeaseStore, Position, Run, Subscription, sdk,
 };
+use leasehold_testkit::child::command;
 use leasehold_testkit::paused::PacedClock;
 use leasehold_testkit::wait::{self, until, within};
 
@@ -26,10 +27,8 @@ fn is_own_process(test: &str) -> bool {
         return true;
     }
     let roots = tempfile::NamedTempFile::new().unwrap();
-    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-    child
-        .args(["--exact", &format!("fan_out::{test}"), "--include-ignored", "--nocapture"])
-        .env_clear();
+    let mut child = command(std::env::current_exe().unwrap());
+    child.args(["--exact", &format!("fan_out::{test}"), "--include-ignored", "--nocapture"]);
     child.env(ROOTS, roots.path()).env("SSL_CERT_FILE", roots.path());
     // This waits on the real clock. A paused one would time out at once.
     let output = wait::output_blocking(child);
@@ -84,7 +83,7 @@ async fn more_shards_than_streams_are_read_and_a_reset_loses_nothing() {
     if !is_own_process("more_shards_than_streams_are_read_and_a_reset_loses_nothing") {
         return;
     }
-    let _time = PacedClock::start();
+    let _time = PacedClock::start().await;
     let traffic = Traffic { shards: 12, streams: 5, events: 3, resets: true, ..Traffic::default() };
     let (server, counts) = (Server::start(traffic).await, Counts::default());
     let counted = counts.clone();
@@ -110,7 +109,7 @@ async fn unread_subscriptions_stall_no_other_shard_and_buffer_little() {
     }
     const BLOCKED: usize = 24;
     const EVENTS: usize = 60;
-    let _time = PacedClock::start();
+    let _time = PacedClock::start().await;
     let traffic =
         Traffic { shards: BLOCKED + 1, streams: 100, events: EVENTS, ..Traffic::default() };
     let (server, counts) = (Server::start(traffic).await, Counts::default());
