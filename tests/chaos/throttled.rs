@@ -1,24 +1,32 @@
-//! A run does its work although the table throttles seven in ten writes. That it loses no lease depends on the time
-//! between retries, so `tests/broker/throttled_writes.rs` checks that on a paused clock.
+//! The real binary loses no lease although the table throttles seven in ten writes to each row.
+//!
+//! If all rows shared the pattern, one of them could meet only throttles, and its lease would depend on how many retries
+//! the machine fits before the fence. `tests/broker/throttled_writes.rs` covers that on a paused clock.
 
 use leasehold_testkit::producer::{Amount, Producer};
 use leasehold_testkit::proxy::{Error, Rule};
 use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::wait::until;
 
 use super::processes::{
-    self, LONG_MARGIN, Ledger, STREAM, TABLE, assert_read, assert_released, checkpointed, count,
-    secs,
+    self, Kind, LONG_MARGIN, Ledger, STREAM, TABLE, Write, assert_unowned, checkpointed, count,
+    secs, writes,
 };
 use super::setting;
 
-const SHARDS: usize = 16;
-/// Which of every ten writes are throttled.
-const REFUSED: [bool; 10] = [true, true, false, true, true, false, true, true, false, true];
+/// Which of every ten writes to a row are throttled. A write needs at most four attempts.
+const THROTTLED: [bool; 10] = [true, true, false, true, true, false, true, true, false, true];
+
+/// By the last of these renewals, a lease has outlived the fence of its acquisition.
+const RENEWALS: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_checkpoints_and_releases_although_seven_in_ten_writes_are_throttled() {
-    let world = processes::world(SHARDS).await;
-    let rule = Rule::on("UpdateItem").pattern(&REFUSED).answer(Error::throttled_dynamo());
+async fn leases_survive_throttling_of_seven_in_ten_writes() {
+    // On a busy machine, only the release binary of `make chaos` keeps up with the calls for many shards.
+    let is_long = setting("CHAOS_SECONDS").is_some();
+    let (shards, length) = if is_long { (16, secs(60)) } else { (2, secs(4)) };
+    let world = processes::world(shards).await;
+    let rule = Rule::on("UpdateItem").pattern(&THROTTLED).answer(Error::throttled_dynamo());
     let rule = world.dynamo_proxy.rule(rule);
     let function = world
         .function(processes::binary(), STREAM, TABLE)
@@ -27,23 +35,32 @@ async fn a_run_checkpoints_and_releases_although_seven_in_ten_writes_are_throttl
         .envs([LONG_MARGIN])
         .spawn()
         .await;
+
     let run = function.invoke(Invocation::default().within(secs(900)));
-    let length = if setting("CHAOS_SECONDS").is_some() { secs(60) } else { secs(4) };
     let mut producer = Producer::new(world.kinesis.client(), STREAM);
     let put = producer.put_at_rate(200, Amount::For(length)).await;
     checkpointed(&world, &put).await;
-    function.terminate();
-    // A run fails if one shard's writes happen to meet only throttles until its end.
-    let outcome = run.await;
-    if let Err(error) = &outcome {
-        assert!(error.message.contains("was throttled"), "{error}");
+    for shard in world.kinesis.shard_ids(STREAM).await {
+        let is_renewal = |write: &Write| {
+            write.shard == shard && write.kind == Kind::Renew && write.applied == Some(true)
+        };
+        let renewals = || writes(&world.dynamo_proxy.log()).into_iter().filter(is_renewal).count();
+        until(format!("renewals of {shard}"), async || renewals() >= RENEWALS).await;
     }
-    let summary = processes::summary_of(&outcome);
+    function.terminate();
+    let summary = run.await.unwrap();
 
-    println!("{} throttled, {} lost", rule.hits(), summary["lost"]);
-    assert_read(&summary, put.total);
+    let counted = count(&summary, "throttled");
+    println!("{} throttled, {counted} counted", rule.hits());
+    assert_eq!(
+        (count(&summary, "lost"), count(&summary, "records")),
+        (0, put.total),
+        "{summary:#}"
+    );
+    let outcomes = summary["shards"].as_array().unwrap().iter().map(|shard| &shard["outcome"]);
+    assert_eq!(Vec::from_iter(outcomes), vec!["released"; shards], "once each: {summary:#}");
     // A write that has timed out, or is abandoned for the final release, is throttled unnoticed.
-    assert!((1..=rule.hits()).contains(&count(&summary, "throttled")), "{summary:#}");
-    assert_released(&world, &summary).await;
+    assert!((rule.hits() / 2..=rule.hits()).contains(&counted), "{summary:#}");
+    assert_unowned(&world).await;
     Ledger::of(&world.dynamo_proxy.take_log()).assert_sound();
 }

@@ -152,7 +152,8 @@ impl Rule {
         self.scheduled(Schedule::Every(n))
     }
 
-    /// On the calls for which the repeating pattern is true.
+    /// On the calls for which the repeating pattern is true. Each shard has its own position in it, so that the order
+    /// of concurrent calls does not matter. The caveat of [`Rule::shard`] applies.
     pub fn pattern(self, pattern: &[bool]) -> Self {
         self.scheduled(Schedule::Pattern(pattern.to_vec()))
     }

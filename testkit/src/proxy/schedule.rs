@@ -13,6 +13,7 @@ pub(super) enum Schedule {
     First(u64),
     Nth(u64),
     Every(u64),
+    /// Each shard goes through the pattern by itself.
     Pattern(Vec<bool>),
     /// On calls beyond this many per second and shard.
     Over(usize),
@@ -22,6 +23,8 @@ pub(super) enum Schedule {
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     calls: u64,
+    /// Per shard: the position in the pattern.
+    positions: HashMap<Option<String>, usize>,
     /// Per shard: when the calls of the last second were let through.
     passed: HashMap<String, VecDeque<Instant>>,
 }
@@ -29,7 +32,7 @@ pub(super) struct Seen {
 impl Schedule {
     /// Whether it needs to know the shard of a call.
     pub(super) fn by_shard(&self) -> bool {
-        matches!(self, Self::Over(_))
+        matches!(self, Self::Pattern(_) | Self::Over(_))
     }
 
     /// Counts a call and returns whether the rule applies to it.
@@ -42,8 +45,10 @@ impl Schedule {
             Self::Nth(n) => index + 1 == *n,
             Self::Every(n) => *n > 0 && (index + 1).is_multiple_of(*n),
             Self::Pattern(pattern) => {
-                let at = index.checked_rem(pattern.len() as u64);
-                at.is_some_and(|at| pattern[at as usize])
+                let position = seen.positions.entry(shard.map(str::to_owned)).or_default();
+                let at = position.checked_rem(pattern.len());
+                *position += 1;
+                at.is_some_and(|at| pattern[at])
             }
             // A call with an unknown shard is never throttled.
             Self::Over(limit) => shard.is_some_and(|shard| seen.is_over(shard, *limit, now)),
@@ -87,6 +92,14 @@ mod tests {
         assert_eq!(fired(Schedule::Every(2), 5), [n, y, n, y, n]);
         assert_eq!(fired(Schedule::Pattern(vec![y, n, n]), 5), [y, n, n, y, n]);
         assert_eq!(fired(Schedule::Pattern(vec![]), 1), [n]);
+    }
+
+    #[test]
+    fn pattern_repeats_for_each_shard() {
+        let schedule = Schedule::Pattern(vec![true, false]);
+        let mut seen = Seen::default();
+        let fires = |shard| schedule.fires(&mut seen, Some(shard), Instant::now());
+        assert_eq!(["a", "b", "a", "b"].map(fires), [true, true, false, false]);
     }
 
     #[test]
