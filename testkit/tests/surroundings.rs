@@ -78,7 +78,7 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
 #[test]
 fn every_child_is_started_through_the_testkit() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let folders = ["tests/process", "tests/chaos", "tests/support", "testkit/src", "interop/tests"];
+    let folders = ["tests", "testkit/src", "interop/tests"];
     let mut files: Vec<_> = folders.iter().flat_map(|name| sources(&root.join(name))).collect();
     files.retain(|path| {
         let text = std::fs::read_to_string(path).unwrap();

@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex};
 use leasehold::sdk;
 use leasehold::sdk::kinesis::config::retry::RetryConfig;
 use leasehold::sdk::kinesis::config::{BehaviorVersion, Config, Credentials, Region};
+use leasehold_testkit::child::command;
+use leasehold_testkit::wait;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::Command;
-use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::server::{Action, Protocol, Server, TIMEOUT};
+use self::server::{Action, Protocol, Server};
 
 const ENDPOINT: &str = "HTTP2_TEST_ENDPOINT";
 
@@ -39,17 +39,14 @@ async fn child() {
     client.list_shards().stream_name("orders").send().await.unwrap();
 }
 
-/// Calls `endpoint` from a process that trusts `server` and has only these other variables.
+/// Calls `endpoint` from a process that trusts `server` and has these further variables.
 async fn call(server: &Server, endpoint: &str, variables: &[(&str, &str)]) {
     let roots = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&roots, server.certificate.pem()).unwrap();
-    let mut child = Command::new(std::env::current_exe().unwrap());
-    child
-        .args(["--exact", "http2::child", "--ignored"])
-        .env_clear()
-        .envs(variables.iter().copied());
-    child.env(ENDPOINT, endpoint).env("SSL_CERT_FILE", roots.path()).kill_on_drop(true);
-    let output = timeout(TIMEOUT, child.output()).await.unwrap().unwrap();
+    let mut child = command(std::env::current_exe().unwrap());
+    child.args(["--exact", "http2::child", "--ignored"]).envs(variables.iter().copied());
+    child.env(ENDPOINT, endpoint).env("SSL_CERT_FILE", roots.path());
+    let output = wait::output(child).await;
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && report.contains("1 passed"), "{report}");
 }
