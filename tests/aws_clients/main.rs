@@ -11,6 +11,7 @@ mod lease_reads;
 mod lease_store;
 #[cfg(all(feature = "test-util", feature = "dynamodb-lease"))]
 mod timeless_table;
+mod window_state;
 
 #[path = "../support/moto_destinations.rs"]
 #[allow(dead_code, reason = "each test binary uses its own part")]

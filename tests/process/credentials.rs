@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::processes::{BINARY, LONG_MARGIN, STREAM, TABLE, assert_read, secs, summary_of};
+use crate::processes::{
+    BINARY, LONG_MARGIN, STREAM, TABLE, assert_read, final_output, secs, summary_of,
+};
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
@@ -24,13 +26,16 @@ struct Endpoint {
 }
 
 impl Endpoint {
-    async fn start(status: StatusCode, after: Duration) -> Self {
+    /// Its first answer takes `first_delay`.
+    async fn start(status: StatusCode, first_delay: Duration) -> Self {
         let asked = Arc::new(AtomicU64::new(0));
         let counted = asked.clone();
         let keys = move || {
             let number = counted.fetch_add(1, Ordering::SeqCst) + 1;
             async move {
-                tokio::time::sleep(after).await;
+                if number == 1 {
+                    tokio::time::sleep(first_delay).await;
+                }
                 let keys = json!({
                     "AccessKeyId": format!("AKIA{number}"),
                     "SecretAccessKey": "secret",
@@ -59,6 +64,7 @@ fn without_keys(world: &World) -> Builder {
         .env("LEASEHOLD_HANDLER", "count")
         .env("LEASEHOLD_START_AT", "trim_horizon")
         .env("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true")
+        .envs([LONG_MARGIN])
         .env("AWS_ACCESS_KEY_ID", "")
         .env("AWS_SECRET_ACCESS_KEY", "")
         .env("AWS_CONFIG_FILE", "/nowhere/config")
@@ -93,24 +99,36 @@ async fn all_clients_share_the_loaded_credentials() {
     assert_eq!(endpoint.asked(), 1);
 }
 
-/// Two seconds are longer than the timeouts of a lease write and of the metadata service.
+/// Asserts that a function reads ten new records after a single load of its credentials, which takes 3 s. That
+/// outlasts the timeouts of the metadata service and of the calls to the lease table.
+///
+/// A slow machine may reach the load's own timeout, which `a_load_times_out_after_5_s` tests. The invocation then loads again.
+async fn assert_waits_for_a_slow_load(world: &World, function: Builder, loads: impl Fn() -> u64) {
+    Producer::new(world.kinesis.client(), STREAM).put(10).await;
+    let function = function.spawn().await;
+    assert_read(&function.invoke(Invocation::default()).await.unwrap(), 10);
+    let log = final_output(&function).await;
+    assert!(loads() == 1 || log.contains("timed out after 5 seconds"), "{} loads: {log}", loads());
+}
+
 #[tokio::test]
 async fn slow_credentials_provider_is_waited_for() {
     let world = crate::processes::world(1).await;
-    Producer::new(world.kinesis.client(), STREAM).put(10).await;
-    let endpoint = Endpoint::start(StatusCode::OK, secs(2)).await;
-    let container =
-        without_keys(&world).env("AWS_CONTAINER_CREDENTIALS_FULL_URI", endpoint.url.as_str());
-    assert_eq!(records(container).await, json!(10));
+    let endpoint = Endpoint::start(StatusCode::OK, secs(3)).await;
+    let container = without_keys(&world).env("AWS_CONTAINER_CREDENTIALS_FULL_URI", &endpoint.url);
+    assert_waits_for_a_slow_load(&world, container, || endpoint.asked()).await;
 
-    Producer::new(world.kinesis.client(), STREAM).put(10).await;
     let folder = tempfile::tempdir().expect("a folder");
+    let tally = folder.path().join("loads");
     let keys = r#"{"Version":1,"AccessKeyId":"AKIA","SecretAccessKey":"secret"}"#;
-    let script = format!("sleep 2; echo \"{}\"", keys.replace('"', "\\\""));
-    let config = process(folder.path(), &script);
-    let process =
-        without_keys(&world).env("AWS_PROFILE", "slow").env("AWS_CONFIG_FILE", config.as_str());
-    assert_eq!(records(process).await, json!(10));
+    let count = r#"test -e "$TALLY" && pause=0 || pause=3; echo >> "$TALLY""#;
+    let script = format!("{count}; sleep $pause; echo \"{}\"", keys.replace('"', "\\\""));
+    let process = without_keys(&world).envs([
+        ("AWS_PROFILE", "slow".to_owned()),
+        ("AWS_CONFIG_FILE", process(folder.path(), &script)),
+        ("TALLY", tally.display().to_string()),
+    ]);
+    assert_waits_for_a_slow_load(&world, process, || tally.metadata().unwrap().len()).await;
 }
 
 #[tokio::test]
@@ -175,6 +193,7 @@ async fn run_survives_a_rejected_signature_on_any_call() {
         let asked = endpoint.asked();
         let summary = function.invoke(Invocation::default()).await;
         let summary = summary.unwrap_or_else(|error| panic!("{code}: {error}"));
+        assert_eq!(summary["lost"], 0, "{code}: {summary:#}");
         assert_read(&summary, 100);
         for (call, rule) in rules {
             assert_eq!(rule.hits(), 1, "{code}: {call}");

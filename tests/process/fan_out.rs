@@ -6,7 +6,7 @@ use leasehold_testkit::proxy::{Error, Rule};
 use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::wait::until;
 
-use crate::processes::{STREAM, TABLE, appending, assert_read, secs, world};
+use crate::processes::{STREAM, TABLE, appending, assert_read, count, secs, world};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_function_reads_across_a_split_without_polling() {
@@ -26,9 +26,9 @@ async fn the_function_reads_across_a_split_without_polling() {
     Audit::of_files(&put, [&output]).unwrap().assert_clean(0);
     assert_read(&summary, put.total);
     let calls = ["DescribeStreamConsumer", "SubscribeToShard", "GetRecords"];
-    // A call that times out is repeated.
     let calls = calls.map(|call| world.kinesis_proxy.count(call));
-    assert!(matches!(calls, [(1..), (4..), 0]), "{calls:?}");
+    // A shard whose lease a stalled machine has lost needs another subscription.
+    assert!(matches!(calls, [1, (4..), 0]) && calls[1] <= 4 + count(&summary, "lost"), "{calls:?}");
     until("the log line", async || function.output().contains("fan_out_started")).await;
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use aws_sdk_dynamodb::types::AttributeValue;
 use leasehold_testkit::World;
 use leasehold_testkit::audit::Audit;
 use leasehold_testkit::child;
@@ -13,10 +14,11 @@ use leasehold_testkit::runtime::{Invocation, InvocationError};
 use leasehold_testkit::target::{Reply, Target};
 use leasehold_testkit::wait::{until, within};
 use serde_json::{Value, json};
+use tokio::net::unix::pipe;
 
 use crate::processes::{
     BINARY, LONG_MARGIN, STREAM, TABLE, assert_read, assert_released, checkpointed, count,
-    final_output, secs, summary_of, world,
+    final_output, now_ms, put, secs, summary_of, world,
 };
 
 async fn counting(world: &World, settings: &[(&str, &str)]) -> Function {
@@ -296,20 +298,31 @@ async fn metrics_are_logged_to_stderr_at_any_log_level() {
 #[tokio::test]
 async fn hanging_jsonl_output_fails_later_runs_of_the_process() {
     let world = world(1).await;
-    Producer::new(world.kinesis.client(), STREAM).put(10).await;
+    // More than a pipe holds.
+    put(&world, &vec![0; 200_000]).await;
     let folder = tempfile::tempdir().unwrap();
-    let pipe = folder.path().join("pipe");
-    assert!(child::command("mkfifo").arg(&pipe).status().unwrap().success());
-    let handler = format!("jsonl:{}", pipe.display());
-    let caught_up = ("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true");
-    let function = counting(&world, &[("LEASEHOLD_HANDLER", &handler), caught_up]).await;
-    // Only a deadline ends a run and spares its process. Normally the second run reports the write, but on a slow machine
-    // the runs must grow until two have reached the handler.
-    for time in [3, 4, 10, 20, 40, 80] {
-        let run = function.invoke(Invocation::default().within(secs(time))).await;
-        if run.is_err_and(|error| error.message.contains("an earlier write")) {
-            return;
-        }
-    }
-    panic!("no run reported the blocked write: {}", function.output());
+    let path = folder.path().join("pipe");
+    assert!(child::command("mkfifo").arg(&path).status().unwrap().success());
+    let pipe = pipe::OpenOptions::new().open_receiver(&path).unwrap();
+    let handler = format!("jsonl:{}", path.display());
+    let function = counting(&world, &[("LEASEHOLD_HANDLER", &handler), LONG_MARGIN]).await;
+    let first = function.invoke(catching_up());
+    until("the start of the write", async || matches!(pipe.try_read(&mut [0]), Ok(1))).await;
+
+    // Losing the lease cancels the call, as a deadline would. Unlike a deadline, it can wait until the write has begun.
+    let key = format!("{STREAM}:shardId-000000000000");
+    let mut row = world.dynamo.row(TABLE, &key).await.unwrap();
+    let expiry = AttributeValue::N((now_ms() + 3_600_000).to_string());
+    row.insert("lease_owner".to_owned(), AttributeValue::S("other".to_owned()));
+    row.insert("lease_expiry".to_owned(), expiry);
+    row.retain(|name, _| name.starts_with("lease_"));
+    world.dynamo.put_row(TABLE, &key, row).await;
+    assert_eq!(first.await.unwrap()["lost"], 1);
+
+    world.dynamo.delete_row(TABLE, &key).await;
+    let second = function.invoke(catching_up());
+    assert!(function.printed("shard_blocked").await, "{}", function.output());
+    function.terminate();
+    let error = second.await.unwrap_err();
+    assert!(error.message.contains("an earlier write"), "{error}");
 }

@@ -4,9 +4,8 @@
 #![cfg(feature = "sqs")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests may panic, as tests may")]
 
-use std::time::Duration;
-
 use leasehold_testkit::World;
+use leasehold_testkit::dynamo::Row;
 use leasehold_testkit::function::Builder;
 use leasehold_testkit::moto::Moto;
 use leasehold_testkit::producer::Producer;
@@ -15,7 +14,7 @@ use leasehold_testkit::target::{Reply, Target};
 use leasehold_testkit::wait::until;
 use serde_json::{Value, json};
 
-use crate::processes::LONG_MARGIN;
+use crate::processes::{LONG_MARGIN, holders, secs, text};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");
 const STREAM: &str = "orders";
@@ -71,7 +70,7 @@ impl Scene {
         run.await.unwrap_err()
     }
 
-    async fn row(&self) -> leasehold_testkit::dynamo::Row {
+    async fn row(&self) -> Row {
         let rows = self.world.dynamo.rows(TABLE).await;
         rows.into_iter().find(|(key, _)| key.contains(':')).unwrap().1
     }
@@ -81,11 +80,24 @@ impl Scene {
     }
 
     async fn tries(&self) -> u64 {
-        let row = self.row().await;
-        let tries =
-            row.get("attempts").map(|attempts| attempts.as_m().unwrap()["tries"].as_n().unwrap());
-        tries.map_or(0, |tries| tries.parse().unwrap())
+        attempts(&self.row().await, "tries")
     }
+
+    /// How many of the events that the target has kept contain the bad record.
+    fn deliveries_of_the_bad_record(&self) -> usize {
+        let bad = self.sequences[self.place].as_str();
+        let has_bad_record = |(_, event): &(String, Value)| {
+            let records = event["Records"].as_array().unwrap();
+            records.iter().any(|record| record["kinesis"]["sequenceNumber"] == bad)
+        };
+        self.target.payloads().into_iter().filter(has_bad_record).count()
+    }
+}
+
+/// A number in a row's `attempts`, or 0.
+fn attempts(row: &Row, name: &str) -> u64 {
+    let value = row.get("attempts").and_then(|attempts| attempts.as_m().unwrap().get(name));
+    value.map_or(0, |value| value.as_n().unwrap().parse().unwrap())
 }
 
 #[tokio::test]
@@ -108,50 +120,48 @@ async fn poison_record_blocks_its_shard_just_before_it() {
 async fn attempts_survive_a_kill_and_the_record_is_given_up() {
     let scene = Scene::new(13).await;
     let queue = crate::moto_destinations::queue("poison").await;
-    let settings = [
-        ("LEASEHOLD_ON_FAILURE", queue.arn.as_str()),
-        ("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", "12"),
-        ("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true"),
-    ];
-    // The first run is killed between two attempts, after it has stored its count.
-    let first = scene.function(&settings).spawn().await;
-    let doomed = first.invoke(Invocation::default());
-    let is_between_tries = async || scene.target.calls() >= 9 && scene.tries().await > 0;
-    until("nine calls, and an attempt in the row", is_between_tries).await;
+    let start = async |retries: u64| {
+        let settings = [
+            ("LEASEHOLD_ON_FAILURE", queue.arn.as_str()),
+            ("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", &retries.to_string()),
+            ("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true"),
+        ];
+        scene.function(&settings).spawn().await
+    };
+
+    // The first run cannot use up its retries. It is killed once it has stored an attempt at the record alone.
+    let first = start(10_000).await;
+    let doomed = first.invoke(Invocation::default().within(secs(900)));
+    let is_stored = async || {
+        let row = scene.row().await;
+        text(&row, "checkpoint") == Some(&scene.sequences[12])
+            && attempts(&row, "size") == 1
+            && attempts(&row, "tries") > 0
+    };
+    assert!(first.printed("lease_acquired").await, "{}", first.output());
+    until("an attempt in the row", is_stored).await;
     first.kill();
     assert!(doomed.await.is_err());
+    let has_expired = async || holders(&scene.world.dynamo.rows(TABLE).await).is_empty();
+    until("the lease's expiry", has_expired).await;
     assert!(queue.messages().await.is_empty());
+    assert_eq!(scene.checkpoint().await.unwrap(), scene.sequences[12]);
+
+    // If the stored attempts count, two remain.
     let before = scene.tries().await;
-    let mut runs = 0;
-    let mut messages = Vec::new();
-    while scene.checkpoint().await.as_deref() != scene.sequences.last().map(String::as_str) {
-        let passed = scene.checkpoint().await.is_some_and(|at| at >= scene.sequences[13]);
-        messages.extend(queue.messages().await);
-        assert!(
-            !passed || !messages.is_empty(),
-            "the checkpoint passed the record before it was given up"
-        );
-        let function = scene.function(&settings).spawn().await;
-        let _ = function.invoke(Invocation::default().within(Duration::from_secs(15))).await;
-        // No run can acquire the shard until the killed run's lease has expired.
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        runs += 1;
-        assert!(runs < 60);
-    }
-    messages.extend(queue.messages().await);
-    let mut documents =
-        messages.iter().map(|message| serde_json::from_str::<Value>(&message.body).unwrap());
-    let document = documents.next().expect("a message");
-    // A run that ends while it sends the message leaves the record to be given up again.
-    assert!(
-        documents.all(|other| other["KinesisBatchInfo"] == document["KinesisBatchInfo"]),
-        "only one record is given up"
-    );
+    scene.target.keep(true);
+    let summary = start(before + 1).await.invoke(Invocation::default()).await.unwrap();
+    assert_eq!(summary["given_up"], 1, "{summary:#}");
+    assert_eq!(scene.deliveries_of_the_bad_record(), 2);
+    assert_eq!(scene.checkpoint().await.as_ref(), scene.sequences.last());
+
+    let messages = queue.messages().await;
+    assert_eq!(messages.len(), 1, "exactly one message");
+    let document: Value = serde_json::from_str(&messages[0].body).unwrap();
     let info = &document["KinesisBatchInfo"];
     assert_eq!((&info["batchSize"], &info["shardId"]), (&json!(1), &json!("shardId-000000000000")));
     assert_eq!(info["startSequenceNumber"], scene.sequences[scene.place].as_str());
-    let tries = document["requestContext"]["approximateInvokeCount"].as_u64().unwrap();
-    assert!(tries == 13 && before > 0, "{before} of {tries} before the kill");
+    assert_eq!(document["requestContext"]["approximateInvokeCount"], before + 2);
 }
 
 #[tokio::test]
@@ -213,10 +223,5 @@ async fn failure_document_includes_the_functions_response() {
     let response = json!({ "statusCode": 200, "executedVersion": "7", "functionError": null });
     assert_eq!(document["responseContext"], response);
     assert_eq!(document["KinesisBatchInfo"]["batchSize"], 1);
-    let is_delivery = |(_, event): &(String, Value)| {
-        let last = event["Records"].as_array().unwrap().last().unwrap();
-        last["kinesis"]["sequenceNumber"] == scene.sequences[5].as_str()
-    };
-    let deliveries = scene.target.payloads().iter().filter(|call| is_delivery(call)).count();
-    assert_eq!(deliveries, 5);
+    assert_eq!(scene.deliveries_of_the_bad_record(), 5);
 }

@@ -10,7 +10,7 @@ use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::target::{Reply, Target};
 use serde_json::json;
 
-use crate::processes::{LONG_MARGIN, assert_read, assert_released, checkpointed};
+use crate::processes::{LONG_MARGIN, checkpointed};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");
 const STREAM: &str = "orders";
@@ -55,9 +55,12 @@ async fn signal_releases_the_shards_and_exits_with_0() {
         send(&function);
         let summary = run.await.unwrap();
         assert_eq!(summary["reason"], "stopped");
-        assert_read(&summary, 100);
+        assert_eq!(summary["records"], 100);
+        for shard in summary["shards"].as_array().unwrap() {
+            assert_eq!(shard["outcome"], "released", "{summary:#}");
+        }
         assert_eq!(function.wait().await.code(), Some(0));
-        assert_released(&world, &summary).await;
+        assert_eq!(owned(&world).await, 0);
         assert_eq!(function.runtime().polls(), 1, "no further invocation is requested");
         assert_eq!(next.await.unwrap_err().error_type, "Runtime.ExitError");
     }

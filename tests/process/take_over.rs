@@ -68,6 +68,7 @@ async fn take_over(
         within("the take-over", async { tokio::join!(tick(&old, "old"), deployment) }).await;
     println!("took over in {took:.1?}");
     assert_eq!(summary["reason"], "superseded", "{summary:#}");
+    assert_eq!(summary["lost"], 0, "the leases are handed over: {summary:#}");
     Ledger::of(&world.dynamo_proxy.log()).assert_sound();
 }
 

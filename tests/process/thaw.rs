@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use leasehold::{Batch, Position, Run, Subscription};
 
 use crate::processes::{
-    Kind, Ledger, STREAM, TABLE, Write, assert_read, assert_released, checkpointed, millis, secs,
-    text, writes,
+    Kind, LONG_MARGIN, Ledger, STREAM, TABLE, assert_read, assert_released, checkpointed, holders,
+    millis, secs, set_page_size, writes,
 };
 use crate::support::{Applied, Scene, name};
 use leasehold_testkit::World;
@@ -28,42 +28,41 @@ use tokio::time::sleep;
 /// Longer than a lease, with time for a successor to take over.
 const FROZEN: Duration = Duration::from_secs(15);
 
-/// Freezes a working function for at least [`FROZEN`], until a successor has acquired the shard or,
-/// with `successor_ends`, released it again.
-async fn freeze_until_succeeded(world: &World, frozen: &Function, successor_ends: bool) {
-    let key = format!("{STREAM}:{}", world.kinesis.shard_ids(STREAM).await[0]);
-    let row = world.dynamo.row(TABLE, &key).await.unwrap();
-    let before = text(&row, "lease_owner").expect("the first run holds the shard").to_owned();
-    crate::processes::frozen(frozen).await;
+/// Freezes a working function, and waits until its lease has expired. Returns when the freeze began.
+async fn freeze_until_expired(world: &World, function: &Function) -> Instant {
+    crate::processes::frozen(function).await;
     let began = Instant::now();
-    // Use the write log: the successor could come and go between two reads of the row.
-    let wanted = if successor_ends { Kind::Release } else { Kind::Take };
-    let succeeded = async || {
-        let all = writes(&world.dynamo_proxy.log());
-        let is_it = |write: &Write| write.kind == wanted && write.applied == Some(true);
-        all.iter().any(|write| write.by != before && is_it(write))
-    };
-    until("a successor's write", succeeded).await;
-    sleep(FROZEN.saturating_sub(began.elapsed())).await;
+    let has_expired = async || holders(&world.dynamo.rows(TABLE).await).is_empty();
+    until("the lease's expiry", has_expired).await;
+    began
 }
 
-/// Thaws the function, and returns the time.
-fn thaw(frozen: &Function) -> Instant {
+/// A run that no test outlasts. `run_waking_past_its_deadline_still_shuts_down_cleanly` covers the deadline.
+fn long_run(id: &str, event: Value) -> Invocation {
+    Invocation::new(event).within(secs(900)).request_id(id)
+}
+
+/// Thaws the function once it has been frozen for [`FROZEN`], and returns the time.
+async fn thaw(function: &Function, frozen_at: Instant) -> Instant {
+    sleep(FROZEN.saturating_sub(frozen_at.elapsed())).await;
     let thawed = Instant::now();
-    frozen.thaw();
+    function.thaw();
     thawed
 }
 
-/// The frozen run's writes that may have been applied after its thaw.
-fn landed(world: &World, invocation: &str, thawed: Instant) -> Vec<(Kind, Option<u64>)> {
+/// The writes of the run `a` that may have been applied after its thaw.
+fn landed(world: &World, thawed: Instant) -> Vec<Kind> {
     let all = writes(&world.dynamo_proxy.log()).into_iter();
-    let late = all.filter(|write| write.by.starts_with(invocation) && write.at >= thawed);
+    let late = all.filter(|write| write.by.starts_with('a') && write.at >= thawed);
     // A write without a reply may have been applied, so it counts too.
-    late.filter(|write| write.applied != Some(false)).map(|w| (w.kind, w.counter)).collect()
+    late.filter(|write| write.applied != Some(false)).map(|write| write.kind).collect()
 }
 
-fn assert_lease_lost(outcome: &Outcome) {
-    let summary = outcome.as_ref().expect("a lost lease is no failure");
+/// Stops a thawed run once it has ended its lease, and asserts that it reports the loss.
+async fn assert_lease_lost(function: &Function, run: impl Future<Output = Outcome>) {
+    assert!(function.printed("lease_ended").await, "{}", function.output());
+    function.terminate();
+    let summary = run.await.expect("a lost lease is no failure");
     assert_eq!(summary["lost"], 1, "{summary:#}");
     assert_eq!(summary["shards"][0]["outcome"], "lost", "{summary:#}");
 }
@@ -73,41 +72,39 @@ async fn invoking(world: &World, url: String) -> Function {
     let function = world.function(crate::processes::BINARY, STREAM, TABLE);
     let function = function.env("LEASEHOLD_HANDLER", "lambda:existing");
     let function = function.env("AWS_ENDPOINT_URL_LAMBDA", url);
-    function.env("LEASEHOLD_START_AT", "trim_horizon").spawn().await
+    function.env("LEASEHOLD_START_AT", "trim_horizon").envs([LONG_MARGIN]).spawn().await
 }
 
 /// Freezes a run while its handler is waiting for a reply.
 async fn thawed_in_the_middle_of_a_call(successor_ends: bool) {
     let world = crate::processes::world(1).await;
-    Producer::new(world.kinesis.client(), STREAM).put(1_000).await;
+    let put = Producer::new(world.kinesis.client(), STREAM).put(1_000).await;
     let target = Target::start(|_: Value| Reply::ok(json!(null))).await;
     let held_up = FaultProxy::start(&target.url()).await;
     let gate = Gate::new();
     held_up.rule(Rule::on("Invoke").hold_reply(&gate));
     let first = invoking(&world, held_up.url()).await;
     let second = invoking(&world, target.url()).await;
-    // Start the second process now, so that its cold start does not use the first run's time.
-    second.cold_start().await;
-    // If the successor ends, the frozen run must wake after its own deadline. Otherwise it could
-    // legitimately reacquire the shard.
-    let lasting = if successor_ends { secs(18) } else { secs(60) };
-    let frozen = tokio::spawn(first.invoke(Invocation::default().within(lasting).request_id("a")));
+
+    let frozen = first.invoke(long_run("a", json!({})));
     held_up.reached("Invoke", 1).await;
-    let event = json!({"stop_when_caught_up": successor_ends});
-    let next = second.invoke(Invocation::new(event).within(secs(900)).request_id("b"));
-    let next = tokio::spawn(next);
-    freeze_until_succeeded(&world, &first, successor_ends).await;
-    let thawed = thaw(&first);
-    gate.open();
-    assert_lease_lost(&frozen.await.unwrap());
-    assert_eq!(held_up.count("Invoke"), 1, "no handler call after the thaw");
-    assert_eq!(landed(&world, "a", thawed), [], "none of its writes landed");
-    until("the successor's calls", async || target.calls() > 10).await;
+    let frozen_at = freeze_until_expired(&world, &first).await;
+    let next = second.invoke(long_run("b", json!({"stop_when_caught_up": successor_ends})));
+    checkpointed(&world, &put).await;
     if successor_ends {
-        let summary = next.await.unwrap().unwrap();
+        let summary = next.await.unwrap();
         assert_read(&summary, 1_000);
         assert_released(&world, &summary).await;
     }
+
+    let thawed = thaw(&first, frozen_at).await;
+    gate.open();
+    assert_lease_lost(&first, frozen).await;
+    assert_eq!(held_up.count("Invoke"), 1, "no handler call after the thaw");
+    // A shard that is free again may be acquired, as by any run. Later writes belong to that new lease.
+    let landed = landed(&world, thawed);
+    let has_reacquired = successor_ends && landed.first() == Some(&Kind::Take);
+    assert!(landed.is_empty() || has_reacquired, "writes of the old lease landed: {landed:?}");
     Ledger::of(&world.dynamo_proxy.take_log()).assert_sound();
 }
 
@@ -136,30 +133,35 @@ async fn at_most_one_call_spans_a_freeze_at_full_speed() {
     };
     let mut producer = Producer::new(world.kinesis.client(), STREAM);
     // More than the run can handle before it is frozen.
-    let mut put = producer.put(20_000).await;
+    let mut put = producer.put(10_000).await;
+    // On a slow machine, a larger page would occupy a run or the stand-ins for longer than a lease.
+    set_page_size(&world, 1_000);
     let first = start(BATCH).await;
-    let frozen = first.invoke(Invocation::default().within(secs(60)).request_id("a"));
-    let frozen = tokio::spawn(frozen);
-    let deliveries = |by: &str| {
-        let log = Log::read(&output).unwrap();
-        log.deliveries.iter().filter(|delivery| delivery.invocation == by).count()
-    };
-    until("the first deliveries", async || output.metadata().is_ok_and(|file| file.len() > 0))
-        .await;
     let second = start(1_000).await;
-    // It stands by, because the first run's announced release is before its own deadline.
-    let _next =
-        tokio::spawn(second.invoke(Invocation::default().within(secs(900)).request_id("b")));
-    freeze_until_succeeded(&world, &first, false).await;
-    let before = deliveries("a");
-    let thawed = thaw(&first);
+
+    let frozen = first.invoke(long_run("a", json!({})));
+    // Parsing the lines would let the run get too far.
+    let lines = || std::fs::read_to_string(&output).map_or(0, |text| text.lines().count());
+    until("100 deliveries", async || lines() >= 100).await;
+    let frozen_at = freeze_until_expired(&world, &first).await;
+    let _next = second.invoke(long_run("b", json!({})));
+    // It may not get further before the thaw, because the frozen run may hold the output's lock.
+    assert!(second.printed("lease_acquired").await, "{}", second.output());
+
+    let deliveries = || {
+        let log = Log::read(&output).unwrap();
+        log.deliveries.iter().filter(|delivery| delivery.invocation == "a").count()
+    };
+    let before = deliveries();
+    let thawed = thaw(&first, frozen_at).await;
     put += producer.put_at_rate(500, Amount::For(secs(2))).await;
-    assert_lease_lost(&frozen.await.unwrap());
-    let after = deliveries("a") - before;
+    assert_lease_lost(&first, frozen).await;
+    checkpointed(&world, &put).await;
+    let after = deliveries() - before;
     println!("{before} records before, {after} after the thaw");
     assert!(after <= BATCH, "one call at most: {after}");
-    assert_eq!(landed(&world, "a", thawed), [], "none of its writes landed");
-    checkpointed(&world, &put).await;
+    assert_eq!(landed(&world, thawed), [], "none of its writes landed");
+
     let audit = Audit::of_files(&put, [&output]).unwrap();
     println!("{audit}");
     audit.assert_clean(0);

@@ -8,14 +8,15 @@ use leasehold_testkit::target::{Reply, Target};
 use leasehold_testkit::wait::within;
 use serde_json::{Value, json};
 
-use crate::processes::{BINARY, STREAM, TABLE, put, world};
+use crate::processes::{BINARY, LONG_MARGIN, STREAM, TABLE, put, world};
 
 const SHARD: &str = "shardId-000000000000";
 
-/// §same-event. The final call's reply is empty, as in a popular tutorial. A state of 1 MB passes through DynamoDB.
+/// §same-event. The final call's reply is empty, as in a popular tutorial. The state needs a row of its own.
+/// `tests/aws_clients/window_state.rs` has one of 1 MB, whose writes would time out here on a slow machine.
 #[tokio::test]
 async fn target_gets_window_events_and_must_return_a_state() {
-    let state = json!({ "text": "é\"".repeat(250_000) });
+    let state = json!({ "text": "é\"".repeat(1_000) });
     let (count, returned) = (AtomicUsize::new(0), state.clone());
     let lambda = Target::start(move |_| match count.fetch_add(1, Ordering::SeqCst) {
         0 => Reply::ok(json!({ "batchItemFailures": [] })),
@@ -32,6 +33,7 @@ async fn target_gets_window_events_and_must_return_a_state() {
         ("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true"),
         ("LEASEHOLD_POLL_MS", "200"),
         ("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", "900"),
+        LONG_MARGIN,
         ("AWS_ENDPOINT_URL_LAMBDA", &lambda.url()),
     ]);
     let reader = reader.spawn().await;
@@ -40,7 +42,7 @@ async fn target_gets_window_events_and_must_return_a_state() {
     };
     put(&world, b"one").await;
     within("the first run", reader.invoke(Invocation::default())).await.unwrap();
-    assert_eq!(state_rows().await, 4);
+    assert_eq!(state_rows().await, 1);
     world.kinesis.split(STREAM, SHARD).await;
     within("the second run", reader.invoke(Invocation::default())).await.unwrap();
     assert_eq!(state_rows().await, 0);

@@ -53,6 +53,10 @@ async fn idle_run_makes_only_the_expected_calls() {
             source.keys().eq(["DescribeStreamSummary", "GetRecords", "ListShards"]),
             "{source:?}"
         );
+        // Listings are a minute apart, and these calls time out after 5 s.
+        for call in ["DescribeStreamSummary", "ListShards"] {
+            assert!(source[call] <= 1 + seconds / 5, "{source:?} in {seconds} s");
+        }
         // The second page at the tip is fetched at once, since catching up takes two.
         assert!(
             source["GetRecords"] <= (SHARDS + lost) * (seconds + 2),
@@ -61,6 +65,8 @@ async fn idle_run_makes_only_the_expected_calls() {
 
         let table = world.dynamo_proxy.counts();
         assert!(table.keys().eq(["BatchGetItem", "GetItem", "UpdateItem"]), "{table:?}");
+        assert!(table["GetItem"] <= seconds + 2 + lost, "one a second: {table:?} in {seconds} s");
+        assert!(applied(Kind::Release) <= SHARDS + lost, "one release for each lease");
         let renewals = applied(Kind::Renew);
         assert!(
             renewals <= (SHARDS + lost) * (seconds / 3 + 1),

@@ -11,7 +11,7 @@ use leasehold_testkit::deliveries::Delivery;
 use leasehold_testkit::dynamo::Row;
 use leasehold_testkit::function::{Builder, Function};
 use leasehold_testkit::producer::Put;
-use leasehold_testkit::proxy::Call;
+use leasehold_testkit::proxy::{Call, Rule};
 use leasehold_testkit::runtime::Outcome;
 use leasehold_testkit::wait::until;
 use serde_json::Value;
@@ -54,6 +54,15 @@ pub async fn world(shards: usize) -> World {
     world.dynamo.create_lease_table(TABLE).await;
     world.dynamo_proxy.record(true);
     world
+}
+
+/// Makes every page of Kinesis hold up to this many records, whatever the reader asks for.
+///
+/// A reader asks for a single record first, and its first batch waits only a second for the next page. With a larger
+/// first page, a run that keeps following the stream has the same batches on any machine.
+pub fn set_page_size(world: &World, records: u32) {
+    let resize = move |request: &mut Value| request["Limit"] = records.into();
+    world.kinesis_proxy.rule(Rule::on("GetRecords").change_request(resize));
 }
 
 /// Puts one record, and returns its sequence number.

@@ -22,7 +22,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-use crate::processes::{BINARY, LONG_MARGIN, STREAM, TABLE, assert_unowned, put, text, world};
+use crate::processes::{
+    BINARY, LONG_MARGIN, STREAM, TABLE, WHOLE_BATCHES, assert_unowned, put, text, world,
+};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// The records of the examples that print text.
@@ -60,6 +62,8 @@ async fn run_past_a_bad_record(world: &World, function: Builder, records: [&[u8]
         ("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", "0"),
         ("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true"),
         ("LEASEHOLD_ON_FAILURE", "discard"),
+        LONG_MARGIN,
+        WHOLE_BATCHES,
     ];
     let function = function.envs(settings).spawn().await;
     let summary = within("the run", function.invoke(Invocation::default())).await.unwrap();

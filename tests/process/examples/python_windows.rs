@@ -83,7 +83,7 @@ async fn kill_a_run(world: &World, reader: Builder, lambda: &Target) {
 
 /// Stops a run after some calls, in the middle of a window.
 async fn stop_a_run(reader: Builder, lambda: &Target) {
-    let function = reader.envs([LONG_MARGIN]).spawn().await;
+    let function = reader.spawn().await;
     let calls = lambda.calls();
     let run = function.invoke(Invocation::default());
     lambda.called(calls + 16).await;
@@ -102,6 +102,7 @@ async fn totals_are_exact_across_hand_overs_kills_and_a_split() {
         ("LEASEHOLD_START_AT", "trim_horizon"),
         ("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", &WINDOW_SECS.to_string()),
         ("LEASEHOLD_POLL_MS", "200"),
+        LONG_MARGIN,
         ("AWS_ENDPOINT_URL_LAMBDA", &lambda.url()),
     ]);
     let is_over = CancellationToken::new();
@@ -164,6 +165,7 @@ async fn a_window_that_ends_early_loses_no_total() {
         ("LEASEHOLD_BATCH_SIZE", "1"),
         ("LEASEHOLD_POLL_MS", "200"),
         ("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true"),
+        LONG_MARGIN,
         ("AWS_ENDPOINT_URL_LAMBDA", &lambda.url()),
     ]);
     let reader = reader.spawn().await;

@@ -33,6 +33,7 @@ async fn a_terminal_shows_no_record_that_may_be_healthy() {
 #[tokio::test]
 async fn inspect_and_skip_say_how_to_find_the_record_in_a_batch() {
     let (laptop, _) = Laptop::with_records(&ORDERS).await;
+    processes::set_page_size(&laptop.world, 1_000);
     let run = laptop.start(FOLLOW, HANDLER);
     run.prints("the shard is blocked").await;
     stop(run).await;

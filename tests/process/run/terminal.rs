@@ -90,9 +90,12 @@ import os, pty, select, sys
 pid, terminal = pty.fork()
 if pid == 0:
     os.execv(sys.argv[1], sys.argv[1:])
-while not os.path.exists('close'):
+is_closing = False
+while not is_closing:
+    # Checked first, so that all earlier output is still copied.
+    is_closing = os.path.exists('close')
     if select.select([terminal], [], [], 0.02)[0]:
-        os.write(2, os.read(terminal, 4096))
+        os.write(2, os.read(terminal, 65536))
 os.close(terminal)
 open('closed', 'w').close()
 sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))

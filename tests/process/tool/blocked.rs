@@ -7,7 +7,7 @@ use leasehold_testkit::wait::until;
 use serde_json::json;
 
 use super::*;
-use crate::processes::{binary, secs};
+use crate::processes::{binary, secs, set_page_size};
 
 /// `not json` in base64.
 const NOT_JSON: &str = "bm90IGpzb24=";
@@ -52,13 +52,12 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
             if order == 17 { "not json".to_owned() } else { json!({ "order": order }).to_string() };
         all.push(crate::processes::put(&world, data.as_bytes()).await);
     }
+    set_page_size(&world, 1_000);
     let handled = Arc::new(Mutex::new(Vec::new()));
     let target = target(handled.clone()).await;
     let settings = [
         ("LEASEHOLD_HANDLER", "lambda:orders-handler".to_owned()),
         ("LEASEHOLD_START_AT", "trim_horizon".to_owned()),
-        // The first batch must be full, however slowly its pages arrive.
-        ("LEASEHOLD_MAXIMUM_BATCHING_WINDOW_IN_SECONDS", "5".to_owned()),
         ("AWS_ENDPOINT_URL_LAMBDA", target.url()),
     ];
     let function = world.function(binary(), STREAM, TABLE).envs(settings.clone()).spawn().await;

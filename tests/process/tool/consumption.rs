@@ -6,7 +6,7 @@ use leasehold_testkit::target::{Reply, Target};
 use serde_json::json;
 
 use super::*;
-use crate::processes::{LONG_MARGIN, binary, put, secs};
+use crate::processes::{LONG_MARGIN, binary, put, secs, set_page_size};
 
 impl Tool {
     async fn status_json(&self) -> Value {
@@ -123,6 +123,7 @@ async fn a_skip_keeps_the_windows_total_and_advises_a_replay() {
     for index in 0..30 {
         all.push(put(&world, if index == 20 { b"malformed" } else { b"1" }).await);
     }
+    set_page_size(&world, 1_000);
     // The latest total of each window, since the records may span two.
     let totals = std::sync::Arc::new(std::sync::Mutex::new(std::collections::BTreeMap::new()));
     let (stored, poison) = (totals.clone(), all[20].clone());

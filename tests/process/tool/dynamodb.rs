@@ -16,7 +16,7 @@ use leasehold_testkit::wait::until;
 use serde_json::json;
 
 use super::*;
-use crate::processes::{binary, secs};
+use crate::processes::{WHOLE_BATCHES, binary, secs};
 
 /// The table `orders` with one partition, and the tool for its stream.
 struct Orders {
@@ -286,7 +286,9 @@ async fn a_blocking_change_is_inspected_skipped_and_redriven() {
         .clone()
         .with("LEASEHOLD_HANDLER", "lambda:totals")
         .with("AWS_ENDPOINT_URL_LAMBDA", target.url());
-    let function = Function::builder(binary()).envs(tool.0.clone()).spawn().await;
+    // The batch waits for both changes, however slowly their pages arrive.
+    let function = Function::builder(binary()).envs([WHOLE_BATCHES, ("LEASEHOLD_BATCH_SIZE", "2")]);
+    let function = function.envs(tool.0.clone()).spawn().await;
     let file = directory.path().join("skipped.jsonl").display().to_string();
     let repair = async {
         let is_blocked = async || {

@@ -12,7 +12,7 @@ use leasehold_testkit::wait::until;
 use serde_json::json;
 
 use super::*;
-use crate::processes::{binary, secs};
+use crate::processes::{LONG_MARGIN, WHOLE_BATCHES, binary, final_output, secs};
 
 /// A reader that gives up the records of any attempt that fails, and halves a batch first.
 fn reader(world: &World, target: &Target) -> Builder {
@@ -23,6 +23,8 @@ fn reader(world: &World, target: &Target) -> Builder {
         ("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", "0"),
         ("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true"),
         ("LEASEHOLD_ON_FAILURE", "discard"),
+        LONG_MARGIN,
+        WHOLE_BATCHES,
         ("AWS_ENDPOINT_URL_LAMBDA", &target.url()),
     ])
 }
@@ -66,7 +68,7 @@ async fn assert_outage_blocks_and_loses_nothing(error_type: &'static str, cause:
     assert_eq!((&summary["records"], &summary["given_up"]), (&json!(42), &json!(0)));
     assert!(call_sizes(&target).iter().all(|size| *size == 42), "no batch is halved");
     // The lag alarm watches this metric.
-    let output = function.output();
+    let output = final_output(&function).await;
     let lines = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let lag = lines.filter_map(|line| line["LagMilliseconds"].as_f64()).reduce(f64::max);
     assert!(lag >= Some(5_000.0), "{output}");
