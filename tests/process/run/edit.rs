@@ -99,7 +99,8 @@ async fn without_apply_the_edits_are_only_saved_for_the_suggested_command() {
     assert!(laptop.delivered().is_empty());
 
     let mut pasted = laptop.command("sh");
-    pasted.args(["-c", &plan.rsplit('`').nth(1).unwrap().replacen("leasehold", TOOL, 1)]);
+    let suggested = plan.rsplit('`').nth(1).unwrap().replacen("leasehold", r#""$0""#, 1);
+    pasted.args(["-c", &suggested, TOOL]);
     assert_last_line(&Running::start(pasted).ends(0).await[1], "1 record applied, 1 deleted");
     assert_eq!(laptop.delivered(), ["fixed"]);
 }
