@@ -1,5 +1,7 @@
 //! Runs a command that works on the lease table.
 
+use futures_util::future::join_all;
+
 use super::args::StreamCommand;
 use super::commands::{blocked, reposition};
 use super::global::GlobalArguments;
@@ -85,13 +87,14 @@ async fn mention_pause(session: &Session, error: ToolError) -> ToolError {
     if error.message.is_empty() || error.is_transient {
         return error;
     }
-    let Ok(context) = session.context() else { return error };
-    match PauseState::read(context).await {
-        Ok(PauseState::Paused) => {
-            error.and(format!("the stream stays PAUSED until {}", Hint::new("resume")))
-        }
-        _ => error,
-    }
+    // `pause` takes all of a function's streams, and the next command is then refused for having several.
+    let states = join_all(session.contexts.iter().map(PauseState::read)).await;
+    let subject = match states.iter().filter(|it| matches!(it, Ok(PauseState::Paused))).count() {
+        0 => return error,
+        1 => "the stream stays".to_owned(),
+        paused => format!("{paused} streams stay"),
+    };
+    error.and(format!("{subject} PAUSED until {}", Hint::new("resume")))
 }
 
 /// Whether a command makes a change, or plans one.

@@ -20,6 +20,16 @@ async fn a_refusal_between_pause_and_resume_mentions_the_pause() {
 }
 
 #[tokio::test]
+async fn a_reset_that_must_choose_a_stream_mentions_the_pause_of_all() {
+    let world = world(1).await;
+    world.kinesis.create_stream("clicks", 1).await;
+    let tool = Tool::of(&world).with("LEASEHOLD_STREAMS", format!("{STREAM},clicks"));
+    tool.ok("pause --wait").await;
+    let refusal = "with --stream; 2 streams stay PAUSED until `leasehold resume`";
+    tool.fails("reset --to trim_horizon --apply", 2, refusal).await;
+}
+
+#[tokio::test]
 async fn the_handlers_function_is_said_to_be_no_reader() {
     let world = world(1).await;
     let handler = async || Json(json!({ "Environment": { "Variables": { "TABLE": "counts" } } }));
