@@ -18,7 +18,7 @@ pub(crate) fn filled_view(view: &str, restarts: bool) -> String {
         if restarts { "" } else { ", or add --yes if the handler only overwrites them" };
     format!(
         "the table {view} has items, and totals would count them twice: empty it while the stream is paused \
-         (`leasehold pause`){alternative}. {MARKERS}"
+         (`leasehold pause --wait`){alternative}. {MARKERS}"
     )
 }
 

@@ -22,7 +22,7 @@ async fn a_view_with_items_is_refused_before_any_change() {
     let Orders { world, tool, .. } = &with_two_items(|event| count_items(&event)).await;
     fill_view(world).await;
     let [_, notes] = tool.run(APPLY, 5).await;
-    assert_has(&notes, ["totals has items", "leasehold pause", "nothing was changed"]);
+    assert_has(&notes, ["totals has items", "leasehold pause --wait", "nothing was changed"]);
     assert!(world.dynamo.rows(TABLE).await.is_empty());
 }
 
