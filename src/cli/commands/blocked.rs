@@ -22,9 +22,7 @@ use crate::lease::consumption::Consumption;
 use crate::record::Record;
 
 const FILTER: &str = "LEASEHOLD_FILTER";
-
-const FIND_IT: &str = "to find it, deploy with BisectBatchOnFunctionError=true \
-                       (LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR)";
+const BISECT: &str = "LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR";
 
 pub(in crate::cli) async fn inspect(
     session: &Session,
@@ -65,11 +63,20 @@ pub(in crate::cli) async fn inspect(
     })?;
     // It comes last, because a long batch scrolls the heading away.
     if let Some(suspects) = blockage.as_ref().and_then(Blockage::suspects) {
+        let advice = how_to_find_the_cause(session);
         progress(format!(
-            "note: any of the {suspects} blocking records may be the cause; {FIND_IT}"
+            "note: any of the {suspects} blocking records may be the cause; {advice}"
         ));
     }
     Ok(())
+}
+
+/// A reader that bisects is blocked on several records until it is down to one, which takes long if its calls time out.
+fn how_to_find_the_cause(session: &Session) -> String {
+    match session.setting(BISECT).failure.bisect {
+        true => "the reader bisects them, so wait until one is left".to_owned(),
+        false => format!("to find it, deploy with BisectBatchOnFunctionError=true ({BISECT})"),
+    }
 }
 
 fn describe(shard: &str, blockage: Option<&Blockage>) -> Vec<String> {
@@ -130,7 +137,8 @@ pub(in crate::cli) async fn skip(
     warn(format!("this SKIPS {skipped}, after saving to {place}: {}", range(&next.records)));
     if let Some(suspects) = blockage.suspects().filter(|all| records.is_some_and(|it| it < *all)) {
         warn(format!(
-            "--records takes the first of {suspects} blocking records, and a later one may be the cause; {FIND_IT}"
+            "--records takes the first of {suspects} blocking records, and a later one may be the cause; {}",
+            how_to_find_the_cause(session)
         ));
     }
     let is_unpacked = next.records.iter().any(|record| record.sub_sequence.is_some());

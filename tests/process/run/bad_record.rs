@@ -41,6 +41,9 @@ async fn inspect_and_skip_say_how_to_find_the_record_in_a_batch() {
     let [_, note] = Running::start(laptop.tool("inspect 0")).ends(0).await;
     assert_has(&note, "any of the 3 blocking records may be the cause");
     assert_has(&note, "BisectBatchOnFunctionError=true");
+    let mut after_deployment = laptop.tool("inspect 0");
+    after_deployment.env("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true");
+    assert_last_line(&Running::start(after_deployment).ends(0).await[1], "wait until one is left");
     let [_, warnings] = Running::start(laptop.tool("skip 0 --records 1 --dry-run")).ends(0).await;
     assert_has(&warnings, "a later one may be the cause");
     let [advice, warnings] = Running::start(laptop.tool("skip 0")).ends(0).await;
