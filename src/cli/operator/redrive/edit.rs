@@ -13,8 +13,8 @@ use crate::record::{Record, change, kpl};
 /// The most records that are edited at once. In a longer text, nobody would notice a line that was lost.
 const MAX_RECORDS: usize = 100;
 
-const NARROW_DOWN: &str =
-    "`--apply --keep-going` delivers the healthy records, and saves the others in a new file";
+const NARROW_DOWN: &str = "`--apply --keep-going` without --edit delivers the healthy records, and saves the others in \
+                           a new file";
 
 /// A record that a redrive would deliver, and whose payload is text. It stands for all of its copies.
 #[derive(Clone, Debug)]
@@ -83,7 +83,12 @@ impl Redrive<'_> {
             for (record, (_, state)) in records.into_iter().zip(states) {
                 let refused = |why: &str| {
                     let which = format!("record {} of {}", record.sequence, batch.shard);
-                    ToolError::new(Exit::Refused, format!("cannot edit {which}: {why}"))
+                    let error =
+                        ToolError::new(Exit::Refused, format!("cannot edit {which}: {why}"));
+                    match self.list.batches.len() {
+                        1 => error,
+                        _ => error.and(format!("--skip {} leaves its batch out", batch.id)),
+                    }
                 };
                 match state {
                     RecordState::Failed => {}
@@ -103,8 +108,10 @@ impl Redrive<'_> {
                     continue;
                 }
                 if found.len() == MAX_RECORDS {
-                    let text =
-                        format!("cannot edit more than {MAX_RECORDS} records: {NARROW_DOWN}");
+                    let text = format!(
+                        "cannot edit more than {MAX_RECORDS} records: {NARROW_DOWN}; if that leaves too many, split the \
+                         file, which has a batch on each line, or redrive it to a program that corrects them"
+                    );
                     return Err(ToolError::new(Exit::Refused, text));
                 }
                 found.push(Editable {

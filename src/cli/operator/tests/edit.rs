@@ -253,12 +253,21 @@ async fn records_that_are_no_text_are_refused_with_the_reason() {
 }
 
 #[seeded::test]
+async fn a_refusal_names_the_batch_to_skip_if_there_are_others() {
+    let repair = Repair::of([b"\xff"]).await;
+    assert!(!repair.offered(&repair.original).await.unwrap_err().message.contains("--skip"));
+    repair.rewrite(|document| vec![document; 2]);
+    assert_fails(repair.offered(&repair.original).await, Exit::Refused, "--skip 1 leaves");
+}
+
+#[seeded::test]
 async fn a_hundred_records_are_the_most() {
     let numbers = |count| (0..count).map(|number: u32| number.to_string());
     let repair = Repair::of(numbers(100)).await;
     assert_eq!(repair.offered(&repair.original).await.unwrap().len(), 100);
     let repair = Repair::of(numbers(101)).await;
-    assert_fails(repair.offered(&repair.original).await, Exit::Refused, "more than 100 records");
+    let refusal = "more than 100 records: `--apply --keep-going` without --edit";
+    assert_fails(repair.offered(&repair.original).await, Exit::Refused, refusal);
 }
 
 #[seeded::test]
