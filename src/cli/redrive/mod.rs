@@ -124,7 +124,19 @@ pub(super) async fn run(
         (result, closed) => closed.and(result),
     };
     let printed = if arguments.json { say_json(&report) } else { Ok(()) };
-    report.conclude(result).and(printed)
+    report.conclude(result).map_err(|error| mention_edits(error, &report, &arguments)).and(printed)
+}
+
+/// Says how to continue after an edit. The same command would start again from the unedited records.
+fn mention_edits(error: ToolError, report: &Report, arguments: &RedriveArguments) -> ToolError {
+    let Some(edited) = report.edited_file.as_ref().filter(|_| !error.message.is_empty()) else {
+        return error;
+    };
+    // A file of kept records has all that is left, with the edits.
+    let hint = apply_hint(report.kept_file.as_ref().unwrap_or(edited), arguments);
+    error.and(format!(
+        "the edits are saved: continue with {hint}, and put --edit before --apply to correct a record again"
+    ))
 }
 
 fn selection(arguments: &RedriveArguments) -> Selection {

@@ -28,7 +28,7 @@ pub(super) struct Report {
     /// Those of the kept records that the stream's reader may have applied.
     unconfirmed: usize,
     /// The file with the kept records of a file, if any failed.
-    kept_file: Option<String>,
+    pub(super) kept_file: Option<String>,
     /// The file that `--edit` has saved, whose batches these are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) edited_file: Option<String>,

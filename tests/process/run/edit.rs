@@ -39,6 +39,13 @@ impl Laptop {
         self.set([("EDITOR", editor.as_str())]);
     }
 
+    /// Runs the last command that `text` suggests.
+    fn paste(&self, text: &str) -> Running {
+        let mut shell = self.command("sh");
+        shell.args(["-c", &text.rsplit('`').nth(1).unwrap().replacen("leasehold", TOOL, 1)]);
+        Running::start(shell)
+    }
+
     fn edited_files(&self) -> Vec<String> {
         let names = self.directory.path().read_dir().unwrap();
         let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -98,11 +105,38 @@ async fn without_apply_the_edits_are_only_saved_for_the_suggested_command() {
     assert_has(&plan, "an edit has dropped them");
     assert!(laptop.delivered().is_empty());
 
-    let mut pasted = laptop.command("sh");
-    let suggested = plan.rsplit('`').nth(1).unwrap().replacen("leasehold", r#""$0""#, 1);
-    pasted.args(["-c", &suggested, TOOL]);
-    assert_last_line(&Running::start(pasted).ends(0).await[1], "1 record applied, 1 deleted");
+    assert_last_line(&laptop.paste(&plan).ends(0).await[1], "1 record applied, 1 deleted");
     assert_eq!(laptop.delivered(), ["fixed"]);
+}
+
+#[tokio::test]
+async fn a_correction_that_fails_is_continued_with_the_suggested_command() {
+    for (flag, file) in [("", "--from edited-"), (" --keep-going", "--from kept-")] {
+        let mut laptop = Laptop::with_failed(&["typo"]).await;
+        laptop.edit_with_sed("s/typo/fixed/");
+        let handler = format!("test -e deployed && {HANDLER}");
+        let [_, error] = laptop.start(&format!("{EDIT}{flag}"), &handler).ends(1).await;
+        assert_last_line(&error, file);
+
+        std::fs::write(laptop.path("deployed"), "").unwrap();
+        laptop.paste(&error).ends(0).await;
+        assert_eq!(laptop.delivered(), ["fixed"]);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn a_terminal_returns_to_its_text_after_a_slip() {
+    let mut laptop = Laptop::with_failed(&["typo"]).await;
+    // The first visit loses the record's number, and the second restores it.
+    laptop.edit_with_sed("s/^fixed/1: fixed/; s/1: typo/fixed/");
+    for (answer, code, delivered) in [("\n", 2, &[][..]), ("y\n", 0, &["fixed"][..])] {
+        let mut terminal = on_terminal(&laptop, EDIT, &["sh", "-c", HANDLER]);
+        terminal.prints("Edit again? [y/N]").await;
+        terminal.child.stdin.as_mut().unwrap().write_all(answer.as_bytes()).await.unwrap();
+        assert_has(&terminal.ends(code).await[0], "Waiting for the editor to close");
+        assert_eq!(laptop.delivered(), delivered);
+    }
 }
 
 #[tokio::test]

@@ -38,7 +38,10 @@ impl Editor {
             Ok(status) => format!("failed ({status})"),
             Err(error) => format!("cannot be started ({error})"),
         };
-        let text = format!("the editor {:?} {problem}; nothing was changed", self.0);
+        let text = format!(
+            "the editor {:?} {problem}: see VISUAL and EDITOR; nothing was changed",
+            self.0
+        );
         Err(ToolError::new(Exit::Failed, text))
     }
 

@@ -61,7 +61,7 @@ pub(super) async fn run(
         return Ok(None);
     }
 
-    // Whatever can fail does so before the operator has typed anything.
+    // These come first, so that they cannot fail after the operator has typed anything.
     let editor = Editor::from_environment()?;
     let now = context.store.now().as_millis();
     let path = PathBuf::from(format!("edited-{}-{now}.jsonl", context.stream.name()));
@@ -69,8 +69,7 @@ pub(super) async fn run(
     let draft = DraftFile::create(draft::write(&records))?;
 
     let work = async {
-        editor.open(draft.path()).await?;
-        let edits = draft::read(&draft.text()?, &records)?;
+        let edits = edit_until_valid(&editor, &draft, &records).await?;
         confirm_drops(&edits, arguments.yes)?;
         redrive.save_edited(&edits, file).await?;
         progress(summary(&edits, &path));
@@ -82,6 +81,26 @@ pub(super) async fn run(
             Some(kept) => error.and(format!("your text is kept in {kept:?}")),
             None => error,
         }),
+    }
+}
+
+/// After a slip, a terminal may return to the same text. Another command would start from the unedited records.
+async fn edit_until_valid<'a>(
+    editor: &Editor,
+    draft: &DraftFile,
+    records: &'a [Editable],
+) -> Result<Vec<Edit<'a>>, ToolError> {
+    loop {
+        // An editor with its own window shows nothing here, and Ctrl-C leaves the file behind.
+        progress(format!("Waiting for the editor to close {:?}.", draft.path()));
+        editor.open(draft.path()).await?;
+        match draft::read(&draft.text()?, records) {
+            Err(slip) if slip.exit == Exit::Usage && stdin().is_terminal() => {
+                warn(&slip.message);
+                confirm("Edit again?").map_err(|_| slip)?;
+            }
+            result => return result,
+        }
     }
 }
 
