@@ -22,14 +22,21 @@ async fn a_brief_outage_of_the_handler_is_shown_at_once_and_outlasted() {
     assert!(orders.is_exact().await);
 }
 
-/// §backfill-once
-#[seeded::test]
-async fn a_rejected_item_is_named_after_one_retry_time_and_a_repeat_continues_with_it() {
+/// The keys and the error of the item that [`one_batch_with_a_bad_item`] rejects.
+const BAD_ITEM: &str = r#"{"id":{"N":"12"}}: +12:0 is bad"#;
+
+fn one_batch_with_a_bad_item() -> Orders {
     let mut orders = Orders::new(1, 64);
     orders.settings.batch_size = 64;
     orders.rejected.lock().unwrap().insert("+12:0".to_owned());
-    let blame = r#"the item {"id":{"N":"12"}}: +12:0 is bad;"#;
-    assert_fails(orders.backfill().await, Exit::Failed, blame);
+    orders
+}
+
+/// §backfill-once
+#[seeded::test]
+async fn a_rejected_item_stops_the_backfill_until_the_handler_is_fixed() {
+    let orders = one_batch_with_a_bad_item();
+    assert_fails(orders.backfill().await, Exit::Failed, &format!("the item {BAD_ITEM};"));
     let retried = orders.notes.lock().unwrap()[0].0.elapsed();
     assert!(retried.abs_diff(RETRY_TIME) < secs(30), "{retried:?}");
     assert!(!orders.bank.counts().is_empty() && !orders.bank.has("+12:0"));
@@ -41,23 +48,17 @@ async fn a_rejected_item_is_named_after_one_retry_time_and_a_repeat_continues_wi
 
 #[seeded::test]
 async fn a_rejected_item_is_named_once_it_fails_alone_and_after_an_interrupt() {
-    let mut orders = Orders::new(1, 64);
-    orders.settings.batch_size = 64;
-    orders.rejected.lock().unwrap().insert("+12:0".to_owned());
-    let blame = r#"{"id":{"N":"12"}}: +12:0 is bad"#;
+    let orders = one_batch_with_a_bad_item();
     let interrupt = async {
-        until(async || orders.has_noted(r#"{"id""#)).await;
+        until(async || orders.has_noted(BAD_ITEM)).await;
         orders.stop.cancel();
     };
     let (result, ()) = tokio::join!(biased; orders.backfill(), interrupt);
-    assert_fails(
-        result,
-        Exit::Failed,
-        &format!("interrupted; the handler fails on the item {blame}"),
-    );
+    let ending = format!("interrupted; the handler fails on the item {BAD_ITEM}");
+    assert_fails(result, Exit::Failed, &ending);
     let notes = orders.notes.lock().unwrap().clone();
     let (named, note) = notes.iter().find(|(_, note)| note.contains(r#"{"id""#)).unwrap();
-    assert!(note == blame && *named - notes[0].0 < secs(15), "{notes:?}");
+    assert!(note == BAD_ITEM && *named - notes[0].0 < secs(15), "{notes:?}");
 }
 
 #[seeded::test]
