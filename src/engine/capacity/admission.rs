@@ -34,18 +34,25 @@ pub(super) struct Admission {
 
 #[derive(Debug, Default)]
 struct Permits {
-    /// When each was issued, and its slots; the oldest first.
-    live: BTreeMap<u64, (Instant, usize)>,
+    /// By number, and so the oldest first.
+    live: BTreeMap<u64, LivePermit>,
     used: usize,
-    last: u64,
+    issued: u64,
+}
+
+#[derive(Debug)]
+struct LivePermit {
+    issued_at: Instant,
+    slots: usize,
 }
 
 impl Permits {
     fn expire(&mut self, life: Duration) {
-        while let Some(oldest) =
-            self.live.first_entry().filter(|oldest| oldest.get().0.elapsed() >= life)
+        while let Some(oldest) = self.live.first_entry()
+            && oldest.get().issued_at.elapsed() >= life
         {
-            self.used -= oldest.remove().1;
+            let expired = oldest.remove();
+            self.used -= expired.slots;
         }
     }
 }
@@ -73,6 +80,7 @@ impl Admission {
             if let Some(permit) = self.try_admit(slots) {
                 return permit;
             }
+            // A permit that expires wakes nobody, so this polls too.
             let _ = timeout(SHORT_LIFE / 2, released).await;
         }
     }
@@ -85,10 +93,11 @@ impl Admission {
         if permits.used + slots > self.slots {
             return None;
         }
+
         permits.used += slots;
-        permits.last += 1;
-        let number = permits.last;
-        permits.live.insert(number, (Instant::now(), slots));
+        permits.issued += 1;
+        let number = permits.issued;
+        permits.live.insert(number, LivePermit { issued_at: Instant::now(), slots });
         Some(Permit { admission: self.clone(), number })
     }
 
@@ -133,17 +142,21 @@ pub(crate) struct Permit {
 impl Permit {
     /// The same permit for the work's real size, which may exceed the limit; `None` if that needs no slot.
     pub(super) fn resized(self, slots: usize) -> Option<Self> {
-        (slots > 0).then(|| {
-            self.set_slots(Some(slots));
-            self
-        })
+        if slots == 0 {
+            return None;
+        }
+        self.set_slots(slots);
+        Some(self)
     }
 
-    fn set_slots(&self, slots: Option<usize>) {
+    fn set_slots(&self, slots: usize) {
         let mut permits = self.admission.permits();
-        let Some((issued, before)) = permits.live.remove(&self.number) else { return };
-        permits.live.extend(slots.map(|slots| (self.number, (issued, slots))));
-        permits.used = permits.used - before + slots.unwrap_or(0);
+        // An expired permit has already given its slots back.
+        let Some(before) = permits.live.remove(&self.number) else { return };
+        if slots > 0 {
+            permits.live.insert(self.number, LivePermit { slots, ..before });
+        }
+        permits.used = permits.used - before.slots + slots;
         drop(permits);
         self.admission.released.notify_waiters();
     }
@@ -151,6 +164,6 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.set_slots(None);
+        self.set_slots(0);
     }
 }

@@ -95,6 +95,7 @@ impl Demand {
         let renewals = renewal_work(shard_seconds);
         let needed = self.needed / self.observed * shard_seconds;
         let factor = (needed + renewals) / (self.done + renewals);
+        // A period without a page divides by zero, and shows no overload.
         if factor.is_finite() { factor.max(1.0) } else { 1.0 }
     }
 
@@ -136,10 +137,11 @@ pub(super) fn remedy(needed_mb: u32) -> String {
 
 /// The memory for a read-ahead budget that is `factor` times as large.
 pub(super) fn memory_for_pages(memory_mb: u32, factor: f64) -> u32 {
+    // The extra MB makes the advice exceed the current size.
     round_up(f64::from(memory_mb) * factor.max(1.0) + 1.0).min(MAX_MEMORY_MB)
 }
 
-/// The memory at which one run has the CPU to renew and poll so many shards.
+/// The memory at which one run has the CPU to renew and poll so many shards: 1 MB for each.
 pub(super) fn memory_for_shards(shards: usize) -> u32 {
     round_up(shards as f64).min(MAX_MEMORY_MB)
 }

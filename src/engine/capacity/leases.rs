@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::{Capacity, LEASES_PER_MB, advice};
 
 /// Streams that open late may together exceed the limit by one in this many, so that none is left unread.
-const LATECOMERS: usize = 4;
+const LATE_STREAM_DIVISOR: usize = 4;
 
 /// One stream's part in the count of leases. It is withdrawn when this is dropped.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ impl LeaseCount {
         Self { capacity: capacity.clone(), count: 0, has_warned: false }
     }
 
-    /// The stream now has so many leases, held or being acquired.
+    /// Sets the number of leases that the stream holds or is acquiring.
     pub(crate) fn set(&mut self, count: usize) {
         if let Some(quota) = &self.capacity.0 {
             quota.leases.fetch_add(count, Ordering::Relaxed);
@@ -36,15 +36,16 @@ impl LeaseCount {
     pub(crate) fn limit(&self) -> Option<usize> {
         let quota = self.capacity.0.as_ref()?;
         let total = quota.memory_mb as usize * LEASES_PER_MB;
-        let least = total.div_ceil(LATECOMERS * quota.streams.load(Ordering::Relaxed));
-        Some(total.saturating_sub(self.of_others()).max(least))
+        let guaranteed =
+            total.div_ceil(LATE_STREAM_DIVISOR * quota.streams.load(Ordering::Relaxed));
+        Some(total.saturating_sub(self.of_other_streams()).max(guaranteed))
     }
 
     pub(crate) fn is_full(&self) -> bool {
         self.limit().is_some_and(|limit| self.count >= limit)
     }
 
-    fn of_others(&self) -> usize {
+    fn of_other_streams(&self) -> usize {
         let all = self.capacity.0.as_ref().map(|quota| quota.leases.load(Ordering::Relaxed));
         all.unwrap_or(0).saturating_sub(self.count)
     }
@@ -59,7 +60,7 @@ impl LeaseCount {
         let memory_mb = quota.memory_mb;
         let held = self.count;
         let left = wanted - self.count;
-        let needed_mb = advice::memory_for_shards(self.of_others() + wanted);
+        let needed_mb = advice::memory_for_shards(self.of_other_streams() + wanted);
         tracing::warn!(
             event = "shard_limit",
             memory_mb,

@@ -79,6 +79,7 @@ impl Capacity {
 
     pub(super) fn measured_by(memory_mb: u32, clock: CpuClock) -> Self {
         let cpu = Arc::new(CpuMeter::new(f64::from(memory_mb) / f64::from(MB_PER_VCPU), clock));
+        // With fewer slots than the largest page takes, that page would never be admitted.
         let slots = (memory_mb as usize / MB_PER_SLOT).max(MAX_SLOTS);
         Self(Some(Arc::new(Quota {
             memory_mb,
@@ -104,7 +105,7 @@ impl Capacity {
         }
     }
 
-    /// Waits until a page may be fetched that is expected to have so many bytes; `None`: as many as fit.
+    /// Waits until a page may be fetched that is expected to have so many bytes. `None` counts as the largest.
     pub(crate) async fn admit_page(&self, bytes: Option<usize>) -> Option<Permit> {
         let slots = bytes.map_or(MAX_SLOTS, |bytes| slots(bytes).max(1));
         let permit = self.0.as_ref()?.pages.admit(slots).await;

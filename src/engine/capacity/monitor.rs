@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{Capacity, CpuSpan, Quota, advice};
+use super::{Capacity, CpuSpan, Demand, Quota, advice};
 
 /// A limit is reported when two periods of this length in a row show it: the start of a run is always busy.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -29,20 +29,30 @@ impl Capacity {
 }
 
 impl Quota {
+    /// Waits until two periods in a row have had a bottleneck, and returns that of the second.
     async fn lasting_bottleneck(&self, shortfall: impl Fn() -> Option<f64>) -> Bottleneck {
         let mut cpu = CpuSpan::start(&self.cpu);
         let mut was_limited = false;
         loop {
             sleep(PERIOD).await;
-            match self.bottleneck(cpu.lap().unwrap_or(0), shortfall()) {
+            let percent = cpu.lap().unwrap_or(0);
+            let shortfall = shortfall();
+            let demand = std::mem::take(&mut *self.demand());
+            match self.bottleneck(percent, shortfall, demand) {
                 Some(bottleneck) if was_limited => return bottleneck,
                 found => was_limited = found.is_some(),
             }
         }
     }
 
-    fn bottleneck(&self, percent: u64, shortfall: Option<f64>) -> Option<Bottleneck> {
-        let demand = std::mem::take(&mut *self.demand());
+    /// What limited the run in a period in which it used `percent` of its CPU quota.
+    fn bottleneck(
+        &self,
+        percent: u64,
+        shortfall: Option<f64>,
+        demand: Demand,
+    ) -> Option<Bottleneck> {
+        // The CPU comes first, because pages that wait for it also fill the read-ahead budget.
         if advice::is_cpu_limited(percent) {
             let overload = demand.overload(PERIOD);
             let needed_mb = advice::memory_for_cpu(self.memory_mb, percent, overload);

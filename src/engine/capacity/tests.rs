@@ -66,13 +66,18 @@ impl Deployment {
     }
 
     /// A relay run of two minutes, in a process of its own.
-    async fn run(&self, is_aware: bool, max_shards: usize) -> Summary {
-        self.run_with(Count, is_aware, max_shards).await
+    async fn run(&self, knows_quota: bool, max_shards: usize) -> Summary {
+        self.run_with(Count, knows_quota, max_shards).await
     }
 
-    async fn run_with(&self, handler: impl Handler, is_aware: bool, max_shards: usize) -> Summary {
+    async fn run_with(
+        &self,
+        handler: impl Handler,
+        knows_quota: bool,
+        max_shards: usize,
+    ) -> Summary {
         let cpu = Arc::<SlowCpu>::default();
-        let capacity = if is_aware { cpu.capacity() } else { Capacity::default() };
+        let capacity = if knows_quota { cpu.capacity() } else { Capacity::default() };
         let writer = cpu.clone();
         let table = SharedTable::new(self.table.clone(), move || writer.clone().call());
         let source = SharedStreams::new([("orders", self.stream.clone())], move |page| {
@@ -172,7 +177,7 @@ async fn streams_share_the_limit_on_leases() {
 
 /// A slow table or a slow handler uses no CPU, and must not hold up other shards.
 #[seeded::test]
-async fn work_that_only_waits_keeps_nothing_out() {
+async fn permits_expire_quickly_while_the_cpu_is_idle() {
     let capacity = Arc::<SlowCpu>::default().capacity();
     let began = Instant::now();
     let mut waiting = Vec::new();
