@@ -1,10 +1,11 @@
 //! A readers-writer lock over the handler calls of a process, so that a suspect call can run alone.
 //!
+//! A call is *suspect* if its batch may have crashed an earlier process. If it crashes alone, no other batch is blamed.
+//!
 //! Every wait has a timeout, because a call may never end. No permit is handed from one task to another, as tokio's
 //! locks do, because the receiver may have no thread to run on.
 
 use std::collections::BTreeMap;
-use std::mem::replace;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -56,20 +57,35 @@ impl Isolation {
 
     /// Waits until a call may start beside others. It waits for reservations for at most `max_wait`.
     pub(crate) async fn shared(&self, max_wait: Duration) -> CallSlot {
-        self.drain(Role::Reserved, max_wait).await;
-        let issue =
-            |state: &mut State| (!state.is_exclusive).then(|| self.issue(state, Role::Running));
+        // The call goes ahead even if a reservation remains, since the suspect call may never come.
+        self.wait_until_none(Role::Reserved, max_wait).await;
+
+        let issue = |state: &mut State| {
+            if state.is_exclusive { None } else { Some(self.issue(state, Role::Running)) }
+        };
         CallSlot { _ticket: self.wait_for(issue).await, alone: None }
     }
 
     /// Waits until a call may start alone. Returns `None` if another call does not end.
     pub(crate) async fn exclusive(&self) -> Option<CallSlot> {
-        self.wait_for(|state| (!replace(&mut state.is_exclusive, true)).then_some(())).await;
-        let exclusion = Exclusion(self.clone());
-        self.drain(Role::Running, ISOLATION_TIMEOUT).await.then_some(())?;
+        // New calls are barred first, or the running ones might never all have ended.
+        let exclude = |state: &mut State| {
+            if state.is_exclusive {
+                return None;
+            }
+            state.is_exclusive = true;
+            Some(Exclusion(self.clone()))
+        };
+        let exclusion = self.wait_for(exclude).await;
+        let others_have_ended = self.wait_until_none(Role::Running, ISOLATION_TIMEOUT).await;
+        if !others_have_ended {
+            return None;
+        }
+
+        // The exclusion ends with the call, or after a timeout. It is kept in a task, because the call may block its
+        // thread. The extra time is for the shard's row to stop counting the call as a possible crash.
         let ended = CancellationToken::new();
         let alone = Some(ended.clone().drop_guard());
-        // In a task, because the call may block its thread. The extra time is for the row to stop counting the call.
         tokio::spawn(async move {
             let _ = timeout(ISOLATION_TIMEOUT + LEASE_DURATION, ended.cancelled()).await;
             drop(exclusion);
@@ -88,6 +104,7 @@ impl Isolation {
         self.0.changed.notify_waiters();
     }
 
+    /// Repeats `attempt` after each change of the state, until it returns a value.
     async fn wait_for<T>(&self, attempt: impl Fn(&mut State) -> Option<T>) -> T {
         loop {
             // Before the attempt, so that a change right after it is not missed.
@@ -99,18 +116,20 @@ impl Isolation {
         }
     }
 
-    /// Waits until no ticket has this role, and returns `true`; or until those that are left are older than `max_wait`.
-    async fn drain(&self, role: Role, max_wait: Duration) -> bool {
+    /// Waits until no ticket has this role, and returns `true`. Returns `false` once those that are left are older than
+    /// `max_wait`. Their age counts, and not this wait, so that a hanging call does not delay each later one again.
+    async fn wait_until_none(&self, role: Role, max_wait: Duration) -> bool {
         let newest = || {
             let state = lock(&self.0.state);
             state.tickets.range((role, 0)..=(role, u64::MAX)).next_back().map(|(_, issued)| *issued)
         };
-        let Some(at_first) = newest() else { return true };
+        let Some(newest_at_start) = newest() else { return true };
+
         loop {
             let changed = self.0.changed.notified();
             let Some(issued) = newest() else { return true };
             // Tickets that are issued meanwhile do not prolong the wait.
-            let until = issued.min(at_first) + max_wait;
+            let until = issued.min(newest_at_start) + max_wait;
             if until <= Instant::now() {
                 return false;
             }
@@ -141,6 +160,7 @@ impl CallSlot {
     }
 }
 
+/// Registers a running call or a reservation, until it is dropped.
 #[derive(Debug)]
 pub(super) struct Ticket {
     isolation: Isolation,
@@ -167,7 +187,7 @@ mod tests {
     const CALL: Duration = Duration::from_secs(25);
 
     #[seeded::test]
-    async fn an_exclusive_call_has_no_other_beside_it() {
+    async fn an_exclusive_call_runs_alone() {
         let isolation = Isolation::default();
         let one = isolation.shared(ISOLATION_TIMEOUT).await;
         let other = isolation.shared(ISOLATION_TIMEOUT).await;
@@ -180,9 +200,9 @@ mod tests {
         assert!(isolation.shared(ISOLATION_TIMEOUT).now_or_never().is_some());
     }
 
-    /// However many wait for it, and for each other.
+    /// The timeouts of the calls that wait for it do not add up.
     #[seeded::test]
-    async fn a_call_that_does_not_end_is_waited_for_once() {
+    async fn a_hanging_call_is_waited_for_only_once() {
         let isolation = Isolation::default();
         let began = Instant::now();
         let _endless = isolation.shared(ISOLATION_TIMEOUT).await;
@@ -192,7 +212,7 @@ mod tests {
             sleep(CALL).await;
         });
         join_all(calls).await;
-        // Each that begins is another one to wait for.
+        // Each call that starts is another one for the rest to wait for.
         assert!(began.elapsed() <= ISOLATION_TIMEOUT + 16 * CALL, "{:?}", began.elapsed());
     }
 
@@ -212,7 +232,7 @@ mod tests {
     }
 
     #[seeded::test]
-    async fn others_begin_beside_a_call_that_does_not_end() {
+    async fn the_exclusion_of_a_hanging_call_times_out() {
         let isolation = Isolation::default();
         let began = Instant::now();
         let _endless = isolation.exclusive().await.unwrap();
@@ -223,7 +243,7 @@ mod tests {
 
     /// All other calls wait meanwhile.
     #[seeded::test]
-    async fn a_call_that_has_ended_does_not_prolong_the_wait_for_one_that_hangs() {
+    async fn an_ended_call_does_not_extend_the_wait_for_a_hanging_one() {
         let isolation = Isolation::default();
         let began = Instant::now();
         let _endless = isolation.shared(ISOLATION_TIMEOUT).await;

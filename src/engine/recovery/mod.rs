@@ -2,7 +2,7 @@
 //!
 //! A crashed process cannot say what it was handling. So after an expired lease, calls are written to the row before
 //! they start, and taken back when they return. What happens to a batch then depends only on its count of calls that
-//! never returned:
+//! never returned, [`Attempts::unended`]:
 //!
 //! | Crashes | The batch |
 //! |---|---|
@@ -41,15 +41,15 @@ pub(super) struct CallPlan {
 /// The recovery of one shard. It handles one batch at a time until it is dropped.
 #[derive(Debug)]
 pub(super) struct CrashTracker {
-    /// The calls so far, and the next one to record. The 1st, 2nd, 3rd, 5th, 9th … are recorded, so that a few crashes
-    /// bring the checkpoint to the culprit at the cost of a few writes.
     calls: u64,
+    /// The number of the next call to record in the row, counted from 0.
     next_recorded: u64,
-    acquired: Instant,
+    acquired_at: Instant,
     /// When the first batch arrived, not counting waits for other shards.
-    began: Option<Instant>,
-    /// The lanes in which the crashed owner may have worked.
-    lanes: u32,
+    first_batch_at: Option<Instant>,
+    /// The number of lanes (a shard's concurrent queues) in which the crashed owner may have worked.
+    crashed_lanes: u32,
+    /// Routes all records through one lane, so that a crash points to one batch.
     _single_lane: DropGuard,
     /// Makes other shards wait for this one's first call.
     priority: Option<Ticket>,
@@ -63,29 +63,35 @@ impl CrashTracker {
         attempts: Attempts,
         lanes: &Lanes,
     ) -> Option<Self> {
+        // A lease that was released in good order may still count an earlier owner's crashes.
         let stored = taken.row.progress().attempts.unwrap_or_default();
         if !taken.had_expired && stored.unended == 0 {
             return None;
         }
+
         let policy = context.read.policy_for_unended_calls();
-        let a_batch = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
-        // Without a retry limit the culprit is never given up, so it need not be found exactly.
-        let (crashed_lanes, page) = match policy.retries {
-            None => (1, a_batch),
-            Some(_) => (context.read.lanes.get(), a_batch.saturating_mul(10)),
+        let batch_size = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
+        // Without a retry limit the culprit is never given up, so it need not be found exactly. The page limit bounds
+        // the records that are still queued in the single lane when recovery ends.
+        let (crashed_lanes, page_limit) = match policy.retries {
+            None => (1, batch_size),
+            Some(_) => (context.read.lanes.get(), batch_size.saturating_mul(10)),
         };
+
+        // Other shards wait for a suspect batch, or their calls would crash with it. After two crashes it is delayed
+        // instead, so that they progress.
         let goes_first = attempts.unended < 2 && policy.may_have_crashed(attempts);
-        let priority = goes_first.then(|| context.isolation.reserve());
-        Some(Self::new(crashed_lanes, lanes.one_by_one(page), priority))
+        let priority = if goes_first { Some(context.isolation.reserve()) } else { None };
+        Some(Self::new(crashed_lanes, lanes.one_by_one(page_limit), priority))
     }
 
-    fn new(lanes: usize, single_lane: DropGuard, priority: Option<Ticket>) -> Self {
+    fn new(crashed_lanes: usize, single_lane: DropGuard, priority: Option<Ticket>) -> Self {
         Self {
             calls: 0,
             next_recorded: 0,
-            acquired: Instant::now(),
-            began: None,
-            lanes: u32::try_from(lanes).unwrap_or(u32::MAX),
+            acquired_at: Instant::now(),
+            first_batch_at: None,
+            crashed_lanes: u32::try_from(crashed_lanes).unwrap_or(u32::MAX),
             _single_lane: single_lane,
             priority,
         }
@@ -99,15 +105,25 @@ impl CrashTracker {
         len: usize,
         spare: Option<Duration>,
     ) -> CallPlan {
+        // Only the 1st, 2nd, 3rd, 5th, 9th … call is recorded. A few crashes then bring the checkpoint to the culprit,
+        // at the cost of a few writes.
         let number = self.calls;
         self.calls += 1;
         if number != self.next_recorded {
             return CallPlan::default();
         }
         self.next_recorded = (2 * number).max(1);
-        let longest = spare.map_or(ISOLATION_TIMEOUT, |spare| ISOLATION_TIMEOUT.min(spare / 2));
-        let doublings = attempts.unended.checked_sub(2).filter(|_| number == 0);
-        let delay = doublings.map(|n| CRASH_DELAY.saturating_mul(1 << n.min(10)).min(longest));
+
+        // A batch that has crashed twice is delayed before this lease's first call, for longer with each further crash.
+        let delay = if number == 0 && attempts.unended >= 2 {
+            let longest = spare.map_or(ISOLATION_TIMEOUT, |spare| ISOLATION_TIMEOUT.min(spare / 2));
+            let doublings = (attempts.unended - 2).min(10);
+            Some(CRASH_DELAY.saturating_mul(1 << doublings).min(longest))
+        } else {
+            None
+        };
+
+        // Two crashes have identified the culprit. Further ones must be its own only if they count towards giving it up.
         let needs_proof = policy.retries.is_some() || attempts.unended < 2;
         let is_alone = needs_proof && policy.may_have_crashed(attempts);
         CallPlan { delay, is_alone, record: Some(policy.started(attempts, len)) }
@@ -135,26 +151,26 @@ impl CrashTracker {
         self.priority = None;
     }
 
-    /// Starts the clock, at the first batch.
+    /// Notes that a batch has arrived. The time that recovery must cover counts from the first.
     pub(super) fn begin(&mut self) {
-        self.began.get_or_insert_with(Instant::now);
+        self.first_batch_at.get_or_insert_with(Instant::now);
     }
 
-    /// Takes a wait for other shards off the clock.
+    /// Excludes a wait for other shards from the time that recovery has covered.
     pub(super) fn exclude(&mut self, wait: Duration) {
-        self.began = self.began.map(|began| began + wait);
+        self.first_batch_at = self.first_batch_at.map(|at| at + wait);
     }
 
     /// Whether the records that arrive now are too new to have caused the crash.
     pub(super) fn has_expired(&self) -> bool {
-        self.acquired.elapsed() >= LONGEST_RUN
+        self.acquired_at.elapsed() >= LONGEST_RUN
     }
 
     /// Whether this run has covered all that the crashed owner could have reached after its last renewal: a lease and
     /// the `longest` call, in each lane.
     pub(super) fn is_complete(&self, longest: Duration) -> bool {
-        let time = (LEASE_DURATION + longest).saturating_mul(self.lanes).min(LONGEST_RUN);
-        self.began.is_some_and(|began| began.elapsed() >= time)
+        let time = (LEASE_DURATION + longest).saturating_mul(self.crashed_lanes).min(LONGEST_RUN);
+        self.first_batch_at.is_some_and(|at| at.elapsed() >= time)
     }
 }
 
@@ -170,7 +186,7 @@ mod tests {
     }
 
     #[seeded::test]
-    async fn recovery_is_complete_when_one_lane_has_done_the_work_of_all() {
+    async fn recovery_lasts_a_lease_and_a_call_per_lane() {
         let secs = Duration::from_secs;
         for (lanes, call, expected) in [(1, 0, 10), (10, 2, 120), (10, 600, 900)] {
             let mut recovery = recovery(lanes);
