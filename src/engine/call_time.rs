@@ -27,7 +27,8 @@ impl CallTime {
 
     /// Records a successful call. An outlier is forgotten over a few dozen calls.
     pub(crate) fn record(&mut self, call: Duration) {
-        self.longest = self.longest.map(|longest| longest * 7 / 8).max(Some(call));
+        let decayed = self.longest.unwrap_or_default() * 7 / 8;
+        self.longest = Some(decayed.max(call));
     }
 
     /// The longest recent successful call, if there was one.
@@ -38,8 +39,11 @@ impl CallTime {
     /// The time to set aside for a call. An unknown call gets half of the run. If that is not enough the run fails,
     /// so that the call is not cut off silently in run after run.
     fn allowance(&self) -> Option<Duration> {
-        let measured = self.longest.map(|longest| 2 * longest);
-        self.declared.or(measured).or(self.run.total.map(|total| total / 2))
+        match (self.declared, self.longest) {
+            (Some(declared), _) => Some(declared),
+            (None, Some(longest)) => Some(2 * longest),
+            (None, None) => self.run.total.map(|total| total / 2),
+        }
     }
 
     /// Whether an optional call can safely start with this much time `left`.
@@ -49,7 +53,8 @@ impl CallTime {
 
     /// Whether a call has a chance to finish. A handler that declares its time checks that itself, per request.
     pub(crate) fn may_fit(&self, left: Option<Duration>) -> bool {
-        self.declared.is_some() || left.is_none_or(|left| self.longest <= Some(left))
+        self.declared.is_some()
+            || self.longest.zip(left).is_none_or(|(longest, left)| longest <= left)
     }
 
     /// Whether a call that cannot be cancelled may start, if the `longest` so far took this long. Half of the run is
@@ -70,18 +75,26 @@ impl CallTime {
         let stop_at = self.run.stop_at?;
         let ends = self.run.ends?;
         // The run may hold many more leases by then, and so cancel its calls as early as it can.
-        let latest = ends.cancel_for(Duration::MAX).checked_sub(self.allowance()?);
-        let early = latest.and_then(|at| at.min(stop_at).checked_sub(BATCH_LINGER.min(total / 10)));
-        Some(early.unwrap_or_else(Instant::now))
+        let earliest_cancel = ends.cancel_for(Duration::MAX);
+        let latest_start = earliest_cancel.checked_sub(self.allowance()?);
+        let margin = BATCH_LINGER.min(total / 10);
+
+        // If the call is too long even to subtract, the batch does not wait at all.
+        let flush_at = latest_start.and_then(|at| at.min(stop_at).checked_sub(margin));
+        Some(flush_at.unwrap_or_else(Instant::now))
     }
 
     /// When to release the stream's shards: once no call of the declared time fits, they are of use only to other runs.
     /// A call that needs over half of the run may never fit, and the run stays so that it can report that.
     pub(crate) fn stop_at(&self) -> Option<Instant> {
-        let call =
-            self.declared.filter(|call| Some(*call) <= self.run.total.map(|total| total / 2));
-        let latest = self.run.ends.zip(call).and_then(|(ends, call)| ends.cancel.checked_sub(call));
-        self.run.stop_at.map(|stop_at| latest.map_or(stop_at, |latest| latest.min(stop_at)))
+        let planned = self.run.stop_at?;
+        if let Some(call) = self.declared
+            && self.run.total.is_some_and(|total| call <= total / 2)
+            && let Some(latest_start) = self.run.ends.and_then(|ends| ends.cancel.checked_sub(call))
+        {
+            return Some(latest_start.min(planned));
+        }
+        Some(planned)
     }
 }
 

@@ -62,8 +62,12 @@ impl HeldShard {
         let progress = self.window.as_ref()?.progress();
         let ShardActivity { tip, confirmed_to, .. } = *lock(&self.activity);
         let watermark = self.lease.watermark();
-        let confirmed_to = confirmed_to.filter(|_| tip == Some(watermark.next_index()));
-        progress.final_call_when_idle(watermark.done_to(tip).max(confirmed_to))
+        let mut done_to = watermark.done_to(tip);
+        // Empty pages show only that all earlier records were read. They count once all of those are done.
+        if tip == Some(watermark.next_index()) {
+            done_to = done_to.max(confirmed_to);
+        }
+        progress.final_call_when_idle(done_to)
     }
 }
 

@@ -3,8 +3,9 @@
 //! DynamoDB cancels a transaction that meets another one at an item, and bills it. Turns only avoid that: nothing
 //! depends on them for correctness. A holder that takes too long is therefore ignored.
 //!
-//! A ticket's turn begins as soon as all its items are free, even if earlier tickets wait for some of them. In strict
-//! order, tickets would wait for others that only wait, and a few overlaps would chain all shards together.
+//! A *ticket* is one transaction's place in the queue. Its turn begins as soon as all its items are free, even if earlier
+//! tickets wait for some of them. In strict order, tickets would wait for others that only wait, and a few overlaps
+//! would chain all shards together.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -54,6 +55,7 @@ struct Ticket {
     passes: u32,
     /// The item that was last found held. Trying it first spares most lookups when many tickets wait for one item.
     obstacle: Option<ItemId>,
+    /// Cancelled as the signal that its turn has begun.
     begun: CancellationToken,
 }
 
@@ -93,7 +95,9 @@ impl State {
     fn begin(&mut self, number: u64) {
         let Some(ticket) = self.waiting.remove(&number) else { return };
         for (_, earlier) in self.waiting.range_mut(..number) {
-            earlier.passes += u32::from(earlier.overlaps(&ticket));
+            if earlier.overlaps(&ticket) {
+                earlier.passes += 1;
+            }
         }
 
         // The time runs from now, and not from when its task wakes, because that may have no thread to run on.
@@ -176,7 +180,7 @@ impl ItemTurn {
         self.unknown_tables.is_empty()
     }
 
-    /// Has `store` asked for the keys that this turn lacks, so that later ones are complete. Does not wait for them.
+    /// Asks `store` for the keys that this turn lacks, so that later ones are complete. Does not wait for them.
     pub(super) fn look_up_keys(&self, store: &Arc<dyn LeaseStore>) {
         for table in &self.unknown_tables {
             self.turns.keys.look_up(table, store);

@@ -28,6 +28,7 @@ pub(crate) struct OpenStream {
 struct LatestDescription {
     at: Instant,
     row: StreamRow,
+    /// How far back the stream has records, if it reports its retention.
     horizon: Option<Horizon>,
     server_time: Option<Timestamp>,
     largest_record: Option<usize>,
@@ -74,20 +75,20 @@ impl OpenStream {
         lock(&self.described).row.clone()
     }
 
-    /// See [`Horizon::survivor`].
-    pub(crate) fn survivor(&self) -> Option<Timestamp> {
+    /// The arrival time of a record that was read although the stream's row says that it had expired, if there is one.
+    pub(crate) fn retention_correction(&self) -> Option<Timestamp> {
         lock(&self.described).horizon?.survivor()
     }
 
     /// Whether to describe the stream again with the next listing. Retention can change, clocks drift, and the stream
     /// may be replaced.
     pub(crate) fn is_stale(&self) -> bool {
-        self.survivor().is_some() || lock(&self.described).at.elapsed() >= LONGEST_RUN
+        self.retention_correction().is_some() || lock(&self.described).at.elapsed() >= LONGEST_RUN
     }
 
     /// The longest time until the next listing. A corrected retention is stored with one, even in a short run.
     pub(crate) fn listing_deadline(&self) -> Option<Duration> {
-        self.survivor().map(|_| GAP_CHECK)
+        self.retention_correction().map(|_| GAP_CHECK)
     }
 
     /// The stream's limit on the size of a record, if it reported one.

@@ -13,13 +13,15 @@ use crate::subscription::run::{Ends, Run};
 pub(crate) struct RunSettings {
     pub(crate) began: Instant,
     pub(crate) max_shards: Option<NonZeroUsize>,
+    /// Set in a relay, where one run reads all shards: how far ahead an idle run waits for their release.
     pub(crate) relay: Option<Duration>,
     pub(crate) stop_when_caught_up: bool,
     pub(crate) idle_exit: Option<Duration>,
-    pub(crate) recovers: bool,
+    /// Whether it was started after a crash, to acquire the leases that then expire.
+    pub(crate) is_recovery_run: bool,
     /// The most working runs, if this is a relay that scales out.
     pub(crate) max_runs: Option<usize>,
-    /// Whether it applies to be the permanent standby.
+    /// Whether it applies to be the permanent standby: the idle run that stays in case an owner stops.
     pub(crate) keeps_standby: bool,
     /// Whether `leasehold run` started it.
     pub(crate) is_local: bool,
@@ -40,16 +42,23 @@ impl RunSettings {
     pub(crate) fn new(run: &Run, ends: Option<&Ends>) -> Self {
         let now = Instant::now();
         let total = ends.map(|ends| ends.deadline.saturating_duration_since(now));
+
+        // Only a relay adds runs under load, and with a shard limit it is spread by that limit alone.
         let may_scale = run.relay.is_some() && run.max_shards.is_none() && !run.stop_when_caught_up;
+        let max_runs = run.max_runs.get();
+        let max_runs = if may_scale && max_runs > 1 { Some(max_runs) } else { None };
+        // A recovery run, and one that only catches up, must end when they have nothing to do.
+        let keeps_standby = run.standby && !run.recovers && !run.stop_when_caught_up;
+
         Self {
             began: now,
             max_shards: run.max_shards,
             relay: run.relay,
             stop_when_caught_up: run.stop_when_caught_up,
             idle_exit: run.idle_exit,
-            recovers: run.recovers,
-            max_runs: Some(run.max_runs.get()).filter(|max| *max > 1 && may_scale),
-            keeps_standby: run.standby && !run.recovers && !run.stop_when_caught_up,
+            is_recovery_run: run.recovers,
+            max_runs,
+            keeps_standby,
             is_local: run.is_local,
             total,
             usual: total.map(|total| total.max(run.usual.unwrap_or_default())),

@@ -1,4 +1,6 @@
 //! What a process has learnt about a handler's target: how many calls it accepts at once, and how long they take.
+//!
+//! The *target* is what the handler calls, such as a Lambda function.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -36,14 +38,19 @@ struct Waiter {
 #[derive(Clone, Copy, Debug)]
 struct ConcurrencyLimit {
     calls: usize,
-    lowered: Instant,
-    changed: Instant,
+    lowered_at: Instant,
+    changed_at: Instant,
 }
 
 impl TargetState {
-    fn has_room(&mut self) -> bool {
-        self.limit.take_if(|limit| limit.lowered.elapsed() >= LIMIT_LIFETIME);
-        self.limit.is_none_or(|limit| self.running < limit.calls)
+    /// Counts one more call as running, if the limit allows that. A limit expires without a recent throttle.
+    fn try_start(&mut self) -> bool {
+        self.limit.take_if(|limit| limit.lowered_at.elapsed() >= LIMIT_LIFETIME);
+        let has_room = self.limit.is_none_or(|limit| self.running < limit.calls);
+        if has_room {
+            self.running += 1;
+        }
+        has_room
     }
 
     fn wake_first(&self) {
@@ -56,8 +63,7 @@ impl Target {
     pub(super) async fn turn(self: &Arc<Self>, was_throttled: bool) -> CallTurn {
         let place = {
             let mut state = lock(&self.0);
-            if state.queue.is_empty() && state.has_room() {
-                state.running += 1;
+            if state.queue.is_empty() && state.try_start() {
                 return CallTurn(self.clone());
             }
             let woken = Arc::new(Notify::new());
@@ -65,8 +71,9 @@ impl Target {
             state.queue.insert(at, Waiter { woken: woken.clone(), was_throttled });
             QueuePlace { target: self, woken }
         };
+
         while !place.try_start() {
-            // The limit may also expire.
+            // A limit that expires wakes nobody, so this polls too.
             let _ = timeout(LIMIT_LIFETIME, place.woken.notified()).await;
         }
         CallTurn(self.clone())
@@ -74,7 +81,7 @@ impl Target {
 
     /// Records how long a call was running. It is remembered for two scheduled runs.
     pub(super) fn record_call(&self, took: Duration) {
-        if Some(took) >= self.longest_call() {
+        if self.longest_call().is_none_or(|longest| took >= longest) {
             lock(&self.0).longest = Some((took, Instant::now()));
         }
     }
@@ -93,11 +100,9 @@ struct QueuePlace<'a> {
 impl QueuePlace<'_> {
     fn try_start(&self) -> bool {
         let mut state = lock(&self.target.0);
-        let may_start =
-            state.queue.front().is_some_and(|first| Arc::ptr_eq(&first.woken, &self.woken))
-                && state.has_room();
-        state.running += usize::from(may_start);
-        may_start
+        let is_first =
+            state.queue.front().is_some_and(|first| Arc::ptr_eq(&first.woken, &self.woken));
+        is_first && state.try_start()
     }
 }
 
@@ -115,27 +120,27 @@ pub(super) struct CallTurn(Arc<Target>);
 
 impl CallTurn {
     /// Ends a throttled call. Returns whether other calls explain that, in which case they are now the limit.
-    pub(super) fn throttled(self) -> bool {
+    pub(super) fn end_throttled(self) -> bool {
         let mut state = lock(&self.0.0);
         let now = Instant::now();
         let others = state.running - 1;
         if others > 0 {
             let calls = state.limit.map_or(others, |limit| limit.calls.min(others));
-            state.limit = Some(ConcurrencyLimit { calls, lowered: now, changed: now });
+            state.limit = Some(ConcurrencyLimit { calls, lowered_at: now, changed_at: now });
         }
         others > 0
     }
 
     /// Ends a successful call. If others are waiting, a higher limit is tried now and then, but not on a call
     /// that was throttled before: a second throttle would make that one back off, and lose its turn.
-    pub(super) fn succeeded(self) {
+    pub(super) fn end_successful(self) {
         let state = &mut *lock(&self.0.0);
         if let Some(limit) = &mut state.limit
             && state.queue.front().is_some_and(|first| !first.was_throttled)
-            && limit.changed.elapsed() >= LIMIT_RAISE
+            && limit.changed_at.elapsed() >= LIMIT_RAISE
         {
             limit.calls += limit.calls.div_ceil(4);
-            limit.changed = Instant::now();
+            limit.changed_at = Instant::now();
         }
     }
 }

@@ -209,7 +209,7 @@ async fn describe_again(context: &Context, stream: &OpenStream) -> Result<(), Pr
     // that.
     let mut retention = found.retention;
     if let Some(retention) = &mut retention
-        && let Some(arrived_at) = stream.survivor()
+        && let Some(arrived_at) = stream.retention_correction()
     {
         retention.gone = retention.gone.min(arrived_at);
     }

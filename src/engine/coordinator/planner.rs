@@ -179,7 +179,7 @@ impl Planner {
                 scale: self.scaling.as_ref().map(Scaling::scale),
             }),
         };
-        let waiting = if run.recovers {
+        let waiting = if run.is_recovery_run {
             Waiting::UntilFirstExpiry
         } else if run.is_service() || self.standby.keeps_run_alive() {
             Waiting::Always
@@ -191,7 +191,7 @@ impl Planner {
         // has long to go. A run that only catches up exits within seconds, and a recovery run comes only for expired
         // leases.
         let is_out_of_time = workers.outcomes.had_no_time() && !run.outlasts_others();
-        let wants_share = !(is_out_of_time || run.stop_when_caught_up || run.recovers);
+        let wants_share = !(is_out_of_time || run.stop_when_caught_up || run.is_recovery_run);
 
         Situation {
             now,

@@ -64,10 +64,10 @@ impl Caller {
             (Some(turn), Called::Failed(failure)) if failure.kind == FailureKind::Throttled => {
                 self.throttled = Some(Throttled {
                     at: Instant::now(),
-                    is_queued: !was_throttled && turn.throttled(),
+                    is_queued: !was_throttled && turn.end_throttled(),
                 });
             }
-            (Some(turn), Called::Done | Called::Commit(_)) => turn.succeeded(),
+            (Some(turn), Called::Done | Called::Commit(_)) => turn.end_successful(),
             _ => {}
         }
     }

@@ -163,7 +163,7 @@ impl FinalCalls<'_> {
         }
         match self.caller.call(self.lane, batch, ready(())).await.0 {
             Called::Done => {
-                turn.succeeded();
+                turn.end_successful();
                 Ok(None)
             }
             Called::Failed(failure) => Ok(Some(failure.error)),
