@@ -140,7 +140,7 @@ impl StreamCalls {
 
         let what = match call {
             Call::Kinesis(action) => {
-                // A table's stream has another call for both Kinesis actions.
+                // A DynamoDB table's stream is both described and listed by one call of another name.
                 let action = profile.catalog_call.unwrap_or(action);
                 let text = text(format!("{action} on stream {stream}"), profile.service);
                 return SourceError::new(SourceErrorKind::Unavailable, text).into();

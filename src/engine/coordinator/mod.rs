@@ -80,7 +80,9 @@ async fn contain_panic<T>(
 struct Coordinator<'a> {
     /// Its `phases.stop` ends this session only.
     context: Arc<Context>,
+    /// Retries the calls that concern the whole stream, and keeps their failures for the run's result.
     calls: Arc<StreamCalls>,
+    /// What this stream shares with the run's other streams.
     membership: &'a Membership,
     shards: ShardTable,
     workers: Workers,
@@ -124,6 +126,7 @@ impl Coordinator<'_> {
         self.consumption = PendingEntry::new(&context, row);
 
         self.scan(&stream, ScanScope::All).await?;
+        // Until here, a run that ends has read nothing, and fails with the call that it was waiting for.
         calls.end_opening();
         Ok(Some(stream))
     }
@@ -156,6 +159,7 @@ impl Coordinator<'_> {
             }
 
             let list_at = self.list_if_due(stream);
+            // A bounded read ends at a set arrival time. The event's "window" is that range, not a tumbling window.
             if self.workers.has_no_tasks() && self.shards.is_bounded_read_done() {
                 let until = self.context.read.until.unwrap_or_default();
                 tracing::info!(event = "window_finished", %until, "all records that arrived before this time are done");
@@ -173,6 +177,7 @@ impl Coordinator<'_> {
             }
 
             let (wait, scope) = match next {
+                // A superseded run acquires nothing more, so it need not wait for further shards.
                 Step::Leave if self.is_superseded() => return Ok(Reason::Superseded),
                 // Another run may have finished the other parent of a merged shard at the same moment. If both runs
                 // left without another scan, neither would read the child.
@@ -392,7 +397,7 @@ impl Coordinator<'_> {
         if is_full_scan && is_complete {
             tracing::debug!(rows, "scanned all rows");
             let unread = self.shards.without_reader(&context.run, stream.opened_at, now);
-            context.counters.unread.found(unread);
+            context.counters.unread.record_scan(unread);
         }
         Ok(())
     }

@@ -261,7 +261,8 @@ impl Workers {
         is_handed_over
     }
 
-    /// Schedules the retry of a failed acquisition, and records the failure. It fails the run unless a retry succeeds.
+    /// Schedules the retry of a failed acquisition, and records the failure. That fails the run at its end, unless
+    /// the shard has found a reader by then or the run is full (§no-silent-failure).
     fn note_failed_acquisition(
         &mut self,
         shard: &Arc<str>,
@@ -286,7 +287,7 @@ impl Workers {
         state.defer(Eligibility::backoff(self.context.store.now() + delay));
 
         // Any call may fail by chance, so one transient failure that leaves no time for a retry is left to the next
-        // run. That does not hold right after the start, or a very short run could succeed without ever reading.
+        // run. Right after the start it may be all that a very short run has attempted, and that run must not succeed.
         let has_no_time_to_retry =
             self.context.run.stop_at.is_some_and(|stop_at| stop_at <= now + delay);
         let is_first_failure = state.acquire_failure.problem().is_none();
@@ -341,7 +342,7 @@ impl Workers {
         };
         // There is no start position if the row shows nothing left to read. The worker then only releases the lease.
         let start = begin(&taken.row, shards.inherited(&id), &terms);
-        context.counters.took(&id);
+        context.counters.count_acquisition(&id);
         if let Some(start) = &start {
             log::acquired(&context, &id, start, &taken, shards.row(&id));
         }

@@ -277,7 +277,7 @@ impl Renewer {
             let error = match reply {
                 Reply::Applied(row) => {
                     self.confirm_write(kind, sent, &values, &row);
-                    context.counters.lags.saw(&shard.id, Some(&row), context.store.now());
+                    context.counters.lags.record(&shard.id, Some(&row), context.store.now());
                     return WriteResult::Applied(*row);
                 }
                 Reply::Rejected(row) => {

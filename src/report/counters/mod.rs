@@ -65,7 +65,7 @@ counted!(counters);
 
 impl Counters {
     /// Counts the acquisition of a shard's lease.
-    pub(crate) fn took(&self, shard: &str) {
+    pub(crate) fn count_acquisition(&self, shard: &str) {
         self.taken.add(1);
         self.max_held.0.fetch_max(self.held(), Ordering::Relaxed);
         self.unread.remove(shard);
@@ -100,7 +100,7 @@ struct Lag {
 
 impl Lags {
     /// Records the lag that a shard's row shows at `now`.
-    pub(crate) fn saw(&self, shard: &Arc<str>, row: Option<&Row>, now: Timestamp) {
+    pub(crate) fn record(&self, shard: &Arc<str>, row: Option<&Row>, now: Timestamp) {
         let row = row.filter(|row| !row.is_finished());
         match row.and_then(Row::done_to) {
             None => lock(&self.0).remove(shard),
@@ -155,9 +155,9 @@ mod tests {
         let lags = Lags::default();
         let mine = Arc::from("mine");
         let others = Arc::from("others");
-        lags.saw(&others, Some(&row(0)), time(3_600));
+        lags.record(&others, Some(&row(0)), time(3_600));
         for minute in 0..10 {
-            lags.saw(&mine, Some(&row(3_600 + 60 * minute)), time(3_601 + 60 * minute));
+            lags.record(&mine, Some(&row(3_600 + 60 * minute)), time(3_601 + 60 * minute));
             let expected = if minute < 2 { 3_600_000 } else { 1_000 };
             assert_eq!(lags.max(), Some(expected), "{minute}");
             tokio::time::advance(Duration::from_secs(60)).await;
@@ -175,13 +175,13 @@ mod tests {
         let lags = Lags::default();
         let shards: Vec<Arc<str>> = ["a", "b", "c"].map(Arc::from).to_vec();
         assert_eq!(lags.max(), None);
-        lags.saw(&shards[0], Some(&row("7", 90)), time(100));
-        lags.saw(&shards[1], Some(&row("7", 70)), time(100));
-        lags.saw(&shards[2], Some(&row("SHARD_END", 10)), time(100));
+        lags.record(&shards[0], Some(&row("7", 90)), time(100));
+        lags.record(&shards[1], Some(&row("7", 70)), time(100));
+        lags.record(&shards[2], Some(&row("SHARD_END", 10)), time(100));
         assert_eq!(lags.max(), Some(30_000));
         let value = Resume { empty_at: Some(time(99)), ..Resume::default() };
         let resume = Some(Behind { checkpoint: Some("7".parse().unwrap()), value });
-        lags.saw(&shards[1], Some(&Row { resume, ..row("7", 70) }), time(100));
+        lags.record(&shards[1], Some(&Row { resume, ..row("7", 70) }), time(100));
         assert_eq!(lags.max(), Some(10_000), "the second has nothing new");
     }
 
@@ -192,7 +192,7 @@ mod tests {
         let shard = Arc::from("a");
         let value = Resume { waits_since: Some(Timestamp::from_secs(40)), ..Resume::default() };
         let row = Row { resume: Some(Behind { checkpoint: None, value }), ..Row::default() };
-        lags.saw(&shard, Some(&row), Timestamp::from_secs(100));
+        lags.record(&shard, Some(&row), Timestamp::from_secs(100));
         assert_eq!(lags.max(), Some(60_000));
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct UnreadShards(Mutex<LastScan>);
 
 impl UnreadShards {
     /// Records the result of a full scan.
-    pub(crate) fn found(&self, shards: BTreeSet<Arc<str>>) {
+    pub(crate) fn record_scan(&self, shards: BTreeSet<Arc<str>>) {
         *lock(&self.0) = Some((Instant::now(), shards));
     }
 

@@ -98,7 +98,7 @@ impl Scale {
         let raced_for = if tally.held_or_pending == 0 {
             free.clone().filter(may_race_for).map(|candidate| candidate.shard).min()
         } else {
-            // This run's attempt at one shard is still in flight.
+            // An acquisition or a claim of this run is in flight, and may make it a working run.
             None
         };
 
@@ -118,6 +118,7 @@ impl Scale {
         grace: Duration,
     ) -> Duration {
         let last = LastOwner::of(shard);
+        // A run retries its own shard first, and the winner of a race takes the rest of that owner's shards.
         let is_ours = last
             .owner
             .is_some_and(|owner| owner == situation.me || self.predecessors.contains(owner));

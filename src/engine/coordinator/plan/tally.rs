@@ -35,7 +35,7 @@ pub(super) struct OtherOwner<'a> {
     pub(super) claimable: Vec<&'a Arc<str>>,
     /// Whether it holds a lease, or this run is handing one over to it.
     pub(super) is_working: bool,
-    /// The loads that it has stored in its rows.
+    /// The loads that it has stored in its rows: its CPU use, and whether that keeps it from catching up.
     own_loads: Vec<&'a OwnerLoad>,
     /// The CPU use of previous owners, whose loads are still in the rows that it has acquired and not yet renewed.
     predecessors: BTreeMap<&'a OwnerId, u64>,

@@ -220,7 +220,7 @@ impl ShardTable {
         // A shard that no run will read further has no lag to report.
         let is_read_to_bound = row.as_ref().is_some_and(|row| self.is_read_to_bound(row));
         if self.lineage.is_listed(shard) && !is_read_to_bound {
-            context.counters.lags.saw(shard, row.as_ref(), at);
+            context.counters.lags.record(shard, row.as_ref(), at);
         }
 
         let is_live = row.as_ref().is_some_and(|row| row.is_live(at));

@@ -156,7 +156,7 @@ fn a_run_takes_its_share_at_once_and_the_rest_after_half_a_second() {
 }
 
 #[test]
-fn an_owner_near_its_end_does_not_count() {
+fn an_owner_near_its_end_has_no_share() {
     let world = World::new(vec![held("other", 9.0, Some(14.0)), None, None, None]);
     assert_eq!(world.acquired_at(NOW), "123");
 }

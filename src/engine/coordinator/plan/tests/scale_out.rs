@@ -127,7 +127,7 @@ fn a_standby_lets_a_working_run_with_room_go_first() {
 
 /// With an idle exit, a run that left the second group for later would be gone by then, at every tick.
 #[test]
-fn shards_that_were_free_from_the_start_are_taken_whatever_their_last_load() {
+fn initially_free_shards_are_acquired_regardless_of_load() {
     let mut world = relay(1, &[released("a", 1, 100), released("b", 1, 100)]);
     world.states.iter_mut().for_each(|(_, state)| state.held_at = None);
     assert_eq!(world.acquired_at(NOW), "12");
