@@ -297,6 +297,7 @@ impl Marks {
         !shard.facts.is_bypassed && self.children(shard).any(proves)
     }
 
+    /// A shard with a position of its own inherits none, so its ancestors' rows do not matter.
     fn has_unreadable_ancestor(&self, shard: &ShardNode) -> bool {
         let has_unreadable_ancestor =
             |parent: &ShardNode| parent.facts.is_unreadable || parent.has_unreadable_ancestor;

@@ -381,7 +381,7 @@ fn duplicate_listing_entries_are_merged() {
 }
 
 #[test]
-fn a_listing_that_repeats_a_child_does_not_show_two() {
+fn a_repeated_listing_entry_counts_as_one_child() {
     let rows = Table::from([("a", at("SHARD_END"))]);
     let twice = listing("ab").into_iter().chain(listing("b")).collect();
     let lineage = listed_at(Lineage::default(), Instant::now(), twice, &rows);
