@@ -123,7 +123,7 @@ impl CrashTracker {
             None
         };
 
-        // Two crashes have identified the culprit. Further ones must be its own only if they count towards giving it up.
+        // Two crashes identify the culprit. It runs alone again only if further crashes may get it given up.
         let needs_proof = policy.retries.is_some() || attempts.unended < 2;
         let is_alone = needs_proof && policy.may_have_crashed(attempts);
         CallPlan { delay, is_alone, record: Some(policy.started(attempts, len)) }
