@@ -3,9 +3,9 @@
 //! DynamoDB cancels a transaction that meets another one at an item, and bills it. Turns only avoid that: nothing
 //! depends on them for correctness. A holder that takes too long is therefore ignored.
 //!
-//! A *ticket* is one transaction's place in the queue. Its turn begins as soon as all its items are free, even if earlier
-//! tickets wait for some of them. In strict order, tickets would wait for others that only wait, and a few overlaps
-//! would chain all shards together.
+//! A *ticket* is one transaction's place in the queue. Its turn begins as soon as all its items are free, even if
+//! earlier tickets wait for some of them. In strict order, tickets would wait for others that only wait, and a few
+//! overlaps would chain all shards together.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
