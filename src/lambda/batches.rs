@@ -119,7 +119,7 @@ fn user_records(records: Vec<Record>) -> Result<Vec<Record>, HandlerError> {
         for item in unpack(record, is_whole) {
             match item.what {
                 Disposition::Handle => users.push(item.record),
-                Disposition::Pass => {}
+                Disposition::Skip => {}
                 Disposition::Broken(reason) => return Err(HandlerError::new(reason)),
             }
         }

@@ -1,5 +1,12 @@
 //! Records a lane's attempts for later owners. During crash recovery it also carries out a [`CallPlan`]: it delays,
 //! isolates and records a call that may crash the process.
+//!
+//! - A *part* is the leading records of a [`Work`] that the next call gets. Its [`Attempts`] hold its failed calls
+//!   (`tries`), the calls that never returned (`unended`), and how many records they had (`size`).
+//! - Attempts are kept in the shard's watermark. Each renewal stores them in the row, and a *flush* does so at once.
+//! - To *record* a call is to store it as unended before it starts, so that a crash counts against its records.
+//! - Every call holds a *slot*. An exclusive one lets a suspect batch run *alone* in the process, so that a crash is
+//!   its own. A lane with *priority* makes other shards wait for its first call.
 
 use std::iter::repeat;
 use std::time::Duration;
@@ -7,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::blockage::Blockage;
-use super::call::place;
+use super::call::describe_records;
 use super::delivery::{CallEnd, Work};
 use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
@@ -31,7 +38,7 @@ pub(super) struct CallPermit {
     pub(super) item_turn: Option<ItemTurn>,
 }
 
-/// A part as it was before its call was recorded, to restore if the call is rejected.
+/// A part as it was before its call was recorded, to restore if the handler's target rejects the call.
 #[derive(Clone, Copy)]
 struct Undo {
     attempts: Attempts,
@@ -46,25 +53,26 @@ pub(super) struct AttemptLog {
 }
 
 impl AttemptLog {
-    /// The attempts of the next records, if any are left.
+    /// The part's attempts: those that this run has counted, or else an earlier owner's. `None` if `work` is done.
     pub(super) fn get(&self, lane: &HeldLane, work: &Work) -> Option<Attempts> {
-        let stored = lane.shard.lease.watermark().attempts(work.index()?);
+        let stored = lane.shard.lease.watermark().attempts(work.next_index()?);
         Some(work.attempts().unwrap_or_else(|| self.storable(lane, stored, false)))
     }
 
     /// Sets the attempts of the next records.
     pub(super) fn set(&self, lane: &HeldLane, work: &mut Work, attempts: Attempts) {
         work.set_attempts(attempts);
-        if let Some(index) = work.index() {
-            let storable = self.storable(lane, attempts, work.is_apart);
+        if let Some(index) = work.next_index() {
+            let storable = self.storable(lane, attempts, work.is_scattered);
             lane.shard.lease.watermark().set_attempts(index, storable);
         }
     }
 
     /// The attempts as another run can interpret them. If the batch's records are not consecutive, because of lanes or
     /// parked keys, they can only describe its first record.
-    fn storable(&self, lane: &HeldLane, attempts: Attempts, is_apart: bool) -> Attempts {
-        let is_consecutive = !is_apart && (self.recovery.is_some() || lane.lanes == 1);
+    fn storable(&self, lane: &HeldLane, attempts: Attempts, is_scattered: bool) -> Attempts {
+        // Recovery sends all records through one lane.
+        let is_consecutive = !is_scattered && (self.recovery.is_some() || lane.lanes == 1);
         if is_consecutive {
             attempts
         } else {
@@ -72,14 +80,16 @@ impl AttemptLog {
         }
     }
 
-    /// Records that the lane ends without a crash, so that a batch which was delayed goes first in the next run.
-    pub(super) fn leave_unfinished(&self, lane: &HeldLane, work: &mut Work) {
+    /// Records that the lane ends without a crash. A batch with two or more crashes was delayed in this run, so all but
+    /// one become ordinary attempts, and the next run starts with it.
+    pub(super) fn record_orderly_end(&self, lane: &HeldLane, work: &mut Work) {
         if let Some(attempts @ Attempts { unended: 2.., .. }) = self.get(lane, work) {
             self.set(lane, work, CrashTracker::after_delay(attempts));
         }
     }
 
-    /// Waits until the next call may start, and records it first if recovery requires that.
+    /// Waits until the next call may start, and records it first if recovery requires that. This may shorten the part,
+    /// and then updates its `attempts`.
     pub(super) async fn prepare_call(
         &mut self,
         lane: &HeldLane,
@@ -91,40 +101,53 @@ impl AttemptLog {
         let before = *attempts;
         let mut call = CallPermit { undo: None, slot: None, turn: None, item_turn: None };
         if work.broken().is_some() {
+            // An aggregate that cannot be unpacked fails without a call.
             return Ok(call);
         }
+
         let plan = self.plan_call(lane, work, before);
         if let Some(delay) = plan.delay {
             self.yield_priority();
             let problem = Self::report_crashes(lane, work, before.unended, delay.as_secs());
             blockage.back_off(lane, work, delay, &problem).await?;
         }
+
         let slot = self.wait_for_slot(lane, plan.is_alone).await?;
-        // Beside a call that never ends, a crash would prove nothing.
-        let record = plan.record.filter(|_| slot.is_alone() == plan.is_alone);
+        // If the call should run alone but another one never ends, a crash would prove nothing.
+        let record = if slot.is_alone() == plan.is_alone { plan.record } else { None };
         call.slot = Some(slot);
         call.turn = Some(lane.unless_stopped(lane.shard.context.target.turn(was_throttled)).await?);
-        // Last, because the holders of item turns must not wait for a slot or the target.
+        // A call that lost a race reserves the DynamoDB items before it reads them again. This comes last, because
+        // other shards wait for those items, and their holder must not wait for a slot or the target.
         if let Some(lost) = work.races.last_lost() {
             let turn = lane.shard.context.item_turns.queue(&lost.writes, lost.call.min(RACE_TIME));
             lane.unless_stopped(turn.begun()).await?;
             call.item_turn = Some(turn);
         }
+
         if let Some(record) = record {
-            call.undo = Some(Undo { attempts: before, end: work.end() });
+            call.undo = Some(Undo { attempts: before, end: work.part_end() });
             work.cut(record.size);
             self.set(lane, work, record);
-            let stored = lane.unless_stopped(lane.shard.lease.flush()).await;
-            stored.inspect_err(|_| self.set(lane, work, before))?;
+            if let Err(end) = lane.unless_stopped(lane.shard.lease.flush()).await {
+                // The call will not be made, so the release must not store it as unended.
+                self.set(lane, work, before);
+                return Err(end);
+            }
             if record.all() == before.all() {
                 // The batch was bisected instead of counted, and stays so.
                 *attempts = record;
             }
         }
-        lane.check_lease().inspect_err(|_| self.set(lane, work, before))?;
+
+        if let Err(end) = lane.check_lease() {
+            self.set(lane, work, before);
+            return Err(end);
+        }
         Ok(call)
     }
 
+    /// Asks recovery what to do before the part's call, and may shorten the part. Without recovery the plan is empty.
     fn plan_call(&mut self, lane: &HeldLane, work: &mut Work, before: Attempts) -> CallPlan {
         self.recovery.take_if(|recovery| recovery.has_expired());
         let Some(recovery) = &mut self.recovery else { return CallPlan::default() };
@@ -138,12 +161,13 @@ impl AttemptLog {
         recovery.plan_call(&policy, before, work.records().len(), spare)
     }
 
+    /// Logs that the part has crashed several processes, and returns that as a problem.
     fn report_crashes(lane: &HeldLane, work: &Work, crashes: u32, delay_secs: u64) -> Problem {
         let text = format!(
             "{crashes} processes in a row crashed or lost the lease while handling {} of {}; the next \
              attempt is delayed by {delay_secs} s so that other shards can progress; fix the crash, or set \
              LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS and LEASEHOLD_ON_FAILURE",
-            place(work.records()),
+            describe_records(work.records()),
             lane.shard.id,
         );
         tracing::error!(
@@ -155,13 +179,13 @@ impl AttemptLog {
             .with_signature(Signature::Crashes)
     }
 
-    /// Waits for a slot. A call that `is_alone` gets a shared one if another call does not end.
+    /// Waits for a slot. A call that `is_alone` gets an exclusive one, or a shared one if another call does not end.
     pub(super) async fn wait_for_slot(
         &mut self,
         lane: &HeldLane,
         is_alone: bool,
     ) -> Result<CallSlot, ProcessEnd> {
-        let asked = Instant::now();
+        let asked_at = Instant::now();
         let context = lane.shard.context.clone();
         let remind = |_| {
             tracing::warn!(
@@ -169,6 +193,7 @@ impl AttemptLog {
                 "this shard is waiting while a batch that may have crashed a process runs alone"
             );
         };
+
         let mut slot = None;
         if is_alone {
             let exclusive =
@@ -178,28 +203,34 @@ impl AttemptLog {
         let slot = match slot {
             Some(slot) => slot,
             None => {
-                // It would wait for its own reservation.
+                // Shared slots wait for every lane with priority, so this lane would wait for itself.
                 self.yield_priority();
                 let shared = context.isolation.shared(context.run.scaled(ISOLATION_TIMEOUT, 4));
                 lane.unless_stopped(with_reminders(shared, repeat(LOG_INTERVAL), remind)).await?
             }
         };
-        self.recovery.iter_mut().for_each(|recovery| recovery.exclude(asked.elapsed()));
+
+        if let Some(recovery) = &mut self.recovery {
+            // Recovery lasts for a certain time of work, and this wait covered no records.
+            recovery.exclude(asked_at.elapsed());
+        }
         Ok(slot)
     }
 
-    /// A future to run beside an isolated call. Before other calls may start beside it, it takes the call's record
-    /// back. It shares the call's task, so the record stays if the call blocks its thread.
+    /// A future to run beside a call. If that is recorded and alone, other calls may start after [`ISOLATION_TIMEOUT`],
+    /// and could be the ones that crash. So this then takes the record back. It shares the call's task, so the record
+    /// stays if the call blocks its thread.
     pub(super) fn unrecord_after_timeout(
         &self,
         lane: &HeldLane,
         work: &Work,
         call: &CallPermit,
     ) -> impl Future<Output = ()> + use<> {
-        let undo = call.undo.filter(|_| call.slot.as_ref().is_some_and(CallSlot::is_alone));
-        let before = undo.map(|undo| self.storable(lane, undo.attempts, work.is_apart));
+        let is_alone = call.slot.as_ref().is_some_and(CallSlot::is_alone);
+        let undo = if is_alone { call.undo } else { None };
+        let before = undo.map(|undo| self.storable(lane, undo.attempts, work.is_scattered));
         let shard = lane.shard.clone();
-        let recorded = work.index().zip(before);
+        let recorded = work.next_index().zip(before);
         async move {
             let Some((index, before)) = recorded else { return };
             sleep(ISOLATION_TIMEOUT).await;
@@ -221,8 +252,9 @@ impl AttemptLog {
         match (end, call.undo) {
             (CallEnd::Done, _) => {}
             (CallEnd::Rejected { attempts, done }, Some(undo)) => {
+                // A rejection says nothing about the records, so the next call is recorded in this one's place.
                 is_undone = true;
-                work.join(undo.end);
+                work.undo_cuts_before(undo.end);
                 self.recovery.iter_mut().for_each(CrashTracker::record_next);
                 self.set(lane, work, if done == 0 { undo.attempts } else { attempts });
             }
@@ -230,6 +262,8 @@ impl AttemptLog {
                 self.set(lane, work, attempts);
             }
         }
+
+        // A crash in the next call, or in another shard's suspect call, must not be blamed on this one.
         if is_undone || (call.slot.is_some() && lane.shard.context.isolation.is_exclusive()) {
             // If the lane ends instead, the release stores it.
             let _ = lane.unless_stopped(lane.shard.lease.flush()).await;
@@ -237,10 +271,12 @@ impl AttemptLog {
         self.yield_priority();
     }
 
+    /// Lets other shards start their calls, if they were waiting for this lane's first.
     pub(super) fn yield_priority(&mut self) {
         self.recovery.iter_mut().for_each(CrashTracker::yield_priority);
     }
 
+    /// Ends recovery once it has covered all that the crashed owner could have reached, given the `longest` call.
     /// Stores the checkpoint first, so that recovery after a later crash starts from there.
     pub(super) async fn end_recovery_if_complete(
         &mut self,

@@ -1,4 +1,7 @@
 //! Reports a batch that keeps failing: in the log, in the shard's row, and as the run's error.
+//!
+//! A brief failure is only retried. A *lasting* one *blocks* the shard. Items are numbered from 0 under each lease,
+//! so a blockage that an earlier owner left in the row is at index 0.
 
 use std::time::Duration;
 
@@ -55,7 +58,10 @@ impl Blockage {
     /// Records that the next records have failed.
     pub(super) fn note_failure(&mut self, lane: &HeldLane, work: &Work, problem: &Problem) {
         self.tracker.record(problem.clone());
-        let (Some(index), Some(first)) = (work.index(), work.records().first()) else { return };
+        let (Some(index), Some(first)) = (work.next_index(), work.records().first()) else {
+            return;
+        };
+        // The row names a range of consecutive records. If others lie between these, it can name only the first.
         let len = if lane.is_interleaved(work) { 1 } else { work.records().len() };
         let records = u32::try_from(work.marks()[len - 1].index + 1 - index).unwrap_or(u32::MAX);
         let range =
@@ -76,7 +82,8 @@ impl Blockage {
         self.report_if_lasting(lane, index, BlockedBy::FinalCall, problem, range);
     }
 
-    /// A failure is lasting if it has repeated for a while, or if an earlier owner failed on the same records.
+    /// Reports the failure of the records from item `index` on, if it is lasting: if it has repeated for a while, or if
+    /// an earlier owner failed on the same records.
     fn report_if_lasting(
         &mut self,
         lane: &HeldLane,
@@ -97,6 +104,7 @@ impl Blockage {
         if !is_inherited && !self.is_lasting(lane) {
             return;
         }
+
         let blocked = Blocked {
             since: earlier
                 .map_or(context.store.now() - self.tracker.age(), |earlier| earlier.since),
@@ -107,7 +115,9 @@ impl Blockage {
             last: last.clone(),
             records,
         };
-        if self.reported.replace(blocked.cause) != Some(blocked.cause) {
+        // Each failure updates the row, but only a new cause is logged.
+        let reported_before = self.reported.replace(blocked.cause);
+        if reported_before != Some(blocked.cause) {
             let Blocked { since, cause, error, root_error, first, last, records } = &blocked;
             let advice = context.tool_advice("; see `leasehold status` and `leasehold inspect`");
             tracing::warn!(
@@ -139,17 +149,19 @@ impl Blockage {
 
     /// Records that the lane has made progress.
     pub(super) fn note_progress(&mut self) {
-        if std::mem::take(self).reported.is_some() {
+        let ended = std::mem::take(self);
+        if ended.reported.is_some() {
             tracing::info!(event = "shard_unblocked", "the shard is no longer blocked");
         }
     }
 
-    /// How a lane ends that was stopped. A failure that is not lasting is left to the next run.
-    pub(super) fn end_with_failure(&self, lane: &HeldLane, end: ProcessEnd) -> ProcessEnd {
+    /// Adds the current failure, if there is one, to the `end` of a lane that the run stopped. Only a lasting failure
+    /// fails the run. Any other is left to the next one.
+    pub(super) fn attach_failure(&self, lane: &HeldLane, end: ProcessEnd) -> ProcessEnd {
         let is_lasting = self.is_lasting(lane);
         match (end, self.tracker.problem().cloned()) {
             (ProcessEnd::Stopped | ProcessEnd::CutShort(_), Some(problem)) if is_lasting => {
-                ProcessEnd::NoTime(problem)
+                ProcessEnd::LastingFailure(problem)
             }
             (ProcessEnd::Stopped | ProcessEnd::CutShort(_), Some(problem)) => {
                 ProcessEnd::CutShort(problem)

@@ -1,4 +1,7 @@
 //! Calls the handler once and classifies the result.
+//!
+//! A handler may work through its batch in steps, and mark the leading records as *done*. A failure counts only for the
+//! records of the current step, which are handled *together*. Later ones were never started.
 
 use std::collections::HashSet;
 use std::iter::repeat;
@@ -23,9 +26,10 @@ pub(crate) enum Called {
     /// The records are done once these writes are committed.
     Commit(Writes),
     Failed(BatchFailure),
+    /// The call was declined, because too little of the run is left for it.
     NotStarted,
     /// Work on the shard was cancelled, and the call was dropped.
-    Unwanted,
+    Cancelled,
 }
 
 impl Called {
@@ -33,7 +37,7 @@ impl Called {
         use SpanOutcome::{Error, Normal};
         match self {
             Self::NotStarted => Normal("not_started"),
-            Self::Unwanted => Normal("cancelled"),
+            Self::Cancelled => Normal("cancelled"),
             Self::Failed(failure) => match failure.kind {
                 FailureKind::Throttled => Error("throttled"),
                 FailureKind::Partly => Error("partly_failed"),
@@ -50,22 +54,22 @@ pub(crate) struct BatchFailure {
     pub(crate) kind: FailureKind,
     pub(crate) error: HandlerError,
     /// How many of the unfinished records were handled together.
-    pub(crate) begun: usize,
+    pub(crate) attempted: usize,
     /// How many of those failed.
     pub(crate) records: usize,
 }
 
 impl BatchFailure {
-    /// A failure that names no individual records. `begun` is the number that were handled together.
-    pub(crate) fn of_all(kind: FailureKind, error: HandlerError, begun: usize) -> Self {
+    /// A failure that names no individual records. `attempted` is the number that were handled together.
+    pub(crate) fn of_all(kind: FailureKind, error: HandlerError, attempted: usize) -> Self {
         let records = match kind {
-            FailureKind::Failed | FailureKind::Partly => begun,
-            FailureKind::Hopeless(_) => begun.min(1),
+            FailureKind::Failed | FailureKind::Partly => attempted,
+            FailureKind::Hopeless(_) => attempted.min(1),
             // No record is at fault, unless a single one is already too much.
-            FailureKind::TooMany => usize::from(begun == 1),
+            FailureKind::TooMany => usize::from(attempted == 1),
             FailureKind::NotTried | FailureKind::Throttled => 0,
         };
-        Self { kind, error, begun, records }
+        Self { kind, error, attempted, records }
     }
 
     /// Whether the call was rejected before any work, so that it says nothing about the records.
@@ -81,7 +85,7 @@ impl BatchFailure {
 }
 
 /// How many records after the first `done` the handler processes together: at least one, if any remain.
-pub(crate) fn begun(handler: &dyn ErasedHandler, batch: &Batch, done: usize) -> usize {
+pub(crate) fn handled_together(handler: &dyn ErasedHandler, batch: &Batch, done: usize) -> usize {
     handler.together(batch, done).max(1).min(batch.len() - done)
 }
 
@@ -90,54 +94,58 @@ pub(crate) fn begun(handler: &dyn ErasedHandler, batch: &Batch, done: usize) -> 
 pub(crate) async fn call(
     handler: &dyn ErasedHandler,
     batch: &Batch,
-    wanted: &CancellationToken,
+    cancel: &CancellationToken,
 ) -> (Called, usize) {
     let span = spans::CallSpan::start(batch);
-    let called = call_handler(handler, batch, wanted).instrument(span.span()).await;
+    let called = call_handler(handler, batch, cancel).instrument(span.span()).await;
     span.end(batch, called.0.span_outcome(), !matches!(called.0, Called::NotStarted));
     called
 }
 
+/// [`call`] without its span. A panic becomes a failure, and `cancel` drops the handler's future.
 async fn call_handler(
     handler: &dyn ErasedHandler,
     batch: &Batch,
-    wanted: &CancellationToken,
+    cancel: &CancellationToken,
 ) -> (Called, usize) {
     batch.begins();
     // The async block also catches a panic that occurs before the handler returns its future.
     let call = AssertUnwindSafe(async { handler.handle(batch.clone()).await }).catch_unwind();
     let result = tokio::select! {
         biased;
-        () = wanted.cancelled() => return (Called::Unwanted, batch.done()),
+        () = cancel.cancelled() => return (Called::Cancelled, batch.done()),
         result = call => result,
     };
+
     if let Ok(Ok(Handled::Failed(_))) = &result
         && batch.reply().is_none()
     {
-        // A handler that lists failed records has replied.
+        // The document of given-up records shows the handler's reply. A list of failed records counts as one.
         batch.replied(Some(FunctionReply::default()));
     }
+
     let done = batch.done();
     let failed = |kind, error| {
-        (Called::Failed(BatchFailure::of_all(kind, error, begun(handler, batch, done))), done)
+        let attempted = handled_together(handler, batch, done);
+        (Called::Failed(BatchFailure::of_all(kind, error, attempted)), done)
     };
+    // `for_mode` fails a result that could lose writes: none with transactions, or some without.
     match result.map(|handled| handled?.for_mode(batch.is_transactional())) {
         Ok(Ok(Handled::All)) => (Called::Done, batch.len()),
+        // No record is done until the writes are committed.
         Ok(Ok(Handled::Commit(writes))) => (Called::Commit(writes), 0),
         Ok(Ok(Handled::NotStarted)) => (Called::NotStarted, done),
         Ok(Ok(Handled::Failed(records))) if records.is_empty() => (Called::Done, batch.len()),
         Ok(Ok(Handled::Failed(records))) => {
-            let left = &batch[done..][..begun(handler, batch, done)];
+            let left = &batch[done..][..handled_together(handler, batch, done)];
             let (failure, more) = partial_failure(left, &records);
             (Called::Failed(failure), done + more)
         }
         Ok(Err(error)) => failed(error.kind(), error),
         Err(panic) => {
             let error = format!("it panicked: {}", text(&*panic));
-            failed(
-                FailureKind::Failed,
-                HandlerError::new(error).with_summary("the handler panicked"),
-            )
+            let error = HandlerError::new(error).with_summary("the handler panicked");
+            failed(FailureKind::Failed, error)
         }
     }
 }
@@ -150,27 +158,22 @@ fn partial_failure(left: &[Record], named: &[SequenceNumber]) -> (BatchFailure, 
     let Some(first) = left.iter().position(|record| named.contains(&record.sequence)) else {
         // As the event source mapping does: unknown identifiers fail the whole batch.
         let text = "it reported records that were not in the batch, or that it had called done";
-        return (
-            BatchFailure::of_all(
-                FailureKind::Failed,
-                HandlerError::new(text).payload_free(),
-                left.len(),
-            ),
-            0,
-        );
+        let error = HandlerError::new(text).payload_free();
+        return (BatchFailure::of_all(FailureKind::Failed, error, left.len()), 0);
     };
+
     let left = &left[first..];
     let records = left.iter().filter(|record| named.contains(&record.sequence)).count();
-    // The remaining records were delivered with others that succeeded, so they have had no attempt as a batch of their
-    // own. AWS's documentation counts attempts the same way.
     let kind = match left {
+        // The remaining records were delivered with others that succeeded, so they have had no attempt as a batch of
+        // their own. AWS's documentation counts attempts the same way.
         _ if first > 0 => FailureKind::Partly,
         // The number does not say which user record of the aggregate failed. Smaller batches will.
         [one, next, ..] if one.sequence == next.sequence => FailureKind::TooMany,
         _ => FailureKind::Failed,
     };
     let error = HandlerError::new("it reported a failure").payload_free();
-    (BatchFailure { kind, error, begun: left.len(), records }, first)
+    (BatchFailure { kind, error, attempted: left.len(), records }, first)
 }
 
 /// Awaits `work` on `records`, and logs a warning after every `long`, because in a service no deadline ends it
@@ -182,7 +185,7 @@ pub(crate) async fn warn_while_pending<T>(
     work: impl Future<Output = T>,
 ) -> T {
     let remind = |lasted: Duration| {
-        let which = place(records);
+        let which = describe_records(records);
         let for_secs = lasted.as_secs();
         tracing::warn!(
             event = "call_pending",
@@ -195,7 +198,7 @@ pub(crate) async fn warn_while_pending<T>(
 }
 
 /// Describes records by their sequence numbers, never by their content.
-pub(crate) fn place(records: &[Record]) -> String {
+pub(crate) fn describe_records(records: &[Record]) -> String {
     match records {
         [] => "no record".to_owned(),
         [one] => format!("the record {}", one.sequence),
@@ -224,7 +227,7 @@ mod tests {
 
     /// §done-stays-done. As in the event source mapping, "first" means in shard order, not in reply order.
     #[tokio::test]
-    async fn all_is_done_before_the_first_record_that_failed() {
+    async fn records_before_the_first_failed_one_are_done() {
         for (failed, done, kind) in [
             (&[10][..], 0, FailureKind::Failed),
             (&[14, 12], 2, FailureKind::Partly),
@@ -238,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn records_failed_that_are_named_and_behind_others_that_are_done() {
+    async fn only_records_at_fault_are_counted_as_failed() {
         for (failed, records) in
             [(&[10][..], 1), (&[14, 12], 2), (&[14, 14, 99], 1), (&[99], 5), (&[10, 99], 1)]
         {
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_done_stays_done_where_records_share_a_sequence_number() {
+    async fn done_user_records_stay_done_when_their_aggregate_fails() {
         let tried = FailureKind::Failed;
         let untried = FailureKind::Partly;
         let split = FailureKind::TooMany;
@@ -298,7 +301,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_failed_record_is_success_and_unknown_ones_alone_fail_all() {
+    async fn an_empty_failure_list_succeeds_and_an_unknown_id_fails_the_batch() {
         assert!(matches!(reporting(&[]).await, (Called::Done, 5)));
         let (called, done) = reporting(&[99]).await;
         let Called::Failed(failure) = called else { panic!("{called:?}") };

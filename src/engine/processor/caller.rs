@@ -1,5 +1,8 @@
 //! Makes a lane's calls within the run's time, and decides whether running out of time counts as an attempt or fails
 //! the run (§what-is-an-attempt).
+//!
+//! A run has its own length (`total`), and knows the `usual` one of the runs that follow. A call is judged by the usual
+//! length, since those runs must repeat it. A *turn* is a place within the limit on the handler's concurrent calls.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -7,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::call::{Called, begun, call, place, warn_while_pending};
+use super::call::{Called, call, describe_records, handled_together, warn_while_pending};
 use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::call_time::CallTime;
@@ -62,17 +65,18 @@ impl Caller {
             self.throttled.take().is_some_and(|throttled| throttled.at.elapsed() < LIMIT_LIFETIME);
         match (turn, called) {
             (Some(turn), Called::Failed(failure)) if failure.kind == FailureKind::Throttled => {
-                self.throttled = Some(Throttled {
-                    at: Instant::now(),
-                    is_queued: !was_throttled && turn.throttled(),
-                });
+                let at = Instant::now();
+                // `throttled` lowers the limit to the other running calls, and returns whether there are any.
+                let is_queued = if was_throttled { false } else { turn.throttled() };
+                self.throttled = Some(Throttled { at, is_queued });
             }
             (Some(turn), Called::Done | Called::Commit(_)) => turn.succeeded(),
             _ => {}
         }
     }
 
-    /// Calls the handler and measures the call. `beside` runs at most as long as the call.
+    /// Calls the handler, if there is time for that, and measures the call. `beside` runs at most as long as the call.
+    /// Returns the outcome, and the number of leading records that are done. The caller must have checked the lease.
     pub(super) async fn call(
         &mut self,
         lane: &HeldLane,
@@ -80,6 +84,7 @@ impl Caller {
         beside: impl Future<Output = ()>,
     ) -> (Called, usize) {
         let HeldShard { context, lease, .. } = &*lane.shard;
+        // A remote call cannot be cancelled, and would overlap the next owner's.
         if self.is_remote
             && !self.time.remote_call_fits(context.target.longest_call(), batch.time_left())
         {
@@ -89,6 +94,7 @@ impl Caller {
         if !context.read.batching_window.is_zero() && !self.time.may_fit(batch.time_left()) {
             return (Called::NotStarted, 0);
         }
+
         let began = Instant::now();
         let long = LONGEST_RUN.max(context.declared_call_time.unwrap_or_default());
         let calling = call(&*context.handler, batch, lease.token());
@@ -99,6 +105,7 @@ impl Caller {
             () = beside => calling.await,
         };
         let took = began.elapsed();
+
         // A failed call says nothing about how long the work takes.
         if let Called::Done | Called::Commit(_) = called.0 {
             self.time.record(took);
@@ -114,11 +121,14 @@ impl Caller {
     fn note_remote_call(lane: &HeldLane, batch: &Batch, called: &Called, took: Duration) {
         let context = &lane.shard.context;
         context.target.record_call(took);
+
+        // The timeout is that of one request, and a batch that is handled in steps takes several.
         let outlasts = |timeout| {
-            took > timeout + CLOCK_RESOLUTION && begun(&*context.handler, batch, 0) == batch.len()
+            took > timeout + CLOCK_RESOLUTION
+                && handled_together(&*context.handler, batch, 0) == batch.len()
         };
         let what = match called {
-            Called::Unwanted if lane.cancelled() == ProcessEnd::Stopped => {
+            Called::Cancelled if lane.cancelled() == ProcessEnd::Stopped => {
                 "was cut off by the end of the run"
             }
             _ if context.declared_call_time.is_some_and(outlasts) => {
@@ -139,7 +149,7 @@ impl Caller {
     /// Judges a cancelled call. One that had half of a usual run will not finish in the next run either, so it counts
     /// as an attempt. In a shorter run it never does, but it fails the run if an earlier run has cut it off too.
     /// Also returns the attempts of the unfinished records.
-    pub(super) fn cut_off(
+    pub(super) fn judge_cancelled(
         lane: &HeldLane,
         batch: &Batch,
         done: usize,
@@ -147,31 +157,35 @@ impl Caller {
     ) -> (ProcessEnd, Attempts) {
         let context = &lane.shard.context;
         let end = lane.cancelled();
-        let begun = begun(&*context.handler, batch, done);
-        if end != ProcessEnd::Stopped || begun == 0 {
+        let attempted = handled_together(&*context.handler, batch, done);
+        // Neither a lost lease nor a call that had finished all its records is an attempt.
+        if end != ProcessEnd::Stopped || attempted == 0 {
             return (end, before);
         }
+
         let lasted = batch.at_work();
         let problem = no_time(format!(
             "the handler did not finish {} before the run's deadline, and had {} ms for that; the \
              remaining records are left for the next run",
-            place(&batch[done..][..begun]),
+            describe_records(&batch[done..][..attempted]),
             lasted.as_millis()
         ));
         let had_half = |run: Option<Duration>| run.is_some_and(|run| lasted >= run / 2);
         // A run without a deadline was stopped from outside, which says nothing about the call.
         if had_half(context.run.usual) {
-            let (attempts, _) = context.read.policy_for_unended_calls().tried(before, begun);
+            let (attempts, _) = context.read.policy_for_unended_calls().tried(before, attempted);
             return (ProcessEnd::Failed(problem), attempts);
         }
         if !had_half(context.run.total) {
             return (ProcessEnd::CutShort(problem), before);
         }
-        if Self::note_no_time(lane).is_some() && before.size.is_some() {
+
+        // The call had half of a short run. A stored size tells a call that was cut off from one that never started.
+        let earlier_shortage = Self::note_no_time(lane);
+        if earlier_shortage.is_some() && before.size.is_some() {
             return (ProcessEnd::Failed(problem), before);
         }
-        // The size distinguishes this from records that were never started.
-        (ProcessEnd::CutShort(problem), Attempts { size: u32::try_from(begun).ok(), ..before })
+        (ProcessEnd::CutShort(problem), Attempts { size: u32::try_from(attempted).ok(), ..before })
     }
 
     /// Notes in the row that the next records lacked time. Returns when an earlier run noted the same, if one did.
@@ -179,38 +193,42 @@ impl Caller {
         let now = lane.shard.context.store.now();
         let began = lane.shard.context.run.began;
         let first = lane.shard.lease.watermark().note_no_time(now);
-        (first <= now - began.elapsed()).then_some(first)
+        let is_from_earlier_run = first <= now - began.elapsed();
+        is_from_earlier_run.then_some(first)
     }
 
     /// Judges a call that was not started for lack of time, and that `which` describes. The run fails if no run is
     /// likely to have enough.
-    pub(super) fn not_started(&self, lane: &HeldLane, batch: &Batch, which: &str) -> ProcessEnd {
-        let earlier = Self::note_no_time(lane);
+    pub(super) fn judge_declined(&self, lane: &HeldLane, batch: &Batch, which: &str) -> ProcessEnd {
+        let earlier_shortage = Self::note_no_time(lane);
         let Some((left, usual)) = batch.time_left().zip(lane.shard.context.run.usual) else {
+            // Without a deadline, only a stop is a reason to decline a call.
             if lane.stop.is_cancelled() {
                 return ProcessEnd::Stopped;
             }
             let text = "the handler returned Handled::NotStarted, although the run has no deadline";
             return ProcessEnd::Failed(Problem::new(Cause::Handler(HandlerError::new(text)), text));
         };
+
         let left_ms = left.as_millis();
-        let total_ms = usual.as_millis();
+        let usual_ms = usual.as_millis();
         if left > usual * 3 / 4 {
             return ProcessEnd::Failed(no_time(format!(
-                "the handler did not start, although {left_ms} of the run's {total_ms} ms were left: it needs \
+                "the handler did not start, although {left_ms} of the run's {usual_ms} ms were left: it needs \
                  more time than a run has (see LEASEHOLD_TARGET_TIMEOUT_MS and the function's timeout)"
             )));
         }
         let problem = format!(
-            "the handler did not begin {which}, as only {left_ms} of the {total_ms} ms that a run has were left"
+            "the handler did not begin {which}, as only {left_ms} of the {usual_ms} ms that a run has were left"
         );
         // A lane that has made a call in this run has started whatever the earlier run left to it.
-        match earlier.filter(|_| self.time.longest().is_none()) {
-            None => ProcessEnd::CutShort(no_time(format!("{problem}; the next run will"))),
-            Some(at) => ProcessEnd::NoTime(no_time(format!(
+        let has_made_call = self.time.longest().is_some();
+        match earlier_shortage {
+            Some(at) if !has_made_call => ProcessEnd::LastingFailure(no_time(format!(
                 "{problem}, and the run before had too little time too, at {at}: make runs longer, or the \
                  handler's calls shorter (LEASEHOLD_TARGET_TIMEOUT_MS)"
             ))),
+            _ => ProcessEnd::CutShort(no_time(format!("{problem}; the next run will"))),
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Brings a shard's lanes to the same position before a release (§done-stays-done). Records that one lane has finished
 //! ahead of another would be delivered again by the next owner.
+//!
+//! That is *draining*. Items are numbered in shard order, and a lane stops at its *goal*: the number after the furthest
+//! item that any lane has started.
 
-use std::mem::replace;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::time::{Instant, timeout_at};
@@ -19,30 +21,30 @@ pub(crate) struct Front(AtomicU64);
 
 impl Front {
     /// A lane ended with unfinished records. The checkpoint cannot pass them, so draining is pointless.
-    const BROKEN: u64 = u64::MAX;
+    const ABANDONED: u64 = u64::MAX;
 
     /// Records that a lane has started a batch that ends before item `end`.
-    pub(super) fn begun(&self, end: u64) {
+    pub(super) fn record_start(&self, end: u64) {
         self.0.fetch_max(end, Ordering::AcqRel);
     }
 
     /// Records the result of a lane's work.
-    pub(super) fn ended(&self, worked: &Result<(), ProcessEnd>) {
+    pub(super) fn record_result(&self, worked: &Result<(), ProcessEnd>) {
         if worked.is_err() {
-            self.begun(Self::BROKEN);
+            self.record_start(Self::ABANDONED);
         }
     }
 
     /// The item at which lanes may stop, or `None` if draining is pointless.
     fn goal(&self) -> Option<u64> {
-        Some(self.0.load(Ordering::Acquire)).filter(|front| *front != Self::BROKEN)
+        Some(self.0.load(Ordering::Acquire)).filter(|front| *front != Self::ABANDONED)
     }
 }
 
 /// The state of one lane while its shard is being released.
 #[derive(Debug)]
 pub(crate) struct Drain {
-    since: Instant,
+    started_at: Instant,
     /// Whether the partly filled batch has been considered for a flush.
     has_flushed: bool,
     /// Items were left to the next owner, so handling later ones would break the order.
@@ -51,18 +53,18 @@ pub(crate) struct Drain {
 
 impl Drain {
     pub(super) fn now() -> Self {
-        Self { since: Instant::now(), has_flushed: false, is_over: false }
+        Self { started_at: Instant::now(), has_flushed: false, is_over: false }
     }
 
     /// The item at which this lane stops, or `None` if it must start nothing more.
     fn goal(&self, front: &Front) -> Option<u64> {
-        front.goal().filter(|_| !self.is_over)
+        if self.is_over { None } else { front.goal() }
     }
 
     /// Keeps the items before `goal`. If any are cut off, the drain ends, even if other lanes raise the goal later.
     fn take_before(&mut self, items: Items, goal: u64) -> Option<Items> {
         let all = items.len();
-        let items = items.before(goal);
+        let items = items.keep_before(goal);
         self.is_over = items.len() < all;
         (items.len() > 0).then_some(items)
     }
@@ -78,13 +80,19 @@ impl Drain {
     ) -> Option<Ready> {
         let cancel_at = context.cancel_at();
         let left = |at: Instant| at.saturating_duration_since(Instant::now());
-        if !replace(&mut self.has_flushed, true)
-            && call_time.surely_fits(cancel_at.map(left))
-            && let Some(pending) = batcher.take_pending()
-        {
-            return Some(Ready::Batch(pending));
+
+        // The partly filled batch gets one chance, at the start of the drain.
+        if !self.has_flushed {
+            self.has_flushed = true;
+            if call_time.surely_fits(cancel_at.map(left))
+                && let Some(pending) = batcher.take_pending()
+            {
+                return Some(Ready::Batch(pending));
+            }
         }
-        let until = self.since + LANE_DRAIN;
+
+        // A single lane has no other to catch up with.
+        let until = self.started_at + LANE_DRAIN;
         let until = cancel_at.map_or(until, |at| at.min(until));
         if batcher.lanes() == 1 || !call_time.surely_fits(Some(left(until))) {
             return None;
@@ -93,7 +101,7 @@ impl Drain {
         // The reader has stopped, so only records that were already read can come.
         match timeout_at(until, batcher.next()).await.ok()?? {
             Ready::Batch(items) => self.take_before(items, goal).map(Ready::Batch),
-            passed @ Ready::Passed(_) => Some(passed),
+            skipped @ Ready::Skipped(_) => Some(skipped),
         }
     }
 }
@@ -114,11 +122,11 @@ mod tests {
     async fn a_lane_that_left_items_stops_even_if_others_advance() {
         let mut drain = Drain::now();
         let front = Front::default();
-        front.begun(8);
+        front.record_start(8);
         let goal = drain.goal(&front).unwrap();
         assert_eq!(drain.take_before(items(0..5), goal).unwrap().len(), 5);
         assert_eq!(drain.take_before(items(5..10), goal).unwrap().len(), 3);
-        front.begun(20);
+        front.record_start(20);
         assert_eq!(drain.goal(&front), None);
     }
 }

@@ -6,13 +6,14 @@ use crate::report::problem::Problem;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ProcessEnd {
     /// The reader has ended, and all its records are done.
-    Drained,
+    AllDone,
     /// The run stops. The remaining records are left to the next one.
     Stopped,
-    /// The deadline cut a call off, or was too near for another. This is no failure.
+    /// The run ended during a call, too soon for another, or after a brief failure. This does not fail the run.
     CutShort(Problem),
-    /// The run ended while a batch was failing, or the previous run had no time for it either.
-    NoTime(Problem),
+    /// The run ended while a batch kept failing, or the previous run had no time for it either. This fails the run, but
+    /// the next owner may continue at once.
+    LastingFailure(Problem),
     /// The shard has failed, for example because a call took most of a run without finishing.
     Failed(Problem),
     /// The lease is lost.
@@ -27,10 +28,10 @@ impl ProcessEnd {
 
     fn rank(&self) -> (u8, &str) {
         match self {
-            Self::Drained => (0, ""),
+            Self::AllDone => (0, ""),
             Self::Stopped => (1, ""),
             Self::CutShort(problem) => (2, problem.text()),
-            Self::NoTime(problem) => (3, problem.text()),
+            Self::LastingFailure(problem) => (3, problem.text()),
             Self::Failed(problem) => (4, problem.text()),
             Self::Lost => (5, ""),
         }

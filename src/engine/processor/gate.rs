@@ -18,7 +18,7 @@ pub(crate) struct Gate(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The number of processors being polled.
-    inside: usize,
+    polling: usize,
     is_shut: bool,
 }
 
@@ -42,15 +42,17 @@ impl Gate {
         if state.is_shut {
             return None;
         }
-        state.inside += 1;
+        state.polling += 1;
         Some(PollGuard(self))
     }
 
     /// Shuts the gate unless a processor is being polled, and so may be blocking its thread. Returns whether it is
     /// shut.
-    pub(crate) fn shut_if_nobody_is_inside(&self) -> bool {
+    pub(crate) fn shut_if_idle(&self) -> bool {
         let mut state = self.state();
-        state.is_shut |= state.inside == 0;
+        if state.polling == 0 {
+            state.is_shut = true;
+        }
         state.is_shut
     }
 
@@ -58,7 +60,7 @@ impl Gate {
     pub(crate) fn shut(&self) -> bool {
         let mut state = self.state();
         state.is_shut = true;
-        state.inside > 0
+        state.polling > 0
     }
 }
 
@@ -67,7 +69,7 @@ struct PollGuard<'a>(&'a Gate);
 
 impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
-        self.0.state().inside -= 1;
+        self.0.state().polling -= 1;
     }
 }
 
@@ -88,7 +90,7 @@ mod tests {
         let guarded = gate.clone();
         let work = tokio::spawn(async move { guarded.admit(pin!(waits)).await });
         tokio::task::yield_now().await;
-        assert!(gate.shut_if_nobody_is_inside());
+        assert!(gate.shut_if_idle());
         go_on.send(()).unwrap();
         assert_eq!(work.await.unwrap(), None, "it may have gone on otherwise");
     }
@@ -96,7 +98,7 @@ mod tests {
     #[tokio::test]
     async fn a_task_being_polled_keeps_the_gate_open() {
         let gate = Gate::default();
-        let seen = gate.admit(pin!(async { gate.shut_if_nobody_is_inside() })).await;
+        let seen = gate.admit(pin!(async { gate.shut_if_idle() })).await;
         assert_eq!(seen, Some(false));
         assert!(
             catch_panic("it", gate.admit(pin!(async { panic!("inside") })))
@@ -104,6 +106,6 @@ mod tests {
                 .map(|_: Option<()>| ())
                 .is_err()
         );
-        assert!(gate.shut_if_nobody_is_inside(), "whoever panicked has left");
+        assert!(gate.shut_if_idle(), "whoever panicked has left");
     }
 }

@@ -1,11 +1,16 @@
 //! Gives records up: writes them to the on-failure destination, and only then passes them (§written-before-passed).
+//!
+//! - A *part* is the leading records of a [`Work`]. Its [`Attempts`] cover the next `size` records of the shard.
+//! - With parking, a given-up record's key is *parked*: its later records are given up too, which keeps their order.
+//! - With transactions, a *receipt* is a row that lets a redrive apply given-up records exactly once.
+//! - To *pass* records is to mark them as done in the *watermark*, which the next renewal stores as the checkpoint.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::attempts::AttemptLog;
 use super::blockage::Blockage;
-use super::call::{place, warn_while_pending};
+use super::call::{describe_records, warn_while_pending};
 use super::delivery::{COMMIT_BACKOFF, Failed, Work, table_problem};
 use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
@@ -36,7 +41,7 @@ pub(super) struct GiveUp<'a> {
 impl GiveUp<'_> {
     /// Gives up the next records without a call if they are too old, have no attempts left or have a parked key.
     /// Returns whether it did.
-    pub(super) async fn if_due(
+    pub(super) async fn give_up_if_due(
         &mut self,
         work: &mut Work,
         before: Attempts,
@@ -50,78 +55,80 @@ impl GiveUp<'_> {
             // An earlier run ended between the last attempt and the write to the destination.
             GivenUp::RetryAttemptsExhausted
         } else if cut_at_parked(&parked, work) {
-            return self
-                .part(work, GivenUp::KeyParked, Attempts::default(), None)
-                .await
-                .map(|()| true);
+            // The part is now its leading records with parked keys.
+            self.give_up_part(work, GivenUp::KeyParked, Attempts::default(), None).await?;
+            return Ok(true);
         } else {
             return Ok(false);
         };
-        let next = work.marks().last().map(|last| last.index + 1);
+
+        let index_after = work.marks().last().map(|last| last.index + 1);
         let count = work.records().len();
-        let failed = work.last_call.take();
-        self.part(work, reason, before, failed).await?;
-        // The attempts may cover more records than this part, or this batch.
+        let last_call = work.last_call.take();
+        self.give_up_part(work, reason, before, last_call).await?;
+
+        // The attempts may cover more records than this part, or this batch. Those keep them.
         let rest = without_first(before, count);
-        match (rest.size, work.index(), next) {
+        match (rest.size, work.next_index(), index_after) {
             (Some(1..), Some(_), _) => self.attempts.set(self.lane, work, rest),
-            (Some(1..), None, Some(next)) if self.lane.lanes == 1 => {
-                self.lane.shard.lease.watermark().set_attempts(next, rest);
+            // The batch is over. Only with one lane does the next one start at the shard's next item.
+            (Some(1..), None, Some(index)) if self.lane.lanes == 1 => {
+                self.lane.shard.lease.watermark().set_attempts(index, rest);
             }
             _ => {}
         }
         Ok(true)
     }
 
-    /// Gives up the next part of `work`, and retries until that succeeds.
-    pub(super) async fn part(
+    /// Gives up the current part of `work`, and retries until that succeeds or the lane must end.
+    pub(super) async fn give_up_part(
         &mut self,
         work: &mut Work,
         reason: GivenUp,
         mut attempts: Attempts,
         last_call: Option<Failed>,
     ) -> Result<(), ProcessEnd> {
+        // After a crash, other shards may be waiting for this part's call. There will be none.
         self.attempts.yield_priority();
         let problem = last_call.as_ref().map(|failed| failed.error.clone());
         let problem = problem.as_ref();
         let mut failed = self.failed_batch(work, reason, attempts, last_call);
+        // Only keys that an earlier run parked lead here without a destination. They block the shard.
         let Some(destination) = self.lane.policy().destination.clone() else {
             return self
                 .retry_blocked(work, |this| Err(this.no_destination(&failed.records)))
                 .await;
         };
+
+        // Only a failure parks keys. Whether they fit is checked first, because a write cannot be taken back.
         let parks = self.lane.policy().parks
             && !matches!(reason, GivenUp::KeyParked | GivenUp::RecordAgeExceeded);
-        let keys = |records: &[Record]| -> BTreeSet<String> {
-            records
-                .iter()
-                .filter(|_| parks)
-                .filter_map(|record| record.partition_key.clone())
-                .collect()
-        };
+        let keys = |records: &[Record]| if parks { keys_of(records) } else { BTreeSet::new() };
         self.retry_blocked(work, |this| this.check_room(&failed.records, &keys(&failed.records)))
             .await?;
         if self.lane.is_transactional() && destination.supports_receipts() {
             let keys = keys(&failed.records);
-            return self.with_receipt(work, &*destination, failed, problem, keys).await;
+            return self.give_up_with_receipt(work, &*destination, failed, problem, keys).await;
         }
+
+        // A write may fail after its leading records. Those are done, and only the rest is written again.
         let mut backoff = Backoff::between(REJECTION_BACKOFF);
         loop {
             let put = self.put(&*destination, &failed, None).await?;
             let all = failed.records.len();
-            let written = &failed.records
-                [..put.as_ref().map_or_else(|error| error.done().min(all), |()| all)];
-            if !written.is_empty() {
+            let done = put.as_ref().map_or_else(|error| error.done().min(all), |()| all);
+            if done > 0 {
+                let written = &failed.records[..done];
                 // Keys are parked only now. Otherwise a successor would take these records for later ones of their keys.
                 self.retry_blocked(work, |this| this.pass(work, written, keys(written))).await?;
                 self.report_given_up(&failed, problem, written);
-                work.done(written.len());
+                work.mark_done(written.len());
                 self.blockage.note_progress();
                 backoff.reset();
             }
-            let done = written.len();
-            let Some(error) = put.err().filter(|_| done < all) else {
-                return Ok(());
+            let error = match put {
+                Err(error) if done < all => error,
+                _ => return Ok(()),
             };
             if done > 0 && attempts.size.is_some() {
                 // The next run must give up the rest for the same attempts.
@@ -129,13 +136,13 @@ impl GiveUp<'_> {
                 self.attempts.set(self.lane, work, attempts);
             }
             failed.records = failed.records[done..].into();
-            self.report_blocked(work, &unwritten(&failed, error), &mut backoff).await?;
+            self.report_blocked(work, &write_problem(&failed, error), &mut backoff).await?;
         }
     }
 
     /// Writes all of the part to the destination, and then passes it in the transaction that issues its receipt. A
     /// crash in between leaves documents without a receipt, which a redrive does not apply (§redrive-once).
-    async fn with_receipt(
+    async fn give_up_with_receipt(
         &mut self,
         work: &mut Work,
         destination: &dyn ErasedDestination,
@@ -150,8 +157,9 @@ impl GiveUp<'_> {
             && error.done() < failed.records.len()
         {
             failed.records = failed.records[error.done()..].into();
-            self.report_blocked(work, &unwritten(&failed, error), &mut backoff).await?;
+            self.report_blocked(work, &write_problem(&failed, error), &mut backoff).await?;
         }
+
         let HeldShard { context, id: shard, fencing_token, .. } = &*self.lane.shard;
         let key = id.key(&context.stream_key(), shard);
         let receipt = ReceiptWrite::issue(key, failed.at, *fencing_token, &batch);
@@ -166,7 +174,7 @@ impl GiveUp<'_> {
                 .await?;
         }
         self.report_given_up(&failed, problem, &batch);
-        work.done(batch.len());
+        work.mark_done(batch.len());
         self.blockage.note_progress();
         Ok(())
     }
@@ -196,7 +204,7 @@ impl GiveUp<'_> {
         }
     }
 
-    /// Makes one call to the destination.
+    /// Makes one call to the destination. The inner error can be retried, and the outer one ends the lane.
     async fn put(
         &self,
         destination: &dyn ErasedDestination,
@@ -209,7 +217,7 @@ impl GiveUp<'_> {
             destination.put(failed, receipt.map(ReceiptId::as_str)).await
         });
         let fatal = |kind, text: String| {
-            ProcessEnd::Failed(unwritten(failed, DestinationError::new(kind, text)))
+            ProcessEnd::Failed(write_problem(failed, DestinationError::new(kind, text)))
         };
         tokio::select! {
             biased;
@@ -225,12 +233,13 @@ impl GiveUp<'_> {
         }
     }
 
-    /// Parks the keys of the first records of `work` and marks them as done, in one step. Another lane may have taken
-    /// the last places since they were checked.
+    /// Parks the keys of the first records of `work` and marks them as done, in one step. Fails if another lane has
+    /// filled the [`MAX_PARKED`] places since they were checked.
     fn pass(&self, work: &Work, records: &[Record], keys: BTreeSet<String>) -> Result<(), Problem> {
         let mut watermark = self.lane.shard.lease.watermark();
         let count = keys.len();
-        if count > 0 && !watermark.park(keys, MAX_PARKED) {
+        let are_parked = if keys.is_empty() { true } else { watermark.park(keys, MAX_PARKED) };
+        if !are_parked {
             return Err(self.too_many_keys(records, count, watermark.parked().len()));
         }
         watermark.done(work.marks().iter().copied().zip(records));
@@ -273,8 +282,8 @@ impl GiveUp<'_> {
     /// `problem` is that of the last call, if there was one.
     fn report_given_up(&self, failed: &FailedBatch, problem: Option<&Problem>, records: &[Record]) {
         tracing::error!(
-            event = "records_given_up", records = records.len(), which = place(records), reason = %failed.reason,
-            tries = failed.attempts, shard = &*failed.shard, problem = failed.error.as_deref(),
+            event = "records_given_up", records = records.len(), which = describe_records(records),
+            reason = %failed.reason, tries = failed.attempts, shard = &*failed.shard, problem = failed.error.as_deref(),
             root_error = problem.map(Problem::root_error),
             "records were given up, and passed to the on-failure destination"
         );
@@ -288,7 +297,7 @@ impl GiveUp<'_> {
         blocked(format!(
             "{} of {} can be given up only if their keys are parked, and that would be more than \
              {MAX_PARKED}: {keys} beside the {parked} that are parked already{smaller}{release}",
-            place(records),
+            describe_records(records),
             self.lane.shard.id,
         ))
     }
@@ -300,10 +309,14 @@ impl GiveUp<'_> {
         blocked(format!(
             "the keys of {} of {} are parked, and there is no on-failure destination to write them to: \
              set LEASEHOLD_ON_FAILURE{release}",
-            place(records),
+            describe_records(records),
             self.lane.shard.id
         ))
     }
+}
+
+fn keys_of(records: &[Record]) -> BTreeSet<String> {
+    records.iter().filter_map(|record| record.partition_key.clone()).collect()
 }
 
 /// The attempts of the records that remain after the first `count`.
@@ -312,12 +325,12 @@ fn without_first(attempts: Attempts, count: usize) -> Attempts {
     Attempts { size: attempts.size.map(|size| size.saturating_sub(count)), ..attempts }
 }
 
-fn unwritten(failed: &FailedBatch, error: DestinationError) -> Problem {
+fn write_problem(failed: &FailedBatch, error: DestinationError) -> Problem {
     let FailedBatch { records, shard, reason, .. } = failed;
     let text = format!(
         "{} of {shard} are to be given up ({reason}) and could not be written to their destination, so \
          the shard is blocked: {error}",
-        place(records)
+        describe_records(records)
     );
     Problem::new(Cause::Destination(error), text).about(records)
 }

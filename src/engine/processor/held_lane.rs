@@ -18,7 +18,7 @@ use crate::subscription::failure::FailurePolicy;
 /// A lane of a shard that this run holds.
 pub(super) struct HeldLane {
     pub(super) shard: Arc<HeldShard>,
-    /// Ends the lane after its current batch.
+    /// Ends the lane after its current batch, so that the shard can be released.
     pub(super) stop: CancellationToken,
     /// The number of lanes among which the current batch's page was divided.
     pub(super) lanes: usize,
@@ -37,7 +37,7 @@ impl HeldLane {
 
     /// Whether other lanes' records, or those of parked keys, may lie between the records of `work`.
     pub(super) fn is_interleaved(&self, work: &Work) -> bool {
-        work.is_apart || self.lanes > 1
+        work.is_scattered || self.lanes > 1
     }
 
     /// Fails unless the lease still allows work. Needed after every wait, since the process may have been frozen.
@@ -45,7 +45,7 @@ impl HeldLane {
         if self.shard.lease.may_work() { Ok(()) } else { Err(self.cancelled()) }
     }
 
-    /// Why work on the shard was cancelled.
+    /// Why work on the shard was cancelled: the run is over, or else the lease was lost or not renewed in time.
     pub(super) fn cancelled(&self) -> ProcessEnd {
         let run_is_over = self.shard.context.phases.cancel.is_cancelled();
         if run_is_over && !self.shard.lease.is_lost() {
@@ -94,13 +94,14 @@ impl HeldLane {
     pub(super) fn complete(&self, work: &mut Work, done: &[Record]) {
         let HeldShard { context, lease, records, .. } = &*self.shard;
         lease.watermark().done(work.marks().iter().copied().zip(done));
-        work.done(done.len());
+        work.mark_done(done.len());
         records.add(done.len() as u64);
         context.counters.records.add(done.len() as u64);
         context.counters.bytes.add(done.iter().map(|record| record.data.len() as u64).sum());
     }
 
-    /// Has the renewal task send one transaction for the current part, and waits until its outcome is known.
+    /// Has the renewal task, the row's only writer, send one transaction with `what` and the checkpoint after `batch`.
+    /// Waits until its outcome is known. The outer error ends the lane.
     pub(super) async fn commit(
         &self,
         work: &Work,

@@ -1,4 +1,8 @@
 //! A held shard's lane as the [`Host`] of its batches. It passes each step of a delivery to the part that owns it.
+//!
+//! - [`Work`] is a batch, and its *part* the leading records that the next call gets. `cut` shortens the part.
+//! - [`Attempts`] are a part's failed calls, and its `size` then. They are stored in the shard's row for later owners.
+//! - An *item turn* keeps this process's other transactions away from some DynamoDB items, which avoids conflicts.
 
 use std::time::Duration;
 
@@ -6,7 +10,7 @@ use tokio::time::sleep;
 
 use super::attempts::{AttemptLog, CallPermit};
 use super::blockage::Blockage;
-use super::call::{BatchFailure, Called, place};
+use super::call::{BatchFailure, Called, describe_records};
 use super::caller::Caller;
 use super::delivery::{
     COMMIT_BACKOFF, CallEnd, CommitOutcome, Failed, Host, Prepared, RetryHints, Unfinished, Work,
@@ -52,11 +56,11 @@ impl LaneHost {
 
     /// The short waits after a conflict or a lost race suit one contender per process. Without turns every shard
     /// contends, and they would keep cancelling each other.
-    fn note_contention(&mut self, has_turn: bool, cancellation: Option<&Cancellation>) {
+    fn note_contention(&mut self, has_full_turn: bool, cancellation: Option<&Cancellation>) {
         let reason = cancellation.map(Cancellation::reason);
         let has_lost =
             matches!(reason, Some(CancelReason::Conflict | CancelReason::ConditionFailed));
-        if has_lost && !has_turn {
+        if has_lost && !has_full_turn {
             self.long_backoff.get_or_insert_with(|| Backoff::between(COMMIT_BACKOFF));
         } else {
             self.long_backoff = None;
@@ -64,7 +68,7 @@ impl LaneHost {
     }
 
     /// The wait before a retry, which is at least `wait`.
-    fn lengthen(&mut self, wait: Duration) -> Duration {
+    fn lengthen_if_contended(&mut self, wait: Duration) -> Duration {
         self.long_backoff.as_mut().map_or(wait, |backoff| wait.max(backoff.next()))
     }
 }
@@ -73,6 +77,7 @@ impl Host for LaneHost {
     type End = ProcessEnd;
     type Call = CallPermit;
 
+    /// Cuts the part to the size of its earlier attempts, and returns those. `None` if it was given up instead.
     async fn next_part(
         &mut self,
         work: &mut Work,
@@ -86,44 +91,54 @@ impl Host for LaneHost {
         if !is_first && lane.stop.is_cancelled() {
             return Err(ProcessEnd::Stopped);
         }
+
         let before = self.attempts.get(lane, work).unwrap_or_default();
         work.cut(before.size);
-        let is_given_up = self.giving_up().if_due(work, before).await?;
+        let is_given_up = self.giving_up().give_up_if_due(work, before).await?;
         Ok((!is_given_up).then_some(before))
     }
 
+    /// Waits until the part's call may start. `None` if the open tumbling window had to be closed first.
     async fn prepare(
         &mut self,
         work: &mut Work,
         mut before: Attempts,
     ) -> Result<Option<Prepared<CallPermit>>, ProcessEnd> {
-        let window = match tumbling::next_window(&self.lane, work) {
+        let window = match tumbling::cut_to_next_window(&self.lane, work) {
             Some(window) if window.is_final() => {
-                return self.final_calls().close(window).await.map(|()| None);
+                self.final_calls().close(window).await?;
+                return Ok(None);
             }
             window => window,
         };
+
         let Self { lane, attempts, blockage, caller, .. } = self;
         let call = attempts
             .prepare_call(lane, work, &mut before, blockage, caller.was_throttled())
             .await?;
         let mut batch = work.batch(|records| lane.batch_of(records));
         // A broken aggregate never reaches the handler.
-        if let Some(window) = window.filter(|_| work.broken().is_none()) {
+        if let Some(window) = window
+            && work.broken().is_none()
+        {
             batch = batch.with_window(window);
         }
         Ok(Some(Prepared { batch, before, call }))
     }
 
+    /// Calls the handler. Returns the outcome, and the number of leading records that are done.
     async fn call(
         &mut self,
         work: &mut Work,
         prepared: &mut Prepared<CallPermit>,
     ) -> (Called, usize) {
         let Prepared { batch, before, call } = prepared;
+        // After a crash, a call is counted in the row before it starts. A very long one has that taken back.
         let beside = self.attempts.unrecord_after_timeout(&self.lane, work, call);
         let (called, done) = self.caller.call(&self.lane, batch, beside).await;
         self.caller.end_turn(call.turn.take(), &called);
+
+        // The item turn ends here, unless there are writes to commit.
         let item_turn = call.item_turn.take();
         if let Called::Commit(_) = called {
             self.item_turn = item_turn;
@@ -133,26 +148,29 @@ impl Host for LaneHost {
         (called, done)
     }
 
+    /// Sends `writes` and the checkpoint after `batch` in one transaction, during a turn at the items.
     async fn commit(
         &mut self,
         work: &Work,
         batch: &Batch,
         writes: &Writes,
     ) -> Result<CommitOutcome, ProcessEnd> {
-        // It is kept even if these writes have other items, since a new place in the queue would make them stale.
+        // The call's turn is kept even if these writes have other items, because queueing again would make them stale.
         let held = self.item_turn.take();
         if writes.is_empty() {
+            // No transaction is needed. An ordinary renewal stores the checkpoint.
             self.long_backoff = None;
             return Ok(CommitOutcome::Committed);
         }
         let context = &self.lane.shard.context;
         let turn = held.unwrap_or_else(|| context.item_turns.queue(writes, Duration::ZERO));
+        // A turn cannot cover a `Put` until its table's key is known. The lookup helps later commits, not this one.
         turn.look_up_keys(&context.store);
-        let has_turn = turn.is_complete();
+        let has_full_turn = turn.is_complete();
 
         let what = Committed::Writes(writes.clone());
         let outcome = self.lane.commit(work, batch, what, Some(turn)).await?;
-        self.note_contention(has_turn, outcome.as_ref().err());
+        self.note_contention(has_full_turn, outcome.as_ref().err());
         Ok(match outcome {
             Ok(()) => CommitOutcome::Committed,
             Err(cancellation) if cancellation.is_transient() && !self.is_too_old(batch) => {
@@ -185,32 +203,35 @@ impl Host for LaneHost {
         }
     }
 
+    /// Decides how the lane ends after a call that was cancelled, or not started for lack of time.
     async fn abandon(
         &mut self,
         work: &mut Work,
         call: CallPermit,
         Unfinished { outcome, batch, done, before }: Unfinished<'_>,
     ) -> ProcessEnd {
-        if let Called::Unwanted = outcome {
-            let (end, attempts) = Caller::cut_off(&self.lane, batch, done, before);
+        if let Called::Cancelled = outcome {
+            let (end, attempts) = Caller::judge_cancelled(&self.lane, batch, done, before);
             self.attempts.set(&self.lane, work, attempts);
             return end;
         }
+
         self.attempts.finish_call(&self.lane, work, call, CallEnd::Incomplete(before)).await;
         // An earlier failure of these records is the more useful error.
         if self.blockage.is_failing() {
             return ProcessEnd::Stopped;
         }
-        let which = format!("{} of {}", place(&batch[done..]), self.lane.shard.id);
-        self.caller.not_started(&self.lane, batch, &which)
+        let which = format!("{} of {}", describe_records(&batch[done..]), self.lane.shard.id);
+        self.caller.judge_declined(&self.lane, batch, &which)
     }
 
+    /// A call that takes half of a usual run leaves no time for a second one.
     fn can_repeat(&self, call: Duration) -> bool {
         self.lane.shard.context.run.usual.is_none_or(|run| call < run / 2)
     }
 
     async fn pause(&mut self, wait: Duration) -> Result<(), ProcessEnd> {
-        let wait = self.lengthen(wait);
+        let wait = self.lengthen_if_contended(wait);
         self.lane.unless_stopped(sleep(wait)).await
     }
 
@@ -220,7 +241,7 @@ impl Host for LaneHost {
         wait: Option<Duration>,
         problem: &Problem,
     ) -> Result<(), ProcessEnd> {
-        match wait.map(|wait| self.lengthen(wait)) {
+        match wait.map(|wait| self.lengthen_if_contended(wait)) {
             Some(wait) => self.blockage.back_off(&self.lane, work, wait, problem).await,
             None => {
                 self.blockage.note_failure(&self.lane, work, problem);
@@ -236,6 +257,6 @@ impl Host for LaneHost {
         attempts: Attempts,
         last_call: Option<Failed>,
     ) -> Result<(), ProcessEnd> {
-        self.giving_up().part(work, reason, attempts, last_call).await
+        self.giving_up().give_up_part(work, reason, attempts, last_call).await
     }
 }

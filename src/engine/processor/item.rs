@@ -34,12 +34,12 @@ impl Items {
         }
     }
 
-    /// Partitions the items by `of`, preserving order. The group with the first item comes first.
-    pub(crate) fn apart(self, of: impl Fn(&Record) -> bool) -> [Self; 2] {
+    /// Partitions the items by `group_of`, preserving order. The group with the first item comes first.
+    pub(crate) fn partition(self, group_of: impl Fn(&Record) -> bool) -> [Self; 2] {
         let Self::Good { marks, records } = self else { return [self, Self::default()] };
-        let Some(first) = records.first().map(&of) else { return Default::default() };
+        let Some(first) = records.first().map(&group_of) else { return Default::default() };
         let (like, others): (Vec<_>, Vec<_>) =
-            marks.into_iter().zip(records).partition(|(_, record)| of(record) == first);
+            marks.into_iter().zip(records).partition(|(_, record)| group_of(record) == first);
         [like, others].map(|items| {
             let (marks, records) = items.into_iter().unzip();
             Self::Good { marks, records }
@@ -47,7 +47,7 @@ impl Items {
     }
 
     /// Keeps only the items before `index`.
-    pub(crate) fn before(self, index: u64) -> Self {
+    pub(crate) fn keep_before(self, index: u64) -> Self {
         match self {
             Self::Good { mut marks, mut records } => {
                 marks.truncate(marks.partition_point(|mark| mark.index < index));
@@ -60,7 +60,7 @@ impl Items {
     }
 
     /// The index after the last item.
-    pub(crate) fn end(&self) -> u64 {
+    pub(crate) fn end_index(&self) -> u64 {
         match self {
             Self::Good { marks, .. } => marks.last().map_or(0, |mark| mark.index + 1),
             Self::Broken { mark, .. } => mark.index + 1,
@@ -68,7 +68,7 @@ impl Items {
     }
 
     /// The index of the first item.
-    pub(crate) fn first(&self) -> Option<u64> {
+    pub(crate) fn first_index(&self) -> Option<u64> {
         match self {
             Self::Good { marks, .. } => marks.first().map(|mark| mark.index),
             Self::Broken { mark, .. } => Some(mark.index),
@@ -85,7 +85,7 @@ impl Items {
         let Item { mark, record, what } = item;
         match what {
             Disposition::Broken(reason) => *self = Self::Broken { mark, record, reason },
-            Disposition::Handle | Disposition::Pass => {
+            Disposition::Handle | Disposition::Skip => {
                 marks.push(mark);
                 records.push(record);
             }
@@ -99,8 +99,8 @@ impl Items {
 pub(crate) enum Disposition {
     /// Pass it to the handler.
     Handle,
-    /// Skip it, and count it as done.
-    Pass,
-    /// It is undeliverable, for this reason.
+    /// Count it as done without a call: it is an aggregate with no user record left to handle.
+    Skip,
+    /// It is an aggregate that cannot be unpacked, for this reason.
     Broken(Box<str>),
 }

@@ -1,5 +1,12 @@
 //! The processor of one lane: passes batches to the handler until they are done or given up.
 //!
+//! - A *lane* is one of a shard's concurrent queues. An *item* is a record in it, numbered from 0 under each lease.
+//! - An item is *done* once it is handled, skipped or given up. The *watermark* advances over the shard's leading done
+//!   items, and becomes the next checkpoint.
+//! - *Recovery* follows a possible crash of the previous owner, and looks for the *suspect* batch that caused it.
+//! - A key is *parked* once a record of it was given up. Its later records are given up too, without a call.
+//! - A tumbling *window* passes a state from call to call. A *final call* without records closes it.
+//!
 //! [`lanes`] divides a shard's records by key, and [`batcher`] cuts a lane into batches. [`delivery`] is the retry loop
 //! of one batch, which a redrive uses too. [`host`] connects it to the lane's parts: [`caller`] makes the calls,
 //! [`attempts`] records them, [`blockage`] reports lasting failures, and [`give_up`] writes to the destination.
@@ -59,12 +66,14 @@ pub(super) struct Processor {
     batcher: Batcher,
     delivery: Delivery,
     host: LaneHost,
+    /// How far the shard's fastest lane has come. The others catch up with it before a release.
     front: Arc<Front>,
     single_lane: Option<DropGuard>,
     read_to: Option<oneshot::Receiver<Timestamp>>,
 }
 
 impl Processor {
+    /// Creates the processor of `lane`. Cancelling `stop` asks it to finish, so that the shard can be released.
     pub(super) fn new(
         shard: Arc<HeldShard>,
         lane: Lane,
@@ -102,14 +111,19 @@ impl Processor {
             if let Err(end) = self.host.final_calls().close_if_due().await {
                 return end;
             }
+
             let LaneHost { lane, attempts, caller, .. } = &mut self.host;
             let window_check = tumbling::next_window_check(lane);
-            // Other shards wait for a suspect batch, so it does not wait for its batching window.
+            // Other shards wait for a suspect batch, so it does not wait for more records. Any other batch may wait for
+            // as long as its call still fits in the run.
             let is_awaited = attempts.recovery.as_ref().is_some_and(CrashTracker::has_priority);
-            self.batcher.flush_at(is_awaited.then(Instant::now).or(caller.time.flush_at()));
+            let flush_at = if is_awaited { Some(Instant::now()) } else { caller.time.flush_at() };
+            self.batcher.set_flush_at(flush_at);
+
             let ready = tokio::select! {
                 biased;
                 () = lane.shard.lease.cancelled() => return lane.cancelled(),
+                // Before the release, the lane drains: it handles what would otherwise be delayed or repeated.
                 () = lane.stop.cancelled() => {
                     let drain = drain.get_or_insert_with(Drain::now);
                     match drain.next(&mut self.batcher, &self.front, &caller.time, &lane.shard.context).await {
@@ -118,75 +132,97 @@ impl Processor {
                     }
                 }
                 ready = self.batcher.next() => ready,
+                // On a quiet shard no record ends the open window, so the top of the loop has to close it.
                 () = at(window_check) => {
                     lane.behind_ms = self.batcher.behind_ms();
                     continue;
                 }
             };
+
             lane.lanes = self.batcher.lanes();
             lane.behind_ms = self.batcher.behind_ms();
             let Some(ready) = ready else {
-                let closed = self.host.final_calls().close_last(self.read_to).await;
-                return closed.err().unwrap_or(ProcessEnd::Drained);
+                // The reader has ended, and this lane's records are done. Only an open window may be left.
+                return match self.host.final_calls().close_last(self.read_to).await {
+                    Ok(()) => ProcessEnd::AllDone,
+                    Err(end) => end,
+                };
             };
-            if let Err(end) = self.advance(ready).await {
+            if let Err(end) = self.process_ready(ready).await {
                 return end;
             }
         }
     }
 
-    async fn advance(&mut self, ready: Ready) -> Result<(), ProcessEnd> {
-        self.host.attempts.recovery.iter_mut().for_each(CrashTracker::begin);
-        let has_first = match ready {
-            Ready::Passed(items) => self.skip(&items)?,
+    /// Handles or skips the batcher's next items, and prepares for the following ones. An error ends the lane.
+    async fn process_ready(&mut self, ready: Ready) -> Result<(), ProcessEnd> {
+        if let Some(recovery) = &mut self.host.attempts.recovery {
+            // Recovery lasts for a certain time, counted from the first items. Later calls change nothing.
+            recovery.begin();
+        }
+
+        let is_first_batch_done = match ready {
+            Ready::Skipped(items) => {
+                self.skip(&items)?;
+                // Skipped items can overtake a batch that is still being filled.
+                items.iter().any(|item| item.mark.index == 0)
+            }
             Ready::Batch(items) => {
-                self.front.begun(items.end());
+                self.front.record_start(items.end_index());
                 let handled = self.handle(items).await;
-                self.front.ended(&handled);
-                handled.map(|()| true)?
+                self.front.record_result(&handled);
+                handled?;
+                true
             }
         };
+
         let LaneHost { lane, attempts, caller, .. } = &mut self.host;
-        if has_first {
-            // The batch that failed or crashed before is done, and need not hold up others any longer.
+        if is_first_batch_done {
+            // If that batch failed or crashed under an earlier owner, other lanes and shards have waited for it.
             self.single_lane = None;
             attempts.yield_priority();
         }
+        // The delivery may have learnt how many records fit in a transaction.
         self.batcher.set_size(self.delivery.batch_size(lane.shard.context.read.batch_size));
         attempts.end_recovery_if_complete(lane, caller.time.longest().unwrap_or_default()).await
     }
 
-    /// Marks items as done without a call. Returns whether they include the lease's first.
-    fn skip(&self, items: &[Item]) -> Result<bool, ProcessEnd> {
+    /// Marks items as done without a call.
+    fn skip(&self, items: &[Item]) -> Result<(), ProcessEnd> {
         let lane = &self.host.lane;
         lane.check_lease()?;
         lane.shard.lease.watermark().done(items.iter().map(|item| (item.mark, &item.record)));
-        Ok(items.iter().any(|item| item.mark.index == 0))
+        Ok(())
     }
 
     /// Handles one batch until all of it is done or given up.
     async fn handle(&mut self, items: Items) -> Result<(), ProcessEnd> {
         let LaneHost { lane, attempts, .. } = &self.host;
         if lane.shard.window.is_some() {
-            // A state must not include records after the checkpoint, so a bounded read ends at its first excluded one.
+            // The checkpoint stays before the first record that a bounded read excludes. A window's state must not
+            // include records after the checkpoint, so those are not handled.
             let left_out = lane.shard.lease.watermark().left_out();
-            return self.deliver(items.before(left_out.unwrap_or(u64::MAX)), false).await;
+            return self.deliver(items.keep_before(left_out.unwrap_or(u64::MAX)), false).await;
         }
+
+        // One group has the records of parked keys, and one the others. Usually the second is empty.
         let [first, second] = parked::separate(lane, items, attempts.recovery.is_some());
-        let is_apart = second.len() > 0;
-        self.deliver(first, is_apart).await?;
-        if is_apart { self.deliver(second, true).await } else { Ok(()) }
+        let is_scattered = second.len() > 0;
+        self.deliver(first, is_scattered).await?;
+        if is_scattered { self.deliver(second, true).await } else { Ok(()) }
     }
 
-    /// `is_apart` means that other records lie between the `items`.
-    async fn deliver(&mut self, items: Items, is_apart: bool) -> Result<(), ProcessEnd> {
+    /// Runs the retry loop on `items`. `is_scattered` means that other records of the lane lie between them.
+    async fn deliver(&mut self, items: Items, is_scattered: bool) -> Result<(), ProcessEnd> {
         let mut work = Work::new(items, |records| self.host.lane.batch_of(records));
-        work.is_apart = is_apart;
+        work.is_scattered = is_scattered;
         self.host.caller.begin_batch();
+
         self.delivery.deliver(&mut self.host, &mut work).await.map_err(|end| {
             let LaneHost { lane, attempts, blockage, .. } = &self.host;
-            attempts.leave_unfinished(lane, &mut work);
-            blockage.end_with_failure(lane, end)
+            // The lane ends without a crash, so a suspect batch that was delayed can go first in the next run.
+            attempts.record_orderly_end(lane, &mut work);
+            blockage.attach_failure(lane, end)
         })
     }
 }

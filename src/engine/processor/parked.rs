@@ -1,4 +1,6 @@
 //! Separates the records of parked keys from the others (§parked-keys).
+//!
+//! A key is *parked* once a record of it was given up. Its later records are given up too, which keeps their order.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +14,7 @@ use crate::record::Record;
 /// with the first record goes first: if it blocks, the next run repeats nothing of the other.
 pub(super) fn separate(lane: &HeldLane, items: Items, is_recovering: bool) -> [Items; 2] {
     let keys = lane.shard.lease.watermark().parked();
-    let attempts = || items.first().map(|index| lane.shard.lease.watermark().attempts(index));
+    let attempts = || items.first_index().map(|index| lane.shard.lease.watermark().attempts(index));
     // Stored attempts describe consecutive records, and so does a transaction's checkpoint, so such a batch is not
     // rearranged.
     if keys.is_empty()
@@ -22,10 +24,10 @@ pub(super) fn separate(lane: &HeldLane, items: Items, is_recovering: bool) -> [I
     {
         return [items, Items::default()];
     }
-    items.apart(|record| is_parked(&keys, record))
+    items.partition(|record| is_parked(&keys, record))
 }
 
-/// Cuts the next part where it changes between these parked keys and others. Returns whether it is parked.
+/// Shortens the next call to the leading records that are all parked, or all not. Returns `true` for parked ones.
 pub(crate) fn cut_at_parked(keys: &BTreeSet<String>, work: &mut Work) -> bool {
     if keys.is_empty() {
         return false;

@@ -1,4 +1,7 @@
 //! The calls of a tumbling window: passes its state from each call to the next, and makes the final one.
+//!
+//! A window is *open* from its first call until its *final call*, which has no records, *closes* it. The shard's
+//! *keeper* holds the open window, and has its state stored together with the checkpoint.
 
 use std::future::ready;
 
@@ -25,7 +28,7 @@ const NO_STATE: &str = "it set no state, which a tumbling window requires of eve
 
 /// The window of the next call, if windows are on. Cuts the next part to that window, unless the call is the final
 /// one of the previous window.
-pub(super) fn next_window(
+pub(super) fn cut_to_next_window(
     HeldLane { shard, .. }: &HeldLane,
     work: &mut Work,
 ) -> Option<TumblingWindow> {
@@ -33,6 +36,7 @@ pub(super) fn next_window(
     let length = shard.context.read.tumbling.length;
     let now = shard.stream.now(None);
     let (window, count) = progress.next_call(length, work.records(), now);
+    // A final call has a count of 0, and leaves the part as it is.
     work.cut(u32::try_from(count).ok().filter(|count| *count > 0));
     Some(window)
 }
@@ -51,6 +55,7 @@ pub(super) fn complete_with_state(
     let (Some(keeper), Some(window), Some(last)) =
         (&lane.shard.window, batch.window(), done.last())
     else {
+        // Without a window, or without progress, there is no new state.
         lane.complete(work, done);
         return Ok(());
     };
@@ -93,6 +98,7 @@ impl FinalCalls<'_> {
         read_to: Option<oneshot::Receiver<Timestamp>>,
     ) -> Result<(), ProcessEnd> {
         let Some(read_to) = read_to else { return Ok(()) };
+        // The reader sends the time before which no record is left, unless it stopped before its end.
         let read_to = self.lane.unless_stopped(read_to).await?.ok();
         let last_call =
             self.lane.shard.window.as_ref().and_then(|it| it.progress().final_call(read_to));
@@ -111,7 +117,7 @@ impl FinalCalls<'_> {
         while let Some(error) = self
             .final_call(&batch)
             .await
-            .map_err(|end| self.blockage.end_with_failure(self.lane, end))?
+            .map_err(|end| self.blockage.attach_failure(self.lane, end))?
         {
             let error = if shard.context.read.redacts_errors { error.type_only() } else { error };
             let what = format!("the handler failed on {}", self.describe(&batch));
@@ -130,8 +136,9 @@ impl FinalCalls<'_> {
             self.lane
                 .unless_stopped(sleep(backoff.next()))
                 .await
-                .map_err(|end| self.blockage.end_with_failure(self.lane, end))?;
+                .map_err(|end| self.blockage.attach_failure(self.lane, end))?;
         }
+
         shard.lease.unblock_final_call();
         keeper.advance(&shard.lease, WindowProgress::after_final_call(&window), || {});
         self.blockage.note_progress();
@@ -141,7 +148,7 @@ impl FinalCalls<'_> {
                 "a window ended early because its state exceeded 1 MiB; keep less state, or shorten \
                  LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS"
             );
-            // A replay in other batches would end the window at another record.
+            // The end is stored at once, because a replay in other batches would end the window at another record.
             shard.lease.renew_now();
         }
         Ok(())
@@ -155,6 +162,7 @@ impl FinalCalls<'_> {
             // Otherwise a crash in this call would be blamed on the records before it.
             self.lane.unless_stopped(shard.lease.flush()).await?;
         }
+        // Like any call, it waits while a batch that may crash the process runs alone, and for the concurrency limit.
         let _slot = self.attempts.wait_for_slot(self.lane, false).await?;
         let turn = self.lane.unless_stopped(shard.context.target.turn(false)).await?;
         self.lane.check_lease()?;
@@ -167,16 +175,17 @@ impl FinalCalls<'_> {
                 Ok(None)
             }
             Called::Failed(failure) => Ok(Some(failure.error)),
-            Called::Unwanted if self.lane.cancelled() == ProcessEnd::Lost => Err(ProcessEnd::Lost),
-            Called::Unwanted => Err(self.final_call_cut_off(batch)),
+            Called::Cancelled if self.lane.cancelled() == ProcessEnd::Lost => Err(ProcessEnd::Lost),
+            Called::Cancelled => Err(self.judge_cancelled_final_call(batch)),
+            // Windows exclude transactions, so a commit cannot occur: returned writes fail the call.
             Called::NotStarted | Called::Commit(_) => {
-                Err(self.caller.not_started(self.lane, batch, &self.describe(batch)))
+                Err(self.caller.judge_declined(self.lane, batch, &self.describe(batch)))
             }
         }
     }
 
-    /// Judges a cancelled final call. The run fails only if it had half of a usual run, as for [a batch](Caller::cut_off).
-    fn final_call_cut_off(&self, batch: &Batch) -> ProcessEnd {
+    /// Judges a cancelled final call. As with a batch, the run fails only if the call had half of a usual run.
+    fn judge_cancelled_final_call(&self, batch: &Batch) -> ProcessEnd {
         let lasted = batch.at_work();
         let text = format!(
             "the handler did not finish {} before the run ended, and had {} ms for that",

@@ -113,7 +113,7 @@ impl Sieve {
                     users.pass_to(done);
                     sifted.outside += self.outside(&users);
                     match users.len() {
-                        0 => item(Disposition::Pass),
+                        0 => item(Disposition::Skip),
                         _ => Entry::Aggregate { index: self.next, users },
                     }
                 }

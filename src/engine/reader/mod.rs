@@ -159,7 +159,7 @@ impl Reader {
             let passed = match self.next_page(pages).await {
                 Ok((page, reservation)) => self.pass_on(page, reservation, pages),
                 Err(error) => {
-                    self.lanes.coming(false);
+                    self.lanes.set_page_coming(false);
                     if error.is_cut_short() {
                         self.share.cut_short(self.limit);
                     }
@@ -199,7 +199,7 @@ impl Reader {
             let (reservation, admitted) = self.wait_for_room().await;
             let cost = self.page_cost();
             let (limit, page) = self.share.page(reservation, &cost);
-            self.lanes.coming(self.has_more);
+            self.lanes.set_page_coming(self.has_more);
             self.failures.start_call();
             self.limit = limit.min(self.lanes.page_limit());
             permit = admitted;
@@ -219,7 +219,7 @@ impl Reader {
         // An earlier failure is not retried meanwhile, so this time does not count towards its duration.
         let streak = self.failures.tracker.clear();
         let began = Instant::now();
-        self.lanes.wanted().await;
+        self.lanes.wait_until_page_wanted().await;
         let mut reservation = self.wait_for_memory().await;
         let expected = (self.failures.has_read && !self.has_more).then_some(self.last_page_bytes);
         let capacity = self.shard.context.capacity.clone();
@@ -229,7 +229,7 @@ impl Reader {
             None => {
                 // The shards ahead may need this memory, or the permit of a batch that waits for this page.
                 drop(reservation);
-                self.lanes.coming(false);
+                self.lanes.set_page_coming(false);
                 let permit = turn.await;
                 reservation = self.wait_for_memory().await;
                 permit
@@ -242,7 +242,7 @@ impl Reader {
     /// Waits for memory for one record. The wait counts as a failure while other shards hold all of it.
     async fn wait_for_memory(&mut self) -> Reservation {
         let cost = self.page_cost();
-        let mut room = pin!(self.share.room(&cost, || self.lanes.no_room()));
+        let mut room = pin!(self.share.room(&cost, || self.lanes.announce_no_room()));
         loop {
             tokio::select! {
                 biased;

@@ -76,7 +76,7 @@ impl CrashTracker {
         };
         let goes_first = attempts.unended < 2 && policy.may_have_crashed(attempts);
         let priority = goes_first.then(|| context.isolation.reserve());
-        Some(Self::new(crashed_lanes, lanes.one_by_one(page), priority))
+        Some(Self::new(crashed_lanes, lanes.use_first_lane_only(page), priority))
     }
 
     fn new(lanes: usize, single_lane: DropGuard, priority: Option<Ticket>) -> Self {

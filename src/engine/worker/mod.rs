@@ -84,7 +84,7 @@ impl Worker {
         let renewing = AbortOnDropHandle::new(tokio::spawn(renewing.in_current_span()));
         let work = match self.start.clone() {
             Some(start) => self.read_with_window(&shard, start).await,
-            None => WorkEnd { processed: Some(ProcessEnd::Drained), ..WorkEnd::default() },
+            None => WorkEnd { processed: Some(ProcessEnd::AllDone), ..WorkEnd::default() },
         };
         self.prepare_release(&shard.lease, &work);
         let storage = WindowStorage::of(&shard);
@@ -163,7 +163,7 @@ impl Worker {
         // A batch that has failed before goes first: if it fails again, every run would repeat the other lanes' work.
         let a_batch = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
         let has_failed = attempts.size.is_some() && recovery.is_none();
-        let single_lane = has_failed.then(|| lanes.one_by_one(a_batch));
+        let single_lane = has_failed.then(|| lanes.use_first_lane_only(a_batch));
         let gate = Arc::new(Gate::default());
         let front = Arc::new(Front::default());
         let (report_read_to, read_to) = oneshot::channel();
@@ -232,7 +232,7 @@ async fn join(
     let no_thread = || ProcessEnd::Failed(Problem::new(Cause::StuckThread, NO_THREAD));
     let mut reading = pin!(reading);
     let mut read = None;
-    let mut processed = Some(ProcessEnd::Drained);
+    let mut processed = Some(ProcessEnd::AllDone);
     let mut has_shut = false;
     let mut join_by = None;
     while read.is_none() || !processors.is_empty() {
@@ -243,7 +243,7 @@ async fn join(
                     ProcessEnd::Failed(Panicked::ended("a processor of the shard", &error).into())
                 });
                 // A lane that ends early ends the reader and the other lanes.
-                if lane != ProcessEnd::Drained {
+                if lane != ProcessEnd::AllDone {
                     stop.cancel();
                 }
                 processed = processed.map(|others| others.or_worse(lane));
@@ -251,7 +251,7 @@ async fn join(
             result = &mut reading, if read.is_none() => read = Some(result),
             () = shut.cancelled(), if !has_shut => {
                 has_shut = true;
-                if !processors.is_empty() && gate.shut_if_nobody_is_inside() {
+                if !processors.is_empty() && gate.shut_if_idle() {
                     processors.detach_all();
                     processed = Some(no_thread());
                 }

@@ -84,7 +84,7 @@ impl WorkEnd {
     /// How reading ended, if every record that was read is done.
     fn drained(&self) -> Option<&ReadEnd> {
         let processed = self.processed.as_ref()?;
-        self.read_end().filter(|_| *processed == ProcessEnd::Drained)
+        self.read_end().filter(|_| *processed == ProcessEnd::AllDone)
     }
 
     /// Whether the shard is closed and all its records are done.
@@ -129,8 +129,10 @@ impl WorkEnd {
 
     /// Whether the only problem is that the run ran out of time.
     pub(super) fn had_no_time(&self) -> bool {
-        let is_late =
-            matches!(&self.processed, Some(ProcessEnd::NoTime(_) | ProcessEnd::CutShort(_)));
+        let is_late = matches!(
+            &self.processed,
+            Some(ProcessEnd::LastingFailure(_) | ProcessEnd::CutShort(_))
+        );
         is_late && self.unreadable().is_none()
     }
 
@@ -140,7 +142,7 @@ impl WorkEnd {
             Some(
                 ProcessEnd::Failed(problem)
                 | ProcessEnd::CutShort(problem)
-                | ProcessEnd::NoTime(problem),
+                | ProcessEnd::LastingFailure(problem),
             ) => Some(problem.clone()),
             _ => None,
         };
@@ -224,13 +226,13 @@ mod tests {
             report("shard".into(), Some(Origin::Checkpoint), done, ending).outcome
         };
         assert_eq!(outcome(ProcessEnd::Lost), Outcome::Lost);
-        assert_eq!(outcome(ProcessEnd::Drained), Outcome::Released);
+        assert_eq!(outcome(ProcessEnd::AllDone), Outcome::Released);
     }
 
     #[test]
     fn a_read_that_has_failed_is_told_before_a_lack_of_time() {
         let late = || Problem::new(Cause::NoTime, "there was no time");
-        for processed in [ProcessEnd::NoTime(late()), ProcessEnd::CutShort(late())] {
+        for processed in [ProcessEnd::LastingFailure(late()), ProcessEnd::CutShort(late())] {
             let read = |end| Some(Ok(Read { end, behind_ms: None, unread: None }));
             let done =
                 WorkEnd { read: read(ReadEnd::Stopped), processed: Some(processed), records: 0 };

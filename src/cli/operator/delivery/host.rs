@@ -86,7 +86,7 @@ impl<'a, J: Journal> ToolHost<'a, J> {
     /// Sets the outcome of the first `count` records of the current part.
     fn decide(&mut self, work: &mut Work, count: usize, outcome: Outcome) {
         self.outcomes.extend(repeat_n(outcome, count));
-        work.done(count);
+        work.mark_done(count);
     }
 
     /// Fails if a retry after this `wait` would be past the retry time.

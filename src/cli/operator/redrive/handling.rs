@@ -198,7 +198,7 @@ fn choose(
                 "it was partly applied as an aggregate, and is none now".into(),
             )),
             (_, Some(kept)) => kept.clone(),
-            _ if item.what == Disposition::Pass => RecordOutcome::Delivered,
+            _ if item.what == Disposition::Skip => RecordOutcome::Delivered,
             _ => RecordOutcome::Open,
         };
     }
@@ -208,7 +208,7 @@ fn choose(
 /// Marks the records that are settled without a commit, so that their receipt can become complete.
 async fn write_off(ledger: &Ledger<'_>, entries: &[StoredRecord]) -> Result<(), ToolError> {
     let is_unmarked = |entry: &&StoredRecord| match entry.outcome {
-        RecordOutcome::Delivered => entry.item.what == Disposition::Pass,
+        RecordOutcome::Delivered => entry.item.what == Disposition::Skip,
         RecordOutcome::Repeated => ledger.verdict(&entry.item.record) != Verdict::Applied,
         RecordOutcome::Deleted => true,
         RecordOutcome::Open | RecordOutcome::Kept(_) => false,

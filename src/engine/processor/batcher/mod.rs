@@ -1,5 +1,8 @@
 //! Groups a lane's records into batches.
 //!
+//! A *lane* is one of a shard's concurrent queues. It receives its *part* of each page, and holds memory for it. Every
+//! lane gets each KPL *aggregate* whole, and picks out its own user records. A *broken* one cannot be unpacked.
+//!
 //! A batch is first filled with records that were already read. Without a batching window it is then dispatched, unless
 //! the shard is behind and its next page is being fetched. In that case it waits briefly for that page. It never waits
 //! for a page that is not on its way: the reader signals when it pauses, backs off or waits for memory, and the batch
@@ -23,7 +26,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
 use super::item::{Disposition, Item, Items};
-use super::lanes::{Ahead, Entry, Lane, Records};
+use super::lanes::{Entry, Lane, PagePart, ReaderStatus};
 use crate::engine::budget::memory::{BatchMemory, PartMemory};
 use crate::engine::context::Context;
 use crate::engine::renewal::watermark::Mark;
@@ -35,20 +38,20 @@ use crate::record::Record;
 use crate::report::counters::Counters;
 use crate::time::at;
 
-/// How many records of other lanes are skipped before giving other tasks a chance to run.
-const LOOKS: usize = 1_000;
+/// How many items of other lanes are passed over before giving other tasks a chance to run.
+const MAX_FOREIGN_ITEMS: usize = 1_000;
 
 /// One lane's pending records, in order.
 pub(crate) struct Batcher {
     lane: Lane,
-    waiting: VecDeque<Part>,
+    parts: VecDeque<Part>,
     /// The batch being built.
     batch: Items,
     payload: PayloadSize,
     /// The memory held by the batch being built, or by the previous batch until the next one starts.
     memory: BatchMemory,
     /// `None` while the batch is empty.
-    since: Option<Since>,
+    age: Option<BatchAge>,
     behind_ms: Option<u64>,
     size: usize,
     batching_window: Duration,
@@ -60,16 +63,16 @@ pub(crate) struct Batcher {
 
 /// The age of the batch being built.
 #[derive(Clone, Copy, Debug)]
-struct Since {
+struct BatchAge {
     /// When its oldest record was read.
-    read: Instant,
+    read_at: Instant,
     /// When that record was added to the batch.
-    begun: Instant,
+    started_at: Instant,
 }
 
-impl Since {
-    fn read(read: Instant) -> Self {
-        Self { read, begun: Instant::now() }
+impl BatchAge {
+    fn starting_now(read_at: Instant) -> Self {
+        Self { read_at, started_at: Instant::now() }
     }
 }
 
@@ -90,7 +93,7 @@ struct PayloadSize {
 
 impl PayloadSize {
     /// Counts `record` if it fits in the batch, and returns whether it does. The first record always fits.
-    fn takes(&mut self, record: &Record) -> bool {
+    fn try_add(&mut self, record: &Record) -> bool {
         let bytes = self.bytes + esm::size_of(record);
         self.is_full = self.bytes > 0 && bytes > esm::PAYLOAD_LIMIT;
         if !self.is_full {
@@ -105,7 +108,7 @@ impl PayloadSize {
 pub(crate) enum Ready {
     Batch(Items),
     /// Items that skip the handler and count as done.
-    Passed(Vec<Item>),
+    Skipped(Vec<Item>),
 }
 
 /// How long a batch waits for more records.
@@ -122,11 +125,11 @@ impl Batcher {
     pub(crate) fn new(lane: Lane, context: &Context) -> Self {
         Self {
             lane,
-            waiting: VecDeque::new(),
+            parts: VecDeque::new(),
             batch: Items::default(),
             payload: PayloadSize::default(),
             memory: BatchMemory::default(),
-            since: None,
+            age: None,
             behind_ms: None,
             size: context.read.batch_size,
             batching_window: context.read.batching_window,
@@ -138,7 +141,7 @@ impl Batcher {
     }
 
     /// Sets the time after which no batch waits for more records.
-    pub(crate) fn flush_at(&mut self, at: Option<Instant>) {
+    pub(crate) fn set_flush_at(&mut self, at: Option<Instant>) {
         self.flush_at = at;
     }
 
@@ -149,7 +152,7 @@ impl Batcher {
 
     /// Takes the batch that is waiting for more records, if there is one.
     pub(crate) fn take_pending(&mut self) -> Option<Items> {
-        (self.batch.len() > 0).then(|| self.go())
+        if self.batch.len() > 0 { Some(self.take_batch()) } else { None }
     }
 
     /// The number of lanes that the last received page was divided among.
@@ -164,101 +167,106 @@ impl Batcher {
 
     /// Returns the next unit of work, or `None` once the reader has ended and nothing is left. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<Ready> {
+        // The previous batch is done. A batch that is still being filled keeps its memory.
         if self.batch.len() == 0 {
             self.memory.give_back();
         }
         loop {
             // If a page is always ready, nothing else in this loop yields.
             consume_budget().await;
-            let passed = self.fill();
-            if !passed.is_empty() {
-                return Some(Ready::Passed(passed));
+            let skipped = self.fill();
+            if !skipped.is_empty() {
+                return Some(Ready::Skipped(skipped));
             }
             if self.is_complete() || self.is_overdue() {
                 break;
             }
-            if !self.waiting.is_empty() {
+            // `fill` stops early so that other tasks can run.
+            if !self.parts.is_empty() {
                 continue;
             }
+
             // Read the status first, so that every page sent before it is already in the channel.
-            let ahead = *self.lane.ahead.borrow_and_update();
+            let status = *self.lane.status.borrow_and_update();
             let page = match self.lane.pages.try_recv() {
                 Ok(page) => Some(page),
                 Err(TryRecvError::Disconnected) => None,
-                Err(TryRecvError::Empty) => match self.wait(ahead) {
+                Err(TryRecvError::Empty) => match self.wait_limit(status) {
                     Wait::None => break,
                     Wait::Until(until) => {
-                        // The lane is empty: with `waits` set, a pending batch would have been dispatched.
-                        if ahead.waits {
+                        // The reader starts the other lanes once this one is empty. It is, because that status
+                        // promises no page and no room, and so dispatches any pending batch.
+                        if status.awaits_empty {
                             self.lane.emptied.notify_one();
                         }
                         tokio::select! {
                             biased;
                             page = self.lane.pages.recv() => page,
-                            Ok(()) = self.lane.ahead.changed() => continue,
+                            Ok(()) = self.lane.status.changed() => continue,
                             () = at(until) => break,
                         }
                     }
                 },
             };
-            let Some(Records { entries, read_at, behind_ms, memory, alone, .. }) = page else {
+            let Some(PagePart { entries, read_at, behind_ms, memory, is_whole, .. }) = page else {
                 break;
             };
             self.behind_ms = behind_ms;
-            self.lane.alone = alone;
-            self.waiting.push_back(Part { read_at, entries: entries.into(), memory });
+            self.lane.is_whole = is_whole;
+            self.parts.push_back(Part { read_at, entries: entries.into(), memory });
         }
-        let batch = self.go();
+        let batch = self.take_batch();
         (batch.len() > 0).then_some(Ready::Batch(batch))
     }
 
     /// Takes the current batch, full or not.
-    fn go(&mut self) -> Items {
-        self.since = None;
+    fn take_batch(&mut self) -> Items {
+        self.age = None;
         self.payload = PayloadSize::default();
         std::mem::take(&mut self.batch)
     }
 
-    fn wait(&self, ahead: Ahead) -> Wait {
-        let waits = match self.batching_window.is_zero() {
-            true => ahead.coming,
+    /// How long to wait for the next page. An empty batch waits indefinitely.
+    fn wait_limit(&self, status: ReaderStatus) -> Wait {
+        let may_wait = match self.batching_window.is_zero() {
+            true => status.coming,
             // Wait only while the batch holds less than the available room, so that it does not shrink the next page.
-            false => self.memory.bytes() < ahead.room,
+            false => self.memory.bytes() < status.room,
         };
-        match self.since {
+        match self.age {
             None => Wait::Until(None),
-            Some(since) if waits => Wait::Until(self.due(since)),
+            Some(age) if may_wait => Wait::Until(self.due(age)),
             Some(_) => Wait::None,
         }
     }
 
     /// The deadline for dispatching a waiting batch, full or not.
-    fn due(&self, Since { read, begun }: Since) -> Option<Instant> {
+    fn due(&self, BatchAge { read_at, started_at }: BatchAge) -> Option<Instant> {
         let due = match self.batching_window.is_zero() {
-            true => begun.checked_add(BATCH_LINGER),
-            false => read.checked_add(self.batching_window),
+            true => started_at.checked_add(BATCH_LINGER),
+            false => read_at.checked_add(self.batching_window),
         };
         due.into_iter().chain(self.flush_at).min()
     }
 
     /// Whether the batch is due, and has had time to collect the records that were already read.
     fn is_overdue(&self) -> bool {
-        let is_due = |since| self.due(since).is_some_and(|due| due <= Instant::now());
-        self.since.is_some_and(|since| since.begun.elapsed() >= BATCH_LINGER && is_due(since))
+        let is_due = |age| self.due(age).is_some_and(|due| due <= Instant::now());
+        self.age.is_some_and(|age| age.started_at.elapsed() >= BATCH_LINGER && is_due(age))
     }
 
     /// Moves pending items into the batch until it is complete. Returns the items that skip the handler.
     fn fill(&mut self) -> Vec<Item> {
-        let mut passed = Vec::new();
-        let mut looks = LOOKS;
-        while !self.is_complete() && passed.len() < self.size {
-            if self.take_plain() {
+        let mut skipped = Vec::new();
+        let mut foreign_left = MAX_FOREIGN_ITEMS;
+        while !self.is_complete() && skipped.len() < self.size {
+            if self.move_plain_records() {
                 continue;
             }
-            let Some(item) = self.take_one(&mut looks) else { break };
+            let Some(item) = self.take_one(&mut foreign_left) else { break };
             match item.what {
-                Disposition::Pass => passed.push(item),
-                Disposition::Handle if self.filter_out(&item.record) => passed.push(item),
+                Disposition::Skip => skipped.push(item),
+                Disposition::Handle if self.filter_out(&item.record) => skipped.push(item),
                 Disposition::Handle | Disposition::Broken(_) => {
                     // An item that does not fit starts the next batch.
                     if let Some(item) = self.put(item) {
@@ -268,9 +276,11 @@ impl Batcher {
                 }
             }
         }
+
+        // Reserves memory for the records that a filter kept, and for the handler's copies of them.
         self.memory.settle(&*self.handler);
         self.drop_emptied();
-        passed
+        skipped
     }
 
     /// Returns whether the filter drops `record`. Dropped records count as done (§filtered-is-done).
@@ -287,30 +297,37 @@ impl Batcher {
                 );
             }
         }
-        self.counters.filtered.add((verdict != Verdict::Matched).into());
-        verdict != Verdict::Matched
+        let is_dropped = verdict != Verdict::Matched;
+        if is_dropped {
+            self.counters.filtered.add(1);
+        }
+        is_dropped
     }
 
-    /// The common fast path: moves as many records as fit, when none needs a filter or lane check.
-    fn take_plain(&mut self) -> bool {
+    /// The common fast path: moves as many records as fit, when none needs a filter or lane check. Returns whether it
+    /// applied. The batch must not be complete.
+    fn move_plain_records(&mut self) -> bool {
         let (None, 1) = (&self.filter, self.lane.lanes()) else { return false };
-        let Some(part) = self.waiting.front_mut() else { return false };
+        let Some(part) = self.parts.front_mut() else { return false };
         let (Some(Entry::Plain { index, records }), Items::Good { marks, records: taken }) =
             (part.entries.front_mut(), &mut self.batch)
         else {
             return false;
         };
+
+        // Only a batch with a batching window has a limit on its bytes.
         let mut count = records.len().min(self.size - taken.len());
         if !self.batching_window.is_zero() {
             let fitting = records.as_slice()[..count].iter();
-            count = fitting.take_while(|record| self.payload.takes(record)).count();
+            count = fitting.take_while(|record| self.payload.try_add(record)).count();
         }
+
         let first = *index;
         *index += count as u64;
         let mark = |index| Mark { index, last: true };
         marks.extend((first..*index).map(mark));
         taken.extend(records.by_ref().take(count));
-        self.since.get_or_insert_with(|| Since::read(part.read_at));
+        self.age.get_or_insert_with(|| BatchAge::starting_now(part.read_at));
         self.memory.hold(&part.memory);
         if records.len() == 0 {
             part.entries.pop_front();
@@ -319,12 +336,12 @@ impl Batcher {
         true
     }
 
-    /// Takes this lane's next item, skipping at most `looks` items of other lanes. An emptied part stays at the front
-    /// until the item has been placed.
-    fn take_one(&mut self, looks: &mut usize) -> Option<Item> {
+    /// Takes this lane's next item, passing over at most `foreign_left` items of other lanes. An emptied part stays at
+    /// the front until the item has been placed.
+    fn take_one(&mut self, foreign_left: &mut usize) -> Option<Item> {
         loop {
             self.drop_emptied();
-            let part = self.waiting.front_mut()?;
+            let part = self.parts.front_mut()?;
             match part.entries.pop_front()? {
                 Entry::Item(item) => return Some(item),
                 mut several => {
@@ -333,19 +350,22 @@ impl Batcher {
                     if self.lane.takes(&item) {
                         return Some(item);
                     }
-                    *looks = looks.checked_sub(1)?;
+                    *foreign_left = foreign_left.checked_sub(1)?;
                 }
             }
         }
     }
 
-    /// Adds `item` to the batch, or returns it if it does not fit.
+    /// Adds `item` to the batch, or returns it if it does not fit. Its part must still be at the front.
     fn put(&mut self, mut item: Item) -> Option<Item> {
-        if !self.batching_window.is_zero() && !self.payload.takes(&item.record) {
-            return Some(item);
+        if !self.batching_window.is_zero() {
+            let fits = self.payload.try_add(&item.record);
+            if !fits {
+                return Some(item);
+            }
         }
-        if let Some(part) = self.waiting.front() {
-            self.since.get_or_insert_with(|| Since::read(part.read_at));
+        if let Some(part) = self.parts.front() {
+            self.age.get_or_insert_with(|| BatchAge::starting_now(part.read_at));
             match self.filter {
                 None => self.memory.hold(&part.memory),
                 // The filter may drop nearly all of the part, so hold memory only for this record.
@@ -359,22 +379,22 @@ impl Batcher {
     }
 
     fn put_back(&mut self, item: Item) {
-        if let Some(part) = self.waiting.front_mut() {
+        if let Some(part) = self.parts.front_mut() {
             part.entries.push_front(Entry::Item(item));
         }
     }
 
     /// Drops empty parts, which releases their memory.
     fn drop_emptied(&mut self) {
-        while self.waiting.front().is_some_and(|part| part.entries.is_empty()) {
-            self.waiting.pop_front();
+        while self.parts.front().is_some_and(|part| part.entries.is_empty()) {
+            self.parts.pop_front();
         }
     }
 
     /// Whether the batch is known to be complete. It does not look past the rest of an aggregate, which may hold
     /// nothing for this lane and be followed by an item that ends the batch.
     fn is_complete(&self) -> bool {
-        let ends_there = || match self.waiting.front().and_then(|part| part.entries.front()) {
+        let ends_there = || match self.parts.front().and_then(|part| part.entries.front()) {
             Some(Entry::Item(item)) => matches!(item.what, Disposition::Broken(_)),
             _ => false,
         };

@@ -11,9 +11,9 @@ use crate::handler::Count;
 use crate::record::kpl::{self, Unpacked};
 use crate::record::{Aggregate, SequenceNumber};
 
-/// What a reader tells, and whether there is a page to wait for behind it.
+/// A reader's message. A page also says whether another one follows.
 enum Input {
-    Page(Records, bool),
+    Page(PagePart, bool),
     Coming(bool),
     NoRoom,
 }
@@ -21,17 +21,17 @@ enum Input {
 struct Sender(Inlet);
 
 impl Sender {
-    fn send(&self, input: Input) -> Result<(), SendError<Records>> {
-        let Inlet { pages, ahead, .. } = &self.0;
+    fn send(&self, input: Input) -> Result<(), SendError<PagePart>> {
+        let Inlet { pages, status, .. } = &self.0;
         match input {
             Input::Page(page, more_coming) => {
                 let coming = more_coming && !page.entries.is_empty();
                 pages.send(page)?;
-                ahead.send_replace(Ahead { coming, room: usize::MAX, waits: false });
+                status.send_replace(ReaderStatus { coming, room: usize::MAX, awaits_empty: false });
             }
-            Input::Coming(coming) => ahead.send_modify(|ahead| ahead.coming = coming),
+            Input::Coming(coming) => status.send_modify(|status| status.coming = coming),
             Input::NoRoom => {
-                ahead.send_replace(Ahead { coming: false, room: 0, waits: false });
+                status.send_replace(ReaderStatus { coming: false, room: 0, awaits_empty: false });
             }
         }
         Ok(())
@@ -47,14 +47,14 @@ fn page(from: u64, count: u64) -> Input {
     Input::Page(records(from, count), false)
 }
 
-fn records(from: u64, count: u64) -> Records {
+fn records(from: u64, count: u64) -> PagePart {
     let item = |index: u64| Item {
         mark: Mark { index, last: true },
         record: record(index),
         what: Disposition::Handle,
     };
     let entries = (from..from + count).map(item).map(Entry::Item).collect();
-    Records::new(entries, Some(0))
+    PagePart::new(entries, Some(0))
 }
 
 fn record(index: u64) -> Record {
@@ -70,11 +70,11 @@ fn record(index: u64) -> Record {
 fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
     Batcher {
         lane,
-        waiting: VecDeque::new(),
+        parts: VecDeque::new(),
         batch: Items::default(),
         payload: PayloadSize::default(),
         memory: BatchMemory::default(),
-        since: None,
+        age: None,
         behind_ms: None,
         size,
         batching_window: Duration::from_secs(window),
@@ -88,12 +88,12 @@ fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
 fn lengths(ready: Option<Ready>) -> Option<usize> {
     ready.map(|ready| match ready {
         Ready::Batch(items) => items.len(),
-        Ready::Passed(items) => panic!("{items:?}"),
+        Ready::Skipped(items) => panic!("{items:?}"),
     })
 }
 
 #[seeded::test]
-async fn without_a_window_a_page_is_cut_and_its_rest_goes_at_once() {
+async fn a_short_batch_is_dispatched_at_once_without_a_batching_window() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 4, 0);
     sender.send(page(0, 10)).unwrap();
@@ -105,7 +105,7 @@ async fn without_a_window_a_page_is_cut_and_its_rest_goes_at_once() {
 }
 
 #[seeded::test]
-async fn what_cannot_be_handled_is_a_batch_of_its_own() {
+async fn a_broken_aggregate_gets_its_own_batch() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 4, 300);
     let mut page = records(0, 5);
@@ -118,7 +118,7 @@ async fn what_cannot_be_handled_is_a_batch_of_its_own() {
         let Some(Ready::Batch(items)) = batcher.next().await else { panic!() };
         let is_broken = matches!(items, Items::Broken { .. });
         assert_eq!((items.len(), is_broken), (expected, broken));
-        let waited = if items.len() == 2 && batcher.waiting.is_empty() { 300 } else { 0 };
+        let waited = if items.len() == 2 && batcher.parts.is_empty() { 300 } else { 0 };
         assert_eq!(began.elapsed(), Duration::from_secs(waited), "only the last waits");
     }
 }
@@ -136,13 +136,12 @@ fn single(index: u64, key: Option<&str>, what: Disposition) -> Entry {
     Entry::Item(Item { mark: Mark { index, last: true }, record, what })
 }
 
-/// The numbers of what comes, batch by batch, in brackets where it is broken and in round ones where
-/// it is passed.
+/// The item numbers of each batch. A broken aggregate is in square brackets, and skipped items are in round ones.
 async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
-    let (sender, Lane { pages, ahead, .. }) = lane();
+    let (sender, Lane { pages, status, .. }) = lane();
     batcher.lane.pages = pages;
-    batcher.lane.ahead = ahead;
-    sender.send(Input::Page(Records::new(entries, Some(0)), false)).unwrap();
+    batcher.lane.status = status;
+    sender.send(Input::Page(PagePart::new(entries, Some(0)), false)).unwrap();
     drop(sender);
     let mut all = Vec::new();
     let numbers = |marks: &[Mark]| {
@@ -163,7 +162,7 @@ async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
         all.push(match ready {
             Ready::Batch(Items::Good { marks, .. }) => numbers(&marks),
             Ready::Batch(Items::Broken { mark, .. }) => format!("[{}]", mark.index),
-            Ready::Passed(items) => {
+            Ready::Skipped(items) => {
                 let marks: Vec<_> = items.iter().map(|item| item.mark).collect();
                 format!("({})", numbers(&marks))
             }
@@ -173,7 +172,7 @@ async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
 }
 
 #[seeded::test]
-async fn what_cannot_be_handled_takes_nothing_along_that_stands_before_it() {
+async fn a_broken_aggregate_is_not_batched_with_earlier_records() {
     let broken = |index, key| single(index, key, Disposition::Broken("it is torn".into()));
     let all = || {
         vec![
@@ -182,7 +181,7 @@ async fn what_cannot_be_handled_takes_nothing_along_that_stands_before_it() {
             broken(4, None),
             single(5, None, Disposition::Handle),
             aggregate(6, &["a"]),
-            single(7, None, Disposition::Pass),
+            single(7, None, Disposition::Skip),
             broken(8, None),
             aggregate(9, &["d"]),
         ]
@@ -194,7 +193,7 @@ async fn what_cannot_be_handled_takes_nothing_along_that_stands_before_it() {
         assert_eq!(batches_of(batcher(lane().1, size, 0), all()).await, expected, "{size}");
     }
 
-    // With several lanes each looks through what others have of an aggregate.
+    // With several lanes, each skips the others' user records in an aggregate.
     let keyed = |number| Lane { number, of: 2, ..lane().1 };
     let item = |key: &str| Item {
         mark: Mark { index: 0, last: true },
@@ -219,7 +218,7 @@ async fn what_cannot_be_handled_takes_nothing_along_that_stands_before_it() {
 }
 
 #[seeded::test]
-async fn what_the_filter_leaves_out_does_not_bring_a_broken_one_into_a_batch() {
+async fn a_broken_aggregate_stays_alone_after_filtered_records() {
     let filter = Filter::parse(r#"{"Filters":[{"Pattern":"{\"partitionKey\":[\"a\"]}"}]}"#);
     let mut batcher = batcher(lane().1, 10, 0);
     batcher.filter = Some(Arc::new(filter.unwrap()));
@@ -240,7 +239,7 @@ async fn a_batch_that_is_not_full_waits_for_the_window() {
 }
 
 #[seeded::test]
-async fn a_record_waits_from_when_it_was_read_however_long_the_lane_was_busy() {
+async fn the_batching_window_starts_when_a_record_is_read() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 10, 5);
     let began = Instant::now();
@@ -257,7 +256,7 @@ fn at_once(batcher: &mut Batcher) -> Option<Option<usize>> {
 }
 
 #[seeded::test]
-async fn a_batch_waits_for_the_page_that_is_being_fetched_and_no_longer() {
+async fn a_batch_waits_only_for_a_page_in_flight() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 10, 0);
     sender.send(Input::Page(records(0, 3), true)).unwrap();
@@ -284,7 +283,7 @@ async fn a_batch_waits_for_the_page_that_is_being_fetched_and_no_longer() {
 }
 
 #[seeded::test]
-async fn a_batch_takes_in_what_has_been_read_already() {
+async fn a_batch_includes_all_queued_pages() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 10, 0);
     sender.send(page(0, 3)).unwrap();
@@ -309,7 +308,7 @@ async fn with_a_window_a_batch_is_no_larger_than_an_event() {
     let large = |index| Record { data: vec![0; 1_000_000].into(), ..record(index) };
     let all: Vec<_> = (0..6).map(large).collect();
     let plain = Entry::Plain { index: 0, records: all.into_iter() };
-    sender.send(Input::Page(Records::new(vec![plain], Some(0)), false)).unwrap();
+    sender.send(Input::Page(PagePart::new(vec![plain], Some(0)), false)).unwrap();
     assert_eq!(at_once(&mut batcher), Some(Some(4)));
     assert_eq!(at_once(&mut batcher), None, "two are left");
     sender.send(Input::NoRoom).unwrap();
@@ -318,14 +317,14 @@ async fn with_a_window_a_batch_is_no_larger_than_an_event() {
     let huge = Record { data: vec![0; 9_000_000].into(), ..record(6) };
     let item =
         Item { mark: Mark { index: 6, last: true }, record: huge, what: Disposition::Handle };
-    sender.send(Input::Page(Records::new(vec![Entry::Item(item)], Some(0)), false)).unwrap();
+    sender.send(Input::Page(PagePart::new(vec![Entry::Item(item)], Some(0)), false)).unwrap();
     sender.send(page(7, 1)).unwrap();
     assert_eq!(at_once(&mut batcher), Some(Some(1)), "it is too large, and alone");
 }
 
-/// §read-ahead-in-bounds: what is held is what is there.
+/// §read-ahead-in-bounds
 #[seeded::test]
-async fn a_batch_holds_the_memory_of_what_is_in_it() {
+async fn a_batch_holds_only_the_memory_of_its_records() {
     let filter =
         Filter::parse(r#"{"Filters":[{"Pattern":"{\"partitionKey\":[\"a\"]}"}]}"#).unwrap();
     let one = |index: u64| {
@@ -355,16 +354,16 @@ async fn a_batch_holds_the_memory_of_what_is_in_it() {
     }
 }
 
-/// §read-ahead-in-bounds: of an aggregate, whose records are slices of it.
+/// §read-ahead-in-bounds: user records are slices of their aggregate.
 #[seeded::test]
-async fn what_a_filter_keeps_of_an_aggregate_does_not_hold_the_rest() {
+async fn a_matching_user_record_does_not_retain_its_aggregate() {
     let filter = Filter::parse(r#"{"Filters":[{"Pattern":"{\"partitionKey\":[\"a\"]}"}]}"#);
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 100, 0);
     batcher.filter = Some(Arc::new(filter.unwrap()));
-    let page = Records::new(vec![aggregate(0, &["b", "a", "b"])], Some(0));
+    let page = PagePart::new(vec![aggregate(0, &["b", "a", "b"])], Some(0));
     sender.send(Input::Page(page, false)).unwrap();
-    assert!(matches!(batcher.next().await, Some(Ready::Passed(items)) if items.len() == 2));
+    assert!(matches!(batcher.next().await, Some(Ready::Skipped(items)) if items.len() == 2));
     let Some(Ready::Batch(Items::Good { mut records, .. })) = batcher.next().await else {
         panic!()
     };
@@ -372,9 +371,9 @@ async fn what_a_filter_keeps_of_an_aggregate_does_not_hold_the_rest() {
     assert_eq!((data.capacity(), records.len()), (1, 0), "its own byte");
 }
 
-/// A lane that has always something to take in looks at the clock all the same.
+/// A lane checks the deadline even if another page is always ready.
 #[seeded::test]
-async fn a_batch_that_is_due_does_not_wait_for_the_end_of_what_is_there() {
+async fn an_overdue_batch_is_dispatched_before_queued_pages() {
     for window in [0, 5] {
         let (sender, lane) = lane();
         let mut batcher = batcher(lane, 10, window);
@@ -389,17 +388,17 @@ async fn a_batch_that_is_due_does_not_wait_for_the_end_of_what_is_there() {
 }
 
 #[seeded::test]
-async fn others_have_the_thread_while_a_lane_looks_through_what_is_not_its_own() {
-    let users = [0x1A, 4, 0x08, 0, 0x1A, 0].repeat(200 * LOOKS);
+async fn a_lane_yields_while_skipping_other_lanes_records() {
+    let users = [0x1A, 4, 0x08, 0, 0x1A, 0].repeat(200 * MAX_FOREIGN_ITEMS);
     let data = Aggregate::seal_message(&[&[0x0A, 1, b'k'][..], &users].concat());
     let Unpacked::Users(users) = kpl::open(&Record { data, ..record(0) }) else { panic!() };
     let other = single(0, Some("k"), Disposition::Handle);
     let Entry::Item(item) = &other else { panic!() };
     let lanes = (0..2).map(|number| Lane { number, of: 2, ..lane().1 });
     let others_lane = lanes.into_iter().find(|lane| !lane.takes(item)).unwrap();
-    let (sender, Lane { pages, ahead, .. }) = lane();
-    let mut batcher = batcher(Lane { pages, ahead, ..others_lane }, 100, 0);
-    let page = Records::new(vec![Entry::Aggregate { index: 0, users }], Some(0));
+    let (sender, Lane { pages, status, .. }) = lane();
+    let mut batcher = batcher(Lane { pages, status, ..others_lane }, 100, 0);
+    let page = PagePart::new(vec![Entry::Aggregate { index: 0, users }], Some(0));
     sender.send(Input::Page(page, false)).unwrap();
     drop(sender);
     assert_eq!(at_once(&mut batcher), None, "it is not through");

@@ -1,4 +1,6 @@
 //! Cuts a batch into transactions, and has their writes committed (§exactly-once).
+//!
+//! A *part* is the records of one call, and so of one transaction. A [`Cancellation`] says why DynamoDB refused it.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,7 +39,7 @@ impl Committer {
     }
 
     /// Limits the next part to the records of one transaction.
-    pub(super) fn fit(&self, rules: &Rules, work: &mut Work) {
+    pub(super) fn cut_to_transaction(&self, rules: &Rules, work: &mut Work) {
         if !rules.transactions.is_on() {
             return;
         }
@@ -63,6 +65,7 @@ impl Committer {
         self.size.record_excess(records, excess)
     }
 
+    /// Logs that batches are split, once for this shard. A repeated item also gets one warning for all shards.
     fn log_split(&mut self, rules: &Rules, failure: &BatchFailure, records: usize, excess: Excess) {
         if excess == Excess::RepeatedItem
             && !rules.counters.warned_of_repeated_item.swap(true, Ordering::Relaxed)
@@ -86,7 +89,8 @@ impl Committer {
         }
     }
 
-    /// Commits the writes of the current part. Transient cancellations are retried without another call.
+    /// Commits the writes of the current part. Transient cancellations are retried without another call. The inner
+    /// error fails the call, and the outer one ends the delivery.
     pub(super) async fn commit<H: Host>(
         &mut self,
         rules: &Rules,
@@ -102,6 +106,8 @@ impl Committer {
         if let Err(error) = rules.transactions.check_writes(writes) {
             return failed(error, None);
         }
+
+        // A conflict lasts milliseconds, so its waits stay shorter than those for a throttled or silent table.
         let mut after_conflict = Backoff::between(CONFLICT_BACKOFF);
         let mut after_error = Backoff::between(COMMIT_BACKOFF);
         loop {

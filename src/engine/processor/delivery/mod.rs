@@ -2,6 +2,11 @@
 //!
 //! It decides what follows each call: a commit, a smaller batch, a retry or giving up. Everything that depends on
 //! where the records come from is left to a [`Host`]. A held shard's lane is one host, and a redrive is the other.
+//!
+//! - [`Work`] is a batch, and its *part* the leading records that the next call gets. `cut` shortens the part.
+//! - An *attempt* is a failed call that counts towards giving its records up. A *free retry* counts none.
+//! - An [`Excess`] is a failure that fewer records may avoid, such as too many actions for one transaction.
+//! - A call has *lost a race* if its transaction failed a condition because another writer changed the item.
 
 mod commit;
 mod host;
@@ -10,7 +15,6 @@ mod retry;
 mod size;
 mod work;
 
-use std::mem::replace;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +23,7 @@ use tokio::time::Instant;
 pub(super) use self::commit::{COMMIT_BACKOFF, table_problem};
 use self::commit::{Committer, Uncommitted, excess_of};
 pub(crate) use self::host::{CallEnd, CommitOutcome, Host, Prepared, RetryHints, Unfinished};
-use self::races::Lost;
+use self::races::LostRace;
 use self::retry::Backoffs;
 use self::size::Excess;
 pub(crate) use self::work::{Failed, Work};
@@ -94,20 +98,23 @@ impl Delivery {
     ) -> Result<(), H::End> {
         self.backoffs.reset();
         let mut is_first = true;
-        while work.next().is_some() {
-            let Some(before) = host.next_part(work, replace(&mut is_first, false)).await? else {
+        while work.select_next_part().is_some() {
+            let before = host.next_part(work, is_first).await?;
+            is_first = false;
+            let Some(before) = before else {
+                // The host has given the part up without a call.
                 continue;
             };
-            self.committer.fit(&self.rules, work);
+            self.committer.cut_to_transaction(&self.rules, work);
             if let Some(prepared) = host.prepare(work, before).await? {
-                self.attempt(host, work, prepared).await?;
+                self.call_once(host, work, prepared).await?;
             }
         }
         Ok(())
     }
 
     /// Makes one call for the current part, and acts on its result.
-    async fn attempt<H: Host>(
+    async fn call_once<H: Host>(
         &mut self,
         host: &mut H,
         work: &mut Work,
@@ -121,6 +128,8 @@ impl Delivery {
         let took = began.elapsed();
         let Prepared { call, mut before, batch } = prepared;
         self.backoffs.note_call(&called);
+
+        // A call that returned writes has the outcome of their commit.
         let mut cancellation = None;
         let mut lost = None;
         if let Called::Commit(writes) = &called {
@@ -132,8 +141,11 @@ impl Delivery {
                 Err(Uncommitted { failure, cancellation: cause }) => {
                     if cause.as_ref().is_some_and(|it| it.reason() == CancelReason::ConditionFailed)
                     {
-                        lost =
-                            Some(Lost { writes: writes.clone(), records: batch.len(), call: took });
+                        lost = Some(LostRace {
+                            writes: writes.clone(),
+                            records: batch.len(),
+                            call: took,
+                        });
                     }
                     called = Called::Failed(failure);
                     cancellation = cause;
@@ -141,6 +153,7 @@ impl Delivery {
             }
         }
 
+        // Some failures are not the records' fault, and get a free retry.
         let excess = match &called {
             Called::Failed(failure) if batch.is_transactional() => {
                 excess_of(failure, cancellation.as_ref())
@@ -152,7 +165,8 @@ impl Delivery {
             (Called::Failed(failure), _, Some(excess)) => {
                 self.after_excess(work, failure, batch.len(), excess)
             }
-            // A handler may go on after a record that it reports, so its state may include later ones.
+            // A handler may go on after a record that it reports as failed, so the window's state may include later
+            // ones. That state is dropped, and the records before the failed one are handled again by themselves.
             (Called::Failed(_), ..) if batch.window().is_some() && done > 0 => {
                 Some(FreeRetry::of(done))
             }
@@ -166,6 +180,7 @@ impl Delivery {
             return if wait.is_zero() { Ok(()) } else { host.pause(wait).await };
         }
 
+        // Records that are done stay done, even if the call failed. The rest then start again without attempts.
         if let Err(failure) = host.complete(work, &batch, done) {
             called = Called::Failed(failure);
             done = 0;
@@ -174,6 +189,7 @@ impl Delivery {
             self.backoffs.note_progress();
             before = Attempts::default();
         }
+
         let unfinished = |outcome| Unfinished { outcome, batch: &batch, done, before };
         match called {
             Called::Failed(failure) if done < batch.len() => {
@@ -184,7 +200,8 @@ impl Delivery {
             Called::NotStarted if done < batch.len() => {
                 Err(host.abandon(work, call, unfinished(called)).await)
             }
-            Called::Unwanted => Err(host.abandon(work, call, unfinished(called)).await),
+            Called::Cancelled => Err(host.abandon(work, call, unfinished(called)).await),
+            // Every record is done, whatever the handler returned afterwards.
             Called::Done | Called::Commit(_) | Called::Failed(_) | Called::NotStarted => {
                 host.finish(work, call, CallEnd::Done).await;
                 Ok(())
@@ -192,13 +209,15 @@ impl Delivery {
         }
     }
 
-    /// Retries let the handler read fresh values. After them, halving finds the record at fault, which may take
-    /// longer than a run.
+    /// The free retry after a failed condition, or `None` if a single record has had all of them.
+    ///
+    /// Retries let the handler read fresh values. After them, halving finds the record at fault. That may take longer
+    /// than a run, so the size is stored.
     fn after_failed_condition(
         &self,
         host: &impl Host,
         work: &mut Work,
-        lost: Lost,
+        lost: LostRace,
     ) -> Option<FreeRetry> {
         let records = lost.records;
         // Each run has its own free retries, so a call that fills a run would get them for ever.
@@ -229,7 +248,7 @@ impl Delivery {
         }
         if let Excess::Actions(_) = excess {
             // The few records that are cut off would otherwise be a nearly empty transaction.
-            work.join_next();
+            work.join_next_part();
         }
         Some(FreeRetry::of(fewer))
     }

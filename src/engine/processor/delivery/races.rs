@@ -2,6 +2,8 @@
 //!
 //! The error does not tell a stale read from a condition that can never hold. Writes that have not changed show the
 //! latter. Those that have may only contain the current time, so the free retries are limited by an [`Allowance`].
+//!
+//! A *part* is the records of one call. A *turn* keeps this process's other transactions away from its DynamoDB items.
 
 use std::mem::take;
 use std::time::Duration;
@@ -13,9 +15,9 @@ use crate::util::backoff::Backoff;
 /// The most free retries of one allowance.
 const RETRIES: u32 = 10;
 
-/// A call whose writes failed a condition.
+/// A call whose writes failed a condition, and which is presumed to have lost a race.
 #[derive(Clone, Debug)]
-pub(crate) struct Lost {
+pub(crate) struct LostRace {
     pub(crate) writes: Writes,
     /// The size of its batch.
     pub(super) records: usize,
@@ -27,7 +29,7 @@ pub(crate) struct Lost {
 #[derive(Debug, Default)]
 pub(crate) struct Races {
     /// The latest failure since the batch made progress.
-    last: Option<Lost>,
+    last: Option<LostRace>,
     /// Whether a turn at the items would be wasted on the next call, and only keep other shards waiting.
     is_turn_wasted: bool,
     /// The allowance of the next records, unless they share that of the halved part.
@@ -43,7 +45,7 @@ pub(crate) struct Races {
 #[derive(Debug)]
 struct HalvedPart {
     /// The last failure of the whole part.
-    lost: Lost,
+    lost: LostRace,
     /// How many of its records are not yet done.
     records_left: usize,
     allowance: Allowance,
@@ -80,7 +82,7 @@ impl Allowance {
 
 impl Races {
     /// The failed call at whose items the next call should have a turn, since it will probably write them too.
-    pub(crate) fn last_lost(&self) -> Option<&Lost> {
+    pub(crate) fn last_lost(&self) -> Option<&LostRace> {
         if self.is_turn_wasted {
             return None;
         }
@@ -92,7 +94,7 @@ impl Races {
     /// several records, or counts an attempt for a single one.
     ///
     /// `can_repeat` is false if the call is too long to be repeated within a run.
-    pub(super) fn retry_after(&mut self, lost: Lost, can_repeat: bool) -> Option<Duration> {
+    pub(super) fn retry_after(&mut self, lost: LostRace, can_repeat: bool) -> Option<Duration> {
         let is_unchanged = self.last.as_ref().is_some_and(|last| last.writes == lost.writes);
         let previous = self.last.as_ref().filter(|last| lost.records >= last.records);
         if previous.is_none() {
@@ -112,12 +114,14 @@ impl Races {
         }
         let wait = if can_repeat && !is_unchanged { allowance.take_retry() } else { None };
 
+        // The retries are over and the conditions never changed, so the caller starts halving to find the record.
         let is_record_at_fault = wait.is_none() && !allowance.have_conditions_changed;
         if is_record_at_fault && !is_single && self.halved.is_none() {
             let allowance = take(&mut self.allowance);
             self.halved =
                 Some(HalvedPart { lost: lost.clone(), records_left: lost.records, allowance });
         }
+        // Other shards would wait for a very long call, or for a record whose condition keeps failing.
         self.is_turn_wasted = !can_repeat || (is_single && wait.is_none());
         self.last = Some(lost);
         wait
@@ -141,11 +145,11 @@ mod tests {
     use super::*;
 
     /// A failure whose writes differ from those of every other `version`.
-    fn lost(records: usize, version: usize) -> Lost {
+    fn lost(records: usize, version: usize) -> LostRace {
         let key = AttributeValue::S(format!("{records}-{version}"));
         let delete = Delete::builder().table_name("counts").key("id", key).build().unwrap();
         let writes = vec![TransactWriteItem::builder().delete(delete).build()].into();
-        Lost { writes, records, call: Duration::ZERO }
+        LostRace { writes, records, call: Duration::ZERO }
     }
 
     /// Loses races until one gets no free retry.
@@ -178,7 +182,7 @@ mod tests {
                     .condition_expression("version=:read")
                     .expression_attribute_values(":read", AttributeValue::N(version.to_string()));
                 let action = TransactWriteItem::builder().delete(delete.build().unwrap()).build();
-                Lost { writes: vec![action].into(), records, call: Duration::ZERO }
+                LostRace { writes: vec![action].into(), records, call: Duration::ZERO }
             };
             let retries = (0..100).map_while(|read| races.retry_after(on_version(read), true));
             assert_eq!(retries.count(), 10, "{records} records");

@@ -1,10 +1,13 @@
 //! Follows a failed call with a retry or by giving up, as the failure policy says.
+//!
+//! An *attempt* is a failure that counts towards giving the records up. A *rejection* is none: the call was throttled,
+//! or a dependency was unavailable. The *part* is the leading records of a [`Work`] that the next call gets.
 
 use std::time::Duration;
 
 use super::commit::table_problem;
 use super::{CallEnd, Delivery, Failed, FailedCall, Host, Work};
-use crate::engine::processor::call::{BatchFailure, Called, place};
+use crate::engine::processor::call::{BatchFailure, Called, describe_records};
 use crate::engine::timing::{HANDLER_BACKOFF, REJECTION_BACKOFF};
 use crate::handler::{FailureKind, HandlerError, WritesFault};
 use crate::record::{Record, kpl};
@@ -70,6 +73,8 @@ impl Backoffs {
 }
 
 impl Delivery {
+    /// Ends a failed `call`. Then gives its records up, or sizes the part for their retry and waits. The records that
+    /// the call finished must already be marked as done.
     pub(super) async fn retry_or_give_up<H: Host>(
         &mut self,
         host: &mut H,
@@ -86,29 +91,37 @@ impl Delivery {
         } else {
             // Valid records must not be given up together because they were too many.
             let policy = self.rules.policy.bisecting_if(excess.is_some());
-            let (attempts, remedy) = policy.failed(failure.kind, before, failure.begun);
+            let (attempts, remedy) = policy.failed(failure.kind, before, failure.attempted);
             hints = host.finish(work, call, CallEnd::Incomplete(attempts)).await;
             (attempts, remedy)
         };
+
         self.rules.counters.failed_records.add(failure.records as u64);
         let failed = Failed { error: self.problem(&failed_call), reply: batch.reply() };
-        let least = self.backoffs.handler_writes_by_itself().then_some(WAIT_FOR_WRITES);
+        // A handler that seems to write by itself would apply its records again with each call.
+        let fixed_wait = self.backoffs.handler_writes_by_itself().then_some(WAIT_FOR_WRITES);
         let backoff = self.backoffs.after(failure);
         let len = match remedy {
             Remedy::Again(len) if hints.is_halved => len.div_ceil(2),
             Remedy::Again(len) => len,
             Remedy::GiveUp(reason) => {
+                // Only the records that the attempts cover are given up. Later ones were never started.
                 work.cut(attempts.size);
                 backoff.reset();
                 return host.give_up(work, reason, attempts, Some(failed)).await;
             }
         };
-        if len < failure.begun {
+        if len < failure.attempted {
+            // The retry has fewer records, so it starts again with the shortest wait.
             backoff.reset();
         }
         work.cut(u32::try_from(len).ok());
         self.rules.counters.retries.add(1);
-        let wait = (!hints.is_queued).then(|| {
+
+        // A throttled call that queues for the handler's concurrency limit has its wait there.
+        let wait = if hints.is_queued {
+            None
+        } else {
             tracing::warn!(
                 event = "batch_failed",
                 tries = attempts.tries,
@@ -118,13 +131,14 @@ impl Delivery {
                 root_error = failed.error.root_error(),
                 "a batch failed; retrying"
             );
-            least.unwrap_or_else(|| backoff.next())
-        });
+            Some(fixed_wait.unwrap_or_else(|| backoff.next()))
+        };
         host.back_off(work, wait, &failed.error).await?;
         work.last_call = Some(failed);
         Ok(())
     }
 
+    /// Describes a failed call. A rejection blames the table or the handler, and any other failure the records.
     fn problem(
         &self,
         FailedCall { batch, done, failure, cancellation, .. }: &FailedCall<'_>,
@@ -135,9 +149,9 @@ impl Delivery {
             Some(cancellation) if failure.is_rejection() => return table_problem(cancellation),
             None if failure.is_rejection() => Problem::of_handler("nothing is handled", "", error),
             _ => {
-                let records = &batch[*done..][..failure.begun];
+                let records = &batch[*done..][..failure.attempted];
                 let advice = self.advice(&failure.error, records);
-                let which = place(records);
+                let which = describe_records(records);
                 let shard = &self.rules.shard;
                 let what = format!("the handler failed on {which} of {shard}");
                 Problem::of_handler(&what, advice, error)

@@ -54,7 +54,7 @@ struct Limits {
 /// one of its records.
 #[derive(Debug)]
 struct Search {
-    /// How many of its records are not yet committed.
+    /// How many of its records are not yet committed. After those, the smaller size has proved itself.
     records_left: usize,
     limits_before: Limits,
 }
@@ -82,6 +82,7 @@ impl TransactionSize {
             return 1;
         }
 
+        // A further split of the same part continues its search, which keeps the limits from before the first.
         let limits_before = self.limits;
         let search = self.search.get_or_insert(Search { records_left: 0, limits_before });
         search.records_left = search.records_left.max(records);

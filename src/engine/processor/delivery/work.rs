@@ -1,8 +1,11 @@
 //! Tracks progress through a batch, and which part of it to handle next.
+//!
+//! The *current part* starts at the first record that is not done, and is what the next call gets. An *offset* counts
+//! within the batch. An *index* is an item's number in its shard.
 
 use super::races::Races;
 use crate::destination::FunctionReply;
-use crate::engine::processor::call::begun;
+use crate::engine::processor::call::handled_together;
 use crate::engine::processor::item::Items;
 use crate::engine::renewal::watermark::Mark;
 use crate::handler::{Batch, ErasedHandler};
@@ -24,16 +27,16 @@ pub(crate) struct Work {
     /// Why this batch's only record is undeliverable, if it is.
     broken: Option<Box<str>>,
     /// The number of leading records that are done or given up.
-    from: usize,
+    finished: usize,
     /// A stack of the parts' end offsets, with the current part's on top.
     ends: Vec<usize>,
     /// Whether the whole batch has been passed to the handler.
-    handed_out: bool,
+    is_handed_out: bool,
     /// The failed attempts that this run counted, with the index of the part's first item. They describe the whole
     /// part, whereas those stored for other runs may describe only its first record.
-    tried: Option<(u64, Attempts)>,
+    attempts: Option<(u64, Attempts)>,
     /// Whether other records of the shard lie between this batch's records.
-    pub(crate) is_apart: bool,
+    pub(crate) is_scattered: bool,
     /// The failed conditions of the next records.
     pub(crate) races: Races,
     /// The last call's error and reply, for the failure document if the records are given up before the next call.
@@ -51,67 +54,67 @@ impl Work {
             marks,
             whole: batch_of(records),
             broken,
-            from: 0,
-            handed_out: false,
-            tried: None,
-            is_apart: false,
+            finished: 0,
+            is_handed_out: false,
+            attempts: None,
+            is_scattered: false,
             races: Races::default(),
             last_call: None,
         }
     }
 
     /// Advances to the next part. Returns the index of its first item, or `None` if nothing is left.
-    pub(crate) fn next(&mut self) -> Option<u64> {
-        while self.ends.last().is_some_and(|end| *end <= self.from) {
+    pub(crate) fn select_next_part(&mut self) -> Option<u64> {
+        while self.ends.last().is_some_and(|end| *end <= self.finished) {
             self.ends.pop();
         }
         self.ends.last()?;
-        self.index()
+        self.next_index()
     }
 
     /// The index of the first item that is neither done nor given up.
-    pub(crate) fn index(&self) -> Option<u64> {
-        self.marks.get(self.from).map(|mark| mark.index)
+    pub(crate) fn next_index(&self) -> Option<u64> {
+        self.marks.get(self.finished).map(|mark| mark.index)
     }
 
     /// The current part's failed attempts, if this run has counted any.
     pub(crate) fn attempts(&self) -> Option<Attempts> {
-        let (index, attempts) = self.tried?;
-        (self.index() == Some(index)).then_some(attempts)
+        let (index, attempts) = self.attempts?;
+        (self.next_index() == Some(index)).then_some(attempts)
     }
 
     /// Sets the current part's failed attempts.
     pub(crate) fn set_attempts(&mut self, attempts: Attempts) {
-        self.tried = self.index().map(|index| (index, attempts));
+        self.attempts = self.next_index().map(|index| (index, attempts));
     }
 
     /// The end offset of the current part.
-    pub(crate) fn end(&self) -> usize {
-        self.ends.last().copied().unwrap_or(self.from)
+    pub(crate) fn part_end(&self) -> usize {
+        self.ends.last().copied().unwrap_or(self.finished)
     }
 
     /// How many of the next records the handler processes together.
     pub(crate) fn together(&self, handler: &dyn ErasedHandler) -> usize {
-        begun(handler, &self.whole, self.from)
+        handled_together(handler, &self.whole, self.finished)
     }
 
-    /// Limits the current part to its first `len` records. The rest becomes a separate part.
+    /// Limits the current part to its first `len` records, if given, but at least one. The rest becomes another part.
     pub(crate) fn cut(&mut self, len: Option<u32>) {
-        let end = len.map_or(usize::MAX, |len| self.from.saturating_add(len.max(1) as usize));
-        if end < self.end() {
+        let end = len.map_or(usize::MAX, |len| self.finished.saturating_add(len.max(1) as usize));
+        if end < self.part_end() {
             self.ends.push(end);
         }
     }
 
     /// Undoes the splits before `end`, the part's earlier end.
-    pub(crate) fn join(&mut self, end: usize) {
+    pub(crate) fn undo_cuts_before(&mut self, end: usize) {
         while self.ends.last().is_some_and(|last| *last < end) {
             self.ends.pop();
         }
     }
 
     /// Undoes the split between the current part and the next one, if there is one.
-    pub(super) fn join_next(&mut self) {
+    pub(super) fn join_next_part(&mut self) {
         if self.ends.len() > 1 {
             self.ends.pop();
         }
@@ -119,12 +122,12 @@ impl Work {
 
     /// The current part's records.
     pub(crate) fn records(&self) -> &[Record] {
-        &self.whole[self.from..self.end()]
+        &self.whole[self.finished..self.part_end()]
     }
 
     /// The current part's marks.
     pub(crate) fn marks(&self) -> &[Mark] {
-        &self.marks[self.from..self.end()]
+        &self.marks[self.finished..self.part_end()]
     }
 
     /// Why the current part is undeliverable, if it is.
@@ -136,15 +139,16 @@ impl Work {
     pub(crate) fn batch(&mut self, batch_of: impl FnOnce(Vec<Record>) -> Batch) -> Batch {
         let is_whole = self.records().len() == self.whole.len();
         // Most batches are handled once and whole, which needs no copy of the records.
-        if is_whole && !std::mem::replace(&mut self.handed_out, true) {
+        if is_whole && !self.is_handed_out {
+            self.is_handed_out = true;
             return self.whole.clone();
         }
         batch_of(self.records().to_vec())
     }
 
     /// Marks the current part's first `count` records as done or given up.
-    pub(crate) fn done(&mut self, count: usize) {
-        self.from += count;
+    pub(crate) fn mark_done(&mut self, count: usize) {
+        self.finished += count;
         if count > 0 {
             self.last_call = None;
             self.races.record_progress(count);

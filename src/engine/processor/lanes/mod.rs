@@ -1,6 +1,8 @@
 //! Splits a shard into lanes that run concurrently, each handling one batch at a time (§in-order).
 //!
-//! All records of a partition key use the same lane, so they stay in order.
+//! All records of a partition key use the same lane, so they stay in order. The shard's reader sends each lane its
+//! *part* of a page, and its own [status](ReaderStatus). An *item* is a plain record, or one of the user records that a
+//! KPL *aggregate* holds.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroUsize;
@@ -21,38 +23,38 @@ use crate::record::kpl::Users;
 /// The reader's status, which tells a lane whether to wait for more records. Only the latest value is kept, because a
 /// stuck lane may go for days without consuming updates.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ahead {
+pub(crate) struct ReaderStatus {
     /// Whether another page of the shard's backlog is being fetched, or will be as soon as it is requested.
     pub(crate) coming: bool,
     /// The bytes available for that page.
     pub(crate) room: usize,
     /// Whether reading is paused until the lane reports that it is empty.
-    pub(crate) waits: bool,
+    pub(crate) awaits_empty: bool,
 }
 
 /// The initial status, before any read.
-const NOTHING: Ahead = Ahead { coming: false, room: usize::MAX, waits: false };
+const IDLE: ReaderStatus = ReaderStatus { coming: false, room: usize::MAX, awaits_empty: false };
 
 /// One lane's part of a page, in shard order.
 #[derive(Debug)]
-pub(crate) struct Records {
+pub(crate) struct PagePart {
     pub(crate) entries: Vec<Entry>,
     pub(crate) read_at: Instant,
     pub(crate) behind_ms: Option<u64>,
     /// The memory reserved for these entries.
     pub(crate) memory: Arc<PartMemory>,
     /// Whether the whole page went to this lane.
-    pub(crate) alone: bool,
+    pub(crate) is_whole: bool,
     /// Counts this part in the backlog until the lane receives it.
-    _untaken: Option<BacklogGuard>,
+    _queued: Option<BacklogGuard>,
 }
 
-impl Records {
+impl PagePart {
     /// Creates a part that is not counted in any backlog.
     #[cfg(test)]
     pub(crate) fn new(entries: Vec<Entry>, behind_ms: Option<u64>) -> Self {
         let memory = PartMemory::new(Reservation::nothing(), None).into();
-        Self { entries, read_at: Instant::now(), behind_ms, memory, alone: false, _untaken: None }
+        Self { entries, read_at: Instant::now(), behind_ms, memory, is_whole: false, _queued: None }
     }
 }
 
@@ -157,15 +159,15 @@ pub(crate) struct Lanes {
     /// The record limit of a page while only the first lane is in use.
     page_limit: AtomicU32,
     /// Cancelled when the other lanes may start.
-    alone: CancellationToken,
+    others_may_start: CancellationToken,
 }
 
 /// The sending end of a lane.
 #[derive(Debug)]
 pub(crate) struct Inlet {
-    pub(crate) pages: mpsc::UnboundedSender<Records>,
-    pub(crate) ahead: watch::Sender<Ahead>,
-    /// Notified when the lane is empty, if [`Ahead::waits`] is set.
+    pub(crate) pages: mpsc::UnboundedSender<PagePart>,
+    pub(crate) status: watch::Sender<ReaderStatus>,
+    /// Notified when the lane is empty, if [`ReaderStatus::awaits_empty`] is set.
     emptied: Arc<Notify>,
 }
 
@@ -173,12 +175,12 @@ pub(crate) struct Inlet {
 #[derive(Debug)]
 pub(crate) struct Lane {
     /// This lane's part of each page.
-    pub(crate) pages: mpsc::UnboundedReceiver<Records>,
-    pub(crate) ahead: watch::Receiver<Ahead>,
+    pub(crate) pages: mpsc::UnboundedReceiver<PagePart>,
+    pub(crate) status: watch::Receiver<ReaderStatus>,
     pub(crate) number: usize,
     pub(crate) of: usize,
     /// Whether the last page it received went to this lane only.
-    pub(crate) alone: bool,
+    pub(crate) is_whole: bool,
     pub(crate) emptied: Arc<Notify>,
 }
 
@@ -195,17 +197,17 @@ impl Lanes {
             coming: AtomicBool::default(),
             used: of.into(),
             page_limit: u32::MAX.into(),
-            alone: CancellationToken::new(),
+            others_may_start: CancellationToken::new(),
         };
         (sender, ends)
     }
 
     /// Routes everything through the first lane until the guard is dropped. That lane then finishes what it was already
     /// sent before the others start: up to two pages of at most `page_limit` records.
-    pub(crate) fn one_by_one(&self, page_limit: u32) -> DropGuard {
+    pub(crate) fn use_first_lane_only(&self, page_limit: u32) -> DropGuard {
         self.page_limit.store(page_limit, Ordering::Relaxed);
         self.used.store(1, Ordering::Relaxed);
-        self.alone.clone().drop_guard()
+        self.others_may_start.clone().drop_guard()
     }
 
     /// The record limit for the next page.
@@ -220,41 +222,45 @@ impl Lanes {
     }
 
     /// Starts the other lanes once the first is empty, which keeps each key in order.
-    async fn spread(&self) {
+    async fn start_other_lanes(&self) {
         self.coming.store(false, Ordering::Relaxed);
-        self.lanes[0].ahead.send_replace(Ahead { coming: false, room: 0, waits: true });
+        // Without a coming page or room, the first lane dispatches its pending batch.
+        let paused = ReaderStatus { coming: false, room: 0, awaits_empty: true };
+        self.lanes[0].status.send_replace(paused);
         self.lanes[0].emptied.notified().await;
-        self.lanes[0].ahead.send_replace(NOTHING);
+        self.lanes[0].status.send_replace(IDLE);
         self.used.store(self.lanes.len(), Ordering::Relaxed);
     }
 
     /// Waits until less than a batch is queued for some lane. So the next batch is read during a call, however small
     /// the pages are, and a slow lane does not starve the others: its queue is bounded only by memory. Cancel-safe.
-    pub(crate) async fn wanted(&self) {
+    pub(crate) async fn wait_until_page_wanted(&self) {
+        // The first lane must be emptied before the others start, so little is queued for it while it works alone.
         let enough = if self.used() < self.lanes.len() { 1 } else { self.batch_size };
-        let is_behind = |untaken: &AtomicUsize| untaken.load(Ordering::SeqCst) >= enough;
-        while self.backlog.lanes[..self.used()].iter().all(is_behind) {
+        let has_enough = |queued: &AtomicUsize| queued.load(Ordering::SeqCst) >= enough;
+        while self.backlog.lanes[..self.used()].iter().all(has_enough) {
             self.backlog.taken.notified().await;
         }
-        if self.used() < self.lanes.len() && self.alone.is_cancelled() {
-            self.spread().await;
+        if self.used() < self.lanes.len() && self.others_may_start.is_cancelled() {
+            self.start_other_lanes().await;
         }
     }
 
     /// Tells the lanes whether another page of the shard's backlog is being fetched.
-    pub(crate) fn coming(&self, coming: bool) {
-        if self.coming.swap(coming, Ordering::Relaxed) != coming {
+    pub(crate) fn set_page_coming(&self, coming: bool) {
+        let was_coming = self.coming.swap(coming, Ordering::Relaxed);
+        if was_coming != coming {
             for lane in &self.lanes {
-                lane.ahead.send_modify(|ahead| ahead.coming = coming);
+                lane.status.send_modify(|status| status.coming = coming);
             }
         }
     }
 
     /// Tells the lanes that there is no memory for another page.
-    pub(crate) fn no_room(&self) {
+    pub(crate) fn announce_no_room(&self) {
         self.coming.store(false, Ordering::Relaxed);
         for lane in &self.lanes {
-            lane.ahead.send_replace(Ahead { coming: false, room: 0, waits: false });
+            lane.status.send_replace(ReaderStatus { coming: false, room: 0, awaits_empty: false });
         }
     }
 
@@ -274,28 +280,31 @@ impl Lanes {
             self.coming.store(false, Ordering::Relaxed);
             return;
         }
+
         let used = self.used();
         let parts = match used {
             1 => vec![(entries, PartMemory::new(memory, None))],
-            lanes => divided(entries, lanes, memory),
+            lanes => divide_page(entries, lanes, memory),
         };
         let read_at = Instant::now();
-        let alone = used == 1;
+        let is_whole = used == 1;
         for (number, (lane, (entries, memory))) in self.lanes.iter().zip(parts).enumerate() {
             // A lane that gets nothing from this page does not wait for the next one.
-            let ahead = Ahead { coming: more_coming && !entries.is_empty(), room, waits: false };
-            // Publish "more is coming" before sending the page, and "nothing is coming" only after it.
-            if ahead.coming {
-                lane.ahead.send_replace(ahead);
+            let coming = more_coming && !entries.is_empty();
+            let status = ReaderStatus { coming, room, awaits_empty: false };
+            // Publish "more is coming" before sending the page, and "nothing is coming" only after it. Otherwise the
+            // lane could dispatch a short batch in between.
+            if status.coming {
+                lane.status.send_replace(status);
             }
             if !entries.is_empty() {
-                let _untaken = Some(BacklogGuard::new(&self.backlog, number, &entries));
+                let _queued = Some(BacklogGuard::new(&self.backlog, number, &entries));
                 let memory = memory.into();
-                let records = Records { entries, read_at, behind_ms, memory, alone, _untaken };
+                let records = PagePart { entries, read_at, behind_ms, memory, is_whole, _queued };
                 let _ = lane.pages.send(records);
             }
-            if !ahead.coming {
-                lane.ahead.send_replace(ahead);
+            if !status.coming {
+                lane.status.send_replace(status);
             }
         }
     }
@@ -304,14 +313,14 @@ impl Lanes {
 /// Creates both ends of lane `number`, out of `of` lanes.
 pub(crate) fn lane(number: usize, of: usize) -> (Inlet, Lane) {
     let (pages, parts) = mpsc::unbounded_channel();
-    let (ahead, seen) = watch::channel(NOTHING);
+    let (status, seen) = watch::channel(IDLE);
     let emptied = Arc::<Notify>::default();
-    let inlet = Inlet { pages, ahead, emptied: emptied.clone() };
-    (inlet, Lane { pages: parts, ahead: seen, number, of, alone: false, emptied })
+    let inlet = Inlet { pages, status, emptied: emptied.clone() };
+    (inlet, Lane { pages: parts, status: seen, number, of, is_whole: false, emptied })
 }
 
 /// Splits a page and its memory reservation into one part per lane.
-fn divided(
+fn divide_page(
     page: Vec<Entry>,
     lanes: usize,
     mut memory: Reservation,
@@ -334,6 +343,8 @@ fn divided(
             }
         }
     }
+
+    // The reservation is divided in proportion to the bytes.
     let all = shared + parts.iter().map(|(_, size)| size).sum::<usize>();
     let bytes = memory.bytes();
     let mut part_of = |size| memory.split(bytes.saturating_mul(size) / all.max(1));
@@ -345,7 +356,7 @@ fn divided(
 impl Lane {
     /// The number of lanes that the last received page was divided among.
     pub(crate) fn lanes(&self) -> usize {
-        if self.alone { 1 } else { self.of }
+        if self.is_whole { 1 } else { self.of }
     }
 
     /// Whether `item` belongs to this lane.

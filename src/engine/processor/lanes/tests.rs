@@ -8,7 +8,7 @@ use crate::handler::{Batch, Handled, Handler, HandlerError};
 use crate::record::{SequenceNumber, kpl};
 use crate::source::bound::PageBytes;
 
-/// The lanes of ten records with the partition key that this makes of their number.
+/// Sends ten records, whose keys `key` derives from their numbers. Returns the numbers that each lane gets.
 async fn lanes_of(key: impl Fn(u64) -> Option<String>) -> Vec<BTreeSet<u64>> {
     let record = |n: u64| Record {
         sequence: SequenceNumber::parse(&n.to_string()).unwrap(),
@@ -57,9 +57,9 @@ fn both() -> Vec<Entry> {
 }
 
 #[tokio::test]
-async fn a_page_is_wanted_when_a_lane_has_taken_all_in_however_far_another_is_behind() {
+async fn a_slow_lane_does_not_stop_reading_for_the_others() {
     let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(2).unwrap(), 1);
-    let is_wanted = || lanes.wanted().now_or_never().is_some();
+    let is_wanted = || lanes.wait_until_page_wanted().now_or_never().is_some();
     for _ in 0..100 {
         assert!(is_wanted());
         lanes.send(both(), None, true, 0, Reservation::nothing());
@@ -67,7 +67,7 @@ async fn a_page_is_wanted_when_a_lane_has_taken_all_in_however_far_another_is_be
         drop(ends[0].pages.try_recv().unwrap());
     }
     lanes.send(both(), None, true, 0, Reservation::nothing());
-    let mut wanted = Box::pin(lanes.wanted());
+    let mut wanted = Box::pin(lanes.wait_until_page_wanted());
     assert!((&mut wanted).now_or_never().is_none());
     drop(ends);
     wanted.now_or_never().expect("nobody is behind any more");
@@ -77,26 +77,26 @@ async fn a_page_is_wanted_when_a_lane_has_taken_all_in_however_far_another_is_be
 async fn small_pages_are_wanted_until_a_batch_is_queued() {
     let (lanes, _ends) = Lanes::new(NonZeroUsize::MIN, 5);
     for _ in 0..3 {
-        assert!(lanes.wanted().now_or_never().is_some());
+        assert!(lanes.wait_until_page_wanted().now_or_never().is_some());
         lanes.send(both(), None, false, 0, Reservation::nothing());
     }
-    assert!(lanes.wanted().now_or_never().is_none());
+    assert!(lanes.wait_until_page_wanted().now_or_never().is_none());
 }
 
 #[tokio::test]
-async fn a_lane_that_is_stuck_is_sent_nothing_but_its_parts() {
+async fn status_updates_do_not_queue_up_for_a_stuck_lane() {
     let (lanes, mut ends) = Lanes::new(NonZeroUsize::new(2).unwrap(), 1);
     for _ in 0..100 {
         lanes.send(both().split_off(1), None, true, 0, Reservation::nothing());
-        lanes.coming(false);
-        lanes.no_room();
+        lanes.set_page_coming(false);
+        lanes.announce_no_room();
         drop(ends[1].pages.try_recv().unwrap());
     }
     assert_eq!(ends[0].pages.len(), 0);
 }
 
 #[test]
-fn each_lane_takes_memory_for_a_call_of_its_own() {
+fn each_lane_reserves_memory_for_its_own_call() {
     struct Copies;
     impl Handler for Copies {
         async fn handle(&self, _: Batch) -> Result<Handled, HandlerError> {
@@ -113,7 +113,7 @@ fn each_lane_takes_memory_for_a_call_of_its_own() {
     }
 }
 
-/// What is accounted for once is there once, however many lanes look at it.
+/// The memory budget counts an aggregate once, so the lanes must not copy it.
 #[tokio::test]
 async fn an_aggregate_is_shared_by_the_lanes() {
     let message = [&[0x0A, 0].repeat(1 << 16)[..], &[0x1A, 4, 0x08, 0, 0x1A, 0]].concat();
@@ -130,7 +130,7 @@ async fn an_aggregate_is_shared_by_the_lanes() {
     assert!(entry.size() > message.len() + message.len() / 8, "the keys are accounted for");
     lanes.send(vec![entry], None, false, 0, Reservation::nothing());
     for lane in &mut ends {
-        let Ok(Records { entries, .. }) = lane.pages.try_recv() else { panic!("no records") };
+        let Ok(PagePart { entries, .. }) = lane.pages.try_recv() else { panic!("no records") };
         let [Entry::Aggregate { users: other, .. }] = &entries[..] else { panic!("{entries:?}") };
         assert!(users.shares_all_with(other));
     }
@@ -138,7 +138,7 @@ async fn an_aggregate_is_shared_by_the_lanes() {
 
 /// §key-may-be-absent: they have no order to keep.
 #[tokio::test]
-async fn records_without_a_key_go_round() {
+async fn records_without_a_key_are_distributed_round_robin() {
     let lanes = lanes_of(|_| None).await;
     assert_eq!(lanes, [[0, 3, 6, 9].into(), [1, 4, 7].into(), [2, 5, 8].into()]);
 }
