@@ -1,4 +1,9 @@
 //! The worker of one shard: everything between its acquisition and its release.
+//!
+//! - The *reader* divides the shard's pages among *lanes*, and one *processor* per lane calls the handler. They advance
+//!   the *watermark*, up to which all records are done. Items are numbered from 0 under each lease.
+//! - The *renewal task* is the row's only writer. It stores the watermark as the checkpoint, and finally releases.
+//! - Processors are polled only while their *gate* is open. Once it is shut, one that has no thread can never start.
 
 mod report;
 
@@ -67,6 +72,7 @@ pub(super) struct Worker {
 impl Worker {
     /// Reads, handles and renews, and finally releases the shard.
     pub(super) async fn work(self, shard: Arc<HeldShard>) -> ShardReport {
+        // The first records stay blocked in the row until they are done.
         if let Some(blocked) = self.taken.lease.inherited.blocked.clone() {
             shard.lease.set_blocked(0, blocked);
         }
@@ -78,22 +84,28 @@ impl Worker {
             claim: None,
             pending: None,
         };
-        let (release, order) = oneshot::channel();
-        let renewing = catch_panic("leasehold itself, or the clock,", renewer.run(order));
+        let (release, release_order) = oneshot::channel();
+        let renewing = catch_panic("leasehold itself, or the clock,", renewer.run(release_order));
         // If the run is dropped, its tasks end with it.
         let renewing = AbortOnDropHandle::new(tokio::spawn(renewing.in_current_span()));
+
         let work = match self.start.clone() {
             Some(start) => self.read_with_window(&shard, start).await,
             None => WorkEnd { processed: Some(ProcessEnd::AllDone), ..WorkEnd::default() },
         };
+
         self.prepare_release(&shard.lease, &work);
         let storage = WindowStorage::of(&shard);
         if let Some(storage) = storage {
             storage.save_before_release().await;
         }
-        // A blocked handler may still be running, so its lease must expire instead. If the renewal task has ended,
-        // its result says why.
-        let _ = work.processed.is_some().then(move || release.send(()));
+        if work.processed.is_some() {
+            // This fails if the renewal task has ended, and its result then says why.
+            let _ = release.send(());
+        } else {
+            // A handler that blocks its thread may still be running, so its lease must expire instead.
+            drop(release);
+        }
         let joined = renewing.await.map_err(|error| Panicked::ended("the renewal task", &error));
         let lease = joined.flatten().unwrap_or_else(|panicked| {
             let error = Some(panicked.into());
@@ -102,6 +114,7 @@ impl Worker {
         if let Some(storage) = storage {
             storage.delete_after_release().await;
         }
+
         let report = report(self.id, self.start.map(|start| start.origin), work, lease);
         // A stream that has stopped may have been reopened since, and has its own view of the error.
         let is_of_stream = report.is_of_stream && !self.context.phases.stop.is_cancelled();
@@ -115,12 +128,14 @@ impl Worker {
             None => (None, self.taken.row.progress()),
         };
         let is_reacquired = self.taken.was_own && !self.taken.had_expired;
-        if let Some(attempts) = progress.attempts.as_mut().filter(|_| is_reacquired) {
-            // This process lost the lease during the last call, and did not crash.
+        if is_reacquired && let Some(attempts) = &mut progress.attempts {
+            // `unended` counts calls that may have crashed. This process only lost the lease during the last one.
             attempts.unended = attempts.unended.saturating_sub(1);
         }
+        // A single crash can have many causes. A second one points to the records.
         let has_failed_before =
             progress.attempts.is_some_and(|attempts| attempts.tries > 0 || attempts.unended > 1);
+
         let last_arrival = self.taken.row.passed_at().unwrap_or(self.stream.opened_at);
         let watermark = Watermark::new(since, progress, self.parked.clone());
         let Context { clock, phases, .. } = &*self.context;
@@ -158,35 +173,44 @@ impl Worker {
         let context = &self.context;
         let stop = self.control.release.child_token();
         let (lanes, lane_ends) = Lanes::new(context.read.lanes, context.read.batch_size);
+
+        // After a possible crash, recovery uses one lane, to find the batch that caused it.
         let attempts = shard.lease.watermark().attempts(0);
         let recovery = CrashTracker::start(context, &self.taken, attempts, &lanes);
         // A batch that has failed before goes first: if it fails again, every run would repeat the other lanes' work.
-        let a_batch = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
+        let batch_size = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
         let has_failed = attempts.size.is_some() && recovery.is_none();
-        let single_lane = has_failed.then(|| lanes.use_first_lane_only(a_batch));
+        let single_lane =
+            if has_failed { Some(lanes.use_first_lane_only(batch_size)) } else { None };
+
         let gate = Arc::new(Gate::default());
         let front = Arc::new(Front::default());
         let (report_read_to, read_to) = oneshot::channel();
-        let read_to = shard.window.as_ref().map(|_| read_to);
+        let read_to = shard.window.is_some().then_some(read_to);
         let mut processors = JoinSet::new();
         let mut first = FirstLane { recovery, single_lane, read_to };
         for lane in lane_ends {
+            // Later lanes get the empty default.
             let first = std::mem::take(&mut first);
             let processor = Processor::new(shard.clone(), lane, first, stop.clone(), front.clone());
             processors
                 .spawn_on(process(gate.clone(), processor).in_current_span(), &context.handlers);
         }
+
         let culprits =
             "leasehold itself, the stream's source, the clock, or one of the handler's methods,";
         let reading = Reader::read(shard.clone(), &*self.cursors, start, lanes, stop.clone());
         let reading = reading.inspect(|read| {
+            // An open tumbling window can be closed if no record is left before its end.
             let read_to = match read.end {
                 ReadEnd::Closed => Some(Timestamp::from_millis(i64::MAX)),
                 ReadEnd::Until { .. } => context.read.until,
                 _ => None,
             };
-            // Without windows there is no receiver.
-            let _ = read_to.map(|time| report_read_to.send(time));
+            if let Some(time) = read_to {
+                // Without windows there is no receiver.
+                let _ = report_read_to.send(time);
+            }
         });
         let work =
             join(&context.phases, catch_panic(culprits, reading), processors, &gate, stop).await;
@@ -195,16 +219,23 @@ impl Worker {
 
     /// Adds to the final write whether the shard is finished or has failed.
     fn prepare_release(&self, lease: &HeldLease, work: &WorkEnd) {
-        if work.finished() && !lease.is_lost() {
+        if work.is_shard_finished() && !lease.is_lost() {
             lease.watermark().finish();
         }
-        if let Some(bounds) = self.context.read.bounded_read().filter(|_| work.read_until()) {
+        if let Some(bounds) = self.context.read.bounded_read()
+            && work.is_bounded_read_complete()
+        {
+            // `goes_on` means that the shard's children may have more records within the bounds.
             let goes_on = matches!(work.read_end(), Some(ReadEnd::Until { goes_on: true }));
             lease.watermark().complete_bounded_read(bounds, goes_on);
         }
-        // After a stop, a hand-over or a lack of time, the next owner should continue at once.
+
+        // A stored failure makes all runs skip the shard for a while. After a stop, a hand-over or a lack of time, the
+        // next owner should continue at once.
         let is_passed_on = self.control.is_releasing() || work.had_no_time();
-        if let Some(problem) = work.of_the_shard().filter(|_| !is_passed_on) {
+        if let Some(problem) = work.shard_problem()
+            && !is_passed_on
+        {
             let again_at = self.context.store.now() + FAILED_AGAIN;
             lease.set_failure(ShardFailure { why: cut(problem.text(), 2 * ONE_NAME), again_at });
         }
@@ -221,7 +252,8 @@ async fn process(gate: Arc<Gate>, processor: Processor) -> ProcessEnd {
     }
 }
 
-/// Waits for the reader and the processors, and abandons processors that outlast the run's shutdown.
+/// Waits for the reader and the processors, and abandons processors that outlast the run's shutdown. The result has no
+/// `processed` if a handler still blocks its thread.
 async fn join(
     Phases { shut, end, .. }: &Phases,
     reading: impl Future<Output = Result<Read, Panicked>>,
@@ -249,6 +281,7 @@ async fn join(
                 processed = processed.map(|others| others.or_worse(lane));
             }
             result = &mut reading, if read.is_none() => read = Some(result),
+            // The last moment for a release. Processors that have no thread now are barred from ever getting one.
             () = shut.cancelled(), if !has_shut => {
                 has_shut = true;
                 if !processors.is_empty() && gate.shut_if_idle() {
@@ -256,13 +289,15 @@ async fn join(
                     processed = Some(no_thread());
                 }
             }
+            // The run must return now.
             () = end.cancelled(), if join_by.is_none() => {
                 processors.abort_all();
                 join_by = Some(Instant::now() + JOIN_TIMEOUT);
             }
             // A task that survives its abort either blocks its thread, or has none.
             () = at(join_by), if !processors.is_empty() => {
-                processed = Some(no_thread()).filter(|_| !gate.shut());
+                let is_blocking = gate.shut();
+                processed = if is_blocking { None } else { Some(no_thread()) };
                 processors.detach_all();
             }
         }

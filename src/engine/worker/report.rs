@@ -1,4 +1,7 @@
 //! Builds the report of how the work on a shard ended.
+//!
+//! It has three sources: the reader, the processors that call the handler, and the lease. A lease that was `Edited` was
+//! changed manually in its row, and one that was `Abandoned` is left to expire.
 
 use std::sync::Arc;
 
@@ -67,7 +70,7 @@ impl ShardReport {
 #[derive(Default)]
 pub(super) struct WorkEnd {
     pub(super) read: Option<Result<Read, Panicked>>,
-    /// `None` if the handler could not be joined (or there was nothing to do).
+    /// `None` if a handler blocks its thread, so that its processor could not be joined.
     pub(super) processed: Option<ProcessEnd>,
     pub(super) records: u64,
 }
@@ -82,19 +85,19 @@ impl WorkEnd {
     }
 
     /// How reading ended, if every record that was read is done.
-    fn drained(&self) -> Option<&ReadEnd> {
+    fn read_end_if_all_done(&self) -> Option<&ReadEnd> {
         let processed = self.processed.as_ref()?;
-        self.read_end().filter(|_| *processed == ProcessEnd::AllDone)
+        if *processed == ProcessEnd::AllDone { self.read_end() } else { None }
     }
 
     /// Whether the shard is closed and all its records are done.
-    pub(super) fn finished(&self) -> bool {
-        matches!(self.drained(), Some(ReadEnd::Closed))
+    pub(super) fn is_shard_finished(&self) -> bool {
+        matches!(self.read_end_if_all_done(), Some(ReadEnd::Closed))
     }
 
     /// Whether a bounded read of the shard is complete.
-    pub(super) fn read_until(&self) -> bool {
-        matches!(self.drained(), Some(ReadEnd::Until { .. }))
+    pub(super) fn is_bounded_read_complete(&self) -> bool {
+        matches!(self.read_end_if_all_done(), Some(ReadEnd::Until { .. }))
     }
 
     fn caught_up(&self) -> bool {
@@ -108,7 +111,7 @@ impl WorkEnd {
     }
 
     /// The reader's error or panic.
-    fn unreadable(&self) -> Option<Problem> {
+    fn read_error(&self) -> Option<Problem> {
         match &self.read {
             Some(Ok(Read { end: ReadEnd::Failed(error), .. })) => Some(error.clone().into()),
             Some(Err(panicked)) => Some(panicked.clone().into()),
@@ -117,23 +120,23 @@ impl WorkEnd {
     }
 
     /// The error, unless it affects the whole stream.
-    pub(super) fn of_the_shard(&self) -> Option<Problem> {
-        self.problem().filter(|_| !self.is_of_stream())
+    pub(super) fn shard_problem(&self) -> Option<Problem> {
+        if self.is_of_stream() { None } else { self.problem() }
     }
 
     /// Whether the only problem is a handler call interrupted by the run's deadline. That is reported, but is not a
     /// failure.
-    fn excused(&self) -> bool {
+    fn is_only_cut_short(&self) -> bool {
         matches!(&self.processed, Some(ProcessEnd::CutShort(_))) && self.had_no_time()
     }
 
-    /// Whether the only problem is that the run ran out of time.
+    /// Whether the only problem is that the run ended before a batch was done.
     pub(super) fn had_no_time(&self) -> bool {
         let is_late = matches!(
             &self.processed,
             Some(ProcessEnd::LastingFailure(_) | ProcessEnd::CutShort(_))
         );
-        is_late && self.unreadable().is_none()
+        is_late && self.read_error().is_none()
     }
 
     /// The reader's or the handler's error.
@@ -152,57 +155,65 @@ impl WorkEnd {
             _ => None,
         };
         // A read error is more informative than a lack of time.
-        self.unreadable().or(handler).or_else(unread)
+        self.read_error().or(handler).or_else(unread)
     }
 }
 
-/// Combines the results of the work and of the lease into the shard's report.
+/// Combines the results of the work and of the lease into the shard's report. `from` is where reading started, and
+/// `None` if nothing was left to read.
 pub(super) fn report(
     shard: Arc<str>,
     from: Option<Origin>,
-    done: WorkEnd,
-    ending: LeaseEnd,
+    work: WorkEnd,
+    lease: LeaseEnd,
 ) -> ShardReport {
-    let stuck = done.processed.is_none();
+    let stuck = work.processed.is_none();
     let stuck_problem = stuck.then(|| Problem::new(Cause::StuckThread, STUCK));
     let finished_manually =
-        ending.outcome == LeaseOutcome::Edited && ending.row.as_ref().is_some_and(Row::is_finished);
-    let error = match ending.outcome {
+        lease.outcome == LeaseOutcome::Edited && lease.row.as_ref().is_some_and(Row::is_finished);
+
+    // A stuck thread comes first, since only a restart cures it.
+    let error = match lease.outcome {
+        // An operator has ended the shard, so its failures no longer matter.
         LeaseOutcome::Edited if finished_manually => stuck_problem,
+        // The loss of the lease stopped the work, so its error comes before the work's.
         LeaseOutcome::Lost | LeaseOutcome::Deleted | LeaseOutcome::Edited => {
-            stuck_problem.or(ending.error).or_else(|| done.problem())
+            stuck_problem.or(lease.error).or_else(|| work.problem())
         }
         LeaseOutcome::Released | LeaseOutcome::Abandoned => {
-            stuck_problem.or_else(|| done.problem()).or(ending.error)
+            stuck_problem.or_else(|| work.problem()).or(lease.error)
         }
     };
-    let outcome = match ending.outcome {
+
+    let outcome = match lease.outcome {
         LeaseOutcome::Edited if finished_manually && !stuck => Outcome::Finished,
         LeaseOutcome::Lost | LeaseOutcome::Edited if !stuck => Outcome::Lost,
         LeaseOutcome::Deleted => Outcome::Failed,
-        LeaseOutcome::Released if done.excused() => Outcome::Released,
+        LeaseOutcome::Released if work.is_only_cut_short() => Outcome::Released,
         _ if error.is_some() => Outcome::Failed,
-        _ if from.is_none() || done.finished() || done.read_until() => Outcome::Finished,
-        // A frozen process woke at its fence and only then read its renewal's reply. The remaining records are
-        // unprocessed.
-        _ if done.processed == Some(ProcessEnd::Lost) => Outcome::Lost,
+        _ if from.is_none() || work.is_shard_finished() || work.is_bounded_read_complete() => {
+            Outcome::Finished
+        }
+        // A frozen process woke too late to keep working, and only then read that its renewal had succeeded. It
+        // released the lease, but the remaining records are unprocessed.
+        _ if work.processed == Some(ProcessEnd::Lost) => Outcome::Lost,
         _ => Outcome::Released,
     };
     ShardReport {
         shard,
         outcome,
         from,
-        records: done.records,
-        checkpoint: ending.checkpoint,
-        behind_ms: done.read().and_then(|read| read.behind_ms),
+        records: work.records,
+        checkpoint: lease.checkpoint,
+        behind_ms: work.read().and_then(|read| read.behind_ms),
         error,
-        caught_up: done.caught_up(),
+        caught_up: work.caught_up(),
         stuck,
-        is_of_stream: done.is_of_stream(),
-        row_deleted: ending.outcome == LeaseOutcome::Deleted,
+        is_of_stream: work.is_of_stream(),
+        row_deleted: lease.outcome == LeaseOutcome::Deleted,
         was_asked: false,
-        had_no_time: done.had_no_time(),
-        row: ending.row,
+        had_no_time: work.had_no_time(),
+        row: lease.row,
     }
 }
 
@@ -213,36 +224,36 @@ mod tests {
 
     /// This run is not finished with the shard, and may reacquire it immediately.
     #[test]
-    fn a_shard_that_a_thawed_process_gave_back_undone_was_lost() {
+    fn a_shard_released_unfinished_after_a_freeze_counts_as_lost() {
         let outcome = |processed| {
             let read = Read { end: ReadEnd::CaughtUp, behind_ms: None, unread: None };
-            let done = WorkEnd { read: Some(Ok(read)), processed: Some(processed), records: 0 };
-            let ending = LeaseEnd {
+            let work = WorkEnd { read: Some(Ok(read)), processed: Some(processed), records: 0 };
+            let lease = LeaseEnd {
                 outcome: LeaseOutcome::Released,
                 checkpoint: None,
                 row: None,
                 error: None,
             };
-            report("shard".into(), Some(Origin::Checkpoint), done, ending).outcome
+            report("shard".into(), Some(Origin::Checkpoint), work, lease).outcome
         };
         assert_eq!(outcome(ProcessEnd::Lost), Outcome::Lost);
         assert_eq!(outcome(ProcessEnd::AllDone), Outcome::Released);
     }
 
     #[test]
-    fn a_read_that_has_failed_is_told_before_a_lack_of_time() {
+    fn a_read_error_takes_precedence_over_a_lack_of_time() {
         let late = || Problem::new(Cause::NoTime, "there was no time");
         for processed in [ProcessEnd::LastingFailure(late()), ProcessEnd::CutShort(late())] {
             let read = |end| Some(Ok(Read { end, behind_ms: None, unread: None }));
-            let done =
+            let work =
                 WorkEnd { read: read(ReadEnd::Stopped), processed: Some(processed), records: 0 };
-            assert_eq!((done.problem(), done.had_no_time()), (Some(late()), true));
+            assert_eq!((work.problem(), work.had_no_time()), (Some(late()), true));
 
             let error = SourceError::new(SourceErrorKind::Shard, "it cannot be read");
-            let done = WorkEnd { read: read(ReadEnd::Failed(error.clone())), ..done };
-            assert_eq!(done.of_the_shard(), Some(error.into()));
+            let work = WorkEnd { read: read(ReadEnd::Failed(error.clone())), ..work };
+            assert_eq!(work.shard_problem(), Some(error.into()));
             assert!(
-                !done.had_no_time() && !done.excused(),
+                !work.had_no_time() && !work.is_only_cut_short(),
                 "the shard rests, and the run has failed"
             );
         }
