@@ -74,9 +74,9 @@ impl OpenStream {
         lock(&self.described).row.clone()
     }
 
-    /// See [`Horizon::survivor`].
+    /// See [`Horizon::arrival_beyond_reach`].
     pub(crate) fn survivor(&self) -> Option<Timestamp> {
-        lock(&self.described).horizon?.survivor()
+        lock(&self.described).horizon?.arrival_beyond_reach()
     }
 
     /// Whether to describe the stream again with the next listing. Retention can change, clocks drift, and the stream
@@ -116,7 +116,7 @@ impl StreamFacts for OpenStream {
 
     fn record_read(&self, arrived_at: Timestamp, now: Timestamp) {
         if let Some(horizon) = &mut lock(&self.described).horizon {
-            horizon.include(arrived_at, now);
+            horizon.extend_to(arrived_at, now);
         }
     }
 }

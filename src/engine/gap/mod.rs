@@ -23,7 +23,7 @@ use crate::time::Timestamp;
 /// As many ids as fit into an error's text.
 const SHARDS_PER_COMMAND: usize = 32;
 
-fn report(context: &Context, shard: Option<&str>, gap: &dyn Display) {
+fn count_and_log(context: &Context, shard: Option<&str>, gap: &dyn Display) {
     context.counters.gaps.add(1);
     tracing::warn!(
         event = "retention_gap", shard, %gap,
@@ -51,15 +51,19 @@ pub(super) fn report_in_shard(
     gap: &Gap,
     terms: GapTerms,
 ) -> Result<(), SourceError> {
+    // No record of the shard was read before the gap.
     let is_at_start = gap.after.is_none();
-    if is_at_start
+    // A table's shards expire all day long. That loses nothing if the reader only wants later records.
+    let is_unwanted = is_at_start
         && gap.done_at.is_none()
-        && !terms.wanted_from.is_past(stream.retention(), stream.now(None))
-    {
+        && !terms.wanted_from.may_have_expired(stream.retention(), stream.now(None));
+
+    if is_unwanted {
         tracing::debug!("the shard's first records have expired, and were not wanted");
     } else if is_at_start && terms.may_have_lost_row {
+        // This ignores `OnGap::Fail`, or a deleted row would fail every run.
         let gap = format!("no row shows that the shard was ever read (was it deleted?), and {gap}");
-        report(context, Some(shard), &gap);
+        count_and_log(context, Some(shard), &gap);
     } else if context.read.on_gap == OnGap::Fail {
         context.counters.gaps.add(1);
         let reset = format!("run {}, or ", accepting_command(shard));
@@ -71,7 +75,7 @@ pub(super) fn report_in_shard(
         );
         return Err(SourceError::new(SourceErrorKind::Shard, text));
     } else {
-        report(context, Some(shard), gap);
+        count_and_log(context, Some(shard), gap);
     }
     Ok(())
 }
@@ -81,7 +85,8 @@ fn accepting_command(shards: &str) -> String {
     format!("`leasehold reset --shard {shards} --to trim_horizon --apply`")
 }
 
-/// Makes the command in each error of a gap name the other shards that wait at one, too.
+/// A shard that failed on a gap waits for an operator, and its error has the command that accepts the loss. This makes
+/// that command name all waiting shards, so that it need not be run for each.
 pub(super) fn name_waiting_shards(shards: &mut [ShardSummary]) {
     let waits = |shard: &&mut ShardSummary| {
         let command = accepting_command(&shard.shard);
@@ -107,7 +112,7 @@ pub(super) fn name_waiting_shards(shards: &mut [ShardSummary]) {
 pub(super) fn report_expired_shard(context: &Context, shard: &str, after: Option<&Checkpoint>) {
     let after = after.map_or("none", Checkpoint::as_str);
     let gap = format!("the shard expired before it was finished (its checkpoint: {after})");
-    report(context, Some(shard), &gap);
+    count_and_log(context, Some(shard), &gap);
 }
 
 /// Reports a start time that has already expired when the stream is first opened. `found` describes the stream.
@@ -123,11 +128,13 @@ pub(super) fn check_start(
     let read = &context.read;
     let Position::AtTimestamp(start) = read.start_at else { return Ok(()) };
     let Some(Retention { lasts, .. }) = found.retention else { return Ok(()) };
+    // No record is older than its stream, so an earlier start loses nothing.
     let since = start.max(found.created_at.unwrap_or(start));
     let horizon = now - lasts;
     if since >= horizon {
         return Ok(());
     }
+
     let gap = format!(
         "the stream {stream} keeps records for {} h, and is to be read from {since}: records before \
          {horizon} have expired",
@@ -136,8 +143,9 @@ pub(super) fn check_start(
     if read.until.is_some_and(|until| until <= horizon || read.on_gap == OnGap::Fail) {
         let text =
             format!("{gap}; give a later time (LEASEHOLD_START_AT, or Subscription::start_at)");
+        // This "window" is the time between the start and the end of the read, not a tumbling window.
         return Err(Problem::new(Cause::Window, text));
     }
-    report(context, None, &gap);
+    count_and_log(context, None, &gap);
     Ok(())
 }

@@ -11,7 +11,8 @@ use crate::time::Timestamp;
 pub(crate) struct WantedFrom(pub(crate) Option<Timestamp>);
 
 impl WantedFrom {
-    /// For a shard with this row, which was last `reset_at` that time to the trim horizon.
+    /// For a shard with this row. `reset_at` is when an operator last reset it to the trim horizon, `start_at` is the
+    /// subscription's start, and `opened_at` is when any run first opened the stream.
     pub(crate) fn of(
         row: &Row,
         reset_at: Option<Timestamp>,
@@ -19,17 +20,19 @@ impl WantedFrom {
         opened_at: Timestamp,
     ) -> Self {
         let start = match row.start_at {
+            // A checkpoint overrides every start, so only the time that the row is done to counts.
             _ if row.checkpoint.is_some() => None,
+            // An operator has reset the shard to a time, or with 0 to the oldest record that it then had.
             Some(time) if time > Timestamp::default() => Some(time),
             Some(_) => reset_at,
-            // What had expired when the stream was first opened is reported then.
+            // Records that had expired when the stream was first opened were reported then.
             None => row.since.or(start_at.time()).max(Some(opened_at)),
         };
         Self(row.done_to().or(start))
     }
 
-    /// Whether any of those records can have expired.
-    pub(crate) fn is_past(self, retention: Option<Duration>, now: Timestamp) -> bool {
+    /// Whether any wanted record can have expired. Also true if the time or the retention is unknown.
+    pub(crate) fn may_have_expired(self, retention: Option<Duration>, now: Timestamp) -> bool {
         self.0.zip(retention).is_none_or(|(from, retention)| from < now - retention)
     }
 }
@@ -47,7 +50,7 @@ mod tests {
 
     fn is_lost(row: &Row, reset_at: Option<Timestamp>, opened_hours_ago: u32) -> bool {
         WantedFrom::of(row, reset_at, Position::TrimHorizon, hours_ago(opened_hours_ago))
-            .is_past(Some(DAY), NOW)
+            .may_have_expired(Some(DAY), NOW)
     }
 
     /// §gap-is-wanted

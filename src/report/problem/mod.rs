@@ -60,7 +60,8 @@ pub enum Cause {
     Destination(DestinationError),
     /// The rows in the lease table belong to another stream that has or had the same name.
     OtherStream,
-    /// The window between the subscription's start and end is empty, or starts in the future.
+    /// The time range between the subscription's start and end is empty, starts in the future, or has expired. This
+    /// concerns neither a tumbling window nor a batching window.
     Window,
     /// Another owner acquired the lease, its row was edited or deleted, or it could not be renewed in time. In the last
     /// case, this holds the error of the last attempt.

@@ -27,7 +27,7 @@ impl ShardTable {
         // raised afterwards and would hide that, so the shortest possible one is used.
         let retention =
             if row.done_to().is_some() { Some(MIN_RETENTION) } else { stream.retention() };
-        from.is_past(retention, stream.now(None)).then_some(from)
+        from.may_have_expired(retention, stream.now(None)).then_some(from)
     }
 
     /// The lost shards that have no started descendant, and so have not been reported by an earlier run.
