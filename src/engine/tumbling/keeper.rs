@@ -3,6 +3,9 @@
 //!
 //! A position can be stored only with the state that belongs to it. While the current state is large and unsaved,
 //! renewals repeat the last position that could be stored, so they never wait for a state to be written.
+//!
+//! A *snapshot* is a position with its window. It is *storable* if its state fits in the shard's row, or was *saved* to
+//! rows of its own. A *flush* is a request to store the current position at once, for which a lane waits.
 
 use std::sync::{Arc, Mutex};
 
@@ -22,7 +25,7 @@ use crate::util::sync::lock;
 pub(crate) struct WindowKeeper {
     kept: Mutex<KeptWindow>,
     /// Notified when a state should be saved or deleted.
-    work: Notify,
+    work_due: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -85,19 +88,21 @@ impl KeptWindow {
     }
 
     /// Makes the current position the storable one, unless its state has yet to be saved. Returns whether it did.
-    fn refresh(&mut self, lease: &HeldLease) -> bool {
-        let location = self.progress.open.as_ref().map(|open| self.location(&open.state));
-        if location == Some(None) {
-            return false;
+    fn try_make_storable(&mut self, lease: &HeldLease) -> bool {
+        let mut location = None;
+        if let Some(open) = &self.progress.open {
+            let Some(found) = self.location(&open.state) else { return false };
+            location = Some(found);
         }
-        self.storable = Some((self.snapshot(lease, location.flatten()), Instant::now()));
+        self.storable = Some((self.snapshot(lease, location), Instant::now()));
         self.is_save_due = false;
         true
     }
 }
 
 impl WindowKeeper {
-    /// Starts from the window in the row. `rows` are the state rows that it names, even if that window is void.
+    /// Starts from the window in the row, once and before any other change. `rows` are the state rows that it names.
+    /// They are given even if that window was discarded, so that they are deleted later.
     pub(crate) fn begin(
         &self,
         lease: &HeldLease,
@@ -105,10 +110,12 @@ impl WindowKeeper {
         rows: Option<StateRows>,
     ) {
         let mut kept = lock(&self.kept);
-        kept.saved = rows.clone().filter(|_| progress.open.is_some()).map(|rows| (0, rows));
+        if progress.open.is_some() {
+            kept.saved = rows.clone().map(|rows| (0, rows));
+        }
         kept.live.extend(rows.map(|rows| (0, rows)));
         kept.progress = progress;
-        kept.refresh(lease);
+        kept.try_make_storable(lease);
     }
 
     pub(crate) fn progress(&self) -> WindowProgress {
@@ -127,30 +134,36 @@ impl WindowKeeper {
         let new = progress.open.as_ref().map(|open| &open.state);
         let has_changed = old != new;
         let is_closed = new.is_none();
-        kept.version += u64::from(has_changed);
+        if has_changed {
+            kept.version += 1;
+        }
         kept.progress = progress;
         mark_done();
         if is_closed {
-            // The next window's state may be large by the next renewal.
-            kept.refresh(lease);
+            // This position needs no state. By the next renewal, the next window's may be too large to store.
+            kept.try_make_storable(lease);
         }
     }
 
     /// The values for the next lease write, or `None` if the window has not been loaded.
     pub(crate) fn next_write(&self, lease: &HeldLease) -> Option<WindowSnapshot> {
         let mut kept = lock(&self.kept);
-        let is_current = kept.storable.is_some() && kept.refresh(lease);
-        let (mut snapshot, since) = kept.storable.clone()?;
+        // Before the window is loaded, a snapshot would overwrite it with an empty one.
+        kept.storable.as_ref()?;
+        let is_current = kept.try_make_storable(lease);
+        let (mut snapshot, storable_at) = kept.storable.clone()?;
         if !is_current {
+            // The write repeats an older position. The failure and the parked keys must still be up to date.
             let Snapshot { standing: current, flushes, .. } = lease.snapshot();
             snapshot.standing.failure = current.failure;
             // A key that an operator has unparked since must not be parked again.
             if let (Some(parked), Some(still)) = (&mut snapshot.standing.parked, current.parked) {
                 parked.retain(|key| still.contains(key));
             }
-            if flushes > snapshot.flushes || since.elapsed() >= STATE_SAVE_INTERVAL {
+            // A lane waits for a flush, or the checkpoint has lagged for long enough.
+            if flushes > snapshot.flushes || storable_at.elapsed() >= STATE_SAVE_INTERVAL {
                 kept.is_save_due = true;
-                self.work.notify_one();
+                self.work_due.notify_one();
             }
         }
         kept.sent = Some(snapshot.clone());
@@ -166,13 +179,13 @@ impl WindowKeeper {
         };
         kept.garbage.extend(kept.live.extract_if(.., is_replaced).map(|(_, rows)| rows));
         if !kept.garbage.is_empty() {
-            self.work.notify_one();
+            self.work_due.notify_one();
         }
     }
 
     /// Waits until there may be something to save or delete. Returns whether a save is due.
     pub(crate) async fn wait_for_work(&self) -> bool {
-        self.work.notified().await;
+        self.work_due.notified().await;
         lock(&self.kept).is_save_due
     }
 

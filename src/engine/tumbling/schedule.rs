@@ -51,6 +51,8 @@ impl WindowProgress {
             Some(open) => TumblingWindow::new(self.start, open.end, open.state.clone()),
             None => self.window_at(length, arrived_at.unwrap_or(now)),
         };
+
+        // The state and the records share one event. The first record is always taken, so that the shard advances.
         let mut size = window.state_json().len();
         let belongs = |record: &&Record| {
             size += size_of(record);
@@ -69,7 +71,7 @@ impl WindowProgress {
         TumblingWindow::new(aligned.max(self.start), aligned + length, TumblingWindow::EMPTY)
     }
 
-    /// The open window's final call, if its state is too large, or if the shard has `reached` its end.
+    /// The open window's final call, if its state is too large, or if the time that the shard has `reached` is past it.
     pub(crate) fn final_call(&self, reached: Option<Timestamp>) -> Option<TumblingWindow> {
         let OpenWindow { end, state, .. } = self.open.as_ref()?;
         let is_early = state.len() > STATE_LIMIT;
@@ -77,7 +79,7 @@ impl WindowProgress {
             .then(|| TumblingWindow::new(self.start, *end, state.clone()).into_final(is_early))
     }
 
-    /// The same while the handler waits for records, if all that arrived before `done_to` are done.
+    /// Like [`Self::final_call`] while no record waits, if all that arrived before `done_to` are done.
     pub(crate) fn final_call_when_idle(
         &self,
         done_to: Option<Timestamp>,

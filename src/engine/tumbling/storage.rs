@@ -1,4 +1,7 @@
 //! Loads a shard's window, and saves and deletes the states that are too large for its row.
+//!
+//! A tumbling window's state belongs to one position, and is *void* at any other. A large state has rows of its own,
+//! which become *garbage* once the shard's row no longer names them. The *keeper* decides what to save and delete.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -64,6 +67,8 @@ impl<'a> WindowStorage<'a> {
         Ok(())
     }
 
+    /// Returns the window of the acquired row, and the state rows that it names. A void window is discarded, but its
+    /// rows are still returned, so that they are deleted.
     async fn read_window(
         self,
         taken: &Taken,
@@ -71,22 +76,27 @@ impl<'a> WindowStorage<'a> {
         let key = taken.lease.key();
         let invalid = |what| StoreError::new(StoreErrorKind::Row, format!("row {key} {what}"));
         let partial = self.shard.lease.watermark().standing().progress.and_then(|it| it.partial);
-        // The start may have dropped the row's progress inside an aggregate, which the state includes.
+        // `partial` is the progress inside an aggregate, which the state includes. If this run's start has dropped it,
+        // the state would count those user records twice.
         let is_resumed = partial == taken.row.progress().partial;
         let window = match taken.lease.inherited.window.clone() {
             RowWindow::Absent => return Ok(Default::default()),
             RowWindow::Malformed => return Err(invalid("has a malformed `window`")),
             RowWindow::Current(window) if is_resumed => window,
             RowWindow::Current(window) | RowWindow::Void(window) => {
-                window.open.iter().for_each(|_| warn_of_void(&self.shard.context, &window));
+                if window.open.is_some() {
+                    warn_of_void(&self.shard.context, &window);
+                }
                 return Ok((WindowProgress::default(), window.rows().cloned()));
             }
         };
+
         let rows = window.rows().cloned();
         let StoredWindow { start, open } = window;
         let Some((end, state)) = open else {
             return Ok((WindowProgress { start, open: None }, None));
         };
+        // The newest record that the state includes.
         let last = match (partial, &taken.row.checkpoint) {
             (Some(partial), _) => partial.sequence,
             (None, Some(Checkpoint::At(sequence))) => sequence.clone(),
@@ -116,8 +126,10 @@ impl<'a> WindowStorage<'a> {
     /// Saves and deletes states as the lease's writes require. Runs beside the shard's processor.
     pub(in crate::engine) async fn maintain(self) -> Infallible {
         loop {
-            if self.keeper.wait_for_work().await {
+            let is_save_due = self.keeper.wait_for_work().await;
+            if is_save_due {
                 match self.save().await {
+                    // The checkpoint has been waiting for this state.
                     Ok(()) => self.shard.lease.renew_now(),
                     Err(error) => warn_of_unsaved(&error.to_string()),
                 }
@@ -130,6 +142,7 @@ impl<'a> WindowStorage<'a> {
     /// checkpoint, with the state that belongs to it.
     pub(in crate::engine) async fn save_before_release(self) {
         let HeldShard { context, lease, .. } = self.shard;
+        // After a lost lease, no write would name the state.
         if lease.is_lost() {
             return;
         }
