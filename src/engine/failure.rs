@@ -2,6 +2,9 @@
 //!
 //! A single failure is normal and is retried. A run fails only on one that has lasted until its end. Callers name
 //! their [`Operation`], and compare no durations themselves.
+//!
+//! A *streak* is the failures since the last success. *Contention* is caused by other readers, and a *conflict* by
+//! other writers of a transaction's items. Both often pass, so they get more time.
 
 use std::time::Duration;
 
@@ -41,21 +44,26 @@ impl Operation {
         self.has_lasted(Evidence::Unanswered(waited), run)
     }
 
-    /// Some limits shrink in a short run, which could otherwise never fail.
+    /// Whether `evidence` shows a lasting failure of this operation. The first arm that matches applies.
+    ///
+    /// Some limits shrink to a quarter or a half of a short run, which could otherwise never fail.
     fn has_lasted(self, evidence: Evidence<'_>, run: &RunSettings) -> bool {
         use Evidence::{Failures, Unanswered};
         let quarter = run.scaled(LASTING_FAILURE, 4);
         let half = run.scaled(LASTING_FAILURE, 2);
         match (self, evidence) {
+            // Reads of a row may be far apart, so the time since the last failure shows nothing.
             (Self::RowRead, Failures(streak)) => streak.span() >= quarter,
             // Not shortened in a short run: shards that share an item are healthy as long as each commits now and then.
             (Self::Batch, Failures(streak)) if is_conflict(&streak.problem) => {
                 streak.age() >= LASTING_CONTENTION
             }
-            // One failure does not last merely because its retry is waiting.
+            // One failure does not last merely because its retry is waiting, so it must repeat. Earlier conflicts do
+            // not count, or they would make a single later error look lasting.
             (Self::Batch, Failures(streak)) => streak
-                .first_error
-                .is_some_and(|first| streak.last > first && first.elapsed() >= quarter),
+                .first_error_at
+                .is_some_and(|first| streak.last_at > first && first.elapsed() >= quarter),
+            // A run that has read nothing must fail, even if it was only throttled (§no-silent-failure).
             (Self::FirstRead, Failures(streak))
                 if matches!(streak.problem.cause(), Cause::Source(_)) =>
             {
@@ -66,6 +74,7 @@ impl Operation {
             }
             (_, Failures(streak)) => streak.age() >= LASTING_FAILURE,
             (Self::FirstRead, Unanswered(waited)) => waited >= half,
+            // The shard has proved readable, so a slow call gets half of the run.
             (Self::Read, Unanswered(waited)) => {
                 let limit = run.total.map_or(LASTING_CONTENTION, |total| total / 2);
                 waited >= limit.max(2 * LASTING_FAILURE)
@@ -91,20 +100,22 @@ pub(crate) struct FailureTracker {
 /// Failures without a success between them.
 #[derive(Clone, Debug)]
 pub(crate) struct Streak {
-    first: Instant,
+    first_at: Instant,
     /// The first failure that was no conflict.
-    first_error: Option<Instant>,
-    last: Instant,
+    first_error_at: Option<Instant>,
+    last_at: Instant,
     problem: Problem,
 }
 
 impl Streak {
+    /// The time from the first failure until now.
     fn age(&self) -> Duration {
-        self.first.elapsed()
+        self.first_at.elapsed()
     }
 
+    /// The time from the first failure to the last.
     fn span(&self) -> Duration {
-        self.last - self.first
+        self.last_at - self.first_at
     }
 
     /// Whether other readers cause this failure, by using the shard's quota or the memory.
@@ -124,11 +135,13 @@ impl FailureTracker {
 
     /// Records a failure. If it is the first of a streak, the streak counts from `began`.
     pub(crate) fn record_since(&mut self, began: Instant, problem: impl Into<Problem>) {
-        let first = self.streak.as_ref().map_or(began, |streak| streak.first);
+        let first_at = self.streak.as_ref().map_or(began, |streak| streak.first_at);
         let problem = problem.into();
-        let earlier_error = self.streak.as_ref().and_then(|streak| streak.first_error);
-        let first_error = earlier_error.or((!is_conflict(&problem)).then_some(began));
-        self.streak = Some(Streak { first, first_error, last: Instant::now(), problem });
+        let mut first_error_at = self.streak.as_ref().and_then(|streak| streak.first_error_at);
+        if first_error_at.is_none() && !is_conflict(&problem) {
+            first_error_at = Some(began);
+        }
+        self.streak = Some(Streak { first_at, first_error_at, last_at: Instant::now(), problem });
     }
 
     /// Ends the streak, and returns it.
@@ -139,8 +152,8 @@ impl FailureTracker {
     /// Continues a streak that was cleared while the operation was not attempted, without counting that `pause`.
     pub(crate) fn resume(&mut self, streak: Option<Streak>, pause: Duration) {
         self.streak = streak.map(|streak| Streak {
-            first: streak.first + pause,
-            first_error: streak.first_error.map(|first| first + pause),
+            first_at: streak.first_at + pause,
+            first_error_at: streak.first_error_at.map(|first| first + pause),
             ..streak
         });
     }
@@ -163,7 +176,7 @@ impl FailureTracker {
     /// Logs the latest failure, at most once per [`LOG_INTERVAL`].
     pub(crate) fn log(&mut self) {
         let is_due = self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
-        if let Some(error) = self.problem().filter(|_| is_due) {
+        if is_due && let Some(error) = self.problem() {
             let for_secs = self.age().as_secs();
             tracing::warn!(event = "call_failing", %error, for_secs, "a call is failing; retrying");
             self.logged_at = Some(Instant::now());
