@@ -77,7 +77,7 @@ impl OpenStream {
 
     /// The arrival time of a record that was read although the stream's row says that it had expired, if there is one.
     pub(crate) fn retention_correction(&self) -> Option<Timestamp> {
-        lock(&self.described).horizon?.survivor()
+        lock(&self.described).horizon?.arrival_beyond_reach()
     }
 
     /// Whether to describe the stream again with the next listing. Retention can change, clocks drift, and the stream
@@ -117,7 +117,7 @@ impl StreamFacts for OpenStream {
 
     fn record_read(&self, arrived_at: Timestamp, now: Timestamp) {
         if let Some(horizon) = &mut lock(&self.described).horizon {
-            horizon.include(arrived_at, now);
+            horizon.extend_to(arrived_at, now);
         }
     }
 }

@@ -82,7 +82,7 @@ impl CrashTracker {
         // instead, so that they progress.
         let goes_first = attempts.unended < 2 && policy.may_have_crashed(attempts);
         let priority = if goes_first { Some(context.isolation.reserve()) } else { None };
-        Some(Self::new(crashed_lanes, lanes.one_by_one(page_limit), priority))
+        Some(Self::new(crashed_lanes, lanes.use_first_lane_only(page_limit), priority))
     }
 
     fn new(crashed_lanes: usize, single_lane: DropGuard, priority: Option<Ticket>) -> Self {
