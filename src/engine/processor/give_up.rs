@@ -233,7 +233,7 @@ impl GiveUp<'_> {
         if count > 0 && !watermark.park(keys, MAX_PARKED) {
             return Err(self.too_many_keys(records, count, watermark.parked().len()));
         }
-        watermark.done(work.marks().iter().copied().zip(records));
+        watermark.mark_done(work.marks().iter().copied().zip(records));
         Ok(())
     }
 

@@ -93,7 +93,7 @@ impl HeldLane {
     /// Advances the watermark over the first records of `work`, and counts them.
     pub(super) fn complete(&self, work: &mut Work, done: &[Record]) {
         let HeldShard { context, lease, records, .. } = &*self.shard;
-        lease.watermark().done(work.marks().iter().copied().zip(done));
+        lease.watermark().mark_done(work.marks().iter().copied().zip(done));
         work.done(done.len());
         records.add(done.len() as u64);
         context.counters.records.add(done.len() as u64);

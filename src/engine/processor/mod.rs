@@ -160,7 +160,7 @@ impl Processor {
     fn skip(&self, items: &[Item]) -> Result<bool, ProcessEnd> {
         let lane = &self.host.lane;
         lane.check_lease()?;
-        lane.shard.lease.watermark().done(items.iter().map(|item| (item.mark, &item.record)));
+        lane.shard.lease.watermark().mark_done(items.iter().map(|item| (item.mark, &item.record)));
         Ok(items.iter().any(|item| item.mark.index == 0))
     }
 
@@ -169,7 +169,7 @@ impl Processor {
         let LaneHost { lane, attempts, .. } = &self.host;
         if lane.shard.window.is_some() {
             // A state must not include records after the checkpoint, so a bounded read ends at its first excluded one.
-            let left_out = lane.shard.lease.watermark().left_out();
+            let left_out = lane.shard.lease.watermark().after_excluded();
             return self.deliver(items.before(left_out.unwrap_or(u64::MAX)), false).await;
         }
         let [first, second] = parked::separate(lane, items, attempts.recovery.is_some());

@@ -23,7 +23,7 @@ use super::capacity::{Invocations, PageLoad, Permit};
 use super::gap::{self, GapTerms};
 use super::held_shard::HeldShard;
 use super::processor::lanes::{Entry, Lanes};
-use super::renewal::watermark::Reached;
+use super::renewal::watermark::ReaderPosition;
 use super::timing::{MEMORY_WAIT_CHECK, READ_INTERVAL};
 use crate::record::{Record, SequenceNumber};
 use crate::report::problem::Problem;
@@ -324,7 +324,7 @@ impl Reader {
         }
         // A later run can use the bookmark only if all earlier records were passed on.
         if !has_excluded {
-            self.shard.lease.watermark().note_position(Reached {
+            self.shard.lease.watermark().note_position(ReaderPosition {
                 index: self.sieve.next,
                 bookmark: pages.bookmark(),
                 at,

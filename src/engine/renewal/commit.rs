@@ -1,4 +1,10 @@
 //! The renewal task's part of a transaction: sends it between renewals, and advances the watermark (§exactly-once).
+//!
+//! A transaction stores a batch's writes with the checkpoint after it, on the condition that the row's counter is
+//! unchanged. It is *settled* once its outcome is known. A renewal settles it too: that raises the counter, so no copy
+//! can land later, and the row shows whether one did. The *watermark* is the position that renewals store, and the
+//! *fence* the moment at which an owner must stop without one. A *turn* keeps the process's other transactions off the
+//! items that this one writes.
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -23,7 +29,8 @@ pub(crate) struct PendingCommit {
 pub(super) enum AfterCommit {
     Wait,
     Renew,
-    Obey(Result<(), oneshot::error::RecvError>),
+    /// The worker has ordered the release, or has dropped its sender.
+    EndLease(Result<(), oneshot::error::RecvError>),
 }
 
 impl Renewer {
@@ -37,13 +44,14 @@ impl Renewer {
     }
 
     /// Makes one request for the pending or the next transaction, and replies to the processor if that settles it.
-    pub(super) async fn commit(&mut self, order: &mut ReleaseOrder) -> AfterCommit {
+    pub(super) async fn send_commit(&mut self, order: &mut ReleaseOrder) -> AfterCommit {
         let Some(mut pending) = self.pending.take().or_else(|| self.begin_commit()) else {
             return AfterCommit::Wait;
         };
+
         let store = &*self.shard.context.store;
         let held = &self.shard.lease;
-        // Leaves the next renewal time to hang twice before the fence.
+        // The request may delay the next renewal by one timeout, which leaves that time to hang twice before the fence.
         let limit = (RENEWAL_INTERVAL + WRITE_TIMEOUT).saturating_sub(held.renewed_at().elapsed());
         let limit = limit.min(held.until_fence());
         // Only the first request has a turn. A resend must not keep others waiting for an answer that may never come.
@@ -52,18 +60,21 @@ impl Renewer {
             self.pending = Some(pending);
             return AfterCommit::Renew;
         }
+
+        // If a renewal has settled the transaction, this returns the outcome and sends nothing.
         let request = protocol::commit(store, &mut self.lease, &mut pending.commit);
         let answer = tokio::select! {
             biased;
             answer = timeout(limit, request) => answer,
-            // The release settles it.
-            order = order => return AfterCommit::Obey(order),
+            // The release raises the counter, and so settles the transaction.
+            order = order => return AfterCommit::EndLease(order),
         };
         drop(turn);
+
         let outcome = match answer {
             Ok(Ok(CommitState::Committed)) => {
                 // Here and not in the processor, or the next renewal could store the earlier position.
-                pending.request.complete(&mut held.watermark());
+                pending.request.apply_to(&mut held.watermark());
                 Ok(())
             }
             Ok(Ok(CommitState::Cancelled(cancellation))) => Err(cancellation),
@@ -73,6 +84,7 @@ impl Renewer {
                 self.pending = Some(pending);
                 return AfterCommit::Wait;
             }
+            // The request was rejected, the store panicked, or the time is up. The renewal settles the transaction.
             Ok(Ok(CommitState::NeedsRenewal) | Err(_)) | Err(_) => {
                 self.pending = Some(PendingCommit { resend_at: None, ..pending });
                 return AfterCommit::Renew;
@@ -83,12 +95,15 @@ impl Renewer {
         AfterCommit::Wait
     }
 
-    /// Builds the transaction for the processor's request, unless that was withdrawn or cannot be committed safely.
+    /// Builds the transaction for the processor's request; none may be pending. Returns `None` if the processor no
+    /// longer waits for it. If it could apply records twice, cancels the request instead.
     fn begin_commit(&self) -> Option<PendingCommit> {
         let request = self.shard.lease.commits.take();
         let request = request.filter(|request| !request.reply.is_closed())?;
+
+        // A copy, because the watermark itself may advance only once the transaction is committed.
         let mut after = self.shard.lease.watermark().clone();
-        request.complete(&mut after);
+        request.apply_to(&mut after);
         let (writes, receipt) = match &request.what {
             Committed::Writes(writes) => (writes.clone(), None),
             Committed::Receipt(receipt, _) => (Writes::new(), Some(receipt.clone())),

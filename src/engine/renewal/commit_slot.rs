@@ -1,4 +1,4 @@
-//! How a processor asks the renewal task for a transaction.
+//! How a processor asks the renewal task for a transaction, since only that task writes to the shard's row.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -20,22 +20,24 @@ pub(crate) enum Committed {
 
 /// A request to commit something together with the checkpoint after a batch.
 pub(crate) struct CommitRequest {
+    /// The positions of the batch's records in the shard.
     pub(crate) marks: Vec<Mark>,
     pub(crate) batch: Batch,
     pub(crate) what: Committed,
-    /// The transaction is sent in this turn, which ends with the first answer or timeout.
+    /// Keeps the process's other transactions off this one's items, until the first answer or timeout.
     pub(crate) turn: Option<ItemTurn>,
     /// Receives the outcome. It is dropped if the lease ends while that is unknown.
     pub(crate) reply: oneshot::Sender<Result<(), Cancellation>>,
 }
 
 impl CommitRequest {
-    pub(super) fn complete(&self, watermark: &mut Watermark) {
+    /// Advances `watermark` to what the transaction stores.
+    pub(super) fn apply_to(&self, watermark: &mut Watermark) {
         if let Committed::Receipt(_, keys) = &self.what {
-            // The shard's only processor has checked that there is room.
+            // The shard's only processor has checked that the keys are within the limit.
             watermark.park(keys.clone(), usize::MAX);
         }
-        watermark.done(self.marks.iter().copied().zip(&self.batch));
+        watermark.mark_done(self.marks.iter().copied().zip(&self.batch));
     }
 }
 

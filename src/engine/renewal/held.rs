@@ -1,4 +1,8 @@
 //! The state of a held lease, shared by its reader, its processors and its renewal task.
+//!
+//! The *fence* is the moment, 7.5 s after the last applied renewal was sent, at which work must stop because the lease
+//! may soon expire. *Items* are the shard's records, indexed in order, and the *watermark* is the position before which
+//! all are done. Each renewal stores it, and a *flush* asks for one at once.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -30,14 +34,14 @@ pub(crate) struct HeldLease {
 
 struct State {
     /// When the last applied acquisition or renewal was sent.
-    renewed: Moment,
+    renewal_sent: Moment,
     is_lost: bool,
     failure: Option<ShardFailure>,
     /// Lasting failures, by the index of their first item.
     blocked: BTreeMap<u64, Blocked>,
     /// The number of flushes requested, and of those that a write has covered.
-    requested: u64,
-    flushed: u64,
+    flushes_requested: u64,
+    flushes_stored: u64,
 }
 
 /// The values for a lease write.
@@ -58,12 +62,12 @@ impl HeldLease {
         watermark: Watermark,
     ) -> Self {
         let state = State {
-            renewed: sent,
+            renewal_sent: sent,
             is_lost: false,
             failure: None,
             blocked: BTreeMap::new(),
-            requested: 0,
-            flushed: 0,
+            flushes_requested: 0,
+            flushes_stored: 0,
         };
         Self {
             clock,
@@ -108,12 +112,12 @@ impl HeldLease {
 
     /// When the last applied renewal was sent.
     pub(super) fn renewed_at(&self) -> Instant {
-        lock(&self.state).renewed.monotonic()
+        lock(&self.state).renewal_sent.monotonic()
     }
 
     /// The time left until the owner must stop by itself.
     pub(super) fn until_fence(&self) -> Duration {
-        let renewed = lock(&self.state).renewed;
+        let renewed = lock(&self.state).renewal_sent;
         FENCE_AFTER.saturating_sub(renewed.elapsed(&*self.clock))
     }
 
@@ -146,32 +150,35 @@ impl HeldLease {
     pub(crate) fn snapshot(&self) -> Snapshot {
         let mut state = lock(&self.state);
         let watermark = self.watermark();
+        // Forgets the failures of items that are done. The row shows only that of the next item.
         state.blocked = state.blocked.split_off(&watermark.next_index());
         let blocked = state.blocked.get(&watermark.next_index()).cloned();
         let standing = Standing { failure: state.failure.clone(), ..watermark.standing() };
-        Snapshot { standing, blocked, flushes: state.requested }
+        Snapshot { standing, blocked, flushes: state.flushes_requested }
     }
 
     /// Records an applied renewal that was `sent` at that moment and covers so many flushes.
-    pub(super) fn confirm(&self, sent: Moment, flushed: u64) {
+    pub(super) fn confirm_renewal(&self, sent: Moment, flushed: u64) {
         let mut state = lock(&self.state);
-        state.renewed = sent;
-        state.flushed = flushed;
+        state.renewal_sent = sent;
+        state.flushes_stored = flushed;
         self.written.notify_waiters();
     }
 
-    /// Has the watermark stored now, and waits until it is.
+    /// Has the watermark stored now, and waits until it is. If the lease ends first, this never completes.
     pub(crate) async fn flush(&self) {
         let number = {
             let mut state = lock(&self.state);
-            state.requested += 1;
-            state.requested
+            state.flushes_requested += 1;
+            state.flushes_requested
         };
         self.flush_requested.notify_one();
+
+        // A renewal that was already under way has an older watermark, and covers only the flushes before this one.
         loop {
             // Before the check, so that a write right after it is not missed.
             let written = self.written.notified();
-            if lock(&self.state).flushed >= number {
+            if lock(&self.state).flushes_stored >= number {
                 return;
             }
             written.await;
@@ -207,7 +214,7 @@ mod tests {
         tokio::time::advance(Duration::from_millis(1)).await;
         assert!(!held.may_work(), "7.5 s after the send of the last renewal");
 
-        held.confirm(Moment::now(&*clock), 0);
+        held.confirm_renewal(Moment::now(&*clock), 0);
         assert!(held.may_work());
         clock.stop_monotonic(true);
         tokio::time::advance(Duration::from_secs(8)).await;
@@ -220,7 +227,7 @@ mod tests {
         let run = CancellationToken::new();
         let held = HeldLease::new(clock.clone(), Moment::now(&*clock), &run, Watermark::default());
         held.lose();
-        held.confirm(Moment::now(&*clock), 0);
+        held.confirm_renewal(Moment::now(&*clock), 0);
         assert!(!held.may_work() && held.token().is_cancelled());
         assert!(!run.is_cancelled(), "other shards go on");
     }

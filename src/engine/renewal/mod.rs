@@ -2,6 +2,12 @@
 //!
 //! It runs as its own task, so that no handler can starve a renewal. It sends one write at a time. A write that it
 //! abandons may still land, which the counter in every condition makes harmless.
+//!
+//! - The *fence* is the moment, 7.5 s after the last applied renewal was sent, at which this owner must stop working.
+//! - The *standing* is the checkpoint and the progress beyond it. Each renewal and the release store it, and a *flush*
+//!   asks for a renewal at once.
+//! - A *claim* is another run's request for the shard, in its row. The coordinator grants it by a release, or denies it.
+//! - If a write is rejected on a row that still names this owner, the row was *edited* manually, and that edit wins.
 
 mod commit;
 pub(super) mod commit_slot;
@@ -68,7 +74,9 @@ pub(crate) struct ClaimSeen {
 
 /// The renewal task of one lease.
 pub(super) struct Renewer {
+    /// Its `lease` has the fence and the standing, which the reader and the processors share.
     pub(super) shard: Arc<HeldShard>,
+    /// The row as this task last saw it, which each write is conditional on.
     pub(super) lease: Lease,
     pub(super) control: Control,
     /// To the coordinator, which answers claims.
@@ -138,32 +146,38 @@ enum WriteResult<T> {
 }
 
 impl Renewer {
-    /// Renews the lease until it is lost, or `order` ends it.
+    /// Renews the lease until it is lost, or `order` ends it. Sends the processor's transactions between renewals.
     pub(super) async fn run(mut self, mut order: ReleaseOrder) -> LeaseEnd {
         let shard = self.shard.clone();
         let order = loop {
+            // All shards' timers fire on common ticks, because each waking of an idle process costs CPU.
             let ticks = shard.context.capacity.ticks();
-            let due = ticks.before(shard.lease.renewed_at() + RENEWAL_INTERVAL, RENEWAL_TICK);
-            let check = ticks.before(Instant::now() + FENCE_CHECK, FENCE_CHECK);
+            let renew_at = ticks.before(shard.lease.renewed_at() + RENEWAL_INTERVAL, RENEWAL_TICK);
+            // A suspension may stop the timers' clock, so the fence is checked between renewals too.
+            let check_at = ticks.before(Instant::now() + FENCE_CHECK, FENCE_CHECK);
+
+            // Every arm that neither continues nor breaks leads to a renewal.
             tokio::select! {
                 biased;
                 order = &mut order => break order,
                 () = self.control.denied() => self.lease.answer(Edit::Remove),
-                () = shard.lease.flush_requested() => self.extend_claim(),
-                () = sleep_until(check.min(due)) => {
-                    if check < due && !shard.lease.until_fence().is_zero() {
+                () = shard.lease.flush_requested() => self.extend_granted_claim(),
+                () = sleep_until(check_at.min(renew_at)) => {
+                    if check_at < renew_at && !shard.lease.until_fence().is_zero() {
                         continue;
                     }
-                    self.extend_claim();
+                    self.extend_granted_claim();
                 }
-                () = self.commit_due(), if Instant::now() < due => {
-                    match self.commit(&mut order).await {
+                // A transaction does not extend the lease, so a renewal that is due goes first.
+                () = self.commit_due(), if Instant::now() < renew_at => {
+                    match self.send_commit(&mut order).await {
                         AfterCommit::Wait => continue,
-                        AfterCommit::Renew => self.extend_claim(),
-                        AfterCommit::Obey(order) => break order,
+                        AfterCommit::Renew => self.extend_granted_claim(),
+                        AfterCommit::EndLease(order) => break order,
                     }
                 }
             }
+
             match self.write(WriteKind::Renew, &mut order).await {
                 WriteResult::Applied(row) => self.report_claim(&row),
                 WriteResult::Interrupted(order, _) => break order,
@@ -171,42 +185,46 @@ impl Renewer {
                     if row.is_owned_by(self.lease.owner()) =>
                 {
                     shard.lease.lose();
-                    // Unless this run will reacquire the shard, others should not have to wait for the expiry.
+                    // Unless this run will reacquire the shard, others should not have to wait for the expiry. They
+                    // must wait for the order, though, or their handlers would overlap with this run's.
                     let is_leaving = row.is_finished() || self.control.is_releasing();
-                    let vacates = is_leaving && order.await.is_ok();
-                    let row = if vacates { self.vacate(row).await } else { row };
-                    return self.edited(row);
+                    let may_vacate = is_leaving && order.await.is_ok();
+                    let row = if may_vacate { self.vacate(row).await } else { row };
+                    return self.end_as_edited(row);
                 }
-                WriteResult::Rejected { row, .. } => return self.lost(row),
-                WriteResult::Fenced(error) => return self.fenced(error),
+                WriteResult::Rejected { row, .. } => return self.end_as_lost(row),
+                WriteResult::Fenced(error) => return self.end_as_fenced(error),
                 WriteResult::Failed(error) => {
                     return self.end(LeaseOutcome::Abandoned, None, Some(error.into()));
                 }
             }
         };
+
         match order {
             Ok(()) => self.release().await,
+            // No order came, so a handler may still be running.
             Err(_) => self.end(LeaseOutcome::Abandoned, None, None),
         }
     }
 
-    /// Stores the final checkpoint and releases the lease, in one write.
+    /// Stores the final checkpoint and releases the lease, in one write. All work on the shard must have ended. If the
+    /// run ends before the write is answered, the lease is left to expire.
     async fn release(&mut self) -> LeaseEnd {
         let end = self.shard.context.phases.end.clone();
         match self.write(WriteKind::Release, end.cancelled()).await {
             WriteResult::Applied(row) => self.end(LeaseOutcome::Released, Some(row), None),
             WriteResult::Rejected { row: Some(row), .. } if row.is_owned_by(self.lease.owner()) => {
                 let row = self.vacate(row).await;
-                self.edited(row)
+                self.end_as_edited(row)
             }
-            // The reply was lost, and a successor has acquired the shard already.
+            // An earlier attempt was applied and its reply lost, and a successor has acquired the shard already.
             WriteResult::Rejected { row, was_unanswered: true }
                 if row.as_ref().is_none_or(|row| self.lease.may_have_released(row)) =>
             {
                 self.end(LeaseOutcome::Released, row, None)
             }
-            WriteResult::Rejected { row, .. } => self.lost(row),
-            WriteResult::Fenced(error) => self.fenced(error),
+            WriteResult::Rejected { row, .. } => self.end_as_lost(row),
+            WriteResult::Fenced(error) => self.end_as_fenced(error),
             WriteResult::Failed(error) => {
                 self.end(LeaseOutcome::Abandoned, None, Some(error.into()))
             }
@@ -223,10 +241,12 @@ impl Renewer {
         }
     }
 
-    /// Removes this owner from a manually edited row, and returns the latest row. On failure the lease expires.
+    /// Removes this owner from a manually edited row, again if that is edited meanwhile, and returns the latest row. All
+    /// work on the shard must have ended. On failure the lease expires.
     async fn vacate(&mut self, mut row: Row) -> Row {
         let end = self.shard.context.phases.end.clone();
         while row.is_owned_by(self.lease.owner()) {
+            // The write becomes conditional on the edited row.
             self.lease.yields_to(&row);
             match self.write(WriteKind::Vacate, end.cancelled()).await {
                 WriteResult::Applied(found) | WriteResult::Rejected { row: Some(found), .. } => {
@@ -249,18 +269,22 @@ impl Renewer {
         let mut interrupt = pin!(interrupt);
         let context = &shard.context;
         let held = &shard.lease;
+
+        // Under a CPU quota, writes queue here, so that they do not time out behind each other.
         let _permit = tokio::select! {
             biased;
             permit = context.capacity.admit_lease_write() => permit,
-            () = sleep(held.until_fence()) => return WriteResult::Fenced(Some(self.queued())),
-            value = &mut interrupt => return WriteResult::Interrupted(value, self.queued()),
+            () = sleep(held.until_fence()) => return WriteResult::Fenced(Some(self.queued_error())),
+            value = &mut interrupt => return WriteResult::Interrupted(value, self.queued_error()),
         };
+
         // An attempt whose reply is lost may have been applied, so the lease counts from the first.
         let sent = Moment::now(&*context.clock);
-        let values = self.prepare(kind);
+        let values = self.prepare_write(kind);
         let mut backoff = Backoff::between(WRITE_BACKOFF);
         let mut last_error = None;
         let mut was_unanswered = false;
+        // A lost lease allows no further write, except the one that vacates an edited row.
         while !held.until_fence().is_zero() && (kind == WriteKind::Vacate || !held.is_lost()) {
             let write = match kind {
                 WriteKind::Renew => context.store.renew(&mut self.lease, &values.standing),
@@ -274,9 +298,11 @@ impl Renewer {
                 answer = timeout(limit, write) => answer.map_or(Reply::TimedOut, Reply::of),
                 value = &mut interrupt => Reply::Interrupted(value),
             };
+
             let error = match reply {
                 Reply::Applied(row) => {
                     self.confirm_write(kind, sent, &values, &row);
+                    // The shard's reported lag is that of its stored position.
                     context.counters.lags.saw(&shard.id, Some(&row), context.store.now());
                     return WriteResult::Applied(*row);
                 }
@@ -285,11 +311,13 @@ impl Renewer {
                 }
                 Reply::Failed(error) if may_retry(kind, &error) => error,
                 Reply::Failed(error) => return WriteResult::Failed(error),
-                Reply::TimedOut => self.unanswered(),
+                Reply::TimedOut => self.timeout_error(),
                 Reply::Interrupted(value) => {
-                    return WriteResult::Interrupted(value, self.unanswered());
+                    return WriteResult::Interrupted(value, self.timeout_error());
                 }
             };
+
+            // Only a throttled attempt is known not to have been applied.
             was_unanswered |= error.kind() != StoreErrorKind::Throttled;
             tokio::select! {
                 biased;
@@ -300,12 +328,14 @@ impl Renewer {
         WriteResult::Fenced(last_error)
     }
 
-    /// Returns what a write stores, and sets its extra attributes.
-    fn prepare(&mut self, kind: WriteKind) -> WriteValues {
+    /// Returns the standing for a write, and sets the row's other attributes that it stores in `self.lease.extras`.
+    fn prepare_write(&mut self, kind: WriteKind) -> WriteValues {
         if kind == WriteKind::Vacate {
             self.lease.extras = ExtraChange::default();
             return WriteValues::default();
         }
+
+        // A position is stored only with the state of its tumbling window. While that is unsaved, an earlier pair is.
         let HeldShard { context, lease: held, window, .. } = &*self.shard;
         let paired = window.as_ref().and_then(|window| window.next_write(held));
         let (Snapshot { standing, blocked, flushes }, window) = match paired {
@@ -314,6 +344,8 @@ impl Renewer {
             }
             None => (held.snapshot(), None),
         };
+
+        // `blocked` and `window` name the position that this write leaves, and are void at any other.
         let position = RowPosition::after(&standing, self.lease.checkpoint());
         let profile = context.source.catalog.profile(&context.stream);
         self.lease.extras = ExtraChange {
@@ -331,8 +363,12 @@ impl Renewer {
         WriteValues { standing, flushes }
     }
 
+    /// Records that a write, first `sent` at that moment, was applied and left this `row`.
     fn confirm_write(&self, kind: WriteKind, sent: Moment, values: &WriteValues, row: &Row) {
-        if let Some(window) = self.shard.window.as_ref().filter(|_| kind != WriteKind::Vacate) {
+        // Vacating stores no window, so the row still needs the window states that it named before.
+        if kind != WriteKind::Vacate
+            && let Some(window) = &self.shard.window
+        {
             window.confirm_write();
         }
         if kind == WriteKind::Renew {
@@ -340,8 +376,9 @@ impl Renewer {
         }
     }
 
+    /// Moves the fence, completes the flushes, and unparks the partition keys that an operator has taken off the row.
     fn confirm_renewal(&self, sent: Moment, values: &WriteValues, row: &Row) {
-        self.shard.lease.confirm(sent, values.flushes);
+        self.shard.lease.confirm_renewal(sent, values.flushes);
         if let Some(written) = &values.standing.parked {
             let stored = row.parked.as_ref();
             self.shard.lease.watermark().sync_parked(written, stored.unwrap_or(&BTreeSet::new()));
@@ -355,26 +392,32 @@ impl Renewer {
         let claim = row.live_claim(soon).filter(|claim| claim.by != *self.lease.owner());
         let is_new = claim.map(|claim| &claim.by) != self.claim.as_ref().map(|claim| &claim.by);
         self.claim = claim.cloned();
-        if let Some(claim) = self.claim.clone().filter(|_| is_new) {
+        if is_new && let Some(claim) = self.claim.clone() {
             // Without a receiver the run is over, and the shard is released anyway.
             let _ = self.claims.send(ClaimSeen { shard: self.shard.id.clone(), claim });
         }
     }
 
-    /// Keeps a granted claim alive while the last batch finishes. The operator's tool renews or withdraws its own.
-    fn extend_claim(&mut self) {
-        if let Some(claim) = self.claim.as_ref().filter(|_| self.control.is_releasing()) {
-            let until = self.shard.context.store.now() + CLAIM_DURATION;
-            let is_operator = claim.by.as_str().starts_with(OPERATOR_PREFIX);
-            self.lease.answer(if is_operator {
-                Edit::Leave
-            } else {
-                Edit::Set(Claim { by: claim.by.clone(), until })
-            });
+    /// Has the next renewal extend a granted claim, which would otherwise expire while the last batch finishes.
+    fn extend_granted_claim(&mut self) {
+        let Some(claim) = &self.claim else { return };
+        if !self.control.is_releasing() {
+            return;
         }
+
+        let until = self.shard.context.store.now() + CLAIM_DURATION;
+        // The operator's tool renews or withdraws its own claim.
+        let is_operator = claim.by.as_str().starts_with(OPERATOR_PREFIX);
+        let edit = if is_operator {
+            Edit::Leave
+        } else {
+            Edit::Set(Claim { by: claim.by.clone(), until })
+        };
+        self.lease.answer(edit);
     }
 
-    fn edited(&self, row: Row) -> LeaseEnd {
+    /// Logs a manual edit of the `row`, and returns the lease's end. It has the row's checkpoint, not this run's.
+    fn end_as_edited(&self, row: Row) -> LeaseEnd {
         let done = self.shard.lease.snapshot().standing.checkpoint;
         let done = done.as_ref().map_or("none", Checkpoint::as_str);
         let found = row.checkpoint.as_ref().map_or("none", Checkpoint::as_str);
@@ -395,7 +438,8 @@ impl Renewer {
         LeaseEnd { outcome: LeaseOutcome::Edited, checkpoint, row: Some(row), error }
     }
 
-    fn lost(&self, row: Option<Row>) -> LeaseEnd {
+    /// The lease's end after a write was rejected on a `row` that no longer names this owner, or does not exist.
+    fn end_as_lost(&self, row: Option<Row>) -> LeaseEnd {
         let key = self.lease.key();
         let (outcome, text) = match row.as_ref().map(|row| &row.owner) {
             Some(Some(owner)) => {
@@ -415,8 +459,8 @@ impl Renewer {
         self.end(outcome, row, Some(Problem::new(Cause::LeaseLost(None), text)))
     }
 
-    /// The lease was not renewed in time: this owner stops before any other may acquire the shard.
-    fn fenced(&self, last_error: Option<StoreError>) -> LeaseEnd {
+    /// The lease's end at the fence. Without a `last_error` no attempt was made in time, as in a frozen process.
+    fn end_as_fenced(&self, last_error: Option<StoreError>) -> LeaseEnd {
         let reason = last_error.as_ref().map(ToString::to_string);
         let hint = self.shard.context.capacity.overload_hint().map(|hint| format!("; {hint}"));
         let text = format!(
@@ -438,7 +482,7 @@ impl Renewer {
         }
     }
 
-    fn queued(&self) -> StoreError {
+    fn queued_error(&self) -> StoreError {
         let text = format!(
             "a write to {} was still queued behind those of other shards; raise MemorySize or MarginMs, or \
              lower LEASEHOLD_MAX_SHARDS",
@@ -447,7 +491,7 @@ impl Renewer {
         StoreError::new(StoreErrorKind::Unavailable, text)
     }
 
-    fn unanswered(&self) -> StoreError {
+    fn timeout_error(&self) -> StoreError {
         let text =
             format!("the lease table did not answer a write to {} in time", self.lease.key());
         StoreError::new(StoreErrorKind::Unavailable, text)

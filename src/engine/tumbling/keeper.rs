@@ -248,7 +248,7 @@ mod tests {
             let state = number.to_string().repeat(size).into();
             let progress = WindowProgress::after_call(&window, state, &record);
             self.0.advance(&self.1, progress, || {
-                self.1.watermark().done([(mark, &record)].into_iter())
+                self.1.watermark().mark_done([(mark, &record)].into_iter())
             });
         }
 

@@ -1,7 +1,12 @@
 //! Tracks a shard's checkpoint, and the progress stored with it.
 //!
-//! Each record passed to the processor is an [`Item`], indexed in shard order. Items may complete in any order; the
-//! watermark advances over the contiguous prefix of completed items.
+//! An *item* is a plain record, or one user record of an aggregate. Items are indexed in shard order, and may complete
+//! in any order; the *watermark* advances over the contiguous prefix of completed items. The checkpoint can name only a
+//! whole record, so `partial` counts the finished user records of the aggregate after it.
+//!
+//! The *resume point* spares the next run the empty pages after the checkpoint. It has an iterator, the time up to which
+//! the shard is empty (`empty_at`), and when that was observed (`told_at`). A *bounded read* ends at an arrival time, and
+//! *excludes* later records: they get no index, and the checkpoint stays before the first, for a later run to find.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -23,7 +28,7 @@ pub(crate) struct Mark {
 
 /// The reader's position.
 #[derive(Clone, Debug)]
-pub(crate) struct Reached {
+pub(crate) struct ReaderPosition {
     /// The index of the next item.
     pub(crate) index: u64,
     /// A bookmark from which a later run can resume at this position.
@@ -44,27 +49,27 @@ pub(crate) struct Watermark {
     since: Option<Timestamp>,
     parked: Arc<BTreeSet<String>>,
     partial: Option<Partial>,
-    /// Where to resume, if nothing has been read beyond `next`.
+    /// The resume point. Everything before it is done.
     resume: Option<Resume>,
     /// When the first record after the checkpoint began waiting. Cleared once this run passes that record.
     waits_since: Option<Timestamp>,
     /// The lowest index that is not done.
-    next: u64,
+    next_index: u64,
     /// The index of the first item after a record that a bounded read excluded. The checkpoint stays before that
     /// record, even if later items are done.
-    left_out: Option<u64>,
-    /// The completed ranges above `next`, as start and exclusive end. When keys alternate between lanes, each user
+    after_excluded: Option<u64>,
+    /// The completed ranges above `next_index`, as start and exclusive end. When keys alternate between lanes, each user
     /// record of a large aggregate is a range of its own.
-    above: BTreeMap<u64, u64>,
+    done_ranges: BTreeMap<u64, u64>,
     /// The records that the watermark can advance to at the end of a range, by item index: a complete record under its
     /// last item, a partial one under its lowest noted item.
-    ahead: BTreeMap<u64, DoneRecord>,
+    done_records: BTreeMap<u64, DoneRecord>,
     /// Failed attempts, by the index of the failed batch's first item.
     attempts: BTreeMap<u64, Attempts>,
     /// When this or an earlier run first had no time left to start the batch after the watermark.
-    left_at: Option<Timestamp>,
+    no_time_at: Option<Timestamp>,
     /// The reader's position, while it is ahead of the watermark.
-    reached: Option<Reached>,
+    reader: Option<ReaderPosition>,
 }
 
 /// A record with at least one completed item.
@@ -95,7 +100,7 @@ impl DoneRecord {
 impl Watermark {
     /// The index of the first item that is not done.
     pub(crate) fn next_index(&self) -> u64 {
-        self.next
+        self.next_index
     }
 
     /// Creates a watermark from the stored `progress`. `since` is the shard's start time, if it was opened at a
@@ -107,22 +112,36 @@ impl Watermark {
     ) -> Self {
         let parked = Arc::new(parked);
         let Progress { partial, mut resume, attempts } = progress;
+
+        // The row keeps these two times inside `resume` and `attempts`, but they are cleared at other moments.
         let waits_since = resume.as_mut().and_then(|resume| resume.waits_since.take());
         let resume = resume.filter(|resume| *resume != Resume::default());
-        let left_at = attempts.and_then(|attempts| attempts.left_at);
+        let no_time_at = attempts.and_then(|attempts| attempts.left_at);
         let tried = attempts.map(|attempts| Attempts { left_at: None, ..attempts });
         let tried = tried.filter(|tried| *tried != Attempts::default());
+
+        // The stored attempts are those of the first batch.
         let attempts = tried.map(|tried| (0, tried)).into_iter().collect();
-        Self { since, parked, partial, resume, waits_since, attempts, left_at, ..Self::default() }
+        Self {
+            since,
+            parked,
+            partial,
+            resume,
+            waits_since,
+            attempts,
+            no_time_at,
+            ..Self::default()
+        }
     }
 
     /// Notes the arrival time of a page's first record. `index` is that of the next item.
     pub(crate) fn note_page_start(&mut self, index: u64, arrived_at: Timestamp) {
-        if index <= self.next && !self.is_behind() {
+        if index <= self.next_index && !self.is_past_excluded() {
+            // No earlier record is waiting, so this is the first after the checkpoint.
             self.waits_since = Some(arrived_at);
-        } else if let Some(reached) = &mut self.reached {
-            // The shard may not have been read that far.
-            reached.read_to = None;
+        } else if let Some(reader) = &mut self.reader {
+            // This record may have arrived before that time, which a later run would then jump to (§distrust-one-reply).
+            reader.read_to = None;
         }
     }
 
@@ -130,134 +149,148 @@ impl Watermark {
     /// describe the lost records.
     pub(crate) fn skip_gap(&mut self, index: u64) {
         self.attempts.split_off(&index);
-        if index <= self.next {
+        if index <= self.next_index {
             self.partial = None;
             self.waits_since = None;
-            self.left_at = None;
+            self.no_time_at = None;
         }
     }
 
     /// Marks `items` as done, and advances the watermark if possible.
-    pub(crate) fn done<'a>(&mut self, items: impl Iterator<Item = (Mark, &'a Record)>) {
-        let ceiling = self.left_out.unwrap_or(u64::MAX);
-        // Items are nearly always consecutive, and then only the newest ones matter.
-        let mut start = self.next;
-        let mut end = self.next;
+    pub(crate) fn mark_done<'a>(&mut self, items: impl Iterator<Item = (Mark, &'a Record)>) {
+        let ceiling = self.after_excluded.unwrap_or(u64::MAX);
+
+        // Collects ranges of consecutive items, nearly always just one. Of each, only the newest whole record and a
+        // partly done aggregate after it can become the position.
+        let mut start = self.next_index;
+        let mut end = self.next_index;
         let mut whole = None;
         let mut part = None;
         for (mark, record) in items {
             if mark.index != end {
-                self.add(start, end, whole, part);
+                self.add_range(start, end, whole, part);
                 start = mark.index;
                 end = mark.index;
                 whole = None;
                 part = None;
             }
             end += 1;
-            match mark.last {
-                _ if mark.index >= ceiling => {}
-                true => {
-                    whole = Some((mark.index, record));
-                    part = None;
-                }
-                false => part = Some((mark.index, record)),
+            if mark.index >= ceiling {
+                // The item is done, but the position must stay before the excluded record.
+                continue;
+            }
+            if mark.last {
+                whole = Some((mark.index, record));
+                part = None;
+            } else {
+                part = Some((mark.index, record));
             }
         }
-        self.add(start, end, whole, part);
-        if let Some(end) = self.above.remove(&self.next) {
-            self.rise(end);
+        self.add_range(start, end, whole, part);
+
+        if let Some(end) = self.done_ranges.remove(&self.next_index) {
+            self.advance_to(end);
         }
     }
 
     /// Adds a completed range and merges it with adjacent ones. `whole` is its newest complete record, and `part` its
     /// newest partial record after that.
-    fn add(
+    fn add_range(
         &mut self,
         start: u64,
         mut end: u64,
         whole: Option<(u64, &Record)>,
         part: Option<(u64, &Record)>,
     ) {
-        let mut start = start.max(self.next);
+        let mut start = start.max(self.next_index);
         if end <= start {
             return;
         }
+
         if let Some((index, record)) = whole {
-            self.ahead.insert(index, DoneRecord::of(record, true));
+            self.done_records.insert(index, DoneRecord::of(record, true));
         }
         if let Some((index, record)) = part {
             self.note_part(index, record);
         }
-        end = self.above.remove(&end).unwrap_or(end);
-        if let Some((first, _)) =
-            self.above.range(..start).next_back().filter(|(_, end)| **end == start)
-        {
-            start = *first;
+
+        if let Some(end_of_next) = self.done_ranges.remove(&end) {
+            end = end_of_next;
         }
-        self.above.insert(start, end);
-        // A filter may drop millions of records after a pending one, so keep only the newest.
-        let newest = self.ahead.range(start..end).rev().find(|(_, done)| done.is_whole);
+        let previous = self.done_ranges.range(..start).next_back();
+        if let Some((start_of_previous, _)) = previous.filter(|(_, end)| **end == start) {
+            start = *start_of_previous;
+        }
+        self.done_ranges.insert(start, end);
+
+        // A filter may drop millions of records after a pending one, so a range keeps none before its newest whole one.
+        let newest = self.done_records.range(start..end).rev().find(|(_, done)| done.is_whole);
         let Some(newest) = newest.map(|(index, _)| *index) else { return };
-        while let Some((index, _)) = self.ahead.range(start..newest).next() {
+        while let Some((index, _)) = self.done_records.range(start..newest).next() {
             let index = *index;
-            self.ahead.remove(&index);
+            self.done_records.remove(&index);
         }
     }
 
     /// Notes a partly completed record. One entry per record is enough: that of its lowest noted item.
     fn note_part(&mut self, index: u64, record: &Record) {
-        let before = self.ahead.range(..=index).next_back();
+        let before = self.done_records.range(..=index).next_back();
         if before.is_some_and(|(_, done)| done.is_part_of(record)) {
             return;
         }
-        let behind = self.ahead.range(index..).next().filter(|(_, done)| done.is_part_of(record));
-        if let Some(behind) = behind.map(|(index, _)| *index) {
-            self.ahead.remove(&behind);
+        let after = self.done_records.range(index..).next();
+        if let Some((&later_index, _)) = after.filter(|(_, done)| done.is_part_of(record)) {
+            self.done_records.remove(&later_index);
         }
-        self.ahead.insert(index, DoneRecord::of(record, false));
+        self.done_records.insert(index, DoneRecord::of(record, false));
     }
 
     /// Advances the watermark to `end`, before which every item is done.
-    fn rise(&mut self, end: u64) {
-        self.next = end;
-        let ahead = self.ahead.split_off(&end);
-        let mut passed = replace(&mut self.ahead, ahead);
-        let top =
-            passed.last_entry().filter(|top| !top.get().is_whole).map(|top| top.remove_entry());
-        let whole = passed.into_values().rev().find(|done| done.is_whole);
-        let has_risen = top.is_some() || whole.is_some();
-        if let Some(done) = whole {
-            self.rise_to(done);
+    fn advance_to(&mut self, end: u64) {
+        self.next_index = end;
+        let still_ahead = self.done_records.split_off(&end);
+        let mut passed = replace(&mut self.done_records, still_ahead);
+        let open_aggregate = passed.last_entry().filter(|last| !last.get().is_whole);
+        let open_aggregate = open_aggregate.map(|last| last.remove_entry());
+        let newest_whole = passed.into_values().rev().find(|done| done.is_whole);
+        // There may be neither: items after an excluded record have no entries.
+        let has_moved = open_aggregate.is_some() || newest_whole.is_some();
+
+        if let Some(record) = newest_whole {
+            self.move_checkpoint_to(record);
         }
-        if let Some((index, part)) = top {
+        if let Some((index, part)) = open_aggregate {
+            // The entry is that of an early user record, and all items from there to `end` are further ones.
             let done = part.sub_sequence.map_or(0, |n| n + (end - index));
             self.partial = Some(Partial { sequence: part.sequence.clone(), done });
-            self.ahead.insert(index, part);
+            // The next advance within the aggregate counts from the same entry.
+            self.done_records.insert(index, part);
         }
-        self.settle(has_risen);
+        self.drop_passed_state(has_moved);
     }
 
     /// Keeps the checkpoint before an excluded record, which precedes item `index`.
     pub(crate) fn stop_before(&mut self, index: u64) {
-        if self.left_out.is_none() {
+        if self.after_excluded.is_none() {
             // The failed attempts may belong to the excluded record.
             self.attempts.split_off(&index);
-            self.left_out = Some(index);
+            self.after_excluded = Some(index);
         }
     }
 
     /// The index of the first item after a record that a bounded read excluded.
-    pub(crate) fn left_out(&self) -> Option<u64> {
-        self.left_out
+    pub(crate) fn after_excluded(&self) -> Option<u64> {
+        self.after_excluded
     }
 
     /// The arrival time up to which the shard is done. Empty pages count only if the item at the shard's `tip` is next.
     pub(crate) fn done_to(&self, tip: Option<u64>) -> Option<Timestamp> {
-        let resume = self.resume.as_ref().filter(|_| tip == Some(self.next));
+        let resume = if tip == Some(self.next_index) { self.resume.as_ref() } else { None };
         self.checkpoint_at.max(resume.and_then(|resume| resume.empty_at))
     }
 
-    fn rise_to(&mut self, done: DoneRecord) {
+    /// Moves the checkpoint, but never back, and drops what described the records after the old one.
+    fn move_checkpoint_to(&mut self, done: DoneRecord) {
         let checkpoint = Checkpoint::At(done.sequence);
         if self.checkpoint.as_ref().is_none_or(|stored| *stored < checkpoint) {
             self.checkpoint = Some(checkpoint);
@@ -269,54 +302,62 @@ impl Watermark {
     }
 
     /// Whether the next record after the watermark was excluded, and so has never been attempted.
-    fn is_behind(&self) -> bool {
-        self.left_out.is_some_and(|left_out| self.next >= left_out)
+    fn is_past_excluded(&self) -> bool {
+        self.after_excluded.is_some_and(|index| self.next_index >= index)
     }
 
-    /// Drops the attempts of completed items. If the watermark advanced, also drops the state of its old position.
-    fn settle(&mut self, has_risen: bool) {
-        self.attempts = self.attempts.split_off(&self.next);
-        if !has_risen {
+    /// Drops the attempts of completed items. If the stored position `has_moved`, also drops the old one's state.
+    fn drop_passed_state(&mut self, has_moved: bool) {
+        self.attempts = self.attempts.split_off(&self.next_index);
+        if !has_moved {
             return;
         }
-        self.left_at = None;
+
+        self.no_time_at = None;
+        let Resume { empty_at, told_at, .. } = self.resume.take().unwrap_or_default();
         // Inside an aggregate the checkpoint has not moved, so the time up to which no record follows it still holds.
-        let kept = self.resume.take().filter(|resume| resume.empty_at.is_some());
-        self.resume = kept.filter(|_| self.partial.is_some()).map(|resume| {
-            let Resume { empty_at, told_at, .. } = resume;
-            Resume { empty_at, told_at, ..Resume::default() }
-        });
-        if self.reached.as_ref().is_some_and(|reached| reached.index <= self.next) {
-            self.go_on();
+        if self.partial.is_some() && empty_at.is_some() {
+            self.resume = Some(Resume { empty_at, told_at, ..Resume::default() });
+        }
+
+        if self.reader.as_ref().is_some_and(|reader| reader.index <= self.next_index) {
+            self.resume_at_reader();
         }
     }
 
-    /// Makes the reader's position the resume point, once everything before it is done.
-    fn go_on(&mut self) {
-        let Some(Reached { bookmark, at, read_to, is_quiet, .. }) = self.reached.take() else {
+    /// Makes the reader's position the resume point. Everything before it must be done, or the next run would skip it.
+    fn resume_at_reader(&mut self) {
+        let Some(ReaderPosition { bookmark, at, read_to, is_quiet, .. }) = self.reader.take()
+        else {
             return;
         };
+
+        // A page that does not say how far the shard is read leaves the earlier time valid.
         let earlier = self.resume.take().unwrap_or_default();
         let (empty_at, told_at) = match read_to {
             Some(_) => (read_to, Some(at)),
             None => (earlier.empty_at, earlier.told_at),
         };
+
         // Records that arrived by `read_to` are no longer waiting.
-        self.waits_since = self.waits_since.filter(|since| read_to.is_none_or(|to| to < *since));
+        if self.waits_since.zip(read_to).is_some_and(|(since, read_to)| since <= read_to) {
+            self.waits_since = None;
+        }
         if is_quiet {
             // This resets the lag. Unlike `empty_at`, it is no position to resume at.
             self.waits_since = Some(at);
         }
+
         let iterator = bookmark.map(|iterator| IssuedIterator { iterator, at });
         self.resume = Some(Resume { iterator, empty_at, told_at, ..Resume::default() });
     }
 
     /// Notes the reader's position, which becomes the resume point once everything before it is done.
-    pub(crate) fn note_position(&mut self, reached: Reached) {
-        let all_done = reached.index <= self.next;
-        self.reached = Some(reached);
+    pub(crate) fn note_position(&mut self, reader: ReaderPosition) {
+        let all_done = reader.index <= self.next_index;
+        self.reader = Some(reader);
         if all_done {
-            self.go_on();
+            self.resume_at_reader();
         }
     }
 
@@ -355,7 +396,7 @@ impl Watermark {
     pub(crate) fn set_attempts(&mut self, index: u64, attempts: Attempts) {
         if attempts == Attempts::default() {
             self.attempts.remove(&index);
-        } else if index >= self.next {
+        } else if index >= self.next_index {
             self.attempts.insert(index, attempts);
         }
     }
@@ -363,7 +404,7 @@ impl Watermark {
     /// Notes that there is no time left to start the pending batch. Returns when this first happened at the current
     /// watermark.
     pub(crate) fn note_no_time(&mut self, now: Timestamp) -> Timestamp {
-        *self.left_at.get_or_insert(now)
+        *self.no_time_at.get_or_insert(now)
     }
 
     /// Checkpoints the end of a closed shard whose records are all done.
@@ -371,7 +412,7 @@ impl Watermark {
         self.checkpoint = Some(Checkpoint::ShardEnd);
         self.partial = None;
         self.resume = None;
-        self.reached = None;
+        self.reader = None;
         self.waits_since = None;
         self.attempts.clear();
     }
@@ -386,23 +427,23 @@ impl Watermark {
 
     /// The state to store in the lease row.
     pub(crate) fn standing(&self) -> Standing {
-        let tried = self.attempts.get(&self.next).copied().unwrap_or_default();
-        let attempts = Attempts { left_at: self.left_at, ..tried };
-        let is_reported = attempts != Attempts::default() && !self.is_behind();
+        let tried = self.attempts.get(&self.next_index).copied().unwrap_or_default();
+        let attempts = Attempts { left_at: self.no_time_at, ..tried };
+        // The next run would charge these attempts to the excluded record, which follows the checkpoint.
+        let is_stored = attempts != Attempts::default() && !self.is_past_excluded();
+        let attempts = if is_stored { Some(attempts) } else { None };
+
         let mut resume = self.resume.clone();
         if self.waits_since.is_some() {
             resume.get_or_insert_default().waits_since = self.waits_since;
         }
+
         Standing {
             checkpoint: self.checkpoint.clone(),
             checkpoint_at: self.checkpoint_at,
             since: self.since,
             parked: Some((*self.parked).clone()),
-            progress: Some(Progress {
-                partial: self.partial.clone(),
-                resume,
-                attempts: is_reported.then_some(attempts),
-            }),
+            progress: Some(Progress { partial: self.partial.clone(), resume, attempts }),
             failure: None,
         }
     }

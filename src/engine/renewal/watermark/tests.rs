@@ -30,7 +30,7 @@ fn items(aggregates: &[u64]) -> Vec<Item> {
 }
 
 fn done(watermark: &mut Watermark, items: &[Item]) {
-    watermark.done(items.iter().map(|item| (item.mark, &item.record)));
+    watermark.mark_done(items.iter().map(|item| (item.mark, &item.record)));
 }
 
 fn checkpoint(watermark: &Watermark) -> Option<String> {
@@ -46,9 +46,9 @@ fn tries(tries: u32) -> Attempts {
     Attempts { tries, ..Attempts::default() }
 }
 
-fn reached(index: u64, secs: i64, empty: bool) -> Reached {
+fn reached(index: u64, secs: i64, empty: bool) -> ReaderPosition {
     let at = Timestamp::from_secs(secs);
-    Reached {
+    ReaderPosition {
         index,
         bookmark: Some(secs.to_string()),
         at,
@@ -63,11 +63,11 @@ fn resume(watermark: &Watermark) -> Option<(String, Option<i64>)> {
     Some((resume.iterator.unwrap().iterator, empty_at))
 }
 
-/// What is read otherwise than by iterators may have none to leave.
+/// A cursor that does not use iterators may have no bookmark.
 #[test]
-fn how_far_a_shard_is_read_is_told_without_a_bookmark_too() {
+fn empty_time_is_stored_without_a_bookmark() {
     let mut watermark = Watermark::default();
-    watermark.note_position(Reached { bookmark: None, ..reached(0, 7, true) });
+    watermark.note_position(ReaderPosition { bookmark: None, ..reached(0, 7, true) });
     let resume = watermark.standing().progress.unwrap().resume.unwrap();
     let at = Some(Timestamp::from_secs(7));
     assert_eq!((resume.iterator, resume.empty_at, resume.told_at), (None, at, at));
@@ -86,9 +86,9 @@ fn the_checkpoint_passes_an_aggregate_only_when_all_of_it_is_done() {
     assert_eq!((checkpoint(&mark), partial(&mark)), (Some("3".into()), None));
 }
 
-/// §ends-at-a-time: what is left out is read by a later run; what is done behind it holds no memory.
+/// §ends-at-a-time: a later run reads the excluded record, and done items after it hold no memory.
 #[test]
-fn the_mark_stays_before_a_record_that_was_left_out() {
+fn checkpoint_stays_before_an_excluded_record() {
     let items = items(&[0, 0, 2, 0]);
     for order in [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0], [2, 0, 4, 3, 1]] {
         let mut mark = Watermark::default();
@@ -101,7 +101,7 @@ fn the_mark_stays_before_a_record_that_was_left_out() {
         }
         assert_eq!((checkpoint(&mark), partial(&mark)), (Some("2".into()), None), "{order:?}");
         assert_eq!(mark.standing().progress.unwrap().attempts, None, "of what was left out");
-        assert_eq!((mark.next, mark.above.len()), (5, 0), "all are done with");
+        assert_eq!((mark.next_index, mark.done_ranges.len()), (5, 0), "all are done with");
     }
     let mut mark = Watermark::default();
     mark.stop_before(2);
@@ -110,7 +110,7 @@ fn the_mark_stays_before_a_record_that_was_left_out() {
 }
 
 #[test]
-fn tries_belong_to_what_follows_the_mark() {
+fn stored_attempts_are_those_of_the_next_batch() {
     let items = items(&[0, 0, 0]);
     let progress = Progress { attempts: Some(tries(2)), ..Progress::default() };
     let mut mark = Watermark::new(None, progress, BTreeSet::new());
@@ -123,30 +123,33 @@ fn tries_belong_to_what_follows_the_mark() {
     assert_eq!(mark.standing().progress.unwrap().attempts.unwrap().tries, 1);
 }
 
-/// A filter may leave out millions behind a record that waits.
+/// A filter may drop millions of records after a pending one.
 #[test]
-fn what_is_done_above_the_mark_takes_little_however_much_it_is() {
+fn adjacent_done_items_merge_into_one_range() {
     let items = items(&[0; 1_000]);
     let mut mark = Watermark::default();
     for n in (1..1_000).step_by(2).chain((2..1_000).step_by(2).rev()) {
         done(&mut mark, &items[n..=n]);
     }
-    assert_eq!((mark.next, mark.above.len(), mark.ahead.len()), (0, 1, 1));
+    assert_eq!((mark.next_index, mark.done_ranges.len(), mark.done_records.len()), (0, 1, 1));
     done(&mut mark, &items[..1]);
     assert_eq!(checkpoint(&mark), Some("1000".into()));
 }
 
-/// §any-bytes: where the keys of small user records alternate between two lanes, and one of them is stuck, none
-/// of what the other has done touches another.
+/// §any-bytes: if keys alternate between two lanes and one is stuck, no two done user records are adjacent.
 #[test]
-fn a_user_record_that_is_done_above_the_mark_takes_two_numbers() {
+fn isolated_done_user_records_cost_only_a_range_each() {
     let items = items(&[2_000, 0, 2_000]);
     let mut mark = Watermark::default();
     for n in (1..items.len()).step_by(2) {
         done(&mut mark, &items[n..=n]);
     }
-    assert_eq!(mark.above.len(), items.len() / 2);
-    assert!(mark.ahead.len() <= 4, "one for each aggregate, and its end: {}", mark.ahead.len());
+    assert_eq!(mark.done_ranges.len(), items.len() / 2);
+    assert!(
+        mark.done_records.len() <= 4,
+        "one for each aggregate, and its end: {}",
+        mark.done_records.len()
+    );
     for n in (0..items.len()).step_by(2) {
         let next = n as u64 + 2;
         done(&mut mark, &items[n..=n]);
@@ -161,7 +164,7 @@ fn a_user_record_that_is_done_above_the_mark_takes_two_numbers() {
 }
 
 #[test]
-fn that_a_run_had_no_time_for_what_follows_the_mark_is_told_until_it_rises() {
+fn lack_of_time_is_stored_until_the_watermark_advances() {
     let attempts = |mark: &Watermark| mark.standing().progress.unwrap().attempts;
     let [first, second, third] = [10, 20, 30].map(Timestamp::from_secs);
     let mut mark = Watermark::default();
@@ -182,7 +185,7 @@ fn that_a_run_had_no_time_for_what_follows_the_mark_is_told_until_it_rises() {
 }
 
 #[test]
-fn since_when_the_first_record_waits_is_told_until_the_checkpoint_passes_it() {
+fn waiting_time_is_stored_until_the_checkpoint_passes_its_record() {
     // §gap-is-counted
     let waits = |mark: &Watermark| mark.standing().progress.unwrap().resume?.waits_since;
     let [begun, arrived] = [10, 20].map(Timestamp::from_secs);
@@ -212,7 +215,7 @@ fn since_when_the_first_record_waits_is_told_until_the_checkpoint_passes_it() {
 
 /// §distrust-one-reply
 #[test]
-fn a_record_that_comes_shows_that_the_shard_was_not_at_its_end() {
+fn late_record_disproves_the_empty_time() {
     let items = items(&[0, 0]);
     let state = |mark: &Watermark| {
         let resume = mark.standing().progress.unwrap().resume.unwrap();
@@ -235,7 +238,7 @@ fn a_record_that_comes_shows_that_the_shard_was_not_at_its_end() {
 }
 
 #[test]
-fn since_when_a_record_waits_that_was_left_out_is_that_of_the_first() {
+fn waiting_time_is_that_of_the_first_excluded_record() {
     let mut mark = Watermark::default();
     for secs in [10, 20] {
         mark.note_page_start(0, Timestamp::from_secs(secs));
@@ -246,7 +249,7 @@ fn since_when_a_record_waits_that_was_left_out_is_that_of_the_first() {
 }
 
 #[test]
-fn what_was_told_is_void_where_records_are_lost() {
+fn gap_discards_the_progress_of_lost_records() {
     // §gap-is-counted
     let partial = Partial { sequence: SequenceNumber::parse("2").unwrap(), done: 2 };
     let attempts = Attempts { left_at: Some(Timestamp::from_secs(1)), ..tries(2) };
@@ -291,10 +294,10 @@ fn a_key_stays_parked_until_the_row_no_longer_has_it() {
 }
 
 proptest! {
-    /// §nothing-skipped: whatever the order in which items are done, the mark never falls and never passes
+    /// §nothing-skipped: whatever the order in which items are done, the watermark never falls and never passes
     /// one that is not.
     #[test]
-    fn never_falls_and_never_passes_what_is_not_done(
+    fn watermark_is_the_end_of_the_done_prefix(
         aggregates in prop::collection::vec(0..4u64, 1..20),
         seed: u64,
         end: bool,
@@ -321,7 +324,7 @@ proptest! {
                 })
             );
         }
-        prop_assert!(mark.above.is_empty());
+        prop_assert!(mark.done_ranges.is_empty());
         if end {
             mark.finish();
             done(&mut mark, &items);
