@@ -23,7 +23,7 @@ use crate::engine::context::Context;
 use crate::engine::control::Control;
 use crate::engine::held_shard::HeldShard;
 use crate::engine::open_stream::OpenStream;
-use crate::engine::reader::start::{StartTerms, begin};
+use crate::engine::reader::start::{StartTerms, choose_start};
 use crate::engine::renewal::ClaimSeen;
 use crate::engine::timing::{ACQUIRE_RETRY, CLAIM_BACKOFF};
 use crate::engine::worker::{ShardReport, Worker};
@@ -340,7 +340,7 @@ impl Workers {
             profile: context.source.catalog.profile(&context.stream),
         };
         // There is no start position if the row shows nothing left to read. The worker then only releases the lease.
-        let start = begin(&taken.row, shards.inherited(&id), &terms);
+        let start = choose_start(&taken.row, shards.inherited(&id), &terms);
         context.counters.took(&id);
         if let Some(start) = &start {
             log::acquired(&context, &id, start, &taken, shards.row(&id));

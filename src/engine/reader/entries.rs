@@ -1,5 +1,8 @@
 //! Prepares a page's records for handling: drops finished and unwanted ones, unpacks aggregates (§aggregates-opened),
-//! and numbers the rest. Pure.
+//! and indexes the rest. Pure.
+//!
+//! An *aggregate* is a record into which a producer has packed several *user records*. An *item* is a plain record or
+//! one user record, and an *entry* is one or more consecutive items. A *bounded read* excludes records from its end time on.
 
 use crate::engine::processor::item::{Disposition, Item};
 use crate::engine::processor::lanes::Entry;
@@ -12,7 +15,7 @@ use crate::time::Timestamp;
 
 /// Turns records into entries.
 #[derive(Debug)]
-pub(super) struct Sieve {
+pub(super) struct PagePreparer {
     /// Records that arrived before this time are dropped.
     pub(super) not_before: Option<Timestamp>,
     /// The end of a bounded read.
@@ -22,28 +25,29 @@ pub(super) struct Sieve {
     pub(super) partial: Option<Partial>,
     /// The shard's hash key range, if the listing had it.
     pub(super) hash_range: Option<HashRange>,
-    /// The number of the next item.
-    pub(super) next: u64,
+    /// The index of the next item.
+    pub(super) next_index: u64,
 }
 
 /// The entries of one page.
 #[derive(Debug, Default)]
-pub(super) struct Sifted {
+pub(super) struct PreparedPage {
     pub(super) entries: Vec<Entry>,
     /// The arrival time of the first record.
     pub(super) begins_at: Option<Timestamp>,
-    /// The number of the first item after a record that a bounded read excluded by its arrival time.
-    pub(super) left_out: Option<u64>,
+    /// The index of the first item after a record that a bounded read excluded by its arrival time.
+    pub(super) after_excluded: Option<u64>,
     /// The number of user records whose keys belong to other shards, in aggregates built before a reshard.
-    pub(super) outside: u64,
+    pub(super) outside_hash_range: u64,
 }
 
 /// The items of one stored record, as a reader would make them.
 #[cfg(any(feature = "lambda", feature = "cli"))]
 pub(crate) fn unpack(record: Record, opens_aggregates: bool) -> Vec<Item> {
     let (not_before, until, partial, hash_range) = Default::default();
-    let mut sieve = Sieve { not_before, until, opens_aggregates, partial, hash_range, next: 0 };
-    let entries = sieve.sift(vec![record], None).entries.into_iter();
+    let mut preparer =
+        PagePreparer { not_before, until, opens_aggregates, partial, hash_range, next_index: 0 };
+    let entries = preparer.prepare(vec![record], None).entries.into_iter();
     let items = |entry| match entry {
         Entry::Item(item) => vec![item],
         mut several => std::iter::from_fn(|| several.next()).collect(),
@@ -51,28 +55,30 @@ pub(crate) fn unpack(record: Record, opens_aggregates: bool) -> Vec<Item> {
     entries.flat_map(items).collect()
 }
 
-impl Sieve {
+impl PagePreparer {
     /// Converts a page. Records at or before `after` are already done.
-    pub(super) fn sift(
+    pub(super) fn prepare(
         &mut self,
         mut records: Vec<Record>,
         after: Option<&SequenceNumber>,
-    ) -> Sifted {
+    ) -> PreparedPage {
         self.drop_unwanted(&mut records, after);
         let begins_at = records.first().and_then(|first| first.arrived_at);
-        let mut sifted = Sifted { begins_at, ..Sifted::default() };
+        let mut page = PreparedPage { begins_at, ..PreparedPage::default() };
+
+        // Arrival times can step back, so wanted records may follow the first excluded one.
         let after_cut = self.until.as_mut().and_then(|until| until.cut(&mut records));
-        self.number(records, &mut sifted);
+        self.push_entries(records, &mut page);
         if let Some(after_cut) = after_cut {
-            sifted.left_out = Some(self.next);
-            self.number(after_cut, &mut sifted);
+            page.after_excluded = Some(self.next_index);
+            self.push_entries(after_cut, &mut page);
         }
-        sifted
+        page
     }
 
     /// Whether a bounded read has excluded any record.
-    pub(super) fn leaves_out(&self) -> bool {
-        self.until.is_some_and(|until| until.has_left_out())
+    pub(super) fn has_excluded(&self) -> bool {
+        self.until.is_some_and(|until| until.has_excluded())
     }
 
     /// Drops records at or before `after`, or older than `not_before`, even if the service returns them
@@ -88,21 +94,25 @@ impl Sieve {
         }
     }
 
-    /// Numbers records and unpacks aggregates.
-    fn number(&mut self, records: Vec<Record>, sifted: &mut Sifted) {
+    /// Appends `records` to the page's entries, with consecutive indexes, and opens aggregates.
+    fn push_entries(&mut self, records: Vec<Record>, page: &mut PreparedPage) {
+        // The usual case: all records stay where they are, as one entry.
         if !(self.opens_aggregates && records.iter().any(kpl::may_be_aggregate)) {
-            let index = self.next;
-            self.next += records.len() as u64;
+            let index = self.next_index;
+            self.next_index += records.len() as u64;
             let plain = Entry::Plain { index, records: records.into_iter() };
-            sifted.entries.extend((plain.len() > 0).then_some(plain));
+            if plain.len() > 0 {
+                page.entries.push(plain);
+            }
             return;
         }
-        sifted.entries.reserve(records.len());
+
+        page.entries.reserve(records.len());
         for record in records {
             let partial = self.partial.as_ref().filter(|of| of.sequence == record.sequence);
-            let done = partial.map_or(0, |partial| partial.done);
+            let already_done = partial.map_or(0, |partial| partial.done);
             let opened = kpl::open(&record);
-            let mark = Mark { index: self.next, last: true };
+            let mark = Mark { index: self.next_index, last: true };
             let item = |what| Entry::Item(Item { mark, record, what });
             let entry = match opened {
                 Unpacked::Plain => item(Disposition::Handle),
@@ -110,20 +120,21 @@ impl Sieve {
                     item(Disposition::Broken(malformed.to_string().into()))
                 }
                 Unpacked::Users(mut users) => {
-                    users.pass_to(done);
-                    sifted.outside += self.outside(&users);
+                    users.pass_to(already_done);
+                    page.outside_hash_range += self.count_outside(&users);
                     match users.len() {
+                        // Nothing is left to handle, but the checkpoint can pass the record only as an item.
                         0 => item(Disposition::Pass),
-                        _ => Entry::Aggregate { index: self.next, users },
+                        _ => Entry::Aggregate { index: self.next_index, users },
                     }
                 }
             };
-            self.next += entry.len();
-            sifted.entries.push(entry);
+            self.next_index += entry.len();
+            page.entries.push(entry);
         }
     }
 
-    fn outside(&self, users: &Users) -> u64 {
+    fn count_outside(&self, users: &Users) -> u64 {
         self.hash_range.as_ref().map_or(0, |range| users.outside(range))
     }
 }

@@ -1,4 +1,7 @@
 //! Records a reader's failures, and reports one that has lasted (§log-obstacles).
+//!
+//! Consecutive failures form a *streak*, which fails the run if it is long enough when the reader stops. Throttling and
+//! a lack of memory are *contention*, which often passes, and is logged only after a minute.
 
 use std::sync::Arc;
 
@@ -7,6 +10,7 @@ use tokio::time::Instant;
 use crate::engine::failure::{FailureTracker, Operation};
 use crate::engine::held_shard::HeldShard;
 use crate::engine::timing::LONGEST_RUN;
+use crate::record::Record;
 use crate::report::problem::{Cause, Problem, Signature};
 use crate::source::{Retrieved, ShardPhase, SourceError, SourceErrorKind};
 
@@ -16,7 +20,7 @@ pub(super) struct ReadFailures {
     pub(super) tracker: FailureTracker,
     /// Whether any page has arrived.
     pub(super) has_read: bool,
-    called: Instant,
+    call_started_at: Instant,
     /// When a malformed reply was last logged.
     warned_at: Option<Instant>,
 }
@@ -24,21 +28,25 @@ pub(super) struct ReadFailures {
 impl ReadFailures {
     pub(super) fn new(shard: Arc<HeldShard>) -> Self {
         let tracker = FailureTracker::default();
-        Self { shard, tracker, has_read: false, called: Instant::now(), warned_at: None }
+        Self { shard, tracker, has_read: false, call_started_at: Instant::now(), warned_at: None }
     }
 
-    pub(super) fn start_call(&mut self) {
-        self.called = Instant::now();
+    pub(super) fn note_call_start(&mut self) {
+        self.call_started_at = Instant::now();
     }
 
     /// Records a failed call. Returns the error if it cannot be retried.
     pub(super) fn record(&mut self, error: SourceError) -> Result<(), SourceError> {
         let kind = error.kind();
+        // The cursor replaces an expired iterator by itself, so that is retried, and needs no warning.
         if !error.is_transient() && kind != SourceErrorKind::ExpiredIterator {
             return Err(error);
         }
-        self.shard.context.counters.throttled.add((kind == SourceErrorKind::Throttled).into());
-        self.add(error);
+
+        if kind == SourceErrorKind::Throttled {
+            self.shard.context.counters.throttled.add(1);
+        }
+        self.extend_streak(error);
         if kind != SourceErrorKind::ExpiredIterator {
             self.tracker.log_unless_brief_contention();
         }
@@ -62,7 +70,9 @@ impl ReadFailures {
 
     /// Ends the failure if a page makes progress, and records a malformed reply.
     pub(super) fn observe(&mut self, page: &Retrieved) {
-        if page.records.last().map(|record| &record.sequence) > page.after.as_ref() {
+        // A new record is progress even in a malformed reply, which then starts a new streak.
+        let is_new = |last: &Record| page.after.as_ref().is_none_or(|after| last.sequence > *after);
+        if page.records.last().is_some_and(is_new) {
             self.tracker.clear();
         }
         if let Some(what) = page.malformed {
@@ -76,21 +86,22 @@ impl ReadFailures {
                 );
             }
             let text = format!("reading {} gave a malformed reply: {what}", self.shard);
-            self.add(SourceError::new(SourceErrorKind::Unavailable, text));
+            self.extend_streak(SourceError::new(SourceErrorKind::Unavailable, text));
         }
+        // Any conclusive reply shows that reading works, even an empty one.
         if page.phase != ShardPhase::Unclear {
             self.tracker.clear();
         }
     }
 
-    fn add(&mut self, error: SourceError) {
+    fn extend_streak(&mut self, error: SourceError) {
         // Once pages have arrived, one slow call is no lasting failure.
-        let began = if self.has_read { Instant::now() } else { self.called };
+        let began = if self.has_read { Instant::now() } else { self.call_started_at };
         self.tracker.record_since(began, error);
     }
 
     /// The error for a shard that makes no progress although its calls succeed.
-    pub(super) fn stall(&self, behind_ms: Option<u64>) -> Problem {
+    pub(super) fn stall_error(&self, behind_ms: Option<u64>) -> Problem {
         let text = format!(
             "{} returns no new records, and its lag of {} ms does not fall even after reopening: \
              check that its position is within the stream's retention",
@@ -101,12 +112,17 @@ impl ReadFailures {
     }
 
     /// The failure that has lasted until the reader stopped, if any. `unanswered` is the call that was in flight.
-    pub(super) fn lasting(&self, unanswered: Option<(&'static str, Instant)>) -> Option<Problem> {
+    pub(super) fn lasting_failure(
+        &self,
+        unanswered: Option<(&'static str, Instant)>,
+    ) -> Option<Problem> {
         let run = &self.shard.context.run;
         let operation = if self.has_read { Operation::Read } else { Operation::FirstRead };
         if self.tracker.problem().is_some() {
             return self.tracker.run_error(operation, run);
         }
+
+        // A call that hangs has returned no error yet, but the run must not report success either.
         let (call, since) = unanswered?;
         let shard = &self.shard;
         let waited = since.elapsed();

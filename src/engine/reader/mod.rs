@@ -1,4 +1,11 @@
 //! The reader of one shard: fetches pages a batch ahead of the handler, and passes their records to the lanes.
+//!
+//! - A *lane* is a queue of records with its own processor. An *item* is a record, or one user record of an aggregate.
+//!   Items are indexed in shard order, and the *watermark* tracks up to where all are done.
+//! - The *tip* is the position after the shard's newest record. A source that reports no lag only *presumes* it after a
+//!   few empty pages, and on request *confirms*, with many more, that it has read up to a time.
+//! - A *bounded read* ends at an arrival time, `until`, and *excludes* later records.
+//! - A page needs a *reservation* in the memory budget and, under a CPU quota, a *permit*.
 
 mod entries;
 mod failures;
@@ -14,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 #[cfg(any(feature = "lambda", feature = "cli"))]
 pub(crate) use self::entries::unpack;
-use self::entries::{Sieve, Sifted};
+use self::entries::{PagePreparer, PreparedPage};
 use self::failures::ReadFailures;
 use self::start::StartPosition;
 use self::until::Until;
@@ -63,22 +70,21 @@ pub(crate) struct Read {
 pub(super) struct Reader {
     shard: Arc<HeldShard>,
     lanes: Lanes,
-    sieve: Sieve,
+    preparer: PagePreparer,
     gap_terms: GapTerms,
     /// When reading began, by the service's clock.
-    began: Timestamp,
-    /// Whether earlier runs' progress through empty pages is lost, and no record has come since. Presuming the tip as
-    /// early as they did would then never get further.
-    repeats_silence: bool,
+    began_at: Timestamp,
+    /// Whether this run crosses the same empty pages as an earlier one, whose iterator has expired. It must not presume
+    /// the tip before a record arrives, or every run would stop at the same page.
+    recrosses_empty_pages: bool,
     /// The shard's part of the memory budget.
     share: Share,
-    /// Set if each batch is an invocation of a function, and only its size limits it.
     invocations: Option<Invocations>,
     /// The record limit of the latest request.
     limit: u32,
     /// The lag that the latest page reported, and whether the shard had more.
     behind_ms: Option<u64>,
-    has_more: bool,
+    has_backlog: bool,
     /// When the latest page arrived, or reading began.
     last_page_at: Instant,
     last_page_bytes: usize,
@@ -86,7 +92,8 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Reads from `start` until `stop` is cancelled, the lease is lost or the shard ends.
+    /// Reads from `start` until `stop` is cancelled, the lease is lost or the shard ends. Dropping `lanes` at the end
+    /// tells the processors that no more records follow.
     pub(super) async fn read(
         shard: Arc<HeldShard>,
         cursors: &dyn CursorFactory,
@@ -107,60 +114,68 @@ impl Reader {
             facts: stream.clone(),
             buffer: Box::new(context.budget.buffer()),
         };
-        let sieve = Sieve {
+        let preparer = PagePreparer {
             not_before: start.not_before,
             until: context.read.until.map(Until::new),
             opens_aggregates: context.deaggregate,
             partial: start.progress.partial,
             hash_range: shard.hash_range,
-            next: 0,
+            next_index: 0,
         };
         let largest = stream.largest_record();
         let has_lanes = context.read.lanes.get() > 1;
         let mut reader = Self {
             shard: shard.clone(),
             lanes,
-            sieve,
+            preparer,
             gap_terms: start.gap_terms,
-            began: stream.now(None),
-            repeats_silence: start.has_lost_iterator,
+            began_at: stream.now(None),
+            recrosses_empty_pages: start.has_lost_iterator,
             share: context.budget.share(context.stream.name(), largest, has_lanes),
-            invocations: invocations(&shard),
+            invocations: invocations_for_advice(&shard),
             limit: 0,
             behind_ms: None,
-            has_more: false,
+            has_backlog: false,
             last_page_at: Instant::now(),
             last_page_bytes: 0,
             failures: ReadFailures::new(shard.clone()),
         };
-        let mut pages = cursors.open(&shard.id, from);
+
+        let mut cursor = cursors.open(&shard.id, from);
         let end = tokio::select! {
             biased;
             () = shard.lease.cancelled() => ReadEnd::Stopped,
             () = stop.cancelled() => ReadEnd::Stopped,
-            end = reader.read_pages(&mut *pages) => end,
+            end = reader.read_pages(&mut *cursor) => end,
         };
         if let ReadEnd::Failed(error) = &end
-            && reader.sieve.next > 0
+            && reader.preparer.next_index > 0
         {
             // The worker reports it only once the earlier records are handled, which may take the whole run.
             tracing::warn!(event = "read_stopped", %error, "stopped reading shard after an error");
         }
-        let failing = reader.failures.lasting(pages.unanswered());
-        let behind_ms = reader.behind_ms.filter(|_| failing.is_none());
-        let stalled = pages.is_stalled().then(|| reader.failures.stall(reader.behind_ms));
-        Read { end, behind_ms, unread: stalled.or(failing) }
+
+        let mut unread = reader.failures.lasting_failure(cursor.unanswered());
+        // After a lasting failure, the lag of the last page is out of date.
+        let behind_ms = if unread.is_some() { None } else { reader.behind_ms };
+        if cursor.is_stalled() {
+            unread = Some(reader.failures.stall_error(reader.behind_ms));
+        }
+        Read { end, behind_ms, unread }
     }
 
-    /// Cancel-safe: records that were fetched but not passed on are fetched again by the next owner.
-    async fn read_pages(&mut self, pages: &mut dyn ShardCursor) -> ReadEnd {
+    /// Reads and passes on pages. A transient error is retried at once, since the cursor does the waiting. Cancel-safe:
+    /// records that were fetched but not passed on are fetched again by the next owner.
+    async fn read_pages(&mut self, cursor: &mut dyn ShardCursor) -> ReadEnd {
         loop {
-            pages.confirm_up_to(self.awaited_time());
-            let passed = match self.next_page(pages).await {
-                Ok((page, reservation)) => self.pass_on(page, reservation, pages),
+            cursor.confirm_up_to(self.time_to_confirm());
+            let passed = match self.next_page(cursor).await {
+                Ok((page, reservation)) => self.pass_on(page, reservation, cursor),
                 Err(error) => {
+                    // Partly filled batches must not wait for a page that has failed.
                     self.lanes.coming(false);
                     if error.is_cut_short() {
+                        // A reply that timed out or was truncated would fail again at the same size.
                         self.share.cut_short(self.limit);
                     }
                     self.failures.record(error).map(|()| None)
@@ -174,41 +189,49 @@ impl Reader {
         }
     }
 
-    /// The next time up to which the reader must know that it has every record.
-    fn awaited_time(&self) -> Option<Timestamp> {
+    /// The earliest unconfirmed time up to which the reader must be sure that it has every record: to close an idle
+    /// tumbling window, to end a bounded read, or because a presumed tip is not enough for this run.
+    fn time_to_confirm(&self) -> Option<Timestamp> {
         let window = self.shard.window.as_ref().and_then(|window| window.progress().idle_at());
-        let until = self.sieve.until.map(|until| until.over_at());
+        let until = self.preparer.until.map(|until| until.completes_at());
         let confirmed_to = lock(&self.shard.activity).confirmed_to;
         // A scheduled run may presume the tip, because the next one continues there. A local run may be the only one.
         let run = &self.shard.context.run;
-        let must_confirm = self.repeats_silence || (run.is_local && run.stop_when_caught_up);
-        let times = [window, until, must_confirm.then_some(self.began)];
-        times.into_iter().flatten().filter(|time| Some(*time) > confirmed_to).min()
+        let must_confirm = self.recrosses_empty_pages || (run.is_local && run.stop_when_caught_up);
+        let began_at = if must_confirm { Some(self.began_at) } else { None };
+
+        let is_unconfirmed = |time: &Timestamp| confirmed_to.is_none_or(|to| *time > to);
+        [window, until, began_at].into_iter().flatten().filter(is_unconfirmed).min()
     }
 
     /// Waits for a page, and for the memory that it takes.
     async fn next_page(
         &mut self,
-        pages: &mut dyn ShardCursor,
+        cursor: &mut dyn ShardCursor,
     ) -> Result<(Retrieved, Reservation), SourceError> {
-        self.failures.start_call();
-        // The end of a shard may be reported without a page, and so without room.
+        self.failures.note_call_start();
+
+        // The cursor awaits `room` when it is ready to fetch, which sets these two. It may report the end of a shard
+        // without doing so.
         let mut allowance = None;
         let mut permit = None;
         let room = async {
             let (reservation, admitted) = self.wait_for_room().await;
             let cost = self.page_cost();
             let (limit, page) = self.share.page(reservation, &cost);
-            self.lanes.coming(self.has_more);
-            self.failures.start_call();
+            self.lanes.coming(self.has_backlog);
+            // The wait for room is no part of the call.
+            self.failures.note_call_start();
             self.limit = limit.min(self.lanes.page_limit());
             permit = admitted;
             PageBound { limit: self.limit, memory: allowance.insert(Arc::new(page)).clone() }
         };
-        let page = pages.next(pin!(room)).await?;
+        let page = cursor.next(pin!(room)).await?;
+
+        // The reservation has grown while the reply arrived. It carries the permit until the records are handled.
         let reservation = allowance.and_then(|allowance| allowance.take());
         let mut reservation = reservation.unwrap_or_else(|| self.share.nothing());
-        reservation.attach(self.shard.context.capacity.page_arrived(permit, self.load(&page)));
+        reservation.attach(self.shard.context.capacity.page_arrived(permit, self.page_load(&page)));
         self.last_page_at = Instant::now();
         self.last_page_bytes = page.size.total;
         Ok((page, reservation))
@@ -221,13 +244,17 @@ impl Reader {
         let began = Instant::now();
         self.lanes.wanted().await;
         let mut reservation = self.wait_for_memory().await;
-        let expected = (self.failures.has_read && !self.has_more).then_some(self.last_page_bytes);
+
+        // At the tip a page is expected to be like the last. Any other may be as large as fits.
+        let is_at_tip = self.failures.has_read && !self.has_backlog;
+        let expected_bytes = if is_at_tip { Some(self.last_page_bytes) } else { None };
         let capacity = self.shard.context.capacity.clone();
-        let mut turn = pin!(capacity.admit_page(expected));
+        let mut turn = pin!(capacity.admit_page(expected_bytes));
         let permit = match turn.as_mut().now_or_never() {
             Some(permit) => permit,
             None => {
-                // The shards ahead may need this memory, or the permit of a batch that waits for this page.
+                // Hold nothing while queueing, or the shards ahead could wait for this one. They may need this memory,
+                // or the permit that a partly filled batch keeps for as long as it expects this page.
                 drop(reservation);
                 self.lanes.coming(false);
                 let permit = turn.await;
@@ -235,6 +262,7 @@ impl Reader {
                 permit
             }
         };
+
         self.failures.tracker.resume(streak, began.elapsed());
         (reservation, permit)
     }
@@ -264,92 +292,117 @@ impl Reader {
         }
     }
 
-    /// What a page shows of the shard's traffic.
-    fn load(&self, page: &Retrieved) -> PageLoad {
+    /// What a page shows of the shard's traffic, for the advice on CPU. `last_page_at` must still be the previous page's.
+    fn page_load(&self, page: &Retrieved) -> PageLoad {
         let interval = self.last_page_at.elapsed();
         let arrival = |record: Option<&Record>| record?.arrived_at;
         let ends = arrival(page.records.first()).zip(arrival(page.records.last()));
-        // A page that reaches the tip has all that was written since the previous one.
-        let span = ends.filter(|_| page.more.is_some()).map(|(first, last)| last.since(first));
+        let written_in = match ends {
+            Some((first, last)) if page.more.is_some() => last.since(first),
+            // A page that reaches the tip has all that was written since the previous one.
+            _ => interval,
+        };
         PageLoad {
             bytes: page.size.total,
             records: page.records.len(),
             invocations: self.invocations,
-            written_in: span.unwrap_or(interval),
+            written_in,
             interval,
             poll: self.shard.context.read.pages.poll,
         }
     }
 
-    /// Sends a page's records to the lanes. Returns why reading ends, if it does.
+    /// Sends a page's records to the lanes, and notes the position after it. Returns why reading ends, if it does. Fails
+    /// if records before the page have expired unread (a *gap*), and the subscription is set to fail on that.
     fn pass_on(
         &mut self,
         page: Retrieved,
         mut reservation: Reservation,
-        pages: &dyn ShardCursor,
+        cursor: &dyn ShardCursor,
     ) -> Result<Option<ReadEnd>, SourceError> {
         self.observe(&page);
         let is_at_tip = page.phase == ShardPhase::Open && page.tip >= Tip::Presumed;
+        // A tip without a time, as on a table's stream, resets the shard's lag but is no position to resume at.
         let is_quiet = is_at_tip && page.read_to.is_none() && page.behind_ms == Some(0);
         let confirmed_to = page.confirmed_to;
         let Retrieved { records, size, after, gap, behind_ms, read_to, at, phase, more, .. } = page;
         if let Some(gap) = gap {
             let HeldShard { context, id, stream, lease, .. } = &*self.shard;
             gap::report_in_shard(context, &**stream, id, &gap, self.gap_terms)?;
-            lease.watermark().skip_gap(self.sieve.next);
+            lease.watermark().skip_gap(self.preparer.next_index);
         }
-        let newest = records.last().map(|record| record.arrived_at.unwrap_or(at));
-        let entries = self.entries(records, after);
-        self.note_activity(newest, is_at_tip, confirmed_to);
-        if let Some(until) = &mut self.sieve.until {
-            let confirmed = confirmed_to.map(|time| ReadTo { time, is_all: true });
-            read_to.into_iter().chain(confirmed).for_each(|read_to| until.advance_to(read_to));
+
+        let newest_arrival = records.last().map(|record| record.arrived_at.unwrap_or(at));
+        let entries = self.prepare_entries(records, after);
+        self.note_activity(newest_arrival, is_at_tip, confirmed_to);
+
+        // Empty pages can complete a bounded read, too.
+        if let Some(until) = &mut self.preparer.until {
+            if let Some(read_to) = read_to {
+                until.advance_to(read_to);
+            }
+            if let Some(time) = confirmed_to {
+                until.advance_to(ReadTo { time, is_all: true });
+            }
         }
-        let is_over = self.sieve.until.is_some_and(|until| until.is_over());
-        let more = more.filter(|_| !is_over);
-        self.has_more = more.is_some();
+        let is_complete = self.preparer.until.is_some_and(|until| until.is_complete());
+        let next_page_at = if is_complete { None } else { more };
+        self.has_backlog = next_page_at.is_some();
+
+        // The reservation was an estimate, and records may have been dropped since.
         let total = entries.iter().map(Entry::size).sum();
-        let left = reservation.settle(self.page_cost().of(PageBytes { total, ..size }));
-        let room = if self.has_more { left } else { usize::MAX };
-        let is_on_its_way = more.is_some_and(|at| at <= Instant::now() + READ_INTERVAL);
+        let spare_bytes = reservation.settle(self.page_cost().of(PageBytes { total, ..size }));
+        // A partly filled batch waits for more records only if the next page comes soon or, with a batching window,
+        // while it holds less than `room`: it must not take the memory of a backlog's next page.
+        let room = if self.has_backlog { spare_bytes } else { usize::MAX };
+        let is_on_its_way = next_page_at.is_some_and(|at| at <= Instant::now() + READ_INTERVAL);
         self.lanes.send(entries, behind_ms, is_on_its_way, room, reservation);
-        let has_excluded = self.sieve.leaves_out();
+
+        if is_complete {
+            return Ok(Some(ReadEnd::Until { goes_on: false }));
+        }
+        let has_excluded = self.preparer.has_excluded();
         match phase {
-            _ if is_over => return Ok(Some(ReadEnd::Until { goes_on: false })),
-            // A later run still has to read the excluded records.
+            // The shard must not be marked as finished: a later run still has to read the excluded records.
             ShardPhase::Ended if has_excluded => return Ok(Some(ReadEnd::Until { goes_on: true })),
             ShardPhase::Ended => return Ok(Some(ReadEnd::Closed)),
+            // An inconclusive reply gives no position to store. The next page should settle it.
             ShardPhase::Unclear => return Ok(None),
             ShardPhase::Open | ShardPhase::Closed => {}
         }
-        // A later run can use the bookmark only if all earlier records were passed on.
+
+        // A later run that resumed at the bookmark would skip the excluded records.
         if !has_excluded {
             self.shard.lease.watermark().note_position(ReaderPosition {
-                index: self.sieve.next,
-                bookmark: pages.bookmark(),
+                index: self.preparer.next_index,
+                bookmark: cursor.bookmark(),
                 at,
                 read_to: read_to.map(|read_to| read_to.time),
                 is_quiet,
             });
         }
-        // A closed shard is read to its end.
+
+        // A busy shard never shows its tip, so reading past the start time counts too. A closed one is read to its end.
         let has_caught_up = is_at_tip
-            || (phase == ShardPhase::Open && read_to.is_some_and(|to| to.covers(self.began)));
-        Ok((has_caught_up && self.shard.context.run.stop_when_caught_up)
-            .then_some(ReadEnd::CaughtUp))
+            || (phase == ShardPhase::Open && read_to.is_some_and(|to| to.covers(self.began_at)));
+        if has_caught_up && self.shard.context.run.stop_when_caught_up {
+            return Ok(Some(ReadEnd::CaughtUp));
+        }
+        Ok(None)
     }
 
+    /// Publishes what a page shows, for the idle exit and for closing idle windows. Its items must be indexed already.
     fn note_activity(
         &mut self,
-        newest: Option<Timestamp>,
+        newest_arrival: Option<Timestamp>,
         is_at_tip: bool,
         confirmed_to: Option<Timestamp>,
     ) {
-        self.repeats_silence &= newest.is_none();
+        self.recrosses_empty_pages &= newest_arrival.is_none();
         let mut activity = lock(&self.shard.activity);
         activity.confirmed_to = confirmed_to;
-        activity.last_arrival = activity.last_arrival.max(newest.unwrap_or_default());
-        activity.tip = is_at_tip.then_some(self.sieve.next);
+        activity.last_arrival = activity.last_arrival.max(newest_arrival.unwrap_or_default());
+        activity.tip = is_at_tip.then_some(self.preparer.next_index);
     }
 
     /// Updates the size estimate and the failure tracker from a page.
@@ -368,23 +421,29 @@ impl Reader {
         self.failures.observe(page);
     }
 
-    /// Turns the records after `after` into entries for the lanes.
-    fn entries(&mut self, records: Vec<Record>, after: Option<SequenceNumber>) -> Vec<Entry> {
-        let index = self.sieve.next;
-        let Sifted { entries, begins_at, left_out, outside } =
-            self.sieve.sift(records, after.as_ref());
+    /// Turns the records after `after` into entries for the lanes, and tells the watermark what it must know of them.
+    fn prepare_entries(
+        &mut self,
+        records: Vec<Record>,
+        after: Option<SequenceNumber>,
+    ) -> Vec<Entry> {
+        let index = self.preparer.next_index;
+        let PreparedPage { entries, begins_at, after_excluded, outside_hash_range } =
+            self.preparer.prepare(records, after.as_ref());
         if let Some(at) = begins_at {
             self.shard.lease.watermark().note_page_start(index, at);
         }
-        if let Some(index) = left_out {
+        if let Some(index) = after_excluded {
             self.shard.lease.watermark().stop_before(index);
         }
-        self.shard.context.counters.outside_hash_range.add(outside);
+        self.shard.context.counters.outside_hash_range.add(outside_hash_range);
         entries
     }
 }
 
-fn invocations(shard: &HeldShard) -> Option<Invocations> {
+/// How records are divided into invocations, if each batch invokes a function and only its size limits it. A larger
+/// batch would then save CPU, which the run may advise.
+fn invocations_for_advice(shard: &HeldShard) -> Option<Invocations> {
     let read = &shard.context.read;
     (shard.has_remote_handler() && read.filter.is_none() && !read.transactions.is_on())
         .then_some(Invocations { batch_size: read.batch_size, lanes: read.lanes.get() })

@@ -25,23 +25,23 @@ use crate::time::Timestamp;
 pub(crate) struct Until {
     end: Timestamp,
     /// Whether a record was excluded.
-    has_left_out: bool,
-    is_over: bool,
+    has_excluded: bool,
+    is_complete: bool,
 }
 
 impl Until {
     pub(crate) fn new(end: Timestamp) -> Self {
-        Self { end, has_left_out: false, is_over: false }
+        Self { end, has_excluded: false, is_complete: false }
     }
 
     /// Whether every record that arrived before the end time has been read.
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_over
+    pub(crate) fn is_complete(&self) -> bool {
+        self.is_complete
     }
 
     /// Whether a record was excluded.
-    pub(crate) fn has_left_out(&self) -> bool {
-        self.has_left_out
+    pub(crate) fn has_excluded(&self) -> bool {
+        self.has_excluded
     }
 
     /// Truncates `records` at the first one that arrived at or after the end time. Returns the later records that must
@@ -49,22 +49,23 @@ impl Until {
     pub(crate) fn cut(&mut self, records: &mut Vec<Record>) -> Option<Vec<Record>> {
         let is_late = |record: &Record, end| record.arrived_at.is_some_and(|at| at >= end);
         let first = records.iter().position(|record| is_late(record, self.end))?;
-        let mut behind = records.split_off(first);
-        self.has_left_out = true;
-        self.is_over |= behind.iter().any(|record| is_late(record, self.end + ARRIVAL_SKEW));
-        behind.retain(|record| !is_late(record, self.end));
-        Some(behind)
+        let mut later = records.split_off(first);
+        self.has_excluded = true;
+        self.is_complete |= later.iter().any(|record| is_late(record, self.end + ARRIVAL_SKEW));
+        later.retain(|record| !is_late(record, self.end));
+        Some(later)
     }
 
     /// Notes that the shard has been read up to a time, by the service's clock.
     pub(crate) fn advance_to(&mut self, read: ReadTo) {
-        self.is_over |=
-            read.time >= if read.is_all { self.over_at() } else { self.end + ARRIVAL_SKEW };
+        // Unless the shard has nothing more, an earlier record may still follow within the skew.
+        let needed = if read.is_all { self.completes_at() } else { self.end + ARRIVAL_SKEW };
+        self.is_complete |= read.time >= needed;
     }
 
     /// The earliest time at which a shard without further records completes the read.
-    pub(crate) fn over_at(&self) -> Timestamp {
-        self.end + if self.has_left_out { ARRIVAL_SKEW } else { CLOCK_RESOLUTION }
+    pub(crate) fn completes_at(&self) -> Timestamp {
+        self.end + if self.has_excluded { ARRIVAL_SKEW } else { CLOCK_RESOLUTION }
     }
 }
 
@@ -91,13 +92,13 @@ mod tests {
             records.into_iter().map(time).collect::<Vec<_>>()
         };
         let mut until = Until::new(END);
-        let behind = until.cut(&mut records).map(times);
-        assert_eq!(until.has_left_out(), behind.is_some());
-        (times(records), behind, until.is_over())
+        let later = until.cut(&mut records).map(times);
+        assert_eq!(until.has_excluded(), later.is_some());
+        (times(records), later, until.is_complete())
     }
 
     #[test]
-    fn what_arrived_before_the_end_is_kept_wherever_it_lies() {
+    fn records_before_the_end_time_are_kept_in_any_order() {
         assert_eq!(cut(&[1, 999]), (vec![1, 999], None, false));
         assert_eq!(cut(&[1, 1_000, 999, 1_059, 998]), (vec![1], Some(vec![999, 998]), false));
         assert_eq!(cut(&[1_060, 999]), (vec![], Some(vec![999]), true), "a minute past the end");
@@ -105,11 +106,11 @@ mod tests {
     }
 
     #[test]
-    fn where_nothing_comes_the_services_clock_ends_the_read() {
-        let over = |has_left_out, is_all, secs| {
-            let mut until = Until { has_left_out, ..Until::new(END) };
+    fn services_clock_ends_the_read_of_a_quiet_shard() {
+        let over = |has_excluded, is_all, secs| {
+            let mut until = Until { has_excluded, ..Until::new(END) };
             until.advance_to(ReadTo { time: Timestamp::from_secs(secs), is_all });
-            until.is_over()
+            until.is_complete()
         };
         assert!(!over(false, true, 1_000) && over(false, true, 1_001));
         assert!(!over(true, true, 1_059) && over(true, true, 1_060));

@@ -1,58 +1,78 @@
 //! The age of a shard's stored position, which decides whether a gap is suspected when the shard is opened. Pure.
+//!
+//! A *gap* is records that expired unread. It is suspected if the position is before the *horizon*, which is now less the
+//! retention. A *probe* then reopens the shard before that position, to see if its record is still there. A *young* shard
+//! was created after the horizon, and so has lost nothing.
 
 use super::StartTerms;
+use crate::engine::gap::WantedFrom;
 use crate::engine::timing::CLOCK_RESOLUTION;
 use crate::lease::{Resume, Row};
 use crate::record::position::is_ahead;
 use crate::source::profile::TipEvidence;
 use crate::time::Timestamp;
 
-/// The time up to which the shard is done, if its position is older than the retention.
+/// The time up to which the shard is done, if its position is older than the retention. `None` if either is unknown.
 pub(super) fn expired_position(
     row: &Row,
     resume: &Resume,
     terms: &StartTerms,
 ) -> Option<Timestamp> {
-    let position = row.passed_at().max(resume.empty_at).or(resume.waits_since)?;
+    // The later of the checkpointed record's arrival and the time up to which the shard was empty after it.
+    let read_to = row.passed_at().max(resume.empty_at);
+    // A shard with neither is as old as the wait of its first record.
+    let position = read_to.or(resume.waits_since)?;
     // The record that waits after the position may still be there.
     let done_at = position.max(resume.waits_since.unwrap_or(position));
     let horizon = terms.now - terms.retention?;
-    // Empty pages never move the position. A probe would drop the iterator, and every run would read the same ones.
-    let is_fresh = |at: Timestamp| terms.now.since(at) < terms.profile.stored_iterator_age;
+
+    // If a source reports no lag, its empty pages never move the position. A probe would drop the iterator, and every
+    // run would read the same ones.
     let can_resume = terms.profile.tip != TipEvidence::Lag
         && done_at > horizon
-        && resume.iterator.as_ref().is_some_and(|issued| is_fresh(issued.at));
-    (position < horizon && !can_resume).then_some(done_at)
+        && resume.iterator.as_ref().is_some_and(|issued| terms.is_fresh(issued));
+    if position < horizon && !can_resume { Some(done_at) } else { None }
 }
 
-/// Since when the records of a shard without a position have been waiting, if it is to be read `since` a time.
+/// Since when the records of a shard without a checkpoint have been waiting, if it is to be read `since` a time.
 ///
-/// That is normally now. If no row shows that an old shard was ever read, they have waited since the stream was opened.
-/// A shard that follows a lost parent takes that one's time, and so begins with a gap.
+/// That is normally now. A time before the horizon makes the reader suspect a gap.
 pub(super) fn waiting_since(row: &Row, since: Option<Timestamp>, terms: &StartTerms) -> Timestamp {
-    // The epoch stands for the trim horizon. Nothing arrived before the stream was created.
-    let time = since.filter(|since| *since > Timestamp::default());
-    let created_at = terms.created_at.filter(|at| time.is_some() && !is_ahead(*at, terms.now));
+    // The epoch stands for the oldest record, and is no start time.
+    let start_time = since.filter(|since| *since > Timestamp::default());
+    // Nothing arrived before the stream was created. A creation time in the future is wrong, and would hide a gap.
+    let created_at = terms.created_at.filter(|at| !is_ahead(*at, terms.now));
+    let start_time = start_time.map(|time| time.max(created_at.unwrap_or(time)));
+
+    // An operator wants the records from the reset's time or, after a reset to the oldest, those that were left then.
     if row.is_newly_reset() {
-        let wanted_from = time.max(created_at).or(terms.reset_at);
-        // A young shard has lost nothing, however long ago that was.
-        let has_expired =
-            |from: &Timestamp| terms.retention.is_some_and(|all| *from < terms.now - all);
-        return wanted_from
-            .filter(|from| !(terms.is_young && has_expired(from)))
-            .unwrap_or(terms.now);
+        let Some(wanted_from) = start_time.or(terms.reset_at) else { return terms.now };
+        let has_expired = terms.retention.is_some_and(|all| wanted_from < terms.now - all);
+        return if has_expired && terms.is_young { terms.now } else { wanted_from };
     }
-    let since = since.max(created_at);
+
     let Some(retention) = terms.retention else { return terms.now };
-    if let Some(parent) = terms.lost_parent.filter(|_| !row.is_begun_by_us()) {
-        let expired = terms.now - retention - CLOCK_RESOLUTION;
-        return parent.0.map_or(expired, |from| from.min(expired));
+    let horizon = terms.now - retention;
+    // The shard has been read, only from another start.
+    if row.is_begun_by_us() {
+        return terms.now;
     }
-    // A replay wants everything from its start. What had expired before the stream was opened is reported then.
-    let is_replay =
-        |since: &Timestamp| terms.until.is_some() && *since >= terms.opened_at - retention;
-    let wanted_from = since.filter(is_replay).or(since.max(Some(terms.opened_at)));
-    let is_unread = !row.is_begun_by_us() && !terms.is_young;
-    let expired = wanted_from.filter(|from| is_unread && *from < terms.now - retention);
-    expired.map_or(terms.now, |from| from.min(terms.opened_at))
+    // A parent has expired unfinished. Its child must begin with that gap, however young it is.
+    if let Some(WantedFrom(parent_wanted_from)) = terms.lost_parent {
+        let expired = horizon - CLOCK_RESOLUTION;
+        return parent_wanted_from.map_or(expired, |from| from.min(expired));
+    }
+    if terms.is_young {
+        return terms.now;
+    }
+
+    // No row shows that this old shard was ever read. Records that had expired when the stream was first opened were
+    // reported then. A bounded read whose start was still retained then wants everything from that start.
+    let wanted_from = match start_time.or(since) {
+        Some(since) if terms.until.is_some() && since >= terms.opened_at - retention => since,
+        Some(since) => since.max(terms.opened_at),
+        None => terms.opened_at,
+    };
+    // By `opened_at` the caller recognises a shard whose row may merely have been deleted.
+    if wanted_from < horizon { wanted_from.min(terms.opened_at) } else { terms.now }
 }

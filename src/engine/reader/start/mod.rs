@@ -1,4 +1,9 @@
 //! Chooses where to start reading a shard (§checkpoint-wins, §children-inherit).
+//!
+//! Beside its checkpoint, a row has *progress*: the finished part of an aggregate (`partial`), and a `resume` point with
+//! an iterator and the time up to which the shard was empty. Its `since` is the time at which the shard was started, and
+//! its `start_at` one to which an operator has reset it; in both, the epoch stands for the oldest record. A *gap* is
+//! records that expired unread.
 
 mod age;
 
@@ -7,7 +12,7 @@ use std::time::Duration;
 use self::age::{expired_position, waiting_since};
 use crate::engine::gap::{GapTerms, WantedFrom};
 use crate::engine::timing::{CLOCK_RESOLUTION, LATE_VISIBILITY};
-use crate::lease::{Checkpoint, Progress, Resume, Row};
+use crate::lease::{Checkpoint, IssuedIterator, Progress, Resume, Row};
 pub(crate) use crate::lineage::Inherited;
 use crate::record::SequenceNumber;
 use crate::record::position::{BoundedRead, Position, is_ahead};
@@ -41,6 +46,13 @@ pub(crate) struct StartTerms {
     /// Now, by Kinesis's clock.
     pub(crate) now: Timestamp,
     pub(crate) profile: SourceProfile,
+}
+
+impl StartTerms {
+    /// Whether a stored iterator is recent enough to be used.
+    fn is_fresh(&self, issued: &IssuedIterator) -> bool {
+        self.now.since(issued.at) < self.profile.stored_iterator_age
+    }
 }
 
 /// Where to start reading, and why.
@@ -111,58 +123,76 @@ impl StartPosition {
 ///
 /// A recent iterator is preferred to these positions, as is a time up to which no record follows the position. Kinesis
 /// may return hours of inactivity as a long series of empty pages, which a run may not get through.
-pub(crate) fn begin(row: &Row, inherited: Inherited, terms: &StartTerms) -> Option<StartPosition> {
+pub(crate) fn choose_start(
+    row: &Row,
+    inherited: Inherited,
+    terms: &StartTerms,
+) -> Option<StartPosition> {
     let bounds = terms.until.map(|until| BoundedRead { start_at: terms.start_at, until });
     if row.is_finished() || bounds.is_some_and(|bounds| row.is_read_to_bound(bounds)) {
         return None;
     }
-    let stored = stored(row, inherited, terms);
-    // Without a checkpoint, stored progress is valid only if the shard was opened as it would be now.
+
+    let stored = stored_or_initial(row, inherited, terms);
     let mut progress = row.progress();
+    // Without a checkpoint, stored progress is valid only if the shard was opened as it would be now.
     if row.checkpoint.is_none() && row.since != stored.since {
         let waits_since = Some(waiting_since(row, stored.since, terms));
+        // The tool may have placed the shard inside an aggregate, together with the reset.
         let kept = if row.is_newly_reset() { progress } else { Progress::default() };
         progress = Progress { resume: Some(Resume { waits_since, ..Resume::default() }), ..kept };
     }
+
     let mut resume = progress.resume.clone().unwrap_or_default();
     let past_retention = expired_position(row, &resume, terms);
-    let not_before = stored.not_before.map(|time| terms.profile.arrival_at(time));
-    // Where shards expire all the time, one without a row is the ordinary result of a long outage. A bounded read that
-    // has ended long ago leaves such shards too.
-    let is_over =
-        terms.until.zip(terms.retention).is_some_and(|(until, all)| until < terms.now - all);
-    let is_excused =
-        terms.profile.finished_row_life.is_none() || terms.has_finished_parent || is_over;
     let gap_terms = GapTerms {
         wanted_from: WantedFrom(row.passed_at().max(resume.empty_at).max(resume.waits_since)),
-        may_have_lost_row: is_excused
-            && terms.lost_parent.is_none()
-            && past_retention == Some(terms.opened_at),
+        may_have_lost_row: may_have_lost_row(past_retention, terms),
     };
-    let mut begin = StartPosition { past_retention, gap_terms, progress, not_before, ..stored };
-    let is_inside = begin.progress.partial.is_some();
-    if is_inside {
+    // Rounded down as the source rounds arrival times, or records just after that time would be skipped.
+    let not_before = stored.not_before.map(|time| terms.profile.arrival_at(time));
+    let mut position = StartPosition { past_retention, gap_terms, progress, not_before, ..stored };
+
+    let is_inside_aggregate = position.progress.partial.is_some();
+    if is_inside_aggregate {
         // The iterator points past the partly done aggregate.
         resume.iterator = None;
     }
-    go_on(&mut begin, row, resume, terms);
-    if is_inside && terms.deaggregate {
-        begin.origin = Origin::Partial;
+    apply_resume_point(&mut position, row, resume, terms);
+    if is_inside_aggregate && terms.deaggregate {
+        position.origin = Origin::Partial;
     }
-    if let Some(done_at) = past_retention.and(row.passed_at()).filter(|_| begin.after.is_some()) {
-        // Probe for a gap: if the checkpointed record is still there, nothing after it was lost.
-        begin.start = Start::AtTimestamp(done_at - LATE_VISIBILITY);
-        begin.iterator = None;
+
+    // Probe for a gap: if the checkpointed record is still there, nothing after it was lost.
+    if past_retention.is_some()
+        && position.after.is_some()
+        && let Some(checkpoint_at) = row.passed_at()
+    {
+        position.start = Start::AtTimestamp(checkpoint_at - LATE_VISIBILITY);
+        position.iterator = None;
     }
-    if let Start::AtTimestamp(time) = &mut begin.start {
-        // A future start time is read from now on; records that arrive before it are skipped anyway.
+    // The service rejects a future time, so read from now on. `not_before` skips the records that arrive too early.
+    if let Start::AtTimestamp(time) = &mut position.start {
         *time = (*time).min(terms.now - CLOCK_RESOLUTION);
     }
-    Some(begin)
+    Some(position)
 }
 
-/// The stored position, or the initial position of a shard that has none.
-fn stored(row: &Row, inherited: Inherited, terms: &StartTerms) -> StartPosition {
+/// Whether a suspected gap may only mean that the shard's row was deleted. It is then reported, but fails no run.
+fn may_have_lost_row(past_retention: Option<Timestamp>, terms: &StartTerms) -> bool {
+    // An old shard that no row shows as read has waited since the stream was opened.
+    let seems_unread = past_retention == Some(terms.opened_at) && terms.lost_parent.is_none();
+
+    // Where shards expire all the time, as a table's do, that is the ordinary result of a long outage, and a real loss.
+    // It is not after a finished parent, or after a bounded read that ended long ago, which leaves such shards too.
+    let shards_expire = terms.profile.finished_row_life.is_some();
+    let has_ended_long_ago =
+        terms.until.zip(terms.retention).is_some_and(|(until, all)| until < terms.now - all);
+    seems_unread && (!shards_expire || terms.has_finished_parent || has_ended_long_ago)
+}
+
+/// The checkpoint; or else the time of a reset, the start that the shard inherits, or the subscription's start.
+fn stored_or_initial(row: &Row, inherited: Inherited, terms: &StartTerms) -> StartPosition {
     if let Some(Checkpoint::At(sequence)) = &row.checkpoint {
         return StartPosition::after(sequence);
     }
@@ -173,6 +203,7 @@ fn stored(row: &Row, inherited: Inherited, terms: &StartTerms) -> StartPosition 
         Some(_) => return StartPosition::at_horizon(Origin::Reset),
         None => {}
     }
+
     let inherited = match inherited {
         // A parent was mistakenly opened at a future time. A child that inherited it would read nothing.
         Inherited::Since(time) if is_ahead(time, terms.now) => Inherited::Nothing,
@@ -191,26 +222,29 @@ fn stored(row: &Row, inherited: Inherited, terms: &StartTerms) -> StartPosition 
     }
 }
 
-/// Resumes where an earlier run stopped, if that improves on the stored position.
-fn go_on(begin: &mut StartPosition, row: &Row, resume: Resume, terms: &StartTerms) {
-    let is_fresh = |at: Timestamp| terms.now.since(at) < terms.profile.stored_iterator_age;
-    begin.has_lost_iterator = resume.iterator.as_ref().is_some_and(|issued| !is_fresh(issued.at));
-    let issued = resume.iterator.filter(|issued| is_fresh(issued.at));
+/// Resumes where an earlier run stopped, if that improves on `position`. A time is set beside the iterator, in case the
+/// service rejects that.
+fn apply_resume_point(position: &mut StartPosition, row: &Row, resume: Resume, terms: &StartTerms) {
+    position.has_lost_iterator = resume.iterator.as_ref().is_some_and(|it| !terms.is_fresh(it));
+    let issued = resume.iterator.filter(|issued| terms.is_fresh(issued));
+
     // Ignore a future time: records may still arrive before it.
     let empty_at = resume.empty_at.filter(|at| !is_ahead(*at, terms.now));
-    let empty = empty_at.map(|at| after_silence(at, resume.told_at.unwrap_or(at)));
-    let is_further = |time: &Timestamp| match &begin.start {
+    // Somewhat before `empty_at`, because arrival times step back and records can appear late.
+    let reopen_at = empty_at.map(|at| after_silence(at, resume.told_at.unwrap_or(at)));
+    let is_further = |time: &Timestamp| match &position.start {
         Start::TrimHorizon => true,
         Start::AtTimestamp(stored) => time > stored,
         Start::AfterSequenceNumber(_) => row.passed_at().is_none_or(|at| at < *time),
     };
-    let further = empty.filter(is_further);
-    if issued.is_some() || further.is_some() {
-        begin.origin = Origin::Resume;
+    let reopen_at = reopen_at.filter(is_further);
+
+    if issued.is_some() || reopen_at.is_some() {
+        position.origin = Origin::Resume;
     }
-    begin.iterator = issued.map(|issued| issued.iterator);
-    if let Some(time) = further {
-        begin.start = Start::AtTimestamp(time);
+    position.iterator = issued.map(|issued| issued.iterator);
+    if let Some(time) = reopen_at {
+        position.start = Start::AtTimestamp(time);
     }
 }
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::lease::{Behind, IssuedIterator, Partial};
+use crate::lease::{Behind, Partial};
 
 const OPENED: Timestamp = Timestamp::from_secs(1_000);
 const NOW: Timestamp = Timestamp::from_secs(1_000_000);
@@ -34,7 +34,7 @@ fn sequence(text: &str) -> SequenceNumber {
     SequenceNumber::parse(text).unwrap()
 }
 
-/// A row that tells of an iterator and of an empty page, each so many seconds old.
+/// A row with an iterator and an `empty_at`, each so many seconds old.
 fn progress(checkpoint: Option<&str>, iterator: Option<u64>, empty: Option<u64>) -> Row {
     let mut row = row(checkpoint);
     let iterator = iterator
@@ -46,14 +46,14 @@ fn progress(checkpoint: Option<&str>, iterator: Option<u64>, empty: Option<u64>)
 }
 
 fn begun(row: &Row, start_at: Position) -> StartPosition {
-    begin(row, Inherited::Nothing, &terms(start_at)).unwrap()
+    choose_start(row, Inherited::Nothing, &terms(start_at)).unwrap()
 }
 
 #[test]
 fn a_stored_checkpoint_wins_over_start_at() {
     // §checkpoint-wins
-    let begin =
-        begin(&row(Some("17")), Inherited::Beginning, &terms(Position::TrimHorizon)).unwrap();
+    let begin = choose_start(&row(Some("17")), Inherited::Beginning, &terms(Position::TrimHorizon))
+        .unwrap();
     assert_eq!(begin.start, Start::AfterSequenceNumber(sequence("17")));
     assert_eq!((begin.origin, begin.after), (Origin::Checkpoint, Some(sequence("17"))));
 }
@@ -61,7 +61,7 @@ fn a_stored_checkpoint_wins_over_start_at() {
 #[test]
 fn a_finished_shard_is_not_read() {
     let terms = terms(Position::TrimHorizon);
-    assert_eq!(begin(&row(Some("SHARD_END")), Inherited::Nothing, &terms), None);
+    assert_eq!(choose_start(&row(Some("SHARD_END")), Inherited::Nothing, &terms), None);
 }
 
 #[test]
@@ -73,17 +73,17 @@ fn latest_means_since_the_stream_was_first_opened() {
 }
 
 #[test]
-fn a_child_goes_on_at_its_beginning_whatever_start_at_says() {
+fn child_starts_at_its_beginning_despite_start_at() {
     // §children-inherit
     let time = Position::AtTimestamp(Timestamp::from_secs(5));
     for start_at in [Position::Latest, Position::TrimHorizon, time] {
-        let begin = begin(&row(None), Inherited::Beginning, &terms(start_at)).unwrap();
+        let begin = choose_start(&row(None), Inherited::Beginning, &terms(start_at)).unwrap();
         assert_eq!((begin.start, begin.not_before), (Start::TrimHorizon, None));
     }
 }
 
 #[test]
-fn a_time_ahead_of_kinesis_is_not_asked_for_and_holds_all_the_same() {
+fn future_start_opens_now_and_skips_earlier_records() {
     // A time ahead of the service's clock is refused.
     let later = NOW + DAY;
     let begin = begun(&row(None), Position::AtTimestamp(later));
@@ -92,13 +92,13 @@ fn a_time_ahead_of_kinesis_is_not_asked_for_and_holds_all_the_same() {
 }
 
 #[test]
-fn a_child_does_not_wait_for_a_time_to_come_that_its_parent_was_opened_at_by_mistake() {
+fn child_does_not_inherit_a_future_start() {
     // §no-start-ahead
     let inherited = Inherited::Since(NOW + DAY);
-    let begin = begin(&row(None), inherited, &terms(Position::TrimHorizon)).unwrap();
+    let begin = choose_start(&row(None), inherited, &terms(Position::TrimHorizon)).unwrap();
     assert_eq!((begin.start, begin.not_before), (Start::TrimHorizon, None));
     let soon = NOW + std::time::Duration::from_secs(60);
-    let begin = super::begin(&row(None), Inherited::Since(soon), &terms(Position::TrimHorizon));
+    let begin = choose_start(&row(None), Inherited::Since(soon), &terms(Position::TrimHorizon));
     assert_eq!(begin.unwrap().not_before, Some(soon), "clocks differ by that much");
 }
 
@@ -115,7 +115,7 @@ fn an_iterator_is_used_for_four_minutes() {
 }
 
 #[test]
-fn what_was_told_is_void_once_the_checkpoint_was_moved() {
+fn moved_checkpoint_voids_the_resume_point() {
     // §bound-to-the-checkpoint
     let mut row = progress(Some("17"), Some(1), Some(1));
     row.checkpoint = Some("18".parse().unwrap());
@@ -125,7 +125,7 @@ fn what_was_told_is_void_once_the_checkpoint_was_moved() {
 }
 
 #[test]
-fn a_shard_that_was_empty_is_read_from_an_hour_before_that_if_the_checkpoint_is_older() {
+fn quiet_shard_reopens_an_hour_before_it_was_empty() {
     // §resume
     let empty = Start::AtTimestamp(seconds_ago(7_200));
     for (done, start, origin) in [
@@ -141,9 +141,9 @@ fn a_shard_that_was_empty_is_read_from_an_hour_before_that_if_the_checkpoint_is_
     }
 }
 
-/// §resume: an hour before that was told, for what comes late, and a minute before it, as arrivals step back.
+/// §resume: an hour before it was observed, for late records, and a minute before `empty_at`, as arrivals step back.
 #[test]
-fn a_shard_that_was_read_in_part_is_read_on_from_there() {
+fn resume_time_allows_for_late_records_and_skew() {
     for (empty, start) in [(60, 3_700), (3_600, 3_700), (3_700, 3_760), (80_000, 80_060)] {
         let row = Row {
             checkpoint_at: Some(seconds_ago(99_999)),
@@ -156,7 +156,7 @@ fn a_shard_that_was_read_in_part_is_read_on_from_there() {
 
 /// §distrust-one-reply: also in a row that an earlier release has written.
 #[test]
-fn a_record_that_waits_since_before_a_shard_was_empty_is_not_jumped() {
+fn resuming_does_not_skip_a_waiting_record() {
     let mut row =
         Row { checkpoint_at: Some(seconds_ago(90_000)), ..progress(Some("17"), None, Some(60)) };
     row.resume.as_mut().unwrap().value.waits_since = Some(seconds_ago(20_000));
@@ -165,7 +165,7 @@ fn a_record_that_waits_since_before_a_shard_was_empty_is_not_jumped() {
 }
 
 #[test]
-fn a_shard_that_was_opened_at_a_time_keeps_it_until_it_has_a_checkpoint() {
+fn start_time_is_kept_until_the_first_checkpoint() {
     // §durable-latest, §resume
     let row = Row { since: Some(OPENED), ..progress(None, Some(1), Some(600)) };
     let begin = begun(&row, Position::Latest);
@@ -177,7 +177,7 @@ fn a_shard_that_was_opened_at_a_time_keeps_it_until_it_has_a_checkpoint() {
 
 #[test]
 fn a_start_at_that_was_changed_before_the_first_checkpoint_is_obeyed() {
-    // §resume: without a checkpoint, what was told belongs to the way the shard was opened.
+    // §resume: without a checkpoint, the progress belongs to the way the shard was opened.
     let row = Row { since: Some(OPENED), ..progress(None, Some(1), Some(600)) };
     let begin = begun(&row, Position::TrimHorizon);
     assert_eq!((begin.iterator, begin.start), (None, Start::TrimHorizon));
@@ -185,7 +185,7 @@ fn a_start_at_that_was_changed_before_the_first_checkpoint_is_obeyed() {
 }
 
 #[test]
-fn inside_an_aggregate_the_checkpoint_is_the_place_to_begin() {
+fn partly_done_aggregate_ignores_the_iterator() {
     // §inside-an-aggregate
     let mut row =
         Row { checkpoint_at: Some(seconds_ago(9)), ..progress(Some("17"), Some(1), Some(1)) };
@@ -201,24 +201,24 @@ fn inside_an_aggregate_the_checkpoint_is_the_place_to_begin() {
 }
 
 #[test]
-fn a_shard_that_was_read_so_far_is_done_unless_its_checkpoint_was_moved() {
+fn bounded_read_stays_complete_until_the_checkpoint_moves() {
     // §ends-at-a-time
     let mut row = progress(Some("17"), None, None);
     if let Some(progress) = &mut row.resume {
         progress.value.read_until = Some(seconds_ago(100));
     }
     let until = |secs| StartTerms { until: Some(seconds_ago(secs)), ..terms(Position::Latest) };
-    assert_eq!(begin(&row, Inherited::Nothing, &until(100)), None);
-    assert_eq!(begin(&row, Inherited::Nothing, &until(101)), None);
-    assert!(begin(&row, Inherited::Nothing, &until(99)).is_some(), "a later end");
-    assert!(begin(&row, Inherited::Nothing, &terms(Position::Latest)).is_some(), "no end");
+    assert_eq!(choose_start(&row, Inherited::Nothing, &until(100)), None);
+    assert_eq!(choose_start(&row, Inherited::Nothing, &until(101)), None);
+    assert!(choose_start(&row, Inherited::Nothing, &until(99)).is_some(), "a later end");
+    assert!(choose_start(&row, Inherited::Nothing, &terms(Position::Latest)).is_some(), "no end");
     row.checkpoint = Some("3".parse().unwrap());
-    assert!(begin(&row, Inherited::Nothing, &until(100)).is_some(), "an operator's reset");
+    assert!(choose_start(&row, Inherited::Nothing, &until(100)).is_some(), "an operator's reset");
 }
 
-/// §ends-at-a-time: it may have more where it begins earlier.
+/// §ends-at-a-time: an earlier start may find more records.
 #[test]
-fn a_shard_without_a_checkpoint_was_read_so_far_by_a_read_that_began_as_this_one_does() {
+fn bounded_read_without_a_checkpoint_counts_only_for_the_same_start() {
     let beginnings =
         [Position::Latest, Position::TrimHorizon, Position::AtTimestamp(seconds_ago(900))];
     for read in beginnings {
@@ -229,14 +229,14 @@ fn a_shard_without_a_checkpoint_was_read_so_far_by_a_read_that_began_as_this_one
         }
         for start_at in beginnings {
             let terms = StartTerms { until: Some(seconds_ago(100)), ..terms(start_at) };
-            let is_done = begin(&row, Inherited::Nothing, &terms).is_none();
+            let is_done = choose_start(&row, Inherited::Nothing, &terms).is_none();
             assert_eq!(is_done, read == start_at, "{read:?} {start_at:?}");
         }
     }
 }
 
 #[test]
-fn a_position_is_past_retention_if_all_that_is_known_of_it_is() {
+fn position_expires_by_its_latest_known_time() {
     // §gap-is-counted
     let day = DAY.as_secs();
     for (done, empty, expected) in [
@@ -251,13 +251,13 @@ fn a_position_is_past_retention_if_all_that_is_known_of_it_is() {
         let found = begun(&row, Position::Latest).past_retention;
         assert_eq!(found, expected.map(seconds_ago), "{done:?} {empty:?}");
         let fallback = StartTerms { retention: None, ..terms(Position::Latest) };
-        assert_eq!(begin(&row, Inherited::Nothing, &fallback).unwrap().past_retention, None);
+        assert_eq!(choose_start(&row, Inherited::Nothing, &fallback).unwrap().past_retention, None);
     }
 }
 
 /// What is known of a shard without a checkpoint is its first record, or when it was begun.
 #[test]
-fn what_has_waited_for_longer_than_the_retention_is_past_it() {
+fn record_waiting_beyond_the_retention_is_a_suspected_gap() {
     // §gap-is-counted
     let day = DAY.as_secs();
     let waiting = |checkpoint, secs| {
@@ -268,15 +268,15 @@ fn what_has_waited_for_longer_than_the_retention_is_past_it() {
     let past = |row: &Row| begun(row, Position::TrimHorizon).past_retention;
     assert_eq!(past(&waiting(None, day + 1)), Some(seconds_ago(day + 1)));
     assert_eq!(past(&waiting(None, day)), None);
-    // Opened otherwise now, what was told is void.
+    // Another start voids the stored progress.
     assert_eq!(begun(&waiting(None, day + 1), Position::Latest).past_retention, None);
-    // The position is past it, and may be refused; what waits behind it is not.
+    // The position has expired, and may be rejected; the record after it has not.
     let row = Row { checkpoint_at: Some(seconds_ago(2 * day)), ..waiting(Some("17"), 60) };
     assert_eq!(past(&row), Some(seconds_ago(60)));
 }
 
 #[test]
-fn the_time_of_a_checkpoint_that_another_service_has_moved_is_not_believed() {
+fn arrival_time_of_a_moved_checkpoint_is_ignored() {
     // §gap-is-counted
     let day = DAY.as_secs();
     let mut row = Row {
@@ -289,7 +289,7 @@ fn the_time_of_a_checkpoint_that_another_service_has_moved_is_not_believed() {
 }
 
 #[test]
-fn a_shard_that_is_said_to_be_read_up_to_a_time_to_come_is_read_from_its_checkpoint() {
+fn future_empty_time_is_ignored() {
     for checkpoint in [None, Some("17")] {
         let mut row = progress(checkpoint, None, None);
         let stored = begun(&row, Position::TrimHorizon).start;
@@ -302,11 +302,11 @@ fn a_shard_that_is_said_to_be_read_up_to_a_time_to_come_is_read_from_its_checkpo
 
 /// §gap-is-counted: its first owner was killed at once, say, or all runs were full.
 #[test]
-fn a_shard_that_nobody_has_read_may_have_lost_what_came_since_the_stream_was_opened() {
+fn old_unread_shard_is_a_suspected_gap() {
     let latest = terms(Position::Latest);
     let horizon = terms(Position::TrimHorizon);
     let past = |row: &Row, inherited, terms: &StartTerms| {
-        begin(row, inherited, terms).unwrap().past_retention == Some(OPENED)
+        choose_start(row, inherited, terms).unwrap().past_retention == Some(OPENED)
     };
     for terms in [latest, horizon, terms(Position::AtTimestamp(seconds_ago(90_000)))] {
         assert!(past(&row(None), Inherited::Nothing, &terms));
@@ -322,7 +322,7 @@ fn a_shard_that_nobody_has_read_may_have_lost_what_came_since_the_stream_was_ope
     assert!(!past(&begun, Inherited::Nothing, &horizon), "it was read otherwise until now");
     assert!(
         !past(&progress(None, None, Some(60)), Inherited::Nothing, &latest),
-        "a hand has set it back"
+        "an operator has set it back"
     );
 }
 
@@ -330,7 +330,8 @@ fn a_shard_that_nobody_has_read_may_have_lost_what_came_since_the_stream_was_ope
 fn an_operators_time_wins_over_all_but_a_checkpoint() {
     let time = seconds_ago(60);
     let reset = |checkpoint, time| Row { start_at: Some(time), ..row(checkpoint) };
-    let at_time = begin(&reset(None, time), Inherited::Beginning, &terms(Position::TrimHorizon));
+    let at_time =
+        choose_start(&reset(None, time), Inherited::Beginning, &terms(Position::TrimHorizon));
     let at_time = at_time.unwrap();
     assert_eq!((at_time.start, at_time.origin), (Start::AtTimestamp(time), Origin::Reset));
     assert_eq!(begun(&reset(Some("7"), time), Position::Latest).origin, Origin::Checkpoint);
@@ -346,6 +347,9 @@ fn an_operators_time_wins_over_all_but_a_checkpoint() {
 fn a_creation_time_in_the_future_hides_no_gap() {
     let terms = StartTerms { created_at: Some(NOW + 1_000 * DAY), ..terms(Position::Latest) };
     for row in [row(None), Row { start_at: Some(OPENED), ..row(None) }] {
-        assert_eq!(begin(&row, Inherited::Nothing, &terms).unwrap().past_retention, Some(OPENED));
+        assert_eq!(
+            choose_start(&row, Inherited::Nothing, &terms).unwrap().past_retention,
+            Some(OPENED)
+        );
     }
 }
