@@ -1,7 +1,7 @@
 //! The part of the budget that a subscription's buffer takes.
 //!
 //! A buffer is held for as long as its shard is read, so it does not count as a page: it reduces the budget that the
-//! pages share.
+//! pages share. An eighth of that is the *reserve*, with which shards that hold nothing can always read small records.
 
 use std::sync::Arc;
 
@@ -42,9 +42,10 @@ impl BufferMemory for BufferReservation {
         if bytes > self.bytes && !fits {
             return false;
         }
+
         state.buffers = buffers;
         self.bytes = bytes;
-        self.budget.serve(state);
+        self.budget.serve_waiters(state);
         true
     }
 }
@@ -58,6 +59,7 @@ impl Drop for BufferReservation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::budget::RoomFor;
 
     /// §read-ahead-in-bounds
     #[test]
@@ -66,11 +68,11 @@ mod tests {
         let share = budget.share("orders", None, false);
         let mut one = budget.buffer();
         let mut other = budget.buffer();
-        let mut page = share.nothing();
+        let mut page = share.empty_reservation();
         assert!(one.try_resize(6_000) && !other.try_resize(1), "three eighths are admitted");
         assert!(one.try_resize(8_000) && !one.try_resize(8_001), "and may grow to half");
-        assert_eq!(page.room(false), 7_000 / 8, "pages share the other half");
-        assert_eq!(page.room(true), usize::MAX, "a single record still gets through");
+        assert_eq!(page.room(RoomFor::Page), 7_000 / 8, "pages share the other half");
+        assert_eq!(page.room(RoomFor::OneRecord), usize::MAX, "a single record still gets through");
         drop(one);
         page.settle(13_125);
         assert!(other.try_resize(1_000) && !other.try_resize(1_100), "the reserve stays free");

@@ -1,6 +1,7 @@
 //! What a page is expected to take, and how many records to request. Pure.
 //!
-//! A wrong estimate breaks no bound. It costs a call, and the quota for the records that were discarded.
+//! A wrong estimate breaks no bound. It costs a call, and the quota for the records that were discarded. *Room* is the
+//! memory that a page may take, and the *tip* is the position after a shard's newest record.
 
 use std::fmt;
 use std::sync::Arc;
@@ -61,8 +62,8 @@ pub(crate) struct PageSize {
 }
 
 impl PageSize {
-    /// The size to expect of the next record, if the page says anything about it.
-    pub(super) fn record(self) -> Option<usize> {
+    /// The size to expect of the next record, if the page shows any: its mean, or that of a larger discarded one.
+    pub(super) fn record_size(self) -> Option<usize> {
         self.bytes.checked_div(self.records).max(self.overflow).map(|size| size.max(1))
     }
 }
@@ -70,122 +71,131 @@ impl PageSize {
 /// What the shards of a stream have learned that is likely to hold for the others.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StreamEstimate {
-    record: Option<usize>,
-    in_time: InTime,
+    record_size: Option<usize>,
+    timeout_cap: TimeoutCap,
 }
 
 impl StreamEstimate {
     /// Includes what a shard has just learned. Large records are forgotten slowly, as every shard that expects too
     /// little wastes a page.
-    pub(super) fn update(&mut self, shard: Expected) {
-        self.record = shard.seen.max(self.record.map(|record| record - record / 8));
-        self.in_time = shard.in_time;
+    pub(super) fn update(&mut self, shard: ShardEstimate) {
+        self.record_size = shard.last_size.max(self.record_size.map(|record| record - record / 8));
+        self.timeout_cap = shard.timeout_cap;
     }
 }
 
 /// What the next page of a shard is expected to be.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Expected {
+pub(super) struct ShardEstimate {
     /// The record size of the shard's last page that had any.
-    seen: Option<usize>,
+    last_size: Option<usize>,
     /// The record size that decides the `Limit`. It falls gradually after large records.
-    record: Option<usize>,
+    record_size: Option<usize>,
     /// The size of the last page, if it reached the tip: the next one is expected to be like it.
-    at_tip: Option<usize>,
+    tip_page_bytes: Option<usize>,
     /// The largest record that the stream accepts. A backlog of unknown records is assumed to consist of such.
     largest: usize,
-    in_time: InTime,
+    timeout_cap: TimeoutCap,
 }
 
-impl Expected {
+impl ShardEstimate {
     /// Of a shard that has not been read yet.
-    pub(super) fn first(stream: StreamEstimate, largest: Option<usize>) -> Self {
+    pub(super) fn new(stream: StreamEstimate, largest: Option<usize>) -> Self {
         let largest = largest.unwrap_or(LARGEST_PAGE).max(1);
-        Self { seen: None, record: None, at_tip: None, largest, in_time: stream.in_time }
+        let timeout_cap = stream.timeout_cap;
+        Self { last_size: None, record_size: None, tip_page_bytes: None, largest, timeout_cap }
     }
 
     /// Uses the stream's record size if the shard has had no record yet.
-    pub(super) fn or_like(self, stream: impl FnOnce() -> StreamEstimate) -> Self {
-        Self { record: self.record.or_else(|| stream().record), ..self }
+    pub(super) fn or_stream_size(self, stream: impl FnOnce() -> StreamEstimate) -> Self {
+        Self { record_size: self.record_size.or_else(|| stream().record_size), ..self }
     }
 
     /// The estimate after this page.
     pub(super) fn after(mut self, page: PageSize) -> Self {
+        // A full page may have been ended by its limit, and then says nothing about the next one's size.
         let is_at_tip = page.behind_ms == Some(0) && page.records < page.limit as usize;
-        self.at_tip = is_at_tip.then_some(page.bytes);
-        if let Some(size) = page.record() {
-            self.seen = Some(size);
-            self.record = Some(size.max(self.record.unwrap_or(0) / 2));
+        self.tip_page_bytes = is_at_tip.then_some(page.bytes);
+        if let Some(size) = page.record_size() {
+            self.last_size = Some(size);
+            self.record_size = Some(size.max(self.record_size.unwrap_or(0) / 2));
         }
-        self.in_time.came(page);
+        self.timeout_cap.record_arrival(page);
         self
     }
 
     /// A page of at most `limit` records did not arrive in time.
-    pub(super) fn cut_short(&mut self, limit: u32) {
-        self.in_time.cut_short(limit);
+    pub(super) fn record_cut_short(&mut self, limit: u32) {
+        self.timeout_cap.record_cut_short(limit);
     }
 
     /// The room without which no call is made: for one more record like the last, if the shard is known to have one.
-    pub(super) fn need(self, cost: &PageCost) -> usize {
-        let record = self.seen.filter(|_| self.at_tip.is_none());
-        record.map_or(1, |record| self.reservation(record, cost))
+    pub(super) fn least_room(self, cost: &PageCost) -> usize {
+        match self.last_size {
+            Some(size) if self.tip_page_bytes.is_none() => self.bytes_to_reserve(size, cost),
+            _ => 1,
+        }
     }
 
     /// The `Limit` of a page that may take `room` bytes, and how many bytes to reserve for it. With many shards, each
     /// with an `even_share` of the budget, pages are smaller so that every shard has its turn sooner.
-    pub(super) fn page(self, room: usize, even_share: usize, cost: &PageCost) -> (u32, usize) {
-        let bytes = |records: usize| records.saturating_mul(self.record()).min(LARGEST_PAGE);
-        let full = (even_share.clamp(SMALL_PAGE, LARGE_PAGE) / self.record()).max(cost.batch_size);
+    pub(super) fn plan_page(self, room: usize, even_share: usize, cost: &PageCost) -> (u32, usize) {
+        let bytes = |records: usize| records.saturating_mul(self.record_size()).min(LARGEST_PAGE);
+        let full_page_records =
+            (even_share.clamp(SMALL_PAGE, LARGE_PAGE) / self.record_size()).max(cost.batch_size);
+
         // The largest number that fits, by bisection: a handler's memory need not grow in proportion.
         let mut limit = 1;
-        let mut too_many = full.min(MAX_RECORDS as usize) + 1;
+        let mut too_many = full_page_records.min(MAX_RECORDS as usize) + 1;
         while too_many - limit > 1 {
             let middle = usize::midpoint(limit, too_many);
-            match self.reservation(bytes(middle), cost) <= room {
-                true => limit = middle,
-                false => too_many = middle,
+            if self.bytes_to_reserve(bytes(middle), cost) <= room {
+                limit = middle;
+            } else {
+                too_many = middle;
             }
         }
+
         // Whole batches, since each call of a handler has a cost of its own.
         let limit = if limit > cost.batch_size { limit - limit % cost.batch_size } else { limit };
-        let limit = self.in_time.limit(limit as u32);
-        let expected = bytes(limit as usize).min(self.at_tip.unwrap_or(usize::MAX));
-        (limit, self.reservation(expected, cost))
+        let limit = self.timeout_cap.limit(limit as u32);
+        // A shard at its tip reserves little, but keeps its limit, so that a burst takes one call.
+        let expected = bytes(limit as usize).min(self.tip_page_bytes.unwrap_or(usize::MAX));
+        (limit, self.bytes_to_reserve(expected, cost))
     }
 
-    fn record(self) -> usize {
-        self.record.unwrap_or(if self.at_tip.is_some() { ASSUMED_RECORD } else { self.largest })
+    fn record_size(self) -> usize {
+        let assumed = if self.tip_page_bytes.is_some() { ASSUMED_RECORD } else { self.largest };
+        self.record_size.unwrap_or(assumed)
     }
 
     /// What to reserve for records of `bytes` in all: a third more, since a record arrives as base64 and sizes vary.
-    fn reservation(self, bytes: usize, cost: &PageCost) -> usize {
+    fn bytes_to_reserve(self, bytes: usize, cost: &PageCost) -> usize {
         let padded = |bytes: usize| bytes.div_ceil(3).saturating_mul(4);
-        cost.of(PageBytes { total: padded(bytes), largest: padded(self.record().min(bytes)) })
+        cost.of(PageBytes { total: padded(bytes), largest: padded(self.record_size().min(bytes)) })
     }
 }
 
-/// The most records that come in time, where a page did not.
+/// A cap on the `Limit`, after a page has not arrived in time.
 ///
-/// A page that takes longer than its call may is lost whole, and takes as long the next time. So half as
-/// many are asked for, down to one; and with each full page that comes a few more, so that a link that
-/// stays as slow is seldom asked for too much again.
+/// Such a page is lost whole, and would take as long the next time. So the cap halves, down to one. It grows by only an
+/// eighth with each full page, so that a link that stays as slow seldom times out again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct InTime(Option<u32>);
+pub(super) struct TimeoutCap(Option<u32>);
 
-impl InTime {
-    /// How many records to ask for, where there is room for so many.
+impl TimeoutCap {
+    /// The number of records to request, if there is `room` for so many.
     fn limit(self, room: u32) -> u32 {
         self.0.map_or(room, |max| max.min(room))
     }
 
-    /// A page of at most so many records did not come in time.
-    fn cut_short(&mut self, limit: u32) {
+    /// Halves the cap, after a page of at most `limit` records did not arrive in time.
+    fn record_cut_short(&mut self, limit: u32) {
         self.0 = Some((limit / 2).max(1));
     }
 
-    /// A page arrived in time.
-    fn came(&mut self, page: PageSize) {
+    /// Raises the cap if a page has reached it, and lifts it at the service's own limit.
+    fn record_arrival(&mut self, page: PageSize) {
         let Some(max) = self.0 else { return };
         if page.limit < max || page.records < max as usize {
             return;
@@ -200,17 +210,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_come_in_time_is_asked_for_in_halves_and_grows_back_slowly() {
-        let mut in_time = InTime::default();
-        assert_eq!(in_time.limit(MAX_RECORDS), MAX_RECORDS);
+    fn limit_halves_after_a_timeout_and_grows_back_slowly() {
+        let mut timeout_cap = TimeoutCap::default();
+        assert_eq!(timeout_cap.limit(MAX_RECORDS), MAX_RECORDS);
         let mut limits = Vec::new();
         for _ in 0..15 {
-            in_time.cut_short(in_time.limit(MAX_RECORDS));
-            limits.push(in_time.limit(MAX_RECORDS));
+            timeout_cap.record_cut_short(timeout_cap.limit(MAX_RECORDS));
+            limits.push(timeout_cap.limit(MAX_RECORDS));
         }
         assert_eq!(limits[..4], [5_000, 2_500, 1_250, 625]);
         assert_eq!(limits[13..], [1, 1]);
-        assert_eq!(in_time.limit(0), 0, "there is no room");
+        assert_eq!(timeout_cap.limit(0), 0, "there is no room");
 
         let page = |records: u32, limit| PageSize {
             records: records as usize,
@@ -219,18 +229,18 @@ mod tests {
             limit,
             behind_ms: Some(9),
         };
-        in_time.came(page(0, 1));
-        assert_eq!(in_time.limit(MAX_RECORDS), 1, "a page that is not full says nothing");
+        timeout_cap.record_arrival(page(0, 1));
+        assert_eq!(timeout_cap.limit(MAX_RECORDS), 1, "a page that is not full says nothing");
         let mut pages = 0;
-        while in_time != InTime::default() {
-            let limit = in_time.limit(MAX_RECORDS);
-            in_time.came(page(limit, limit));
-            let grown = in_time.limit(MAX_RECORDS);
+        while timeout_cap != TimeoutCap::default() {
+            let limit = timeout_cap.limit(MAX_RECORDS);
+            timeout_cap.record_arrival(page(limit, limit));
+            let grown = timeout_cap.limit(MAX_RECORDS);
             assert!(grown > limit && grown <= limit + (limit / 8).max(1), "{limit} {grown}");
             pages += 1;
         }
         assert!((50..100).contains(&pages), "{pages}");
-        in_time.came(page(9, 9));
-        assert_eq!(in_time, InTime::default());
+        timeout_cap.record_arrival(page(9, 9));
+        assert_eq!(timeout_cap, TimeoutCap::default());
     }
 }

@@ -1,6 +1,6 @@
-//! The memory that records take, given back by who holds them last (§read-ahead-in-bounds).
+//! The memory that records take, which is released with its last holder (§read-ahead-in-bounds).
 //!
-//! A plain record is an allocation of its own: it is gone when nobody holds it. The user records of an
+//! A plain record is an allocation of its own: it is freed when its batch is. The user records of an
 //! aggregate are slices of it, so one of them holds all of it.
 
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::Reservation;
 use crate::handler::ErasedHandler;
 
-/// What a lane's part of a page takes. The part itself holds it until all of it was looked at, and so does
+/// What a lane's part of a page takes. The part itself holds it until the lane has taken all its records, as does
 /// each batch with records of it.
 #[derive(Debug)]
 pub(crate) struct PartMemory {
@@ -27,34 +27,33 @@ impl PartMemory {
 #[derive(Debug, Default)]
 pub(crate) struct BatchMemory {
     parts: Vec<Arc<PartMemory>>,
-    /// How many bytes these are.
-    in_use: usize,
-    /// What was chosen from parts that are not held.
-    chosen: Option<(Reservation, usize)>,
+    parts_bytes: usize,
+    /// With a filter: the reservation for the matching records, whose parts are not held, and their bytes.
+    single_records: Option<(Reservation, usize)>,
 }
 
 impl BatchMemory {
-    /// The batch has records of this part, and holds all of it.
+    /// Keeps all of `part` reserved, because the batch has records of it.
     pub(crate) fn hold(&mut self, part: &Arc<PartMemory>) {
         if !self.parts.last().is_some_and(|last| Arc::ptr_eq(last, part)) {
-            self.in_use += part.own.bytes();
+            self.parts_bytes += part.own.bytes();
             self.parts.push(part.clone());
         }
     }
 
-    /// The batch has a record of this part that takes so many bytes, and holds nothing else of it.
-    pub(crate) fn choose(&mut self, part: &PartMemory, bytes: usize) {
-        self.chosen.get_or_insert_with(|| (part.own.empty(), 0)).1 += bytes;
+    /// Counts one record of `part` without holding the rest. [`Self::settle`] then reserves its `bytes`.
+    pub(crate) fn hold_record(&mut self, part: &PartMemory, bytes: usize) {
+        self.single_records.get_or_insert_with(|| (part.own.empty(), 0)).1 += bytes;
     }
 
     /// How many bytes it holds.
     pub(crate) fn bytes(&self) -> usize {
-        self.in_use + self.chosen.as_ref().map_or(0, |(chosen, _)| chosen.bytes())
+        self.parts_bytes + self.single_records.as_ref().map_or(0, |(reserved, _)| reserved.bytes())
     }
 
-    /// Accounts for what was chosen, and for what `handler` takes beside it.
+    /// Reserves the bytes of the single records, and what `handler` needs for them.
     pub(crate) fn settle(&mut self, handler: &dyn ErasedHandler) {
-        if let Some((reservation, bytes)) = &mut self.chosen {
+        if let Some((reservation, bytes)) = &mut self.single_records {
             let bytes = *bytes + handler.memory(*bytes);
             if bytes != reservation.bytes() {
                 reservation.settle(bytes);
@@ -62,10 +61,10 @@ impl BatchMemory {
         }
     }
 
-    /// The batch is done with.
+    /// Releases the memory of a batch that is done.
     pub(crate) fn give_back(&mut self) {
         self.parts.clear();
-        self.in_use = 0;
-        self.chosen = None;
+        self.parts_bytes = 0;
+        self.single_records = None;
     }
 }

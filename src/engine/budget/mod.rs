@@ -59,6 +59,7 @@ struct State {
     used: usize,
     /// The bytes that the buffers of subscriptions take. They are not part of `used`.
     buffers: usize,
+    /// The number of shards that are being read.
     shares: usize,
     /// Shards that hold nothing and have no room for one record, by order of arrival.
     waiters: BTreeMap<u64, Waiter>,
@@ -100,14 +101,22 @@ struct RoomRequest {
     reserved: usize,
     /// What its shard holds apart from that.
     held: usize,
-    /// Whether the room is for one record only.
-    is_single: bool,
+    room_for: RoomFor,
+    /// Whether the shard's records are divided among several concurrent queues.
     has_lanes: bool,
+}
+
+/// What room is requested for. One record may take more than a whole page may, or a large one would never be read.
+#[derive(Clone, Copy, Debug)]
+enum RoomFor {
+    OneRecord,
+    Page,
 }
 
 impl RoomRequest {
     /// For the next record of a shard that holds nothing.
-    const FIRST_RECORD: Self = Self { reserved: 0, held: 0, is_single: true, has_lanes: false };
+    const FIRST_RECORD: Self =
+        Self { reserved: 0, held: 0, room_for: RoomFor::OneRecord, has_lanes: false };
 }
 
 impl Budget {
@@ -144,7 +153,7 @@ impl Budget {
         self.total - state.buffers
     }
 
-    /// The same without its reserve.
+    /// The budget without the buffers and the reserve.
     fn pool(&self, state: &State) -> usize {
         self.for_pages(state) - self.for_pages(state) / RESERVE
     }
@@ -158,34 +167,39 @@ impl Budget {
     fn room(&self, state: &State, page: RoomRequest) -> usize {
         let oldest = state.waiters.first_key_value().map(|(_, waiter)| waiter);
         match oldest {
+            // No shard reads ahead while another has nothing to work on.
             Some(_) if page.held > 0 => 0,
-            Some(waiter) if waiter.has_priority => self.reserve(state, page),
+            // The free memory must add up for the oldest waiter.
+            Some(waiter) if waiter.has_priority => self.part_of_reserve(state, page),
             _ => self.room_without_waiters(state, page),
         }
     }
 
+    /// The most bytes that a page could take if no shard were waiting.
     fn room_without_waiters(&self, state: &State, page: RoomRequest) -> usize {
+        // Counted for the test that the work per shard does not grow with their number.
         visit();
-        let others = state.used - page.reserved;
+        let used_by_others = state.used - page.reserved;
         let free = self.free(state, page);
-        match page {
-            RoomRequest { held: 1.., .. } => {
-                let part = free / PART;
-                let surplus = free.saturating_sub(self.pool(state) / 2);
-                let for_lanes = if page.has_lanes { surplus.min(part) } else { 0 };
-                part.saturating_sub(page.held).max(for_lanes)
-            }
+        let part = free / PART;
+
+        // A shard that reads ahead gets the rest of its part. With lanes it gets more while half of the pool is free,
+        // so that a slow lane does not stop the others.
+        if page.held > 0 {
+            let surplus = free.saturating_sub(self.pool(state) / 2);
+            let for_lanes = if page.has_lanes { surplus.min(part) } else { 0 };
+            return part.saturating_sub(page.held).max(for_lanes);
+        }
+        match page.room_for {
             // No record is too large for ever: it gets through when only small pages are held.
-            RoomRequest { is_single: true, .. } if others <= self.for_pages(state) / RESERVE => {
-                usize::MAX
-            }
-            RoomRequest { is_single: true, .. } => free.max(self.reserve(state, page)),
-            RoomRequest { .. } => (free / PART).max(self.reserve(state, page)),
+            RoomFor::OneRecord if used_by_others <= self.for_pages(state) / RESERVE => usize::MAX,
+            RoomFor::OneRecord => free.max(self.part_of_reserve(state, page)),
+            RoomFor::Page => part.max(self.part_of_reserve(state, page)),
         }
     }
 
-    /// One shard's part of the reserve.
-    fn reserve(&self, state: &State, page: RoomRequest) -> usize {
+    /// One shard's part of the reserve, as far as that much is unused.
+    fn part_of_reserve(&self, state: &State, page: RoomRequest) -> usize {
         let total = self.for_pages(state);
         let part = total / RESERVE / state.shares.max(FEWEST_SHARES);
         part.min(total.saturating_sub(state.used - page.reserved))
@@ -203,7 +217,7 @@ impl Budget {
     }
 
     /// Serves the waiters that there is room for, and releases the lock.
-    fn serve(&self, mut state: MutexGuard<'_, State>) {
+    fn serve_waiters(&self, mut state: MutexGuard<'_, State>) {
         let mut served = Vec::new();
         while let Some(ticket) = self.next_waiter(&state)
             && let Some(mut waiter) = state.dequeue(ticket)
@@ -211,7 +225,8 @@ impl Budget {
             waiter.reservation.resize(&mut state, waiter.need);
             served.push(waiter);
         }
-        // A grant that nobody waits for any more is dropped, which takes the lock.
+
+        // Unlock first: if a waiter has left, its reservation is dropped here, which takes the lock again.
         drop(state);
         for Waiter { reservation, grant, .. } in served {
             let _ = grant.send(reservation);

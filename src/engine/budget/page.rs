@@ -38,9 +38,10 @@ impl PageMemory for PageAllowance {
         if cost <= self.reserved.load(Ordering::Relaxed) {
             return true;
         }
-        let before = (page.total > 0).then(|| self.cost.of(page));
+        let before = if page.total > 0 { Some(self.cost.of(page)) } else { None };
         let reserved = self.reservation().as_mut().and_then(|it| it.try_add(before, cost));
-        self.reserved.fetch_max(reserved.unwrap_or(0), Ordering::Relaxed);
-        reserved.is_some()
+        let Some(reserved) = reserved else { return false };
+        self.reserved.fetch_max(reserved, Ordering::Relaxed);
+        true
     }
 }

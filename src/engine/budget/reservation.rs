@@ -1,11 +1,14 @@
 //! Bytes of the budget that one shard holds.
+//!
+//! A shard's *part* is what it may hold, normally an eighth of the free memory. A page's *room* is the size to which
+//! its reservation may grow. *Waiters* are shards that hold nothing and queue for the memory of one record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-use super::{Budget, RoomRequest, State};
+use super::{Budget, RoomFor, RoomRequest, State};
 use crate::engine::capacity::Permit;
 
 /// What all reservations of one shard have in common.
@@ -34,8 +37,8 @@ impl Holder {
     }
 
     /// A request for a page that has so many bytes `reserved` already.
-    fn request(&self, reserved: usize, is_single: bool) -> RoomRequest {
-        RoomRequest { reserved, held: self.held() - reserved, is_single, has_lanes: self.has_lanes }
+    fn request(&self, reserved: usize, room_for: RoomFor) -> RoomRequest {
+        RoomRequest { reserved, held: self.held() - reserved, room_for, has_lanes: self.has_lanes }
     }
 
     /// A reservation of no bytes yet.
@@ -54,19 +57,20 @@ pub(crate) struct Reservation {
 
 impl Reservation {
     /// The most bytes that this could grow to now, for one record or for several.
-    pub(super) fn room(&self, is_single: bool) -> usize {
-        self.room_in(&self.holder.budget.state(), is_single)
+    pub(super) fn room(&self, room_for: RoomFor) -> usize {
+        self.room_in(&self.holder.budget.state(), room_for)
     }
 
     /// Grows towards `max` bytes without waiting. Returns `false`, and stays as it is, if not even `min` fit.
-    pub(super) fn try_grow(&mut self, min: usize, max: usize, is_single: bool) -> bool {
+    pub(super) fn try_grow(&mut self, min: usize, max: usize, room_for: RoomFor) -> bool {
         let holder = self.holder.clone();
         let mut state = holder.budget.state();
-        let room = self.room_in(&state, is_single);
-        if room >= min {
-            self.resize(&mut state, room.min(max).max(self.bytes));
+        let room = self.room_in(&state, room_for);
+        if room < min {
+            return false;
         }
-        room >= min
+        self.resize(&mut state, room.min(max).max(self.bytes));
+        true
     }
 
     /// Grows for one more record, with which the page takes `after` bytes; `before` is `None` for the first record.
@@ -75,24 +79,30 @@ impl Reservation {
         let holder = self.holder.clone();
         let budget = &holder.budget;
         let mut state = holder.budget.state();
-        let request = holder.request(self.bytes, false);
+
+        // A record must begin within the shard's part, so at most one ends beyond it.
+        let request = holder.request(self.bytes, RoomFor::Page);
         let part = budget.room(&state, request);
-        if before >= Some(part) {
+        if before.is_some_and(|before| before >= part) {
             return None;
         }
+
+        // It may end anywhere in free memory that no waiter needs: discarding it would mean receiving it twice.
         let free = if state.waiters.is_empty() { budget.free(&state, request) } else { 0 };
-        let room = self.room_in(&state, before.is_none());
+        let room_for = if before.is_none() { RoomFor::OneRecord } else { RoomFor::Page };
+        let room = self.room_in(&state, room_for);
         if after > room.max(free) {
             return None;
         }
+
         // A little more than is needed, so that the budget's lock is not taken for each record.
         let generous = after.saturating_add(after / 8).min(room);
         self.resize(&mut state, generous.max(after).max(self.bytes));
         Some(self.bytes.min(part))
     }
 
-    fn room_in(&self, state: &State, is_single: bool) -> usize {
-        let request = self.holder.request(self.bytes, is_single);
+    fn room_in(&self, state: &State, room_for: RoomFor) -> usize {
+        let request = self.holder.request(self.bytes, room_for);
         self.holder.budget.room(state, request).max(self.bytes)
     }
 
@@ -102,21 +112,22 @@ impl Reservation {
         self.bytes = bytes;
     }
 
-    /// Sets the size to what the records take. Returns how many more bytes the shard may hold.
+    /// Sets the size to what the records take, unchecked, since they are in memory already. If that frees memory, wakes
+    /// the shards that wait for it. Returns how many more bytes the shard may hold.
     pub(crate) fn settle(&mut self, bytes: usize) -> usize {
         let holder = self.holder.clone();
         let before = self.bytes;
         let mut state = holder.budget.state();
         self.resize(&mut state, bytes);
-        let left = holder.budget.room_without_waiters(&state, holder.request(0, false));
+        let left = holder.budget.room_without_waiters(&state, holder.request(0, RoomFor::Page));
         if bytes < before {
-            holder.budget.serve(state);
+            holder.budget.serve_waiters(state);
             holder.released.notify_waiters();
         }
         left
     }
 
-    /// Keeps `permit` until this reservation and all that are split from it are dropped.
+    /// Keeps a page's CPU `permit` until this reservation and all that are split from it are dropped.
     pub(crate) fn attach(&mut self, permit: Option<Permit>) {
         self.permit = permit.map(Arc::new);
     }
@@ -133,7 +144,7 @@ impl Reservation {
         self.holder.reservation()
     }
 
-    /// One of no budget that matters.
+    /// An empty reservation in a budget of its own.
     #[cfg(test)]
     pub(crate) fn nothing() -> Self {
         Holder::new(&Budget::new(1), false).reservation()

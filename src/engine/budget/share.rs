@@ -1,4 +1,7 @@
-//! One shard's access to the budget.
+//! One shard's access to the memory budget. It first reserves *room* for one record, and then grows that to a page.
+//!
+//! A shard that holds earlier pages is *reading ahead*. One that holds nothing and finds no room becomes a *waiter*
+//! in the budget's queue. While the oldest waiter has *priority*, the others get only a small *reserve*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,9 +9,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::estimate::{Expected, PageCost, PageSize, SMALL_PAGE};
+use super::estimate::{PageCost, PageSize, SMALL_PAGE, ShardEstimate};
 use super::reservation::Holder;
-use super::{Budget, PageAllowance, Reservation, Waiter};
+use super::{Budget, PageAllowance, Reservation, RoomFor, Waiter};
 use crate::util::backoff::Waits;
 
 /// How long a waiter has priority, and then does not: at first, and at most.
@@ -22,7 +25,7 @@ const RECHECK: Duration = Duration::from_secs(1);
 pub(crate) struct Share {
     holder: Arc<Holder>,
     stream: Arc<str>,
-    expected: Expected,
+    estimate: ShardEstimate,
 }
 
 impl Share {
@@ -33,8 +36,8 @@ impl Share {
         has_lanes: bool,
     ) -> Self {
         let of_stream = budget.state().streams.get(&stream).copied().unwrap_or_default();
-        let expected = Expected::first(of_stream, largest);
-        Self { holder: Holder::new(budget, has_lanes), stream, expected }
+        let estimate = ShardEstimate::new(of_stream, largest);
+        Self { holder: Holder::new(budget, has_lanes), stream, estimate }
     }
 
     /// Whether nothing of the shard is in memory.
@@ -43,23 +46,28 @@ impl Share {
     }
 
     /// A reservation of no bytes.
-    pub(crate) fn nothing(&self) -> Reservation {
+    pub(crate) fn empty_reservation(&self) -> Reservation {
         self.holder.reservation()
     }
 
-    /// Waits for room for the next record, and calls `waits` first if it has to. May be dropped at any await.
-    pub(crate) async fn room(&self, cost: &PageCost, waits: impl Fn()) -> Reservation {
-        let mut reservation = self.nothing();
+    /// Waits for room for the next record, and calls `on_wait` first if it has to. May be dropped at any await.
+    pub(crate) async fn reserve_record(&self, cost: &PageCost, on_wait: impl Fn()) -> Reservation {
+        let mut reservation = self.empty_reservation();
         loop {
+            // Before the attempt, so that a release right after it is not missed.
             let released = self.holder.released.notified();
-            let need = self.expected.need(cost);
+            let need = self.estimate.least_room(cost);
             let held = self.holder.held();
-            // Reading ahead in ever smaller pages would waste calls.
-            if reservation.try_grow(need.max(held.min(SMALL_PAGE) / 2), need, true) {
+            // Reading ahead in ever smaller pages would waste calls, so it needs room for half of what is held, up to
+            // half a small page.
+            let min_room = need.max(held.min(SMALL_PAGE) / 2);
+            if reservation.try_grow(min_room, need, RoomFor::OneRecord) {
                 return reservation;
             }
-            waits();
+
+            on_wait();
             if held > 0 {
+                // Only this shard's own releases notify it.
                 let _ = timeout(RECHECK, released).await;
             } else if let Some(granted) = self.wait_in_queue(need).await {
                 return granted;
@@ -67,11 +75,16 @@ impl Share {
         }
     }
 
+    /// Queues until `need` bytes are granted. The shard must hold nothing.
     async fn wait_in_queue(&self, need: usize) -> Option<Reservation> {
         let budget = &*self.holder.budget;
         let (grant, mut granted) = oneshot::channel();
-        let waiter = Waiter { need, has_priority: true, reservation: self.nothing(), grant };
+        let waiter =
+            Waiter { need, has_priority: true, reservation: self.empty_reservation(), grant };
         let ticket = Ticket { budget, number: budget.state().enqueue(waiter) };
+
+        // Priority lets memory add up for this waiter, but would starve the others if stuck shards hold what it needs.
+        // So it is on and off in turns, which get longer.
         let mut turn = TURNS.first;
         let mut has_priority = true;
         loop {
@@ -87,47 +100,48 @@ impl Share {
     }
 
     /// Grows the room for one record to a whole page, as far as is fair. Returns the page's `Limit`, too.
-    pub(crate) fn page(
+    pub(crate) fn grow_to_page(
         &self,
         mut reservation: Reservation,
         cost: &PageCost,
     ) -> (u32, PageAllowance) {
-        let room = reservation.room(false);
+        let room = reservation.room(RoomFor::Page);
         let budget = &self.holder.budget;
         let state = budget.state();
         let even_share = budget.for_pages(&state) / state.shares;
         drop(state);
-        let (limit, bytes) = self.expected().page(room, even_share, cost);
-        reservation.try_grow(0, bytes, false);
+        let (limit, bytes) = self.effective_estimate().plan_page(room, even_share, cost);
+        reservation.try_grow(0, bytes, RoomFor::Page);
         (limit, PageAllowance::new(reservation, cost.clone()))
     }
 
     /// What is expected of this shard; until it has had records, they are assumed to be like the stream's.
-    fn expected(&self) -> Expected {
+    fn effective_estimate(&self) -> ShardEstimate {
         let budget = &self.holder.budget;
-        self.expected
-            .or_like(|| budget.state().streams.get(&self.stream).copied().unwrap_or_default())
+        self.estimate.or_stream_size(|| {
+            budget.state().streams.get(&self.stream).copied().unwrap_or_default()
+        })
     }
 
-    /// A page of at most `limit` records did not arrive in time.
-    pub(crate) fn cut_short(&mut self, limit: u32) {
-        self.expected.cut_short(limit);
-        self.publish();
+    /// Asks for fewer records from now on, because a page of at most `limit` did not arrive in time.
+    pub(crate) fn record_cut_short(&mut self, limit: u32) {
+        self.estimate.record_cut_short(limit);
+        self.update_stream_estimate();
     }
 
-    /// The shard had a page like this.
-    pub(crate) fn saw(&mut self, page: PageSize) {
-        if page.record().is_none() {
-            self.expected = self.expected.after(page);
+    /// Updates the estimates from a page. An empty one says nothing about the stream's record size.
+    pub(crate) fn record_page(&mut self, page: PageSize) {
+        if page.record_size().is_none() {
+            self.estimate = self.estimate.after(page);
         } else {
-            self.expected = self.expected().after(page);
-            self.publish();
+            self.estimate = self.effective_estimate().after(page);
+            self.update_stream_estimate();
         }
     }
 
-    fn publish(&self) {
+    fn update_stream_estimate(&self) {
         let mut state = self.holder.budget.state();
-        state.streams.entry(self.stream.clone()).or_default().update(self.expected);
+        state.streams.entry(self.stream.clone()).or_default().update(self.estimate);
     }
 }
 
@@ -136,7 +150,7 @@ impl Drop for Share {
     fn drop(&mut self) {
         let mut state = self.holder.budget.state();
         state.shares -= 1;
-        self.holder.budget.serve(state);
+        self.holder.budget.serve_waiters(state);
     }
 }
 
@@ -152,7 +166,7 @@ impl Ticket<'_> {
         if let Some(waiter) = state.waiters.get_mut(&self.number) {
             waiter.has_priority = has_priority;
         }
-        self.budget.serve(state);
+        self.budget.serve_waiters(state);
     }
 }
 
@@ -160,6 +174,6 @@ impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         let mut state = self.budget.state();
         state.dequeue(self.number);
-        self.budget.serve(state);
+        self.budget.serve_waiters(state);
     }
 }

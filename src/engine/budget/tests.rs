@@ -24,7 +24,7 @@ fn cost() -> PageCost {
 /// The share of a shard with a backlog of records of this size.
 fn share(budget: &Arc<Budget>, record: usize) -> Share {
     let mut share = budget.share(&format!("a stream of {record} bytes"), Some(MIB), false);
-    share.saw(full(record));
+    share.record_page(full(record));
     share
 }
 
@@ -36,16 +36,16 @@ const EMPTY: PageSize =
     PageSize { records: 0, bytes: 0, overflow: None, limit: 100, behind_ms: Some(0) };
 
 async fn room(share: &Share) -> Reservation {
-    share.room(&cost(), || {}).await
+    share.reserve_record(&cost(), || {}).await
 }
 
 fn limit(share: &Share) -> u32 {
-    share.page(room(share).now_or_never().unwrap(), &cost()).0
+    share.grow_to_page(room(share).now_or_never().unwrap(), &cost()).0
 }
 
 /// Fetches as many of the `backlog`'s records as a reply has and as fit.
 fn fetch(share: &Share, room: Reservation, backlog: &[usize]) -> (PageSize, Reservation) {
-    let (limit, allowance) = share.page(room, &cost());
+    let (limit, allowance) = share.grow_to_page(room, &cost());
     let mut size = PageBytes::default();
     let mut records = 0;
     let mut overflow = None;
@@ -73,7 +73,7 @@ fn page(share: &Share, record: usize) -> Option<(usize, Reservation)> {
 }
 
 #[seeded::test]
-async fn with_plenty_of_memory_a_page_has_a_second_of_the_quota_or_a_batch() {
+async fn unconstrained_page_is_a_second_of_quota_or_a_batch() {
     let budget = Budget::new(300 * MIB);
     let limits = [100, KIB, MIB].map(|record| limit(&share(&budget, record)));
     assert_eq!(limits, [MAX_RECORDS, 2_000, 100]);
@@ -104,7 +104,7 @@ async fn a_page_that_is_larger_than_expected_is_truncated() {
     let mut share = share(&budget, 200);
     let (first, held) = fetch(&share, room(&share).await, &[480_000; 16]);
     assert_eq!((first.records, first.overflow), (4, Some(480_000)), "one ends beyond the part");
-    share.saw(first);
+    share.record_page(first);
     drop(held);
     let (second, _held) = fetch(&share, room(&share).await, &[480_000; 12]);
     assert_eq!((second.records, second.overflow), (2, None), "the estimate has caught up");
@@ -115,7 +115,7 @@ async fn a_page_that_is_larger_than_expected_is_truncated() {
 async fn only_one_record_ends_beyond_the_part_and_only_in_free_memory() {
     let budget = Budget::new(64 * MIB);
     let share = share(&budget, KIB);
-    let (_, allowance) = share.page(room(&share).await, &cost());
+    let (_, allowance) = share.grow_to_page(room(&share).await, &cost());
     let page = PageBytes::default().with(KIB);
     assert!(!allowance.try_fit(page, 56 * MIB), "the reserve stays free");
     assert!(allowance.try_fit(page, 13 * MIB) && allowance.try_fit(page, 10 * MIB));
@@ -128,7 +128,7 @@ async fn a_shard_with_lanes_reads_on_until_half_of_the_memory_is_taken() {
     for (lanes, mebibytes) in [(1, 5..=7), (5, 27..=28)] {
         let budget = Budget::new(64 * MIB);
         let mut share = budget.share("orders", Some(MIB), lanes > 1);
-        share.saw(full(KIB));
+        share.record_page(full(KIB));
         let _held: Vec<_> = std::iter::from_fn(|| page(&share, KIB)).take(1_000).collect();
         assert!(mebibytes.contains(&(budget.used() / MIB)), "{lanes}: {}", budget.used());
     }
@@ -187,7 +187,7 @@ async fn a_shard_that_holds_nothing_goes_before_one_that_reads_ahead() {
 }
 
 #[seeded::test]
-async fn a_waiter_that_leaves_holds_up_nobody() {
+async fn cancelled_waiter_does_not_block_the_queue() {
     let budget = Budget::new(MIB);
     let one = share(&budget, 10 * MIB);
     let other = share(&budget, 10 * MIB);
@@ -221,22 +221,22 @@ async fn shards_without_records_use_the_estimate_of_their_stream() {
     let budget = Budget::new(64 * MIB);
     let mut one = budget.share("orders", Some(MIB), false);
     let mut quiet = budget.share("orders", Some(MIB), false);
-    quiet.saw(EMPTY);
+    quiet.record_page(EMPTY);
     assert_eq!(limit(&quiet), 1_000);
-    one.saw(full(MIB));
+    one.record_page(full(MIB));
     assert_eq!([limit(&quiet), limit(&budget.share("orders", Some(MIB), false))], [5, 5]);
     assert_eq!(limit(&budget.share("others", None, false)), 1, "a record may have 10 MiB");
-    quiet.saw(full(KIB));
+    quiet.record_page(full(KIB));
     assert_eq!(limit(&quiet), 10, "one page of small records does not erase the large ones");
 }
 
 #[seeded::test]
-async fn a_waiter_goes_on_when_others_have_ended_and_its_part_of_the_reserve_is_larger() {
+async fn waiter_is_served_when_ended_shards_free_the_reserve() {
     let budget = Budget::new(8 * MIB);
     let stuck = share(&budget, KIB);
     let waits = share(&budget, 20 * KIB);
     let others: Vec<_> = (0..98).map(|_| budget.share("orders", Some(MIB), false)).collect();
-    let mut held = stuck.nothing();
+    let mut held = stuck.empty_reservation();
     held.settle(7 * MIB);
     let mut waiting = Box::pin(room(&waits));
     assert!((&mut waiting).now_or_never().is_none(), "a hundredth of the reserve is too little");
@@ -249,8 +249,8 @@ async fn a_waiter_goes_on_when_others_have_ended_and_its_part_of_the_reserve_is_
 async fn a_shard_at_its_tip_reserves_little_and_keeps_its_limit() {
     let budget = Budget::new(57 * MIB);
     let mut share = share(&budget, KIB);
-    share.saw(EMPTY);
-    let quiet = share.page(room(&share).await, &cost());
+    share.record_page(EMPTY);
+    let quiet = share.grow_to_page(room(&share).await, &cost());
     assert!(budget.used() < KIB, "{}", budget.used());
     drop(quiet);
     let (burst, _held) = fetch(&share, room(&share).await, &[KIB; 500]);
@@ -259,7 +259,7 @@ async fn a_shard_at_its_tip_reserves_little_and_keeps_its_limit() {
 
 /// Twenty others with a backlog, whose calls take a second each, hold what one large record needs.
 #[seeded::test]
-async fn a_large_record_is_not_passed_for_ever() {
+async fn large_record_is_not_starved_by_busy_shards() {
     for is_stuck in [false, true] {
         let budget = Budget::new(24 * MIB);
         let stuck = is_stuck.then(|| page(&share(&budget, 10 * MIB), 10 * MIB).unwrap());
@@ -313,7 +313,7 @@ async fn any_mix_of_sizes_on_any_shards_is_read_within_the_budget() {
                     sleep(Duration::from_millis(rng.u64(..30))).await;
                     let (page, held) = fetch(&share, room, &backlog);
                     assert!(budget.used() <= 57 * MIB, "seed {seed}: {}", budget.used());
-                    share.saw(page);
+                    share.record_page(page);
                     backlog.drain(..page.records);
                     let call = sleep(Duration::from_millis(rng.u64(..3_000)));
                     handling.spawn(call.map(|()| drop(held)));

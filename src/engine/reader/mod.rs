@@ -176,7 +176,7 @@ impl Reader {
                     self.lanes.coming(false);
                     if error.is_cut_short() {
                         // A reply that timed out or was truncated would fail again at the same size.
-                        self.share.cut_short(self.limit);
+                        self.share.record_cut_short(self.limit);
                     }
                     self.failures.record(error).map(|()| None)
                 }
@@ -218,7 +218,7 @@ impl Reader {
         let room = async {
             let (reservation, admitted) = self.wait_for_room().await;
             let cost = self.page_cost();
-            let (limit, page) = self.share.page(reservation, &cost);
+            let (limit, page) = self.share.grow_to_page(reservation, &cost);
             self.lanes.coming(self.has_backlog);
             // The wait for room is no part of the call.
             self.failures.note_call_start();
@@ -230,7 +230,7 @@ impl Reader {
 
         // The reservation has grown while the reply arrived. It carries the permit until the records are handled.
         let reservation = allowance.and_then(|allowance| allowance.take());
-        let mut reservation = reservation.unwrap_or_else(|| self.share.nothing());
+        let mut reservation = reservation.unwrap_or_else(|| self.share.empty_reservation());
         reservation.attach(self.shard.context.capacity.page_arrived(permit, self.page_load(&page)));
         self.last_page_at = Instant::now();
         self.last_page_bytes = page.size.total;
@@ -270,7 +270,7 @@ impl Reader {
     /// Waits for memory for one record. The wait counts as a failure while other shards hold all of it.
     async fn wait_for_memory(&mut self) -> Reservation {
         let cost = self.page_cost();
-        let mut room = pin!(self.share.room(&cost, || self.lanes.no_room()));
+        let mut room = pin!(self.share.reserve_record(&cost, || self.lanes.no_room()));
         loop {
             tokio::select! {
                 biased;
@@ -292,7 +292,7 @@ impl Reader {
         }
     }
 
-    /// What a page shows of the shard's traffic, for the advice on CPU. `last_page_at` must still be the previous page's.
+    /// What a page shows of the shard's traffic, for the advice on CPU. `last_page_at` must not be updated yet.
     fn page_load(&self, page: &Retrieved) -> PageLoad {
         let interval = self.last_page_at.elapsed();
         let arrival = |record: Option<&Record>| record?.arrived_at;
@@ -312,8 +312,8 @@ impl Reader {
         }
     }
 
-    /// Sends a page's records to the lanes, and notes the position after it. Returns why reading ends, if it does. Fails
-    /// if records before the page have expired unread (a *gap*), and the subscription is set to fail on that.
+    /// Sends a page's records to the lanes, and notes the position after it. Returns why reading ends, if it does.
+    /// Fails if records before the page have expired unread (a *gap*), and the subscription is set to fail on that.
     fn pass_on(
         &mut self,
         page: Retrieved,
@@ -333,7 +333,7 @@ impl Reader {
         }
 
         let newest_arrival = records.last().map(|record| record.arrived_at.unwrap_or(at));
-        let entries = self.prepare_entries(records, after);
+        let entries = self.make_entries(records, after);
         self.note_activity(newest_arrival, is_at_tip, confirmed_to);
 
         // Empty pages can complete a bounded read, too.
@@ -371,7 +371,7 @@ impl Reader {
             ShardPhase::Open | ShardPhase::Closed => {}
         }
 
-        // A later run that resumed at the bookmark would skip the excluded records.
+        // The cursor's bookmark lets a later run resume here, which would skip any excluded records.
         if !has_excluded {
             self.shard.lease.watermark().note_position(ReaderPosition {
                 index: self.preparer.next_index,
@@ -416,17 +416,14 @@ impl Reader {
         if records > 0 || page.phase != ShardPhase::Unclear {
             self.failures.has_read = true;
             self.behind_ms = behind_ms;
-            self.share.saw(PageSize { records, bytes, overflow, limit: self.limit, behind_ms });
+            let limit = self.limit;
+            self.share.record_page(PageSize { records, bytes, overflow, limit, behind_ms });
         }
         self.failures.observe(page);
     }
 
     /// Turns the records after `after` into entries for the lanes, and tells the watermark what it must know of them.
-    fn prepare_entries(
-        &mut self,
-        records: Vec<Record>,
-        after: Option<SequenceNumber>,
-    ) -> Vec<Entry> {
+    fn make_entries(&mut self, records: Vec<Record>, after: Option<SequenceNumber>) -> Vec<Entry> {
         let index = self.preparer.next_index;
         let PreparedPage { entries, begins_at, after_excluded, outside_hash_range } =
             self.preparer.prepare(records, after.as_ref());

@@ -351,7 +351,7 @@ impl Batcher {
                 // The filter may drop nearly all of the part, so hold memory only for this record.
                 Some(_) => {
                     let bytes = part.detach(&mut item.record);
-                    self.memory.choose(&part.memory, bytes);
+                    self.memory.hold_record(&part.memory, bytes);
                 }
             }
         }

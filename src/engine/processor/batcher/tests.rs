@@ -336,7 +336,7 @@ async fn a_batch_holds_the_memory_of_what_is_in_it() {
     let size = one(0).size();
     for (filter, expected) in [(None, 100 * size), (Some(Arc::new(filter)), 10 * size)] {
         let budget = Budget::new(1 << 30);
-        let mut reservation = budget.share("orders", None, false).nothing();
+        let mut reservation = budget.share("orders", None, false).empty_reservation();
         reservation.settle(100 * size);
         let (lanes, mut ends) = Lanes::new(NonZeroUsize::MIN, 1);
         let all: Vec<_> = (0..100).map(one).collect();
