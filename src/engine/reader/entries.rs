@@ -2,7 +2,7 @@
 //! and indexes the rest. Pure.
 //!
 //! An *aggregate* is a record into which a producer has packed several *user records*. An *item* is a plain record or
-//! one user record, and an *entry* is one or more consecutive items. A *bounded read* excludes records from its end time on.
+//! one user record, and an *entry* is one or more consecutive items. A *bounded read* excludes records by an end time.
 
 use crate::engine::processor::item::{Disposition, Item};
 use crate::engine::processor::lanes::Entry;

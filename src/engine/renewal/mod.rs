@@ -6,7 +6,7 @@
 //! - The *fence* is the moment, 7.5 s after the last applied renewal was sent, at which this owner must stop working.
 //! - The *standing* is the checkpoint and the progress beyond it. Each renewal and the release store it, and a *flush*
 //!   asks for a renewal at once.
-//! - A *claim* is another run's request for the shard, in its row. The coordinator grants it by a release, or denies it.
+//! - A *claim* is another run's request for the shard, in its row. It is granted by a release, or denied.
 //! - If a write is rejected on a row that still names this owner, the row was *edited* manually, and that edit wins.
 
 mod commit;
@@ -241,8 +241,8 @@ impl Renewer {
         }
     }
 
-    /// Removes this owner from a manually edited row, again if that is edited meanwhile, and returns the latest row. All
-    /// work on the shard must have ended. On failure the lease expires.
+    /// Removes this owner from a manually edited row, again if that is edited meanwhile, and returns the latest row.
+    /// All work on the shard must have ended. On failure the lease expires.
     async fn vacate(&mut self, mut row: Row) -> Row {
         let end = self.shard.context.phases.end.clone();
         while row.is_owned_by(self.lease.owner()) {
@@ -386,7 +386,7 @@ impl Renewer {
         tracing::debug!(checkpoint = row.checkpoint.as_ref().map(Checkpoint::as_str), "renewed");
     }
 
-    /// Passes a new claim on to the coordinator, unless it is about to expire.
+    /// Passes a new claim on to the coordinator, unless it is about to expire and so is not worth an answer.
     fn report_claim(&mut self, row: &Row) {
         let soon = self.shard.context.store.now() + CLAIM_POLL;
         let claim = row.live_claim(soon).filter(|claim| claim.by != *self.lease.owner());

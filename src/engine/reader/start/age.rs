@@ -1,8 +1,8 @@
 //! The age of a shard's stored position, which decides whether a gap is suspected when the shard is opened. Pure.
 //!
-//! A *gap* is records that expired unread. It is suspected if the position is before the *horizon*, which is now less the
-//! retention. A *probe* then reopens the shard before that position, to see if its record is still there. A *young* shard
-//! was created after the horizon, and so has lost nothing.
+//! A *gap* is records that expired unread. It is suspected if the position is before the *horizon*, which is now less
+//! the retention. A *probe* then reopens the shard before that position, to see if its record is still there. A *young*
+//! shard was created after the horizon, and so has lost nothing.
 
 use super::StartTerms;
 use crate::engine::gap::WantedFrom;

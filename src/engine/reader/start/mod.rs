@@ -1,9 +1,9 @@
 //! Chooses where to start reading a shard (§checkpoint-wins, §children-inherit).
 //!
-//! Beside its checkpoint, a row has *progress*: the finished part of an aggregate (`partial`), and a `resume` point with
-//! an iterator and the time up to which the shard was empty. Its `since` is the time at which the shard was started, and
-//! its `start_at` one to which an operator has reset it; in both, the epoch stands for the oldest record. A *gap* is
-//! records that expired unread.
+//! Beside its checkpoint, a row has *progress*: the finished part of an aggregate (`partial`), and a `resume` point
+//! with an iterator and the time up to which the shard was empty. Its `since` is the time at which the shard was
+//! started, and its `start_at` one to which an operator has reset it; in both, the epoch stands for the oldest record.
+//! A *gap* is records that expired unread.
 
 mod age;
 

@@ -4,9 +4,9 @@
 //! in any order; the *watermark* advances over the contiguous prefix of completed items. The checkpoint can name only a
 //! whole record, so `partial` counts the finished user records of the aggregate after it.
 //!
-//! The *resume point* spares the next run the empty pages after the checkpoint. It has an iterator, the time up to which
-//! the shard is empty (`empty_at`), and when that was observed (`told_at`). A *bounded read* ends at an arrival time, and
-//! *excludes* later records: they get no index, and the checkpoint stays before the first, for a later run to find.
+//! The *resume point* spares the next run the empty pages after the checkpoint. It has an iterator, the time up to
+//! which the shard is empty (`empty_at`), and when that was observed (`told_at`). A *bounded read* ends at an arrival
+//! time, and *excludes* later records: they get no index, and the checkpoint stays before the first, for a later run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -58,8 +58,8 @@ pub(crate) struct Watermark {
     /// The index of the first item after a record that a bounded read excluded. The checkpoint stays before that
     /// record, even if later items are done.
     after_excluded: Option<u64>,
-    /// The completed ranges above `next_index`, as start and exclusive end. When keys alternate between lanes, each user
-    /// record of a large aggregate is a range of its own.
+    /// The completed ranges above `next_index`, as start and exclusive end. When keys alternate between lanes, each
+    /// user record of a large aggregate is a range of its own.
     done_ranges: BTreeMap<u64, u64>,
     /// The records that the watermark can advance to at the end of a range, by item index: a complete record under its
     /// last item, a partial one under its lowest noted item.
@@ -67,7 +67,7 @@ pub(crate) struct Watermark {
     /// Failed attempts, by the index of the failed batch's first item.
     attempts: BTreeMap<u64, Attempts>,
     /// When this or an earlier run first had no time left to start the batch after the watermark.
-    no_time_at: Option<Timestamp>,
+    left_at: Option<Timestamp>,
     /// The reader's position, while it is ahead of the watermark.
     reader: Option<ReaderPosition>,
 }
@@ -116,22 +116,13 @@ impl Watermark {
         // The row keeps these two times inside `resume` and `attempts`, but they are cleared at other moments.
         let waits_since = resume.as_mut().and_then(|resume| resume.waits_since.take());
         let resume = resume.filter(|resume| *resume != Resume::default());
-        let no_time_at = attempts.and_then(|attempts| attempts.left_at);
+        let left_at = attempts.and_then(|attempts| attempts.left_at);
         let tried = attempts.map(|attempts| Attempts { left_at: None, ..attempts });
         let tried = tried.filter(|tried| *tried != Attempts::default());
 
         // The stored attempts are those of the first batch.
         let attempts = tried.map(|tried| (0, tried)).into_iter().collect();
-        Self {
-            since,
-            parked,
-            partial,
-            resume,
-            waits_since,
-            attempts,
-            no_time_at,
-            ..Self::default()
-        }
+        Self { since, parked, partial, resume, waits_since, attempts, left_at, ..Self::default() }
     }
 
     /// Notes the arrival time of a page's first record. `index` is that of the next item.
@@ -140,7 +131,7 @@ impl Watermark {
             // No earlier record is waiting, so this is the first after the checkpoint.
             self.waits_since = Some(arrived_at);
         } else if let Some(reader) = &mut self.reader {
-            // This record may have arrived before that time, which a later run would then jump to (§distrust-one-reply).
+            // This record may have arrived before `read_to`, and a run that resumed there would skip it.
             reader.read_to = None;
         }
     }
@@ -152,7 +143,7 @@ impl Watermark {
         if index <= self.next_index {
             self.partial = None;
             self.waits_since = None;
-            self.no_time_at = None;
+            self.left_at = None;
         }
     }
 
@@ -313,7 +304,7 @@ impl Watermark {
             return;
         }
 
-        self.no_time_at = None;
+        self.left_at = None;
         let Resume { empty_at, told_at, .. } = self.resume.take().unwrap_or_default();
         // Inside an aggregate the checkpoint has not moved, so the time up to which no record follows it still holds.
         if self.partial.is_some() && empty_at.is_some() {
@@ -404,7 +395,7 @@ impl Watermark {
     /// Notes that there is no time left to start the pending batch. Returns when this first happened at the current
     /// watermark.
     pub(crate) fn note_no_time(&mut self, now: Timestamp) -> Timestamp {
-        *self.no_time_at.get_or_insert(now)
+        *self.left_at.get_or_insert(now)
     }
 
     /// Checkpoints the end of a closed shard whose records are all done.
@@ -428,7 +419,7 @@ impl Watermark {
     /// The state to store in the lease row.
     pub(crate) fn standing(&self) -> Standing {
         let tried = self.attempts.get(&self.next_index).copied().unwrap_or_default();
-        let attempts = Attempts { left_at: self.no_time_at, ..tried };
+        let attempts = Attempts { left_at: self.left_at, ..tried };
         // The next run would charge these attempts to the excluded record, which follows the checkpoint.
         let is_stored = attempts != Attempts::default() && !self.is_past_excluded();
         let attempts = if is_stored { Some(attempts) } else { None };
