@@ -242,7 +242,7 @@ impl GiveUp<'_> {
         if !are_parked {
             return Err(self.too_many_keys(records, count, watermark.parked().len()));
         }
-        watermark.done(work.marks().iter().copied().zip(records));
+        watermark.mark_done(work.marks().iter().copied().zip(records));
         Ok(())
     }
 

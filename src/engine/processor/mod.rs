@@ -191,7 +191,7 @@ impl Processor {
     fn skip(&self, items: &[Item]) -> Result<(), ProcessEnd> {
         let lane = &self.host.lane;
         lane.check_lease()?;
-        lane.shard.lease.watermark().done(items.iter().map(|item| (item.mark, &item.record)));
+        lane.shard.lease.watermark().mark_done(items.iter().map(|item| (item.mark, &item.record)));
         Ok(())
     }
 
@@ -201,8 +201,8 @@ impl Processor {
         if lane.shard.window.is_some() {
             // The checkpoint stays before the first record that a bounded read excludes. A window's state must not
             // include records after the checkpoint, so those are not handled.
-            let left_out = lane.shard.lease.watermark().left_out();
-            return self.deliver(items.keep_before(left_out.unwrap_or(u64::MAX)), false).await;
+            let after_excluded = lane.shard.lease.watermark().after_excluded();
+            return self.deliver(items.keep_before(after_excluded.unwrap_or(u64::MAX)), false).await;
         }
 
         // One group has the records of parked keys, and one the others. Usually the second is empty.
