@@ -1,7 +1,7 @@
-//! Confirms by empty pages that a shard without a lag has been read up to a time. Pure.
+//! Confirms by empty pages that a shard has been read up to a time, for a source that reports no lag. Pure.
 //!
-//! That takes many more pages than presuming the tip, and each is billed. So it is done only for a reader that waits for
-//! such a time, and only once the time has come.
+//! That takes many more pages than presuming that no records are left, and each is billed. So it is done only for a
+//! reader that waits for such a time, and only once the time has come.
 
 use super::tip::CONFIRMING_PAGES;
 use crate::time::Timestamp;
@@ -10,8 +10,8 @@ use crate::time::Timestamp;
 pub(super) struct Confirmation {
     /// The time that the reader waits for.
     pub(super) wanted: Option<Timestamp>,
-    /// When the first of the counted pages came, and how many there are.
-    pages: Option<(Timestamp, u32)>,
+    /// When the first of the latest consecutive empty pages came, and how many there are.
+    empty_pages: Option<(Timestamp, u32)>,
     /// Every record that existed at this time has been read.
     pub(super) reached: Option<Timestamp>,
 }
@@ -22,16 +22,17 @@ impl Confirmation {
         self.wanted.is_some_and(|wanted| wanted <= now && self.reached < Some(wanted))
     }
 
-    /// Counts a page that came at `now`.
+    /// Counts a page that came at `now`. The count restarts unless the page is empty and a confirmation is pending.
     pub(super) fn on_page(&mut self, is_empty: bool, now: Timestamp) {
-        let (began, before) = self.pages.take().unwrap_or((now, 0));
+        let (first_at, count) = self.empty_pages.take().unwrap_or((now, 0));
         if !is_empty || !self.is_pending(now) {
             return;
         }
-        if before + 1 < CONFIRMING_PAGES {
-            self.pages = Some((began, before + 1));
+        if count + 1 < CONFIRMING_PAGES {
+            self.empty_pages = Some((first_at, count + 1));
         } else {
-            self.reached = Some(began);
+            // A record that arrived after the first of these pages may still be preceded by more empty ones.
+            self.reached = Some(first_at);
         }
     }
 }

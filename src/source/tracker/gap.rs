@@ -1,4 +1,9 @@
-//! Decides from a shard's pages whether there is a gap before them.
+//! Decides whether a shard has a *gap*: records that expired before they were read (§gap-is-counted).
+//!
+//! The *position* is where reading continues, and the *horizon* is the oldest point that the stream retains. A service
+//! either rejects a position before the horizon, or silently continues at the horizon. So an old position only raises
+//! a suspicion, which the next pages settle. A *probe* reopens the shard before the last record read: if that record
+//! is still there, nothing after it has expired.
 
 use std::fmt::{self, Display};
 use std::sync::Arc;
@@ -53,18 +58,19 @@ impl Display for Gap {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Suspicion {
     None,
-    /// The position, done up to this time, is older than the horizon. The shard is opened just before it.
-    Old(Timestamp),
-    /// The service cannot serve the position. The shard is opened at the horizon.
-    Rejected(Option<Timestamp>),
+    /// The position, done up to this time, is older than the horizon. A probe is under way.
+    Probing(Timestamp),
+    /// The service cannot serve the position, done up to this time if known. The shard is opened at the horizon.
+    AtHorizon(Option<Timestamp>),
 }
 
 /// The gap detector of one shard.
 pub(crate) struct GapDetector {
     stream: Arc<dyn StreamFacts>,
     suspicion: Suspicion,
-    checked_at: Instant,
-    /// An aggregate that earlier runs have partly handled.
+    /// When the latest probe began, or else when the shard was first opened.
+    probed_at: Instant,
+    /// An aggregate after the checkpoint that earlier runs have partly handled.
     partial: Option<SequenceNumber>,
 }
 
@@ -75,13 +81,13 @@ impl GapDetector {
         expired: Option<Timestamp>,
         partial: Option<SequenceNumber>,
     ) -> Self {
-        let suspicion = expired.map_or(Suspicion::None, Suspicion::Old);
-        Self { stream, suspicion, checked_at: Instant::now(), partial }
+        let suspicion = expired.map_or(Suspicion::None, Suspicion::Probing);
+        Self { stream, suspicion, probed_at: Instant::now(), partial }
     }
 
     /// Whether the shard must be opened before its position, to see if that is still there.
     pub(crate) fn is_probing(&self) -> bool {
-        matches!(self.suspicion, Suspicion::Old(_))
+        matches!(self.suspicion, Suspicion::Probing(_))
     }
 
     /// Whether a gap is suspected, and no page has settled that yet.
@@ -89,47 +95,52 @@ impl GapDetector {
         self.suspicion != Suspicion::None
     }
 
-    /// The probe has found the position.
-    pub(crate) fn clear(&mut self) {
+    /// Call once a page has shown whether there is a gap.
+    pub(crate) fn clear_suspicion(&mut self) {
         self.suspicion = Suspicion::None;
     }
 
-    /// Starts a probe if the position has expired while its records were handled, and returns whether it did. Even a
-    /// valid iterator may silently jump to the horizon.
+    /// Starts a probe if the position, of the time `fetched_to`, has expired while its records were handled. Returns
+    /// whether it did. Even a valid iterator may silently jump to the horizon.
     pub(crate) fn probe_if_expired(&mut self, fetched_to: Option<Timestamp>) -> bool {
-        if self.suspicion != Suspicion::None || self.checked_at.elapsed() < GAP_CHECK {
+        // A backlog that is read from the horizon stays near it for a while, and would be probed at every page.
+        if self.is_undecided() || self.probed_at.elapsed() < GAP_CHECK {
             return false;
         }
+
+        // The service reports its clock in whole seconds, so `now` can be that much too early.
         let now = self.stream.now(None);
         if let Some(at) = fetched_to.filter(|at| self.is_expired(*at - CLOCK_RESOLUTION, now)) {
-            self.suspicion = Suspicion::Old(at);
-            self.checked_at = Instant::now();
+            self.suspicion = Suspicion::Probing(at);
+            self.probed_at = Instant::now();
         }
         self.is_probing()
     }
 
-    /// The service has rejected a position of this time. Returns whether to continue at the horizon.
+    /// Call when the service has rejected a position of this time, as trimmed or as invalid. Returns whether to
+    /// continue at the horizon. If not, expiry does not explain the rejection, which is an error.
     pub(crate) fn on_rejection(&mut self, is_trimmed: bool, position: Option<Timestamp>) -> bool {
         let is_old = position.is_some_and(|at| self.is_expired(at, self.stream.now(None)));
-        (is_trimmed || is_old || self.is_probing()) && self.reject(None)
+        let has_expired = is_trimmed || is_old || self.is_probing();
+        if has_expired { self.fall_back_to_horizon(None) } else { false }
     }
 
-    /// Reopening at a position of this time has not helped a shard with this lag. Returns whether to continue at the
-    /// horizon.
+    /// Call when a shard still returns nothing at this `lag`, although it was reopened at its position of this time.
+    /// Returns whether to continue at the horizon.
     pub(crate) fn on_stall(&mut self, position: Option<Timestamp>, lag: Duration) -> bool {
         let is_old = match position {
             Some(at) => self.is_expired(at, self.stream.now(None)),
             None => self.stream.retention().is_some_and(|all| lag >= all * EXPIRED_LAG_TENTHS / 10),
         };
-        is_old && self.reject(position)
+        if is_old { self.fall_back_to_horizon(position) } else { false }
     }
 
-    /// Returns `false` if the shard was already opened at the horizon.
-    fn reject(&mut self, position: Option<Timestamp>) -> bool {
+    /// Returns `false` if the shard was already opened at the horizon, so that doing it again would not help.
+    fn fall_back_to_horizon(&mut self, done_at: Option<Timestamp>) -> bool {
         self.suspicion = match self.suspicion {
-            Suspicion::None => Suspicion::Rejected(position),
-            Suspicion::Old(done_at) => Suspicion::Rejected(Some(done_at)),
-            Suspicion::Rejected(_) => return false,
+            Suspicion::None => Suspicion::AtHorizon(done_at),
+            Suspicion::Probing(probed) => Suspicion::AtHorizon(Some(probed)),
+            Suspicion::AtHorizon(_) => return false,
         };
         true
     }
@@ -138,42 +149,50 @@ impl GapDetector {
         self.stream.retention().is_some_and(|retention| at < now - retention)
     }
 
-    /// Judges a page that came at `now`, starts with `first`, and follows the record `after`. `read_to` and `has_ended`
-    /// describe the shard after it.
+    /// Settles a suspicion if this page can, and returns the gap if there is one. Each gap is returned once.
+    ///
+    /// The page came at `now` and starts with `first`. `after` is the newest record that was fetched or done before it.
+    /// `read_to` is how far the shard is read with it, and `is_all_read` means that the shard has no further records.
     pub(crate) fn on_page(
         &mut self,
         after: Option<&SequenceNumber>,
         first: Option<&Record>,
         read_to: Option<ReadTo>,
-        has_ended: bool,
+        is_all_read: bool,
         now: Timestamp,
     ) -> Option<Gap> {
         let retention = self.stream.retention();
         let is_retained = |at| retention.is_some_and(|all| at > now - all + CLOCK_RESOLUTION);
         let done_at = match self.suspicion {
             Suspicion::None => return None,
-            Suspicion::Old(done_at) if is_retained(done_at) => {
-                self.clear();
+            // The stream reaches back to the position after all: its known retention grows when older records are read.
+            Suspicion::Probing(done_at) if is_retained(done_at) => {
+                self.clear_suspicion();
                 return None;
             }
-            Suspicion::Old(done_at) => Some(done_at),
-            Suspicion::Rejected(done_at) => done_at,
+            Suspicion::Probing(done_at) => Some(done_at),
+            Suspicion::AtHorizon(done_at) => done_at,
         };
-        let is_past = |read: ReadTo| read.is_all || done_at < Some(read.time);
-        if first.is_none() && !has_ended && !read_to.is_some_and(is_past) {
+
+        // Records can follow an empty page. So it settles nothing until the shard is read past the position.
+        let is_past_position = read_to
+            .is_some_and(|read| read.is_all || done_at.is_none_or(|done_at| read.time > done_at));
+        if first.is_none() && !is_all_read && !is_past_position {
             return None;
         }
-        self.clear();
-        let reaches_back = |first: &Record| {
-            Some(&first.sequence) <= after.max(self.partial.as_ref())
-                || first.arrived_at.is_some_and(|at| Some(at) <= done_at)
-        };
+        self.clear_suspicion();
+
+        // Records expire oldest first. If the page starts at or before the position, nothing unread has expired.
+        if let Some(first) = first {
+            let mut known_records = after.into_iter().chain(&self.partial);
+            let by_sequence = known_records.any(|known| first.sequence <= *known);
+            let by_time = first.arrived_at.zip(done_at).is_some_and(|(at, done_at)| at <= done_at);
+            if by_sequence || by_time {
+                return None;
+            }
+        }
+
         let next = first.map(|first| (first.sequence.clone(), first.arrived_at));
-        (!first.is_some_and(reaches_back)).then(|| Gap {
-            after: after.cloned(),
-            done_at,
-            next,
-            retention,
-        })
+        Some(Gap { after: after.cloned(), done_at, next, retention })
     }
 }

@@ -1,6 +1,14 @@
 //! Tracks one shard's position, tip, end and gaps. Does no I/O.
 //!
 //! [`ShardTracker::advance`] is the one place where a reply moves them, whether it was polled or pushed.
+//!
+//! - The *position* is where reading continues, and the *tip* is the position after the shard's newest record.
+//! - The *lag* is how far behind the tip a page ends. Kinesis reports it. DynamoDB Streams does not, so there only
+//!   empty pages suggest the tip, and they never move the position.
+//! - The *horizon* is the oldest point that the stream retains. A *gap* is a stretch that expired unread.
+//! - A *probe* looks for a gap: it opens the shard before an expired position, to see if that record is still there.
+//! - A *dead end* is a reply with neither a next iterator nor child shards. The shard may have ended, or the reply may
+//!   be faulty. A shard is *stalled* if it returns no new records and its lag does not fall.
 
 mod confirmation;
 pub(crate) mod gap;
@@ -62,14 +70,15 @@ pub(super) struct ShardTracker {
     evidence: TipEvidence,
     /// Whether a listing has shown the shard closed.
     is_closed: bool,
-    /// See [`Opening::first`]. It is dropped when a record arrives.
-    first: Option<SequenceNumber>,
+    /// The record that reading must start with, if the caller named one. It is dropped when a record arrives.
+    required_first: Option<SequenceNumber>,
     position: ReadPosition,
     tip: TipTracker,
     confirmation: Confirmation,
     gaps: GapDetector,
     /// When empty pages last suggested the tip, if no record has come since. It is no position to resume at.
     quiet_at: Option<Timestamp>,
+    /// The lag after the latest reply that had records, a next iterator or the shard's end.
     behind_ms: Option<u64>,
 }
 
@@ -81,7 +90,7 @@ impl ShardTracker {
             facts: from.facts,
             evidence,
             is_closed: from.is_closed,
-            first: from.first,
+            required_first: from.first,
             position: ReadPosition::new(from.start, from.after, from.past_retention),
             tip: TipTracker::new(run),
             confirmation: Confirmation::default(),
@@ -127,49 +136,59 @@ impl ShardTracker {
 
     /// Where a new iterator starts. During a probe for a gap, that is before the position.
     pub(super) fn open_at(&self) -> OpenAt {
-        match &self.first {
+        match &self.required_first {
             Some(first) => OpenAt::Record(first.clone()),
             None if self.gaps.is_probing() => OpenAt::Start(self.position.before_last()),
             None => OpenAt::Start(self.position.start()),
         }
     }
 
-    /// See [`ShardCursor::confirm_up_to`](super::ShardCursor::confirm_up_to).
+    /// Asks for empty pages to confirm that the shard is read up to `time`. A reported lag already shows that.
     pub(super) fn confirm_up_to(&mut self, time: Option<Timestamp>) {
-        self.confirmation.wanted = time.filter(|_| self.evidence != TipEvidence::Lag);
+        self.confirmation.wanted = if self.evidence == TipEvidence::Lag { None } else { time };
     }
 
-    /// The shard has a new iterator.
+    /// Call when the shard has a new iterator.
     pub(super) fn on_open(&mut self) {
         self.tip.on_open();
     }
 
     /// Starts a probe for a gap if the position has expired. Returns whether it did, and the shard must be reopened.
     pub(super) fn probe_if_expired(&mut self) -> bool {
-        let fetched_to = self.position.fetched_to();
-        self.gaps.probe_if_expired(fetched_to.map(|to| to.max(self.quiet_at.unwrap_or(to))))
+        // Empty pages do not move the position, so without `quiet_at` an idle shard would report a false gap.
+        let fetched_to = self.position.fetched_to().map(|to| to.max(self.quiet_at.unwrap_or(to)));
+        self.gaps.probe_if_expired(fetched_to)
     }
 
     /// Uses the first records of a shard that was opened before its checkpoint to look for a gap. Returns whether to
     /// discard them and reopen at the checkpoint, which avoids reading old records and respects a manual rewind.
+    /// Otherwise the caller must pass them to [`Self::advance`].
     pub(super) fn end_probe(&mut self, records: &[Record], at: Timestamp) -> bool {
-        let checkpoint = self.position.probed_checkpoint().filter(|_| self.gaps.is_probing());
+        if !self.gaps.is_probing() {
+            return false;
+        }
         let (Some(checkpoint), Some(first), Some(last)) =
-            (checkpoint, records.first(), records.last())
+            (self.position.probed_checkpoint(), records.first(), records.last())
         else {
             return false;
         };
-        if first.sequence <= *checkpoint {
+
+        // If the page starts after the checkpoint, the suspicion stays, and the page after the reopening settles it.
+        let is_checkpoint_retained = first.sequence <= *checkpoint;
+        if is_checkpoint_retained {
             if last.sequence > *checkpoint {
+                // The page already has the records that follow the checkpoint, so reopening would gain nothing.
                 return false;
             }
-            self.gaps.clear();
+            self.gaps.clear_suspicion();
         }
+
         self.note_retained(records, at);
         self.position.return_to_checkpoint();
         true
     }
 
+    /// Reports that the first record has not expired, which can extend the stream's known retention.
     fn note_retained(&self, records: &[Record], at: Timestamp) {
         if let Some(first_at) = records.first().and_then(|record| record.arrived_at) {
             self.facts.record_read(first_at, at);
@@ -190,43 +209,57 @@ impl ShardTracker {
         } = page;
         self.note_retained(&records, at);
         let last = records.last().map(|record| (&record.sequence, record.arrived_at));
+        let has_iterator = continuation.has_next();
+        let has_ended = continuation == Continuation::Ended;
+        let reports_lag = self.evidence == TipEvidence::Lag;
+
+        // Compare the page with the earlier ones before it changes the state.
+        let position = self.position.last();
         let movement = Movement {
-            advances: last.map(|(last, _)| last) > self.position.last(),
+            advances: last.is_some_and(|(last, _)| position.is_none_or(|position| last > position)),
             repeats: last.is_some_and(|(last, _)| self.tip.has_received(last)),
             follows_tip: self.tip.state() == TipState::AtTip,
         };
-        let seen = Observation {
+
+        let observation = Observation {
             last,
             advances: movement.advances,
             is_full,
-            lag: behind_ms.filter(|_| self.evidence == TipEvidence::Lag).map(Duration::from_millis),
-            has_iterator: continuation.has_next(),
+            // Any other source only estimates its lag, which is no evidence of the tip.
+            lag: if reports_lag { behind_ms.map(Duration::from_millis) } else { None },
+            has_iterator,
             is_dead_end: continuation == Continuation::Unknown,
             at,
         };
-        let read_to = self.tip.on_reply(seen, Instant::now());
-        let has_ended = continuation == Continuation::Ended;
+        let read_to = self.tip.on_reply(observation, Instant::now());
         let tip = self.tip.tip(read_to, self.evidence);
-        self.confirmation.on_page(last.is_none() && seen.has_iterator, at);
-        if last.is_some() {
+        self.confirmation.on_page(records.is_empty() && has_iterator, at);
+        if !records.is_empty() {
             self.quiet_at = None;
-        } else if self.evidence != TipEvidence::Lag && tip >= Tip::Presumed {
+            self.required_first = None;
+        } else if !reports_lag && tip >= Tip::Presumed {
             self.quiet_at = Some(at);
         }
+
+        // An empty reply that leads nowhere may be faulty, so it does not replace the last known lag.
         let behind_ms = behind_ms.or_else(|| self.estimated_lag(tip));
-        if last.is_some() || seen.has_iterator || has_ended {
+        if !records.is_empty() || has_iterator || has_ended {
             self.behind_ms = behind_ms;
         }
-        self.first.take_if(|_| last.is_some());
-        let is_all_read = has_ended || (self.evidence != TipEvidence::Lag && tip == Tip::Confirmed);
+
+        // Without a lag, empty pages give no `read_to`, so only a confirmed tip shows that nothing follows a gap.
+        let is_all_read = has_ended || (!reports_lag && tip == Tip::Confirmed);
         let gap =
             self.gaps.on_page(self.position.last(), records.first(), read_to, is_all_read, at);
-        // A run that presumed the tip would store a recent position, and the suspicion would be forgotten.
-        let is_unsettled = self.confirmation.is_pending(at)
-            || (self.evidence != TipEvidence::Lag && self.gaps.is_undecided());
+        let after = self.position.advance(last, read_to, at);
+
+        // Reading goes on at full pace while a confirmation is pending or a gap is undecided. A run that presumed the
+        // tip would store a recent position, and the suspected gap would be forgotten.
+        let is_unsettled =
+            self.confirmation.is_pending(at) || (!reports_lag && self.gaps.is_undecided());
         let retrieved = Retrieved {
             gap,
-            after: self.position.advance(last, read_to, at),
+            after,
             tip: if is_unsettled { Tip::NotReached } else { tip },
             confirmed_to: self.confirmation.reached,
             phase: match continuation {
@@ -258,8 +291,8 @@ impl ShardTracker {
         }
     }
 
-    /// Resolves a reply without a next iterator, using a later listing. `is_dropped` means that the iterator was
-    /// discarded. Returns the result to report, unless the shard is closed and must be read again.
+    /// Resolves a dead end, using a listing made after it. `is_dropped` means that the iterator will not be retried.
+    /// Returns an empty page to report, unless the shard is closed and must be read again.
     pub(super) fn resolve_dead_end(
         &mut self,
         is_listed_closed: bool,
@@ -268,12 +301,19 @@ impl ShardTracker {
         self.is_closed |= is_listed_closed;
         let has_ended = self.tip.resolve_dead_end(is_listed_closed && is_dropped);
         let at = self.facts.now(None);
-        (has_ended || !is_listed_closed).then(|| Retrieved {
+        if is_listed_closed && !has_ended {
+            // The end needs the dead ends of two iterators, because nothing is read after it.
+            return None;
+        }
+
+        // The end of the shard settles a suspected gap: no record is left after it.
+        let gap = self.gaps.on_page(self.position.last(), None, None, has_ended, at);
+        Some(Retrieved {
             records: Vec::new(),
             size: PageBytes::default(),
             overflow: None,
             after: None,
-            gap: self.gaps.on_page(self.position.last(), None, None, has_ended, at),
+            gap,
             behind_ms: self.behind_ms,
             read_to: None,
             confirmed_to: self.confirmation.reached,
@@ -289,7 +329,8 @@ impl ShardTracker {
     /// it is reopened at the horizon.
     pub(super) fn resolve_stall(&mut self, lag: Duration) {
         let times = self.tip.resolve_stall();
-        let at_horizon = times > 1 && self.gaps.on_stall(self.position.at(), lag);
+        let at_horizon =
+            if times > 1 { self.gaps.on_stall(self.position.at(), lag) } else { false };
         if at_horizon {
             self.position.move_to_horizon();
         }
@@ -302,10 +343,13 @@ impl ShardTracker {
         );
     }
 
-    /// The service has rejected the position. Returns whether it has expired, and reading continues at the horizon.
+    /// Call when the service rejects the position. Returns whether it has expired, and reading moves to the horizon.
     pub(super) fn on_rejection(&mut self, is_trimmed: bool) -> bool {
-        let has_expired =
-            self.first.is_none() && self.gaps.on_rejection(is_trimmed, self.position.at());
+        // The caller asked for one particular record, so its expiry is an error and no gap.
+        if self.required_first.is_some() {
+            return false;
+        }
+        let has_expired = self.gaps.on_rejection(is_trimmed, self.position.at());
         if has_expired {
             self.position.move_to_horizon();
         }

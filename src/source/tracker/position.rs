@@ -1,4 +1,6 @@
-//! Where to open a shard. Pure.
+//! Tracks how far a shard has been fetched, and so where to open it when it needs a new iterator. Pure.
+//!
+//! A *silence* is a stretch without records. Reopening near its end saves reading its empty pages again.
 
 use crate::record::SequenceNumber;
 use crate::source::Start;
@@ -13,6 +15,7 @@ pub(super) struct ReadPosition {
     start: Start,
     /// The newest record that was fetched or is done.
     last: Option<SequenceNumber>,
+    /// Whether a record has been fetched since `start` was set.
     has_fetched: bool,
     /// The time up to which the shard is read, if known.
     at: Option<Timestamp>,
@@ -38,26 +41,32 @@ impl ReadPosition {
 
     /// Where to open the shard: after the last record fetched, or after a long silence that followed it.
     pub(super) fn start(&self) -> Start {
-        let (start, time) = match (&self.last, &self.start) {
+        let (start, start_time) = match (&self.last, &self.start) {
             (Some(last), _) if self.has_fetched => {
                 (Start::AfterSequenceNumber(last.clone()), self.last_arrival)
             }
             (_, start @ Start::AtTimestamp(time)) => (start.clone(), Some(*time)),
             (_, start) => (start.clone(), None),
         };
-        self.after_silence.filter(|later| Some(*later) > time).map_or(start, Start::AtTimestamp)
+        match self.after_silence {
+            // It lies well before the silence's end, to allow for late records, so it may be no later than `start`.
+            Some(time) if start_time.is_none_or(|start| time > start) => Start::AtTimestamp(time),
+            _ => start,
+        }
     }
 
     /// Where to open the shard so that the last record fetched comes again.
     pub(super) fn before_last(&self) -> Start {
-        let arrival = self.last_arrival.filter(|_| self.has_fetched);
-        arrival.map_or_else(|| self.start(), |at| Start::AtTimestamp(at - CLOCK_RESOLUTION))
+        match self.last_arrival {
+            Some(at) if self.has_fetched => Start::AtTimestamp(at - CLOCK_RESOLUTION),
+            _ => self.start(),
+        }
     }
 
     /// The checkpoint, if the shard is opened by time instead and nothing has been fetched yet.
     pub(super) fn probed_checkpoint(&self) -> Option<&SequenceNumber> {
         let is_probed = !self.has_fetched && matches!(self.start, Start::AtTimestamp(_));
-        self.last.as_ref().filter(|_| is_probed)
+        if is_probed { self.last.as_ref() } else { None }
     }
 
     /// Opens the shard after the checkpoint next.
@@ -84,33 +93,36 @@ impl ReadPosition {
         self.at
     }
 
-    /// The same, once a record has been fetched.
+    /// The time of the position, if it is known and a record has been fetched.
     pub(super) fn fetched_to(&self) -> Option<Timestamp> {
-        self.at.filter(|_| self.has_fetched)
+        if self.has_fetched { self.at } else { None }
     }
 
-    /// Advances over a page that came `at` that time and ends with this record. If it has records, returns the previous
-    /// position.
+    /// Advances over a page that came `at` that time, and whose `last` record has this number and arrival time. If it
+    /// has records, returns the newest record that was fetched or done before it.
     pub(super) fn advance(
         &mut self,
         last: Option<(&SequenceNumber, Option<Timestamp>)>,
         read_to: Option<ReadTo>,
         at: Timestamp,
     ) -> Option<SequenceNumber> {
-        self.at = read_to.map(|read_to| read_to.time).or(self.at);
-        let Some((last, arrival)) = last else {
-            self.after_silence =
-                read_to.map(|to| after_silence(to.time, at)).or(self.after_silence);
-            return None;
-        };
+        if let Some(read_to) = read_to {
+            self.at = Some(read_to.time);
+            if last.is_none() {
+                self.after_silence = Some(after_silence(read_to.time, at));
+            }
+        }
+        let (last, arrival) = last?;
+
         self.has_fetched = true;
         self.last_arrival = arrival;
         self.after_silence = None;
+
         // A service may return earlier records. The position never moves back.
-        if Some(last) > self.last.as_ref() {
-            self.last.replace(last.clone())
-        } else {
-            self.last.clone()
+        let previous = self.last.clone();
+        if previous.as_ref().is_none_or(|previous| last > previous) {
+            self.last = Some(last.clone());
         }
+        previous
     }
 }

@@ -1,5 +1,8 @@
 //! Judges from a shard's replies how far it is read, and whether it has stalled or ended (§distrust-one-reply). Pure.
 //!
+//! The *tip* is the position after a shard's newest record, and the *lag* is how far behind it a reply ends. A *dead
+//! end* is a reply with neither a next iterator nor child shards. A *silence* is a series of empty pages.
+//!
 //! Records are facts. A reply without records only *claims* a lag or an end, and a faulty service makes such claims in
 //! the middle of a backlog too. A wrong conclusion would be stored and skip records for good, so each needs evidence
 //! from several replies:
@@ -15,7 +18,6 @@
 //!
 //! A reply that names the shard's children ends it without further evidence. Older stand-ins do not name them.
 
-use std::mem::replace;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -46,7 +48,8 @@ pub(crate) enum Tip {
     Confirmed,
 }
 
-/// Where to reopen a shard that was empty up to `time`, as observed at `observed_at`.
+/// Where to reopen a shard that was empty up to `time`, as observed at `observed_at`. That is earlier than `time`,
+/// because arrival times can step back, and a record can become readable long after it arrived.
 pub(crate) fn after_silence(time: Timestamp, observed_at: Timestamp) -> Timestamp {
     (time - ARRIVAL_SKEW).min(observed_at - LATE_VISIBILITY)
 }
@@ -109,16 +112,16 @@ pub(in crate::source) struct TipTracker {
     stall_timeout: Duration,
     /// Consecutive dead ends of the current iterator.
     dead_ends: u8,
-    /// Whether an earlier iterator also reached a dead end. `empty_to` is the time up to which the shard was empty
-    /// then.
+    /// Whether an earlier iterator of the closed shard was dropped for its dead ends.
     had_dead_iterator: bool,
+    /// The time up to which the shard is empty. It stands still while `had_dead_iterator` holds.
     empty_to: Option<Timestamp>,
 }
 
 /// The empty pages since the last record or the last opening.
 #[derive(Clone, Copy, Debug, Default)]
 struct Silence {
-    /// The lag on which the first two agreed.
+    /// The greater lag of the first two.
     first_lag: Option<Duration>,
     /// The lag and time of the previous page.
     previous: Option<(Duration, Timestamp)>,
@@ -131,9 +134,9 @@ struct Silence {
 struct Stall {
     /// The least lag since the shard was last opened, and when the latest reply came.
     sample: Option<(Duration, Instant)>,
-    /// The time without progress since the last reopening, and before it.
-    current: Duration,
-    earlier: Duration,
+    /// The time without progress.
+    since_reopening: Duration,
+    before_reopening: Duration,
     reopenings: u32,
 }
 
@@ -168,10 +171,10 @@ impl TipTracker {
 
     /// Whether this record has been received before.
     pub(in crate::source) fn has_received(&self, record: &SequenceNumber) -> bool {
-        Some(record) <= self.newest.as_ref()
+        self.newest.as_ref().is_some_and(|newest| record <= newest)
     }
 
-    /// The shard has a new iterator.
+    /// Call when the shard has a new iterator.
     pub(in crate::source) fn on_open(&mut self) {
         self.silence = Silence::default();
         self.dead_ends = 0;
@@ -183,13 +186,46 @@ impl TipTracker {
         reply: Observation<'_>,
         now: Instant,
     ) -> Option<ReadTo> {
-        let new = reply.last.map(|(last, _)| last).filter(|last| !self.has_received(last));
-        if new.is_some() || reply.lag == Some(Duration::ZERO) {
-            self.newest = new.cloned().or(self.newest.take());
-            self.stall = Stall::default();
-        } else if let Some(lag) = reply.lag {
-            self.stall.add(lag, now);
+        self.track_progress(reply, now);
+        self.count_dead_ends(reply);
+        self.state = match reply.lag {
+            _ if reply.is_dead_end => TipState::DeadEnd(now),
+            // A page that has reached its record limit may be followed by more.
+            Some(Duration::ZERO) if !reply.is_full => TipState::AtTip,
+            Some(lag) if self.stall.has_lasted(self.stall_timeout) => TipState::Stalled(lag),
+            _ => TipState::Behind,
+        };
+
+        if let Some((_, arrived_at)) = reply.last {
+            self.silence = Silence::default();
+            return arrived_at.map(|time| ReadTo { time, is_all: false });
         }
+        let read_to = self.silence.add(reply)?;
+
+        // Reading well past a dead iterator disproves it: a shard can be empty for days and have records after that.
+        let is_well_past = self.empty_to.is_none_or(|to| read_to.time >= to + ARRIVAL_SKEW);
+        if !self.had_dead_iterator || is_well_past {
+            self.had_dead_iterator = false;
+            self.empty_to = self.empty_to.max(Some(read_to.time));
+        }
+        Some(read_to)
+    }
+
+    /// Ends the stall if the reply has a new record or nothing is left to read. A reply without a lag adds nothing.
+    fn track_progress(&mut self, reply: Observation<'_>, now: Instant) {
+        match (reply.last, reply.lag) {
+            (Some((last, _)), _) if !self.has_received(last) => {
+                self.newest = Some(last.clone());
+                self.stall = Stall::default();
+            }
+            (_, Some(Duration::ZERO)) => self.stall = Stall::default(),
+            (_, Some(lag)) => self.stall.add(lag, now),
+            (_, None) => {}
+        }
+    }
+
+    fn count_dead_ends(&mut self, reply: Observation<'_>) {
+        // A record after the position shows that the shard had not ended where the earlier iterator did.
         if reply.advances {
             self.had_dead_iterator = false;
             self.empty_to = None;
@@ -199,29 +235,6 @@ impl TipTracker {
         } else if reply.is_dead_end {
             self.dead_ends += 1;
         }
-        self.state = match reply.lag {
-            _ if reply.is_dead_end => TipState::DeadEnd(now),
-            Some(Duration::ZERO) if !reply.is_full => TipState::AtTip,
-            Some(lag) if self.stall.exceeds(self.stall_timeout) => TipState::Stalled(lag),
-            _ => TipState::Behind,
-        };
-        if let Some((_, arrived_at)) = reply.last {
-            self.silence = Silence::default();
-            return arrived_at.map(|time| ReadTo { time, is_all: false });
-        }
-        self.silence.without_lag = match reply.has_iterator && reply.lag.is_none() {
-            true => self.silence.without_lag.saturating_add(1),
-            false => 0,
-        };
-        let read_to = self.silence.add(reply.lag.filter(|_| reply.has_iterator), reply.at)?;
-        // Reading well past a dead iterator disproves it: a shard can be empty for days and have records after that.
-        if !self.had_dead_iterator
-            || self.empty_to.is_none_or(|to| read_to.time >= to + ARRIVAL_SKEW)
-        {
-            self.had_dead_iterator = false;
-            self.empty_to = self.empty_to.max(Some(read_to.time));
-        }
-        Some(read_to)
     }
 
     /// Whether to retry an iterator whose last reply had no new records and no next iterator.
@@ -233,52 +246,73 @@ impl TipTracker {
     /// as closed, and the iterator was dropped.
     pub(in crate::source) fn resolve_dead_end(&mut self, is_final: bool) -> bool {
         self.state = TipState::Behind;
-        is_final && replace(&mut self.had_dead_iterator, true)
+        if !is_final {
+            return false;
+        }
+        // Nothing is read after a shard's end, so one iterator is not enough evidence.
+        let is_second_iterator = self.had_dead_iterator;
+        self.had_dead_iterator = true;
+        is_second_iterator
     }
 
     /// Leaves [`TipState::Stalled`]. Returns how often the shard has now been reopened without progress.
     pub(in crate::source) fn resolve_stall(&mut self) -> u32 {
-        let Stall { current, earlier, reopenings, .. } = self.stall;
+        let before_reopening = self.stall.total();
+        let reopenings = self.stall.reopenings + 1;
         self.state = TipState::Behind;
-        self.stall =
-            Stall { earlier: earlier + current, reopenings: reopenings + 1, ..Stall::default() };
-        self.stall.reopenings
+        self.stall = Stall { before_reopening, reopenings, ..Stall::default() };
+        reopenings
     }
 
     /// Whether reopening has not helped, for over [`STALL_TIMEOUT`] in all.
     pub(in crate::source) fn is_stuck(&self) -> bool {
-        self.stall.reopenings > 0 && self.stall.earlier + self.stall.current > STALL_TIMEOUT
+        self.stall.reopenings > 0 && self.stall.total() > STALL_TIMEOUT
     }
 }
 
 impl Silence {
-    /// Adds an empty page. The conclusion holds for the earlier of this page and the previous one.
-    fn add(&mut self, lag: Option<Duration>, at: Timestamp) -> Option<ReadTo> {
-        let sample = lag.map(|lag| (lag, at));
-        let ((earlier_lag, earlier), (lag, at)) =
-            replace(&mut self.previous, sample).zip(sample)?;
-        let agreed = earlier_lag.max(lag);
-        let first = *self.first_lag.get_or_insert(agreed);
-        // A smaller fall is of no use to a later run, which reopens the shard that much earlier.
-        let is_known = agreed.is_zero() || agreed.saturating_add(ARRIVAL_SKEW) <= first;
-        let time = (earlier - earlier_lag).min(at - lag);
-        is_known.then_some(ReadTo { time, is_all: agreed.is_zero() })
+    /// Adds an empty page. Returns how far the shard is read, if this page and the previous one both show it.
+    fn add(&mut self, page: Observation<'_>) -> Option<ReadTo> {
+        // A reply without a next iterator may be faulty, so it is no evidence of either kind.
+        let counts_without_lag = page.has_iterator && page.lag.is_none();
+        self.without_lag = if counts_without_lag { self.without_lag.saturating_add(1) } else { 0 };
+        let previous = self.previous;
+        self.previous = if page.has_iterator { page.lag.map(|lag| (lag, page.at)) } else { None };
+        let (lag, _) = self.previous?;
+        let (previous_lag, previous_at) = previous?;
+
+        // Either page may be wrong, so only the weaker of their claims counts.
+        let agreed_lag = previous_lag.max(lag);
+        let time = (previous_at - previous_lag).min(page.at - lag);
+
+        // A service that has lost the position reports a steady or growing lag, so the lag must have fallen. A fall
+        // below `ARRIVAL_SKEW` is of no use to a later run, which reopens the shard that much earlier.
+        let first_lag = *self.first_lag.get_or_insert(agreed_lag);
+        let has_fallen = agreed_lag.saturating_add(ARRIVAL_SKEW) <= first_lag;
+        let is_all = agreed_lag.is_zero();
+        (is_all || has_fallen).then_some(ReadTo { time, is_all })
     }
 }
 
 impl Stall {
-    /// Adds a reply without new records. The first lag is only a baseline.
+    /// Adds a reply without new records. The first lag is only a baseline, and a new least lag is progress.
     fn add(&mut self, lag: Duration, now: Instant) {
         match self.sample {
             Some((least, _)) if lag < least => *self = Self::default(),
-            Some((_, previous)) => self.current += (now - previous).min(STALL_STEP),
+            // One long wait for a reply is a throttle or a freeze, and must not make a stall by itself.
+            Some((_, previous)) => self.since_reopening += (now - previous).min(STALL_STEP),
             None => {}
         }
-        self.sample = Some((self.sample.map_or(lag, |(least, _)| least.min(lag)), now));
+        let least = self.sample.map_or(lag, |(least, _)| least.min(lag));
+        self.sample = Some((least, now));
     }
 
-    fn exceeds(&self, timeout: Duration) -> bool {
-        !self.current.is_zero() && self.current >= timeout
+    fn has_lasted(&self, timeout: Duration) -> bool {
+        !self.since_reopening.is_zero() && self.since_reopening >= timeout
+    }
+
+    fn total(&self) -> Duration {
+        self.before_reopening + self.since_reopening
     }
 }
 

@@ -52,12 +52,13 @@ fn a_backlog_is_read_as_far_as_its_lag_falls() {
 }
 
 #[test]
-fn a_later_record_shows_that_a_time_is_covered() {
+fn a_time_is_covered_at_the_tip_or_by_a_later_record() {
     let time = Timestamp::from_secs(100);
     let covers = |read_to, is_all| ReadTo { time: read_to, is_all }.covers(time);
     assert!(covers(time, true) && covers(time + CLOCK_RESOLUTION, false) && !covers(time, false));
 }
 
+/// Passes the tracker a reply with this last record and lag, and returns whether the shard is then stalled.
 fn stalls(tip: &mut TipTracker, record: Option<u64>, lag: Option<u64>, now: Instant) -> bool {
     let last = record.map(number);
     let reply = Observation { last: last.as_ref().map(|last| (last, None)), ..empty(lag, 0) };
@@ -96,7 +97,7 @@ fn new_records_are_progress_and_repeated_ones_are_not() {
 }
 
 #[test]
-fn one_long_silence_is_no_stall() {
+fn one_long_wait_for_a_reply_is_no_stall() {
     let mut tip = TipTracker::new(None);
     let start = Instant::now();
     assert_eq!(
@@ -147,7 +148,7 @@ fn an_iterator_is_dropped_after_three_consecutive_dead_ends() {
 }
 
 #[test]
-fn a_closed_shard_has_ended_when_two_iterators_lead_nowhere() {
+fn a_closed_shard_ends_after_two_dropped_iterators() {
     let mut tip = TipTracker::new(None);
     assert_eq!(
         [false, true, false, true].map(|is_final| tip.resolve_dead_end(is_final)),
