@@ -45,7 +45,7 @@ impl Owed {
         let backfill = backfill::read_row(context).await?;
         let mut rewinds = BTreeMap::new();
         let mut batches = Vec::new();
-        for (shard, key) in receipts::among(context, &keys) {
+        for (shard, key) in receipts::keys_in(context, &keys) {
             let receipt = Receipt::read(&found.rows[key.as_str()]).unwrap_or_default();
             let Some(issue) =
                 receipt.issue().filter(|issue| receipt.owed() > 0 && !backfill.covers(issue.at))
@@ -53,7 +53,7 @@ impl Owed {
                 continue;
             };
             if !rewinds.contains_key(shard) {
-                rewinds.insert(shard, receipts::rewinds(context, shard).await?);
+                rewinds.insert(shard, receipts::read_rewinds(context, shard).await?);
             }
             batches.push(OwedBatch {
                 receipt: key,

@@ -1,4 +1,8 @@
 //! The tool's reads and writes of receipts and of the log of rewinds (§redrive-once).
+//!
+//! With transactions, a batch that is given up or skipped is stored as a *document*. Its *receipt*, a row in the lease
+//! table, is *issued* when the checkpoint passes the batch, and lists the records that a *redrive* has applied since.
+//! A *rewind* moves a shard back, so that runs may apply those records themselves. Each shard has a log of its rewinds.
 
 use std::time::Duration;
 
@@ -26,8 +30,12 @@ pub(crate) fn has_receipts(context: &StreamContext, survey: &Survey) -> bool {
     context.is_transactional || entry.is_some_and(|entry| !entry.transaction_tables.is_empty())
 }
 
-pub(super) async fn receipt(context: &StreamContext, key: &LeaseKey) -> Result<Receipt, ToolError> {
-    decoded(context, key, Receipt::read).await
+/// A missing row reads as a receipt that was never issued.
+pub(super) async fn read_receipt(
+    context: &StreamContext,
+    key: &LeaseKey,
+) -> Result<Receipt, ToolError> {
+    read_as(context, key, Receipt::read).await
 }
 
 /// Reads receipts in the order of their keys. A malformed one reads as missing.
@@ -45,7 +53,7 @@ pub(super) async fn read_all(
 }
 
 /// Those of the table's `keys` that belong to this stream's receipts, each with its shard.
-pub(super) fn among<'a>(context: &StreamContext, keys: &'a [String]) -> Vec<(&'a str, LeaseKey)> {
+pub(super) fn keys_in<'a>(context: &StreamContext, keys: &'a [String]) -> Vec<(&'a str, LeaseKey)> {
     let prefix = context.shard_key("");
     let receipt = |key: &'a String| {
         let name = key.strip_prefix(prefix.as_str())?;
@@ -55,16 +63,19 @@ pub(super) fn among<'a>(context: &StreamContext, keys: &'a [String]) -> Vec<(&'a
     keys.iter().filter_map(receipt).collect()
 }
 
-/// The rewinds of a shard, as runs carry them out.
-pub(super) async fn rewinds(context: &StreamContext, shard: &str) -> Result<Rewinds, ToolError> {
+/// The rewinds of a shard, with their times rounded as runs round them. Older tools logged them as they were typed.
+pub(super) async fn read_rewinds(
+    context: &StreamContext,
+    shard: &str,
+) -> Result<Rewinds, ToolError> {
     Ok(stored_rewinds(context, shard).await?.rounded(&context.profile()))
 }
 
 async fn stored_rewinds(context: &StreamContext, shard: &str) -> Result<Rewinds, ToolError> {
-    decoded(context, &Rewinds::key(&context.stream_key(), shard), Rewinds::read).await
+    read_as(context, &Rewinds::key(&context.stream_key(), shard), Rewinds::read).await
 }
 
-async fn decoded<T>(
+async fn read_as<T>(
     context: &StreamContext,
     key: &LeaseKey,
     decode: impl Fn(&Attributes) -> Result<T, Odd>,
@@ -76,15 +87,20 @@ async fn decoded<T>(
     })
 }
 
-/// What runs have yet to read of a shard with this row, or `None` if it is finished or has no row.
-pub(super) fn unread(context: &StreamContext, row: &Row) -> Option<Rewind> {
-    let place = Place::of(row).or(row.counter.map(|_| Place::HORIZON))?;
+/// The records that runs have yet to read of a shard with this row, as a rewind to its position. `None` if the shard is
+/// finished or has no row. A row without a position counts as unread from the shard's oldest record.
+pub(super) fn unread_records(context: &StreamContext, row: &Row) -> Option<Rewind> {
+    let place = match Place::of(row) {
+        Some(place) => place,
+        None if row.counter.is_some() => Place::HORIZON,
+        None => return None,
+    };
     let start = place.resolved(&context.profile()).replay_start()?;
     Some(Rewind { at: context.store.now(), start, partial: row.progress().partial })
 }
 
-/// Logs a move of the shard whose row was `seen`. It comes before the move: if that fails, a redrive only keeps
-/// records that it could have applied.
+/// Logs a rewind of the shard whose row was `seen`. Call it before moving the shard. If the move then fails, a redrive
+/// only keeps records that it could have applied; after an unlogged move, it could apply them twice.
 pub(super) async fn log_rewind(
     context: &StreamContext,
     shard: &str,
@@ -95,6 +111,8 @@ pub(super) async fn log_rewind(
     let rewind = Rewind { at: context.store.now(), start, partial };
     let old = stored_rewinds(context, shard).await?;
     let new = old.with(seen.counter, rewind);
+
+    // The whole log is replaced, so the condition keeps another command's entry from being overwritten.
     let (is_unchanged, edit) = old.replacement(new.clone());
     let key = Rewinds::key(&context.stream_key(), shard);
     let condition = Condition::All(vec![is_unchanged]);
@@ -111,19 +129,25 @@ pub(super) async fn log_rewind(
     }
 }
 
-/// The receipts, among these keys of the table, whose records were all applied or backfilled long ago. Without its receipt, a
-/// document is kept and not applied again.
+/// The receipts, among these keys of the table, that may be deleted: their records were all applied or backfilled, and
+/// they were issued long ago. Deleting is safe, because a document without its receipt is kept and not applied again.
 pub(crate) async fn spent(
     context: &StreamContext,
     keys: &[String],
 ) -> Result<Vec<LeaseKey>, ToolError> {
     let now = context.store.now();
-    let keys: Vec<_> = among(context, keys).into_iter().map(|(_, key)| key).collect();
+    let keys: Vec<_> = keys_in(context, keys).into_iter().map(|(_, key)| key).collect();
     let receipts = read_all(context, &keys).await?;
     let backfill = backfill::read_row(context).await?;
-    let is_spent = |receipt: &Receipt| {
-        let covered = receipt.issue().map(|issue| issue.at).filter(|at| backfill.covers(*at));
-        receipt.complete_since().or(covered).is_some_and(|at| at + RECEIPT_LIFETIME < now)
-    };
-    Ok(keys.into_iter().zip(receipts).filter(|(_, it)| is_spent(it)).map(|(key, _)| key).collect())
+
+    let mut spent = Vec::new();
+    for (key, receipt) in keys.into_iter().zip(receipts) {
+        let Some(issued_at) = receipt.issue().map(|issue| issue.at) else { continue };
+        // A finished backfill already includes the records that were given up before it (§backfill-covers).
+        let is_settled = receipt.complete_since().is_some() || backfill.covers(issued_at);
+        if is_settled && issued_at + RECEIPT_LIFETIME < now {
+            spent.push(key);
+        }
+    }
+    Ok(spent)
 }

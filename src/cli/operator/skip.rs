@@ -175,7 +175,7 @@ async fn pass_with_receipt(
     };
     // A refusal may follow an attempt whose reply was lost.
     match retry(send).await? {
-        Transacted::Refused if receipts::receipt(context, &key).await?.issue().is_none() => {
+        Transacted::Refused if receipts::read_receipt(context, &key).await?.issue().is_none() => {
             Err(changed(&next.shard))
         }
         _ => Ok(()),

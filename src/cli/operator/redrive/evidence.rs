@@ -43,7 +43,8 @@ impl Evidence {
             scanned => scanned?.rows.into_keys().collect(),
         };
         let mut ranges = BTreeMap::<_, Vec<_>>::new();
-        ranges.extend(receipts::among(context, &scanned).into_iter().map(|(_, key)| (key, vec![])));
+        ranges
+            .extend(receipts::keys_in(context, &scanned).into_iter().map(|(_, key)| (key, vec![])));
         for named in list.receipts.iter().filter(|named| named.shard == shard) {
             let key = named.id.key(&context.stream_key(), shard);
             ranges.entry(key).or_default().push(named.range.clone());

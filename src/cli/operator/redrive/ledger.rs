@@ -1,4 +1,11 @@
 //! Applies each record of one stored batch at most once, by its receipt (§redrive-once).
+//!
+//! A *run* of the stream's reader stores a batch that it gives up as a *document*. The batch's *receipt*, a row in the
+//! lease table, is *issued* when the checkpoint passes the batch. A redrive *marks* each record in the receipt, in the
+//! transaction that applies its writes. The unmarked records of an issued receipt are *owed*.
+//!
+//! A record is *in doubt* if a run may have applied it: its receipt was never issued, or a later *rewind* (a move of
+//! the shard to an earlier position) replays it. If a run gave it up again, it has a later *copy* with another receipt.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +22,7 @@ use crate::lease::{CancelReason, Cancellation, LeaseKey, Transacted};
 use crate::record::{Record, SequenceNumber};
 use crate::time::Timestamp;
 
-/// What to do with records that the stream's reader may have applied.
+/// The operator's choice for records that are in doubt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Unconfirmed {
     #[default]
@@ -31,7 +38,8 @@ pub(crate) enum Uncertainty {
     NoReceipt,
     /// A rewind at this time replays it.
     Rewound(Timestamp),
-    /// One of those, and the checkpoint has not passed it. A run can still handle it or give it up, so no flag applies.
+    /// It is in doubt, and the checkpoint has not passed it. A run can still handle it or give it up, so the operator's
+    /// choice does not apply.
     Unread,
 }
 
@@ -52,15 +60,16 @@ pub(super) struct Ledger<'a> {
     context: &'a StreamContext,
     shard: String,
     key: LeaseKey,
-    /// The document's time, if it names no receipt. Its records then have one that this redrive creates.
+    /// The document's time, if it names no receipt. Its records are then marked in a row that a redrive creates.
     unreceipted_at: Option<Timestamp>,
     applies_unconfirmed: bool,
     receipt: Receipt,
     rewinds: Rewinds,
-    /// Read before the receipt, which is issued no later than the checkpoint passes its records.
+    /// The records that runs had yet to read when the ledger was opened.
     unread: Option<Rewind>,
     /// If a run holds the shard, the arrival time from which it may have records in memory.
     held_from: Option<Timestamp>,
+    /// The shard's later copies and its oldest record, which are read only for records in doubt.
     evidence: &'a mut Evidence,
     /// The id of the latest backfill when the batch was chosen.
     backfill_id: String,
@@ -80,7 +89,11 @@ impl<'a> Ledger<'a> {
     ) -> Result<Self, ToolError> {
         let shard = document.shard();
         let (invocation, at) = document.given_up();
+        // A derived id is the same in every redrive of the document, so each sees the marks of the others.
         let id = document.receipt().cloned().unwrap_or_else(|| ReceiptId::derived(invocation, at));
+
+        // The shard's row is read before the receipt. In the other order, a run could issue the receipt and pass its
+        // records in between, and they would look passed without a receipt.
         let now = context.store.now();
         let row = context.full_row(shard).await??.row;
         let mut ledger = Self {
@@ -91,38 +104,44 @@ impl<'a> Ledger<'a> {
             applies_unconfirmed: unconfirmed == Unconfirmed::Apply,
             receipt: Receipt::default(),
             rewinds: Rewinds::default(),
-            unread: receipts::unread(context, &row),
+            unread: receipts::unread_records(context, &row),
             held_from: row.is_live(now).then(|| row.done_to().unwrap_or_default()),
             evidence,
             backfill_id: list.backfill.id.clone(),
             unpacked: BTreeMap::new(),
         };
         ledger.refresh().await?;
+
         if records.iter().any(|record| ledger.is_in_doubt(record)) {
             ledger.evidence.read_copies(context, list, shard, ledger.unread.as_ref()).await?;
             // A receipt that was issued meanwhile is among the copies, and must not supersede itself.
             ledger.refresh().await?;
         }
-        if records.iter().any(|record| ledger.is_in_doubt(record) && ledger.is_unread(record)) {
+        if records.iter().any(|record| ledger.is_in_doubt(record) && ledger.run_can_reach(record)) {
+            // If the record has expired from the shard, no run will read it after all.
             ledger.evidence.read_oldest(context, shard).await;
         }
         Ok(ledger)
     }
 
+    /// Reads the receipt and the rewinds again.
     async fn refresh(&mut self) -> Result<(), ToolError> {
-        let receipt = receipts::receipt(self.context, &self.key);
-        let rewinds = receipts::rewinds(self.context, &self.shard);
+        let receipt = receipts::read_receipt(self.context, &self.key);
+        let rewinds = receipts::read_rewinds(self.context, &self.shard);
         (self.receipt, self.rewinds) = tokio::try_join!(biased; receipt, rewinds)?;
         Ok(())
     }
 
-    fn given_up(&self) -> Option<GivenUpAt> {
-        let issued = self.receipt.issue().map(|issue| GivenUpAt::Counter(issue.counter));
-        issued.or(self.unreceipted_at.map(GivenUpAt::Time))
+    /// When the batch was given up, or `None` if its document names a receipt that is not issued.
+    fn given_up_at(&self) -> Option<GivenUpAt> {
+        match self.receipt.issue() {
+            Some(issue) => Some(GivenUpAt::Counter(issue.counter)),
+            None => self.unreceipted_at.map(GivenUpAt::Time),
+        }
     }
 
     fn uncertainty(&self, record: &Record) -> Option<Uncertainty> {
-        match self.given_up() {
+        match self.given_up_at() {
             Some(given_up) => self.rewinds.replayed_at(record, given_up).map(Uncertainty::Rewound),
             None => Some(Uncertainty::NoReceipt),
         }
@@ -134,7 +153,8 @@ impl<'a> Ledger<'a> {
     }
 
     /// Whether a run can still get to `record`. One that has expired may be in its owner's memory.
-    fn is_unread(&self, record: &Record) -> bool {
+    fn run_can_reach(&self, record: &Record) -> bool {
+        // The copies are read once per shard. A record that was unread then may have been given up again since.
         let is_ahead = self.unread.as_ref().is_some_and(|unread| unread.replays(record))
             || self.evidence.was_unread(record);
         let may_be_held =
@@ -142,19 +162,20 @@ impl<'a> Ledger<'a> {
         is_ahead && (may_be_held || !self.evidence.has_expired(record))
     }
 
+    /// Judges `record` by what was last read. The operator's choice counts only if nothing else settles a doubt.
     pub(super) fn verdict(&self, record: &Record) -> Verdict {
         match (self.receipt.status(record), self.uncertainty(record)) {
             (RecordStatus::Applied, _) => Verdict::Applied,
             (RecordStatus::Partly, _) => Verdict::Unpack,
             (_, None) => Verdict::Pending,
-            _ if self.evidence.has_later_copy(record, self.given_up()) => Verdict::Superseded,
-            _ if self.is_unread(record) => Verdict::Unconfirmed(Uncertainty::Unread),
+            _ if self.evidence.has_later_copy(record, self.given_up_at()) => Verdict::Superseded,
+            _ if self.run_can_reach(record) => Verdict::Unconfirmed(Uncertainty::Unread),
             _ if self.applies_unconfirmed => Verdict::Pending,
             (_, Some(uncertainty)) => Verdict::Unconfirmed(uncertainty),
         }
     }
 
-    /// Marks `records` without applying anything, so that they no longer count as owed. Only an issued receipt counts any.
+    /// Marks `records` without applying anything, so that they are no longer owed. Without an issued receipt, none is.
     pub(super) async fn write_off(&self, records: &[Record]) -> Result<(), ToolError> {
         if self.receipt.issue().is_none() {
             return Ok(());
@@ -171,23 +192,26 @@ impl<'a> Ledger<'a> {
         self.mark(records).await
     }
 
+    /// Marks `records` in a transaction without writes. Each attempt reads the receipt again, and is conditional on it.
     async fn mark(&self, records: &[Record]) -> Result<(), ToolError> {
         if records.is_empty() {
             return Ok(());
         }
         let attempt = || async {
-            let receipt = receipts::receipt(self.context, &self.key).await?;
+            let receipt = receipts::read_receipt(self.context, &self.key).await?;
             let is_marked = |record| receipt.status(record) == RecordStatus::Applied;
+            // Nothing is owed by a receipt that was deleted meanwhile, and marking would create its row again.
             let is_deleted = receipt.issue().is_none() && self.unreceipted_at.is_none();
             if is_deleted || records.iter().all(is_marked) {
                 return Ok(());
             }
+
             let marks = receipt.apply(self.key.clone(), records, &self.unpacked, Writes::new());
             match self.context.store.transact(&marks).await? {
                 Transacted::Committed => Ok(()),
                 Transacted::Cancelled(why) => Err(ToolError::from(why.to_store_error())),
                 Transacted::Refused => {
-                    let error = ToolError::new(Exit::Failed, self.contested());
+                    let error = ToolError::new(Exit::Failed, self.conflict_text());
                     Err(ToolError { is_transient: true, ..error })
                 }
             }
@@ -195,7 +219,8 @@ impl<'a> Ledger<'a> {
         retry(attempt).await
     }
 
-    /// A backfill that has begun since the batch was chosen includes its records (§backfill-covers).
+    /// Fails if a backfill has begun since the batch was chosen. It delivers the table's current items, which already
+    /// include the batch's changes (§backfill-covers).
     async fn require_same_backfill(&self) -> Result<(), ToolError> {
         if backfill::read_row(self.context).await?.id == self.backfill_id {
             return Ok(());
@@ -205,7 +230,7 @@ impl<'a> Ledger<'a> {
         Err(ToolError::new(Exit::Refused, text))
     }
 
-    fn contested(&self) -> String {
+    fn conflict_text(&self) -> String {
         format!("another redrive keeps changing the receipt {}", self.key)
     }
 }
@@ -217,19 +242,25 @@ impl Journal for Ledger<'_> {
         self.refresh().await?;
         let all_are = |verdict| records.iter().all(|record| self.verdict(record) == verdict);
         if all_are(Verdict::Applied) {
+            // An earlier request whose reply was lost, or another redrive, has applied them.
             return Ok(Entered::Committed);
         }
         if !all_are(Verdict::Pending) {
+            // The writes cannot be split by record, so the caller must choose the records again.
             return Ok(Entered::Outdated);
         }
         self.require_same_backfill().await?;
+
         let transaction =
             self.receipt.apply(self.key.clone(), records, &self.unpacked, writes.clone());
-        Ok(Entered::Cancelled(match self.context.store.transact(&transaction).await {
+        let cancellation = match self.context.store.transact(&transaction).await {
             Ok(Transacted::Committed) => return Ok(Entered::Committed),
             Ok(Transacted::Cancelled(cancellation)) => cancellation,
-            Ok(Transacted::Refused) => Cancellation::new(CancelReason::Conflict, self.contested()),
+            Ok(Transacted::Refused) => {
+                Cancellation::new(CancelReason::Conflict, self.conflict_text())
+            }
             Err(error) => Cancellation::new(CancelReason::Unanswered, error.to_string()),
-        }))
+        };
+        Ok(Entered::Cancelled(cancellation))
     }
 }

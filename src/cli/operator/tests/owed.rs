@@ -200,7 +200,7 @@ async fn a_plan_finds_the_owed_batches_that_it_covers() {
 
     // An older release stores no range.
     let keys = site.context.all_keys().await.unwrap();
-    let (_, key) = receipts::among(&site.context, &keys).remove(0);
+    let (_, key) = receipts::keys_in(&site.context, &keys).remove(0);
     let removal = [("range", Edit::Remove)];
     rows::update(&*site.table, &key, &Condition::Always, &Change::default(), &removal)
         .await
