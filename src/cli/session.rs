@@ -11,11 +11,11 @@ use aws_smithy_types::timeout::TimeoutConfig;
 use super::deployed::{self, Deployed, StackFunction};
 use super::global::GlobalArguments;
 use super::text::progress;
-use super::variables::{Flag, drop_unused_invalid, naming_flags};
+use super::variables::{HANDLER, Lookup, ON_FAILURE, TARGET_TIMEOUT, drop_unused_invalid};
 use crate::aws::reloading_credentials;
 use crate::cli::operator::table::RawTable;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
-use crate::config::{Config, FunctionConfig, HandlerSetting};
+use crate::config::{self, ConfigError, FunctionConfig, HandlerSetting, StreamRole};
 use crate::destination::{DestinationArn, OnFailure};
 use crate::environment;
 use crate::environment::credentials::with_credentials;
@@ -29,6 +29,8 @@ use crate::subscription::transactions::TransactionSettings;
 const ATTEMPTS: u32 = 5;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 
+const STREAMS: &str = "LEASEHOLD_STREAMS";
+const TABLE: &str = "LEASEHOLD_TABLE";
 const ROLE: &str = "LEASEHOLD_STREAM_ROLE_ARN";
 const EXTERNAL_ID: &str = "LEASEHOLD_STREAM_ROLE_EXTERNAL_ID";
 
@@ -82,8 +84,7 @@ impl Session {
             TableNeed::ForTransactions => TransactionSettings::of_variables(&variables).is_on(),
             TableNeed::None => false,
         };
-        let (settings, lease_table) =
-            settings(global, handler, needs_table, |name| variables.get(name).cloned())?;
+        let (settings, lease_table) = settings(global, handler, needs_table, &variables)?;
         let aws = match aws {
             Some(aws) => aws,
             None => connect(global).await?,
@@ -95,7 +96,7 @@ impl Session {
             false => Arc::new(DynamoLeaseStore::new(client.clone(), &lease_table)),
         };
         let scan = Arc::new(RawTable { client, name: lease_table.clone() });
-        let aws_for_streams = with_stream_role(&config, &aws).await?;
+        let aws_for_streams = with_stream_role(config.stream_role.as_ref(), &aws).await?;
         let source = Arc::new(environment::source(&aws_for_streams));
         let contexts = config.subscriptions.iter().map(|subscription| StreamContext {
             store: store.clone(),
@@ -165,12 +166,12 @@ impl Account {
 
     /// The chosen streams, or else the configured ones, in the form of `LEASEHOLD_STREAMS`.
     pub(super) fn streams(&self, chosen: Option<&String>) -> Result<String, ToolError> {
-        match (chosen, self.variables.get("LEASEHOLD_STREAMS")) {
+        match (chosen, self.variables.get(STREAMS)) {
             (Some(chosen), Some(configured)) => Ok(as_configured(chosen, configured)),
             (Some(streams), None) | (None, Some(streams)) => Ok(streams.clone()),
             (None, None) => {
                 let is_reader = !self.variables.is_empty();
-                Err(missing("stream", "LEASEHOLD_STREAMS", self.function.as_deref(), is_reader))
+                Err(missing("stream", STREAMS, self.function.as_deref(), is_reader))
             }
         }
     }
@@ -193,15 +194,9 @@ impl Account {
 
     /// The configuration with the credentials of the stream role, if one is set.
     pub(super) async fn aws_for_streams(&self) -> Result<SdkConfig, ToolError> {
-        let role = self
-            .variables
-            .clone()
-            .into_iter()
-            .filter(|(name, _)| [ROLE, EXTERNAL_ID].contains(&name.as_str()));
-        // The placeholder stream is only there to pass validation.
-        let config = Config::from_vars(role.chain([("LEASEHOLD_STREAMS".into(), "any".into())]));
-        let config = config.map_err(|error| ToolError::new(Exit::Usage, error.to_string()))?;
-        with_stream_role(&config, &self.aws).await
+        let lookup = Lookup::new(&self.variables).with_variable(ROLE).with_variable(EXTERNAL_ID);
+        let role = lookup.read(config::stream_role).map_err(usage_error)?;
+        with_stream_role(role.as_ref(), &self.aws).await
     }
 }
 
@@ -213,8 +208,11 @@ fn undeployed() -> Deployed {
 }
 
 /// `aws` with the credentials of the stream role, if one is set.
-async fn with_stream_role(config: &Config, aws: &SdkConfig) -> Result<SdkConfig, ToolError> {
-    aws_for_streams(config, aws)
+async fn with_stream_role(
+    role: Option<&StreamRole>,
+    aws: &SdkConfig,
+) -> Result<SdkConfig, ToolError> {
+    aws_for_streams(role, aws)
         .await
         .map_err(|error| ToolError::new(Exit::Denied, error.to_string()))
 }
@@ -225,53 +223,44 @@ fn settings(
     global: &GlobalArguments,
     handler: &Option<String>,
     needs_table: bool,
-    variable: impl Fn(&str) -> Option<String>,
+    variables: &HashMap<String, String>,
 ) -> Result<(FunctionConfig, String), ToolError> {
-    let value = |name: &str, option: &Option<String>| option.clone().or_else(|| variable(name));
-    let required = |name, option, what| {
-        let is_reader =
-            ["LEASEHOLD_STREAMS", "LEASEHOLD_TABLE"].into_iter().any(|it| variable(it).is_some());
-        value(name, option)
-            .ok_or_else(|| missing(what, name, global.function.as_deref(), is_reader))
+    let streams = match (&global.stream, variables.get(STREAMS)) {
+        (Some(chosen), Some(configured)) => Some(as_configured(chosen, configured)),
+        (chosen, _) => chosen.clone(),
     };
-    let streams = required("LEASEHOLD_STREAMS", &global.stream, "stream")?;
-    let streams = match (&global.stream, variable("LEASEHOLD_STREAMS")) {
-        (Some(chosen), Some(configured)) => as_configured(chosen, &configured),
-        _ => streams,
-    };
-    let table = match needs_table {
-        true => Some(
-            required("LEASEHOLD_TABLE", &global.table, "table")
-                .map_err(|error| naming_function(error, global))?,
-        ),
-        false => value("LEASEHOLD_TABLE", &global.table),
-    };
-    let flags = [
-        Flag { name: "--stream", variable: "LEASEHOLD_STREAMS", is_given: global.stream.is_some() },
-        Flag { name: "--table", variable: "LEASEHOLD_TABLE", is_given: global.table.is_some() },
-        Flag {
-            name: "--namespace",
-            variable: "LEASEHOLD_NAMESPACE",
-            is_given: global.namespace.is_some(),
-        },
-        Flag { name: "--handler", variable: "LEASEHOLD_HANDLER", is_given: handler.is_some() },
-    ];
-    let handler = value("LEASEHOLD_HANDLER", handler).unwrap_or_else(|| "count".to_owned());
-    let is_function = ["lambda:", "arn:"].iter().any(|start| handler.trim().starts_with(start));
-    let timeout = variable("LEASEHOLD_TARGET_TIMEOUT_MS").filter(|_| is_function);
-    let all = [
-        ("LEASEHOLD_STREAMS", Some(streams)),
-        ("LEASEHOLD_TABLE", table.clone()),
-        ("LEASEHOLD_NAMESPACE", value("LEASEHOLD_NAMESPACE", &global.namespace)),
-        ("LEASEHOLD_HANDLER", Some(handler)),
-        ("LEASEHOLD_TARGET_TIMEOUT_MS", timeout),
-        ("LEASEHOLD_ON_FAILURE", variable("LEASEHOLD_ON_FAILURE")),
-        (ROLE, variable(ROLE)),
-        (EXTERNAL_ID, variable(EXTERNAL_ID)),
-    ];
-    let set = all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    let config = FunctionConfig::from_vars(set).map_err(|error| naming_flags(&error, &flags))?;
-    Ok((config, table.unwrap_or_default().trim().to_owned()))
+    let mut lookup = Lookup::new(variables)
+        .with_flag("--stream", streams.as_deref(), STREAMS)
+        .with_flag("--table", global.table.as_deref(), TABLE)
+        .with_flag("--namespace", global.namespace.as_deref(), "LEASEHOLD_NAMESPACE")
+        .with_default(HANDLER, "count")
+        .with_flag("--handler", handler.as_deref(), HANDLER)
+        .with_variable(ON_FAILURE)
+        .with_variable(ROLE)
+        .with_variable(EXTERNAL_ID);
+
+    // The timeout is refused for any handler but a function, and `--handler` may have replaced the function.
+    let handler = lookup.text(HANDLER).unwrap_or_default().trim();
+    if handler.starts_with("lambda:") || handler.starts_with("arn:") {
+        lookup = lookup.with_variable(TARGET_TIMEOUT);
+    }
+
+    let function = global.function.as_deref();
+    let is_reader = variables.contains_key(STREAMS) || variables.contains_key(TABLE);
+    if lookup.text(STREAMS).is_none() {
+        return Err(missing("stream", STREAMS, function, is_reader));
+    }
+    if needs_table && lookup.text(TABLE).is_none() {
+        return Err(naming_function(missing("table", TABLE, function, is_reader), global));
+    }
+
+    let table = lookup.text(TABLE).unwrap_or_default().trim().to_owned();
+    let config = lookup.read_required(FunctionConfig::read).map_err(usage_error)?;
+    Ok((config, table))
+}
+
+fn usage_error(error: ConfigError) -> ToolError {
+    ToolError::new(Exit::Usage, error.to_string())
 }
 
 /// The error for a stream or a table that neither its option nor its `variable` gives. A `function` with no reader's
@@ -379,9 +368,9 @@ mod tests {
         let command = GlobalArguments::augment_args(Command::new("tool"));
         let matches = command.get_matches_from(["tool", "--table", "leases", "--stream", option]);
         let global = GlobalArguments::from_arg_matches(&matches).unwrap();
-        let variable = |name: &str| (name == "LEASEHOLD_STREAMS").then(|| configured.to_owned());
+        let variables = HashMap::from([(STREAMS.to_owned(), configured.to_owned())]);
         let subscriptions =
-            settings(&global, &None, true, variable).unwrap().0.config.subscriptions;
+            settings(&global, &None, true, &variables).unwrap().0.config.subscriptions;
         let streams = subscriptions.iter().map(|subscription| &subscription.stream);
         streams.map(|stream| stream.arn().unwrap_or(stream.name()).to_owned()).collect()
     }

@@ -204,7 +204,7 @@ impl Config {
         let streams = vars.required("STREAMS", streams);
         let table = vars.optional("TABLE", table);
         let read = read_settings(vars);
-        let on_failure = vars.optional("ON_FAILURE", on_failure::read);
+        let on_failure = on_failure(vars);
         let run = run_settings(vars);
         let bucket_owner = vars.optional("ON_FAILURE_BUCKET_OWNER", account);
         let stream_role = stream_role(vars);
@@ -283,7 +283,7 @@ pub(crate) struct StreamRole {
     pub(crate) external_id: Option<String>,
 }
 
-fn stream_role(vars: &mut EnvReader) -> Option<StreamRole> {
+pub(crate) fn stream_role(vars: &mut EnvReader) -> Option<StreamRole> {
     const ARN: &str = "STREAM_ROLE_ARN";
     const EXTERNAL_ID: &str = "STREAM_ROLE_EXTERNAL_ID";
     let external_id = vars.optional(EXTERNAL_ID, value::external_id);
@@ -291,6 +291,24 @@ fn stream_role(vars: &mut EnvReader) -> Option<StreamRole> {
         vars.refused(EXTERNAL_ID, "set LEASEHOLD_STREAM_ROLE_ARN too, or remove the setting");
     }
     vars.optional(ARN, value::role_arn).map(|arn| StreamRole { arn, external_id })
+}
+
+pub(crate) fn on_failure(vars: &mut EnvReader) -> Option<OnFailure> {
+    vars.optional("ON_FAILURE", on_failure::read)
+}
+
+#[cfg(feature = "lambda-target")]
+pub(crate) fn handler(vars: &mut EnvReader) -> Option<HandlerSetting> {
+    vars.required("HANDLER", handler::parse)
+}
+
+#[cfg(feature = "lambda-target")]
+pub(crate) fn target_timeout(vars: &mut EnvReader) -> Option<Duration> {
+    let timeout = vars.optional(TARGET_TIMEOUT.name, |text| TARGET_TIMEOUT.time(text))?;
+    if let Some(invalid) = TARGET_TIMEOUT.check_time(timeout) {
+        vars.refused(invalid.name, &invalid.allowed);
+    }
+    Some(timeout)
 }
 
 fn monitoring(vars: &mut EnvReader) -> Monitoring {
@@ -301,6 +319,18 @@ fn monitoring(vars: &mut EnvReader) -> Monitoring {
 #[cfg(feature = "lambda")]
 pub(crate) fn monitoring_from_env() -> Monitoring {
     monitoring(&mut EnvReader::new(environment()))
+}
+
+/// How `stream` is read, for the tool, which looks up one setting at a time. The destination is not among them, so a
+/// limit that needs one is accepted.
+#[cfg(feature = "cli")]
+pub(crate) fn read_settings_of(stream: &StreamName, vars: &mut EnvReader) -> ReadSettings {
+    let read = read_settings(vars);
+    let has_destination = true;
+    for invalid in read.check(has_destination).into_iter().chain(read.check_stream(stream, None)) {
+        vars.refused(invalid.name, &invalid.allowed);
+    }
+    read
 }
 
 /// How the streams are read.
@@ -362,13 +392,15 @@ impl FunctionConfig {
         vars: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
         let mut reader = EnvReader::new(vars);
-        let handler = reader.required("HANDLER", handler::parse);
-        let timeout = TARGET_TIMEOUT.name;
-        let target_timeout = reader.optional(timeout, |text| TARGET_TIMEOUT.time(text));
-        if let Some(invalid) = target_timeout.and_then(|time| TARGET_TIMEOUT.check_time(time)) {
-            reader.refused(timeout, &invalid.allowed);
-        }
-        let config = Config::read(&mut reader);
+        let function = Self::read(&mut reader);
+        reader.finish(function)
+    }
+
+    /// Reads all settings; `None` if a required one is missing or invalid.
+    pub(crate) fn read(reader: &mut EnvReader) -> Option<Self> {
+        let handler = handler(reader);
+        let target_timeout = target_timeout(reader);
+        let config = Config::read(reader);
         match handler {
             Some(HandlerSetting::Lambda(_)) | None => {}
             Some(_) => reader.refused(
@@ -383,7 +415,7 @@ impl FunctionConfig {
                 reader.is_set("DEAGGREGATE") || !matches!(handler, HandlerSetting::Lambda(_));
             (config, handler)
         });
-        reader.finish(both.map(|(config, handler)| Self { config, handler, target_timeout }))
+        both.map(|(config, handler)| Self { config, handler, target_timeout })
     }
 }
 

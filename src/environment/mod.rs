@@ -97,7 +97,8 @@ impl Environment {
 
     /// Like [`Environment::of`], with the caller's SDK configuration.
     pub(crate) async fn with(config: Config, aws: SdkConfig) -> Result<Self, Error> {
-        let aws_for_streams = stream_role::aws_for_streams(&config, &aws).await?;
+        let aws_for_streams =
+            stream_role::aws_for_streams(config.stream_role.as_ref(), &aws).await?;
         Ok(Self::new(config, aws, aws_for_streams))
     }
 

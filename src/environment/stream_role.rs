@@ -8,21 +8,24 @@ use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvid
 
 use super::credentials::refreshing;
 use crate::aws::{TransientCredentialsError, causes, is_transient};
-use crate::config::Config;
+use crate::config::StreamRole;
 use crate::report::error::Error;
 
 /// The session name, which the role's account sees in CloudTrail.
 const SESSION_NAME: &str = "leasehold";
 
-/// The SDK configuration for Kinesis clients: `aws`, with the credentials of the stream role if `config` has one.
+/// The SDK configuration for Kinesis clients: `aws`, with the credentials of the stream `role` if there is one.
 ///
 /// The role is assumed now, so that a mistake is reported at once. It is assumed again, on the calling runtime, when
 /// its credentials are about to expire or a service rejects them.
 ///
 /// # Errors
 /// If the role cannot be assumed.
-pub(crate) async fn aws_for_streams(config: &Config, aws: &SdkConfig) -> Result<SdkConfig, Error> {
-    let Some(role) = &config.stream_role else { return Ok(aws.clone()) };
+pub(crate) async fn aws_for_streams(
+    role: Option<&StreamRole>,
+    aws: &SdkConfig,
+) -> Result<SdkConfig, Error> {
+    let Some(role) = role else { return Ok(aws.clone()) };
     let mut sts = AssumeRoleProvider::builder(&role.arn).session_name(SESSION_NAME).configure(aws);
     if let Some(id) = &role.external_id {
         sts = sts.external_id(id);

@@ -20,16 +20,29 @@ const SHOWN: usize = 100;
 /// never read as unknown.
 pub(crate) struct EnvReader {
     vars: BTreeMap<String, String>,
+    /// The flag that gave a variable's value, by the variable's full name. Errors name it instead of the variable.
+    flags: BTreeMap<String, &'static str>,
     known: Vec<&'static str>,
     problems: Vec<String>,
 }
 
 impl EnvReader {
     pub(crate) fn new(vars: impl IntoIterator<Item = (String, String)>) -> Self {
-        Self { vars: vars.into_iter().collect(), known: Vec::new(), problems: Vec::new() }
+        let vars = vars.into_iter().collect();
+        Self { vars, flags: BTreeMap::new(), known: Vec::new(), problems: Vec::new() }
     }
 
-    /// A variable that is not one of leasehold's settings, by its full name.
+    /// Sets a variable, by its full name. `flag` is the tool's flag that gave the value, if one did.
+    #[cfg(feature = "cli")]
+    pub(crate) fn set(&mut self, variable: &str, value: &str, flag: Option<&'static str>) {
+        self.vars.insert(variable.to_owned(), value.to_owned());
+        match flag {
+            Some(flag) => self.flags.insert(variable.to_owned(), flag),
+            None => self.flags.remove(variable),
+        };
+    }
+
+    /// A variable's text, by its full name. This does not count as reading a setting.
     pub(crate) fn other(&self, name: &str) -> Option<&str> {
         self.vars.get(name).map(String::as_str)
     }
@@ -84,7 +97,11 @@ impl EnvReader {
             return self.optional(name, parse);
         }
         if let Err(allowed) = parse("") {
-            self.problems.push(format!("{PREFIX}{name} is missing: {allowed}"));
+            let variable = format!("{PREFIX}{name}");
+            self.problems.push(match self.flags.get(&variable) {
+                Some(flag) => format!("{flag} is empty: {allowed}"),
+                None => format!("{variable} is missing: {allowed}"),
+            });
         }
         None
     }
@@ -117,7 +134,11 @@ impl EnvReader {
         if shown.len() < value.len() {
             shown.push('…');
         }
-        self.problems.push(format!("{PREFIX}{name}={shown:?}: {remedy}"));
+        let variable = format!("{PREFIX}{name}");
+        self.problems.push(match self.flags.get(&variable) {
+            Some(flag) => format!("{flag} {shown:?}: {remedy}"),
+            None => format!("{variable}={shown:?}: {remedy}"),
+        });
     }
 
     /// Reports unknown variables that have the prefix. Their values may be secret, and are not

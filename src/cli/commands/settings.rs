@@ -4,37 +4,32 @@ use std::time::Duration;
 
 use crate::cli::session::Session;
 use crate::cli::text::warn;
-use crate::config::{Config, FunctionConfig};
+use crate::cli::variables::{Lookup, TARGET_TIMEOUT};
+use crate::config;
 use crate::subscription::ReadSettings;
 use crate::subscription::transactions::TransactionSettings;
+use crate::util::variables::{EnvReader, batch_item_failures};
 
 impl Session {
-    /// The settings with this one variable applied, if it is set. An invalid value is reported and ignored, because the
-    /// function may be of a later release.
-    fn config_with(&self, name: &str) -> Option<Config> {
-        let value = self.variables.get(name)?;
-        // The other two variables are only there to pass validation. A filter needs the real stream name, because its
-        // validity depends on the kind of stream.
-        let context = self.contexts.first().filter(|_| name == "LEASEHOLD_FILTER");
-        let variables = [
-            (name, value.as_str()),
-            ("LEASEHOLD_STREAMS", context.map_or("any", |context| context.stream.name())),
-            ("LEASEHOLD_ON_FAILURE", "discard"),
-        ];
-        let config = Config::from_vars(variables.map(|(name, value)| (name.into(), value.into())));
-        config.inspect_err(|error| warn(format!("ignoring {name}: {error}"))).ok()
+    /// What `read` makes of this one variable, or `None` if it is invalid. That is reported and otherwise ignored,
+    /// because the function may be of a later release.
+    fn read_or_warn<T>(&self, name: &str, read: impl FnOnce(&mut EnvReader) -> T) -> Option<T> {
+        let setting = Lookup::new(&self.variables).with_variable(name).read(read);
+        setting.inspect_err(|error| warn(format!("ignoring {name}: {error}"))).ok()
     }
 
     /// The default read settings, with this one variable applied.
     pub(in crate::cli) fn setting(&self, name: &str) -> ReadSettings {
-        let subscription = self.config_with(name).and_then(|mut config| config.subscriptions.pop());
-        subscription.map(|subscription| subscription.read).unwrap_or_default()
+        // A filter's validity depends on the kind of stream.
+        let Some(context) = self.contexts.first() else { return ReadSettings::default() };
+        let read = self.read_or_warn(name, |vars| config::read_settings_of(&context.stream, vars));
+        read.unwrap_or_default()
     }
 
     /// Whether `batchItemFailures` in the target's reply counts.
     pub(in crate::cli) fn reports_batch_item_failures(&self) -> bool {
-        let config = self.config_with("LEASEHOLD_REPORT_BATCH_ITEM_FAILURES");
-        config.is_none_or(|config| config.reports_batch_item_failures)
+        let name = "LEASEHOLD_REPORT_BATCH_ITEM_FAILURES";
+        self.read_or_warn(name, batch_item_failures).unwrap_or(true)
     }
 
     /// The length of the function's tumbling windows; zero if it has none.
@@ -54,13 +49,7 @@ impl Session {
 
     /// The timeout of a program that stands in for the target function.
     pub(in crate::cli) fn program_timeout(&self) -> Option<Duration> {
-        let name = "LEASEHOLD_TARGET_TIMEOUT_MS";
-        let value = self.variables.get(name)?.as_str();
-        let variables =
-            [(name, value), ("LEASEHOLD_STREAMS", "any"), ("LEASEHOLD_HANDLER", "lambda:any")];
-        let config =
-            FunctionConfig::from_vars(variables.map(|(name, value)| (name.into(), value.into())));
-        config.inspect_err(|error| warn(format!("ignoring {name}: {error}"))).ok()?.target_timeout
+        self.read_or_warn(TARGET_TIMEOUT, config::target_timeout).flatten()
     }
 
     /// The account that must own the on-failure bucket: the option, or else the function's setting.
