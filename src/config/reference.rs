@@ -118,14 +118,14 @@ const SETTINGS: &[SettingDoc] = &[
     number(
         &MAX_RUNS,
         Is("1"),
-        "Lets a relay [scale out](scaling.md#scaling-out) to this many working runs. Ignored with \
+        "Lets a relay [scale out](capacity.md#scaling-out) to this many working runs. Ignored with \
          `LEASEHOLD_MAX_SHARDS`.",
     ),
     text(
         "STANDBY",
         "`true`, `false`",
         Is("false"),
-        "Keep one more run [waiting at all times](scaling.md#a-permanent-standby), for a frozen or lost host.",
+        "Keep one more run [waiting at all times](capacity.md#a-permanent-standby), for a frozen or lost host.",
     ),
     number(&BATCH_SIZE, Is("100"), "The maximum number of records in a batch."),
     number(

@@ -89,9 +89,10 @@ class Docs(unittest.TestCase):
                 self.assertEqual([f"{name}={value}" for name, value in given.items()], [w.removesuffix('""') for w in words])
                 Stack(**({"StreamName": ""} if "SourceTable" in given else {}) | given)
 
-    def test_the_exactly_once_guide_opens_with_the_handler_that_is_compiled(self):
-        [handler] = re.findall(r"```rust.+?```", PAGES[ROOT / "README.md"], re.S)
-        self.assertIn(handler, PAGES[ROOT / "docs/exactly-once.md"].partition("\n## ")[0])
+    def test_only_the_readme_shows_its_program(self):
+        [program] = re.findall(r"```rust.+?```", PAGES[ROOT / "README.md"], re.S)
+        self.assertEqual([page for page, text in PAGES.items() if program in text], [ROOT / "README.md"])
+        self.assertIn((ROOT / "README.md", "write-a-handler"), book.links(ROOT / "docs/exactly-once.md"))
 
     def test_the_project_template_has_the_readmes_program_and_manifest(self):
         project = ROOT / "examples/rust-handler/template"
@@ -104,7 +105,7 @@ class Docs(unittest.TestCase):
         self.assertEqual(shown - set((project / "Cargo.toml{{nil}}").read_text("utf-8").splitlines()), set())
 
     def test_the_template_accepts_the_parameter_files_as_sam_reads_them(self):
-        for page in "deploy.md", "nightly.md", "production.md":
+        for page in "deploy.md", "cost.md", "production.md":
             [text] = re.findall(r"```yaml\n(?!Globals:)(.+?)```", PAGES[ROOT / "docs" / page], re.S)
             with self.subTest(page), tempfile.TemporaryDirectory() as folder:
                 Path(folder, "parameters.yaml").write_text(text)
