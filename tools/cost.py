@@ -199,7 +199,7 @@ OPTIONS = {
     "runs_working": "the runs that a relay has scaled out to, on average; MaxRuns gives the highest bill",
     "standby": "Standby=true",
     "lean": "Monitoring=lean",
-    "idle": "with an idle exit, the percentage of the month in which the stream is silent",
+    "idle": "with an idle exit, the percentage of the month in which the stream is silent; 100 for a quiet one with StopWhenCaughtUp",
     "fan_out": "enhanced fan-out, at the prices for a provisioned stream",
     "gigabytes": "with --fan-out, the GB read in a month",
     "dynamodb": "SourceTable: a table's stream, whose polls are billed",

@@ -56,9 +56,8 @@ const SETTINGS: &[SettingDoc] = &[
         "HANDLER",
         "`lambda:NAME-or-ARN`, a function's ARN, `jsonl:PATH`, `jsonl:-`, `count`",
         Required,
-        "What the ready-made function does with records: invoke your function with the event source \
-         mapping's event, append JSON lines to a file or to standard output, or only count them. A \
-         program with its own handler rejects this setting.",
+        "What the ready-made function [does with records](handlers.md). A program with its own handler \
+         rejects this setting.",
     ),
     text(
         "TABLE",
@@ -197,8 +196,8 @@ const SETTINGS: &[SettingDoc] = &[
         "ON_FAILURE_BUCKET_OWNER",
         "an AWS account id",
         Unset,
-        "The account that must own the on-failure bucket (`ExpectedBucketOwner`). Without it, anyone who \
-         creates a bucket with that name can receive the records, and each process logs a warning.",
+        "The account that must own the on-failure bucket (`ExpectedBucketOwner`). See \
+         [why](security.md#the-on-failure-bucket).",
     ),
     number(&POLL, Is("1000"), "The interval between reads of an idle shard."),
     text(

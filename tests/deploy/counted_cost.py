@@ -3,6 +3,8 @@
 The schedule runs `--speedup` times faster, with timeout, margin and relay shortened to match. Leases keep their real
 intervals. A run that returns at once is billed per tick, and a run that stays is billed per second of the measured
 hand-over cycles. That overstates the calls made at a hand-over by the speedup; `--speedup 1` does not.
+
+With `--stop-when-caught-up`, each shard gets about one record before each tick.
 """
 
 import argparse
@@ -19,7 +21,7 @@ import unittest
 from collections import Counter
 from dataclasses import dataclass, field
 from io import BytesIO
-from itertools import count
+from itertools import count, cycle
 
 from moto.dynamodb.models import dynamodb_backends
 from werkzeug import Request, Response
@@ -60,6 +62,8 @@ class Meter(LocalAws):
     @Request.application
     def serve(self, request: Request) -> Response:
         body = request.get_data()
+        if request.path.endswith("/invocations"):
+            return Response("null")  # The user's function, which is not part of the bill.
         with self.lock:
             response = Response.from_app(self.moto, request.environ | {"wsgi.input": BytesIO(body)}, buffered=True)
             if signed := re.search(r"=run(\d+)/\d+/.+?/dynamodb/", request.headers.get("Authorization", "")):
@@ -141,6 +145,27 @@ def idle(meter: Meter) -> tuple[list[Invocation], float]:
     return runs[1:], 0
 
 
+def caught_up(meter: Meter, every: float, shards: int) -> tuple[list[Invocation], float]:
+    """The runs after the first, which only sets the starting point."""
+    runs = [finished(meter.tick(), meter.stack)]
+    for tick in range(1, 1 + IDLE_TICKS):
+        meter.put("orders", [f"order {tick}-{number}" for number in range(shards)])
+        time.sleep(max(0, runs[0].tick + tick * every - time.monotonic()))
+        runs.append(finished(meter.tick(), meter.stack))
+    if (results := {(run.result["reason"], run.result["records"]) for run in runs[1:]}) != {("caught_up", shards)}:
+        sys.exit(f"Each run should catch up with {shards} records, but they ended with {sorted(results)}")
+    return runs[1:], 0
+
+
+def raised_alarms(stack: Stack, runs: list[Invocation]) -> set[str]:
+    """The alarms that a new stack raises in two hours, if its ticks log what these short runs did."""
+    cloudwatch, ticks = CloudWatch(created=0), range(60, 2 * 3600, 60)
+    for at, run in zip(ticks, cycle(runs), strict=False):
+        for line in run.log:
+            cloudwatch.log(stack, at, line)
+    return cloudwatch.ringing(stack, 0, ticks[-1])
+
+
 def month(stack: Stack, runs: list[Invocation], seconds: float) -> Counter:
     """The units of each item of `cost.PRICES`."""
     ticks = cost.MONTH / 60
@@ -162,6 +187,7 @@ def deploy(cleanup: unittest.TestCase, options: argparse.Namespace) -> Meter:
     defaults = Stack().parameters
     given = {name: int(defaults[name]) // options.speedup for name in ("Timeout", "MarginMs", "RelayMs")}
     given |= {"IdleExitMs": 10_000} if options.idle_exit else {}
+    given |= {"StopWhenCaughtUp": "true"} if options.stop_when_caught_up else {}
     given |= {"Standby": "true"} if options.standby else {}
     stack = Stack(Monitoring=options.monitoring, MemorySize=cost.Stack(options.shards).memory, **given)
     meter, table = Meter(cleanup, options.binary, stack), stack.resources["LeaseTable"]
@@ -176,25 +202,35 @@ def main() -> None:
     parser.add_argument("--binary", required=True, help="the function, built for this machine")
     parser.add_argument("--shards", type=int, default=1, choices=range(1, 101), metavar="1..100")
     parser.add_argument("--monitoring", choices=("lean", "full"), default="lean")
-    parser.add_argument("--idle-exit", action="store_true", help="set IdleExitMs")
+    ending = parser.add_mutually_exclusive_group()
+    ending.add_argument("--idle-exit", action="store_true", help="set IdleExitMs")
+    ending.add_argument("--stop-when-caught-up", action="store_true", help="set StopWhenCaughtUp")
     parser.add_argument("--standby", action="store_true", help="set Standby")
     parser.add_argument("--speedup", type=int, default=6, choices=range(1, 11), metavar="1..10")
     parser.add_argument("--cycles", type=int, default=2, choices=range(1, 101), metavar="1..100", help="hand-overs")
     options, cleanup = parser.parse_args(), unittest.TestCase()
     try:
         meter = deploy(cleanup, options)
-        runs, seconds = idle(meter) if options.idle_exit else relay(meter, 60 / options.speedup, options.cycles)
+        if options.idle_exit:
+            runs, seconds = idle(meter)
+        elif options.stop_when_caught_up:
+            runs, seconds = caught_up(meter, 60 / options.speedup, options.shards)
+        else:
+            runs, seconds = relay(meter, 60 / options.speedup, options.cycles)
     finally:
         cleanup.doCleanups()
     used = month(meter.stack, runs, seconds)
     counted = {item: used[item] / per * price for item, (_, per, price) in cost.PRICES.items()}
-    given = {"lean": options.monitoring == "lean", "idle": 100 * options.idle_exit, "standby": options.standby}
+    has_short_runs = options.idle_exit or options.stop_when_caught_up
+    given = {"lean": options.monitoring == "lean", "idle": 100 * has_short_runs, "standby": options.standby}
     formula = cost.Stack(options.shards, **given).bill()
     print(f"{len(runs)} runs: {dict(Counter(run.result['reason'] for run in runs))}")
     print(f"{'':16}{'units':>14}{'counted':>9}{'formula':>9}")
     for item in counted:
         print(f"{item:16}{used[item]:14,.2f}{counted[item]:9.2f}{formula[item]:9.2f}")
     print(f"{'Dollars a month':30}{sum(counted.values()):9.2f}{sum(formula.values()):9.2f}")
+    if has_short_runs:
+        print(f"Alarms raised: {', '.join(sorted(raised_alarms(meter.stack, runs))) or 'none'}")
 
 
 if __name__ == "__main__":

@@ -163,6 +163,20 @@ class Alarms(unittest.TestCase):
             self.assert_rings(account, live, {"NoSuccessfulRunAlarm"}, 2 * HOUR, 16 * MINUTE)
             self.assertEqual(account.ringing(other, HOUR, HOUR), {"LagTooHighAlarm", "GapsAlarm"})
 
+    def test_runs_that_stop_when_caught_up_are_quiet_until_they_lag_fail_or_cease(self):
+        stack = Stack(Monitoring="lean", StopWhenCaughtUp="true")
+        for trouble, alarms, minutes in [
+            ({"LagMilliseconds": 300_000}, {"LagTooHighAlarm"}, 5),
+            ({"outcome": "fails"}, {"FailedRunsAlarm", "ErrorsAlarm"}, 2),
+            (None, {"NoSuccessfulRunAlarm"}, 16),
+        ]:
+            account, jitter = self.account(), random.Random(0)
+            for minute in range(0, HOUR, MINUTE):
+                account.run(stack, minute + jitter.randrange(58), 1, LagMilliseconds=119_000)
+            for minute in range(HOUR, 2 * HOUR, MINUTE) if trouble else ():
+                account.run(stack, minute, 1, **trouble)
+            self.assert_rings(account, stack, alarms, HOUR, minutes * MINUTE)
+
     def test_a_sparse_schedule_is_quiet_until_a_run_is_missed(self):
         for every, limit in (HOUR, 7200), (DAY, 93600):
             stack, account = Stack(NoRunAlarm=limit), self.account()

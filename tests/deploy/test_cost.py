@@ -10,15 +10,16 @@ sys.path.append(str(ROOT / "tools"))
 import cost
 
 SHARDS = (1, 10, 100)
+# A run that stops when it has caught up with a quiet stream makes the calls of a silent tick with an idle exit.
+CHOICES = {
+    "`Monitoring=lean`, `StopWhenCaughtUp=true` | for the next tick: up to a minute, or two if it is late": {"lean": True, "idle": 100},
+    "`Monitoring=lean` | about 0.6 s": {"lean": True},
+    "the defaults | about 0.6 s": {},
+}
 SCHEDULES = {
-    "**Relay (the default)**": {},
-    "Relay, lean": {"lean": True},
-    "Relay, lean, idle exit, always silent": {"lean": True, "idle": 100},
     "Relay, lean, idle exit, silent two thirds of the time": {"lean": True, "idle": 67},
     "Relay with a permanent standby": {"standby": True},
     "Relay, enhanced fan-out, no data": {"fan_out": True},
-    "Relay, 512 MB": {"memory": 512},
-    "Relay, 1,769 MB (one vCPU)": {"memory": 1769},
     "Relay, 25 shards per run": {"max_shards": 25},
     "Balanced, timeout 130 s": {"relay": 0, "timeout": 130},
     "Hourly job of 1 minute": {"relay": 0, "every": 3600, "timeout": 60},
@@ -42,8 +43,8 @@ def row(label, dollars):
     return f"| {label} | {' | '.join(f'{amount:.2f}' for amount in dollars)} |\n"
 
 
-def by_schedule():
-    return "".join(row(name, (cost.Stack(n, **given).total() for n in SHARDS)) for name, given in SCHEDULES.items())
+def by_schedule(schedules):
+    return "".join(row(name, (cost.Stack(n, **given).total() for n in SHARDS)) for name, given in schedules.items())
 
 
 def of_a_table():
@@ -70,14 +71,16 @@ class Cost(unittest.TestCase):
         self.assertTrue(expected in text(page), f"{page} should say:\n{expected}")
 
     def test_the_pages_show_what_is_computed(self):
-        self.assert_says("docs/cost.md", by_schedule())
+        self.assert_says("docs/cost.md", by_schedule(CHOICES))
+        self.assert_says("docs/cost.md", by_schedule(SCHEDULES))
         self.assert_says("docs/internals/cost-model.md", by_item())
         self.assert_says("docs/cost.md", of_a_table())
         self.assert_says("docs/cost.md", against_a_mapping())
         self.assert_says("docs/cost.md", f"${cost.Stack(10, runs_working=5).total():.2f} in place of ${cost.Stack(10).total():.2f}")
-        self.assert_says("README.md", "makes that ${}, ${} and ${}.".format(*(round(cost.Stack(n).total()) for n in SHARDS)))
-        one, ten, hundred = (round(cost.Stack(n, lean=True).total()) for n in SHARDS)
-        self.assert_says("README.md", f"${one} a month for 1 shard, ${ten} for 10 and ${hundred} for 100 (at {cost.Stack(100).memory} MB)")
+        least, lean, full = (cost.Stack(**given).total() for given in CHOICES.values())
+        self.assert_says("README.md", f"${lean:.0f} a month, or ${least:.2f} with `StopWhenCaughtUp=true`")
+        self.assert_says("README.md", f"Full monitoring adds ${full - lean:.0f}.")
+        self.assert_says("docs/comparison.md", f"${least:.0f} to ${full:.0f} a month")
 
     def test_a_silent_tick_takes_longer_with_fan_out(self):
         polling, fan_out = (cost.Stack(memory=1024, idle=100, fan_out=it).usage() for it in (False, True))
