@@ -56,9 +56,8 @@ const SETTINGS: &[SettingDoc] = &[
         "HANDLER",
         "`lambda:NAME-or-ARN`, a function's ARN, `jsonl:PATH`, `jsonl:-`, `count`",
         Required,
-        "What the ready-made function does with records: invoke your function with the event source \
-         mapping's event, append JSON lines to a file or to standard output, or only count them. A \
-         program with its own handler rejects this setting.",
+        "What the ready-made function [does with records](handlers.md). A program with its own handler \
+         rejects this setting.",
     ),
     text(
         "TABLE",
@@ -118,14 +117,14 @@ const SETTINGS: &[SettingDoc] = &[
     number(
         &MAX_RUNS,
         Is("1"),
-        "Lets a relay [scale out](scaling.md#scaling-out) to this many working runs. Ignored with \
+        "Lets a relay [scale out](capacity.md#scaling-out) to this many working runs. Ignored with \
          `LEASEHOLD_MAX_SHARDS`.",
     ),
     text(
         "STANDBY",
         "`true`, `false`",
         Is("false"),
-        "Keep one more run [waiting at all times](scaling.md#a-permanent-standby), for a frozen or lost host.",
+        "Keep one more run [waiting at all times](capacity.md#a-permanent-standby), for a frozen or lost host.",
     ),
     number(&BATCH_SIZE, Is("100"), "The maximum number of records in a batch."),
     number(
@@ -197,8 +196,8 @@ const SETTINGS: &[SettingDoc] = &[
         "ON_FAILURE_BUCKET_OWNER",
         "an AWS account id",
         Unset,
-        "The account that must own the on-failure bucket (`ExpectedBucketOwner`). Without it, anyone who \
-         creates a bucket with that name can receive the records, and each process logs a warning.",
+        "The account that must own the on-failure bucket (`ExpectedBucketOwner`). See \
+         [why](security.md#the-on-failure-bucket).",
     ),
     number(&POLL, Is("1000"), "The interval between reads of an idle shard."),
     text(
