@@ -457,7 +457,7 @@ dist: ## Make the bundle that deploys without a compiler, in out/dist (needs Nod
 		--function $(or $(FUNCTION_BINARY),"$(BUILT_FUNCTION)") --tool $(or $(TOOL_BINARY),"$(BUILT_TOOL)")
 
 .PHONY: iac
-iac: tools ## Generate the Terraform module and the CDK construct's types from template.yaml
+iac: tools ## Generate the Terraform module, the CDK construct's types and the Rust project's template from template.yaml
 	PYTHONPATH=tools python -m iac
 
 CBOR_VERSION := 6.3.0

@@ -7,6 +7,7 @@ import json
 import logging
 import os
 import re
+import shlex
 import unittest
 from pathlib import Path
 
@@ -18,9 +19,12 @@ from samtranslator.translator.translator import Translator
 
 import emulator
 import runs
+from dist.bundle import zip_archive
+from emulator import manual
 from emulator.instance import Emulator
 from local_aws import SESSION
-from stack import ACCOUNT, ALL_CHANGED, CHANGES, MODES, OF_A_TABLE, OTHER_CHANGES, REGION, RELEASES, ROOT, STACK_UUID, Loader, Stack, arn, released
+from stack import ACCOUNT, ALL_CHANGED, CHANGES, MODES, OF_A_TABLE, OTHER_CHANGES, REGION, RELEASES, STACK_UUID, Loader, Stack, arn, released
+from test_project import CHECKLIST, project_stack
 
 BASIC_POLICY = {"AWSLambdaBasicExecutionRole": "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole"}
 # A stack whose runs the test starts itself.
@@ -29,10 +33,11 @@ UNSCHEDULED = {"ScheduleState": "DISABLED", "StartAt": "trim_horizon", "TargetFu
 logging.getLogger("samtranslator").setLevel(logging.ERROR)
 
 
-class Project(Stack):
-    """The stack of the Rust project template, which has no rules and no role of its own."""
+class EarlierProject(Stack):
+    """The small stack of a Rust project that 0.1.2 generated, which has no rules and no role of its own."""
 
-    def __init__(self, text, name="orders"):
+    def __init__(self, name):
+        text = released("examples/rust-handler/template/template.yaml", "2442090")
         self.template, self.name = yaml.load(text.replace("{{project_name}}", name), Loader), name
         defaults = {key: parameter.get("Default") for key, parameter in self.template["Parameters"].items()}
         self.parameters = defaults | {"StreamName": "orders"}
@@ -96,10 +101,8 @@ class Replacements(unittest.TestCase):
         kinesis = Stack(template=yaml.load(released("template.yaml", "68e837c"), Loader))
         self.assertEqual(list(replaced(kinesis, Stack(**OF_A_TABLE))), [])
 
-    def test_an_update_of_a_project_from_68e837c_replaces_nothing(self):
-        path = "examples/rust-handler/template/template.yaml"
-        before, after = (Project(text) for text in (released(path, "68e837c"), (ROOT / path).read_text()))
-        self.assertEqual(list(replaced(before, after)), [])
+    def test_a_projects_step_to_production_replaces_nothing(self):
+        self.assertEqual(list(replaced(project_stack(), project_stack(**CHECKLIST))), [])
 
 
 class Lifecycle(unittest.TestCase):
@@ -184,20 +187,39 @@ class Lifecycle(unittest.TestCase):
         stack = Stack(**given | {"TargetFunctionName": "handle", "OnFailureQueueArn": arn("sqs", "failed"), "MaximumRetryAttempts": 2})
         self.assertEqual(self.environment(self.apply("create", stack))["LEASEHOLD_ON_FAILURE"], arn("sqs", "failed"))
 
-    def deploy_projects(self, text, *names):
-        """Returns the sets of their tables and of their schedules."""
-        projects = [Project(text, name) for name in names]
-        for project in projects:
-            self.apply("create", project)
-        tables = {self.environment({"FunctionName": name})["LEASEHOLD_TABLE"] for name in names}
-        return tables, {self.physical_ids(project)["FunctionTick"] for project in projects}
-
     def test_two_projects_from_the_rust_template_deploy_side_by_side(self):
-        path = "examples/rust-handler/template/template.yaml"
-        tables, schedules = self.deploy_projects((ROOT / path).read_text(), "orders", "refunds")
-        self.assertEqual((len(tables), len(schedules)), (2, 2))
-        # Projects of d731349 share the schedule's name. AWS would refuse the second, and the emulator overwrites the first.
-        self.assertEqual(self.deploy_projects(released(path, "d731349"), "old-orders", "old-refunds")[1], {"FunctionTick"})
+        projects = [project_stack(name, ScheduleState="DISABLED") for name in ("orders", "refunds")]
+        self.assertEqual([self.apply("create", project)["FunctionName"] for project in projects], ["orders", "refunds"])
+        first, second = map(self.physical_ids, projects)
+        self.assertEqual(set(first.values()) & set(second.values()), set())
+
+    def test_an_earlier_project_still_counts_and_can_move_to_the_full_stack(self):
+        def put(quantity):
+            order = json.dumps({"product": "tea", "quantity": quantity})
+            self.aws.client("kinesis").put_record(StreamName="orders", Data=order.encode(), PartitionKey="tea")
+
+        def sold():
+            return sum(int(item["sold"]["N"]) for item in self.aws.client("dynamodb").scan(TableName="counts")["Items"])
+
+        program = shlex.quote(str(Path(os.environ["BINARIES"], "examples/rust-handler").resolve()))
+        code = zip_archive({"bootstrap": f"#!/bin/sh\nexec {program}\n".encode()})
+        self.s3.put_object(Bucket="artifacts", Key="function.zip", Body=code)
+        self.aws.run(manual.block_with("README.md", "aws dynamodb create-table")[1])
+        table = self.apply("create", EarlierProject("order-counts"))["LeaseTableName"]
+        self.aws.wait_for("a run", lambda: "2 held" in self.aws.run("leasehold --function order-counts status 2>&1 || true"))
+        put(1)
+        self.assertEqual(self.aws.wait_for("the first total", sold), 1)
+
+        # The steps of docs/upgrading.md.
+        self.aws.run("leasehold --function order-counts pause --wait")
+        self.cloudformation.delete_stack(StackName="order-counts")
+        self.finish("delete", "order-counts")
+        put(10)
+        own = {"HandlerSetting": "own", "TargetFunctionName": "", "TransactionTables": "counts"}
+        outputs = self.apply("create", Stack("order-counts-reader", **own, ExistingLeaseTable=table, ScheduleState="DISABLED"))
+        self.aws.run("leasehold --function order-counts-reader resume")
+        runs.catch_up(self.aws, outputs["FunctionName"])
+        self.assertEqual(sold(), 11)
 
     def test_each_parameter_can_be_updated_and_the_table_stays(self):
         table = self.apply("create", stack := Stack())["LeaseTableName"]

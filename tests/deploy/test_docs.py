@@ -85,6 +85,8 @@ class Docs(unittest.TestCase):
             with self.subTest(page=page, command=command):
                 self.assertIn("--stack-name", command)
                 words = shlex.split(command.replace("\\\n", " ").partition("--parameter-overrides")[2].partition("&&")[0])
+                if words == ["file://production.yaml"]:  # The test of the parameter files reads it.
+                    continue
                 given = CfnParameterOverridesType().convert(tuple(words), None, None)
                 self.assertEqual([f"{name}={value}" for name, value in given.items()], [w.removesuffix('""') for w in words])
                 Stack(**({"StreamName": ""} if "SourceTable" in given else {}) | given)

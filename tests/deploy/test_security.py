@@ -1,4 +1,4 @@
-"""What a stack's role can reach, and the same rules for the Rust project template."""
+"""What a stack's role can reach."""
 
 import itertools
 import unittest
@@ -10,7 +10,6 @@ from samtranslator.plugins.globals.globals import Globals
 from stack import ACCOUNT, ROOT, TEMPLATE, Loader, Stack, arn, grants
 
 BUCKET = "arn:aws:s3:::failed"
-PROJECT = yaml.load((ROOT / "examples/rust-handler/template/template.yaml").read_text(), Loader)
 
 
 def statement(stack: Stack, sid: str) -> dict:
@@ -108,22 +107,13 @@ class Handlers(unittest.TestCase):
         self.assertEqual([role["PermissionsBoundary"] for role in roles], [boundary] * 2)
 
 
-class BothTemplates(unittest.TestCase):
+class Template(unittest.TestCase):
     def test_the_table_has_backups_and_outlives_all_but_a_failed_creation(self) -> None:
-        for template in TEMPLATE, PROJECT:
-            table = template["Resources"]["LeaseTable"]
-            self.assertEqual(table["DeletionPolicy"], "RetainExceptOnCreate")
-            self.assertTrue(table["Properties"]["PointInTimeRecoverySpecification"]["PointInTimeRecoveryEnabled"])
-            self.assertIn("DeletionProtectionEnabled", table["Properties"])
+        table = TEMPLATE["Resources"]["LeaseTable"]
+        self.assertEqual(table["DeletionPolicy"], "RetainExceptOnCreate")
+        self.assertTrue(table["Properties"]["PointInTimeRecoverySpecification"]["PointInTimeRecoveryEnabled"])
+        self.assertIn("DeletionProtectionEnabled", table["Properties"])
 
     def test_only_this_accounts_schedules_may_assume_the_tick_role(self) -> None:
-        for template in TEMPLATE, PROJECT:
-            [trust] = template["Resources"]["TickRole"]["Properties"]["AssumeRolePolicyDocument"]["Statement"]
-            self.assertEqual(Stack().resolve(trust["Condition"]), {"StringEquals": {"aws:SourceAccount": ACCOUNT}})
-
-    def test_the_projects_role_has_the_same_rows_and_its_schedule_no_fixed_name(self) -> None:
-        stack, function = Stack(), PROJECT["Resources"]["Function"]["Properties"]
-        table = stack.resolve(function["Policies"][0]["Statement"][1])
-        self.assertEqual(row_patterns(table), row_patterns(statement(stack, "KeepTheLeases")))
-        tick = function["Events"]["Tick"]["Properties"]
-        self.assertEqual((tick["OmitName"], tick["RoleArn"]), (True, {"Fn::GetAtt": ["TickRole", "Arn"]}))
+        [trust] = Stack().resources["TickRole"]["AssumeRolePolicyDocument"]["Statement"]
+        self.assertEqual(trust["Condition"], {"StringEquals": {"aws:SourceAccount": ACCOUNT}})

@@ -1,4 +1,4 @@
-"""Types every command of both tutorials, and expects the output that they show.
+"""Types every command of both tutorials, expects the output that they show, and takes both stacks to production.
 
 The Rust project's binary is the example `rust-handler`. `make new-project` sets BUILD_PROJECT=1, which compiles it.
 """
@@ -10,7 +10,9 @@ import unittest
 from pathlib import Path
 
 import prebuilt
+import production
 from emulator import LOOPBACK, ROOT, manual, network, workspace
+from iac.project import stack as project_template
 from scenario import Scenario
 from terminal import Terminal
 
@@ -70,6 +72,8 @@ class Tutorials(Scenario):
         first = self.terminal(self.checkout, self.outside)
         self.aws.step("Rust: create and test the project")
         self.follow(first, page.pop("Create the project"))
+        expected = project_template((ROOT / "template.yaml").read_text("utf-8"), "order-counts")
+        self.assertEqual((project / "template.yaml").read_text("utf-8"), expected)
         [test] = page.pop("Test the handler")
         if BUILDS_PROJECT:
             first.run("cp leasehold/Cargo.lock order-counts")
@@ -84,16 +88,20 @@ class Tutorials(Scenario):
             self.start_stand_ins(project, local, steps, others)
             with network.listen() as free:
                 port = free.getsockname()[1]
-            address = f" --invoke-address {LOOPBACK} --invoke-port {port}"
             for step in watch, *steps:
-                step.command += address if "cargo lambda" in step.command else ""
+                step.command += f" --invoke-port {port}" if "cargo lambda" in step.command else ""
             prebuilt.allow_time_to_catch_up(project / "events/run.json", project / "local.env")
-            self.terminal(project, self.outside).start(watch, others)
+            printed = self.terminal(project, self.outside).start(watch, others)
+            self.assertIn(f"{LOOPBACK}:{port}", printed, "the function must listen only on loopback")
             # cargo-lambda announces its server before that listens.
             self.aws.wait_for("cargo-lambda's port", lambda: prebuilt.is_listening(port))
             self.follow(first, steps)
 
-        self.deploy_and_repair("Rust", page, on_aws=page.pop("Deploy it to AWS"))
+        shell = self.deploy_and_repair("Rust", page, on_aws=page.pop("Deploy it to AWS"))
+        stack = production.Update(self, shell, "order-counts", totals={"coffee": 5, "tea": 7})
+        stack.deploy_while_orders_arrive()
+        stack.give_up_a_bad_order()
+        self.clean_up("Rust", page, shell, stack)
 
     def follow_the_python_tutorial(self):
         page = sections(PYTHON)
@@ -108,7 +116,10 @@ class Tutorials(Scenario):
         # The emulator's folder has a built function already.
         build, *on_aws = page.pop("Deploy it to AWS")
         self.assertIn("make build", build.command)
-        self.deploy_and_repair("Python", page, on_aws)
+        shell = self.deploy_and_repair("Python", page, on_aws)
+        stack = production.Update(self, shell, "counts-reader", totals={"coffee": 5, "tea": 6})
+        stack.deploy_while_orders_arrive()
+        self.clean_up("Python", page, shell, stack)
 
     def start_stand_ins(self, project, local, steps, lifetime):
         """Runs `make local` on free ports, and points the project's local.env and the later steps there."""
@@ -129,7 +140,11 @@ class Tutorials(Scenario):
         self.follow(shell, [*on_aws, *deployment])
         self.aws.step(f"{language}: repair a bad record")
         self.follow(shell, page.pop("Repair a bad record"))
+        return shell
+
+    def clean_up(self, language, page, shell, stack):
         self.aws.step(f"{language}: clean up")
+        stack.lift_the_protection()
         self.follow(shell, page.pop("Clean up"))
 
         self.assertEqual(self.aws.client("lambda").list_functions()["Functions"], [])

@@ -1,0 +1,89 @@
+"""Takes a tutorial's running stack to production, with the parameters and the command of docs/production.md."""
+
+import json
+import re
+import shlex
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+
+from emulator import ACCOUNT, ROOT, manual
+
+PAGE = "docs/production.md"
+PAGES_ACCOUNT = "111122223333"
+PAGES_STACK = "order-counts"
+BAD_ORDER = '{"product":"tea","quantity":"many"}'
+
+
+class Update:
+    """`shell` is the terminal that deployed the stack, and `totals` are those that the tutorial ends with."""
+
+    def __init__(self, test, shell, stack, totals):
+        self.test = test
+        self.aws = test.aws
+        self.shell = shell
+        self.stack = stack
+        self.expected = Counter(totals)
+        self.outputs = self.aws.outputs(stack)
+        self.topic = self.aws.client("sns").create_topic(Name="alarms")["TopicArn"]
+        self.queue = self.aws.client("sqs").create_queue(QueueName="orders-failed")["QueueUrl"]
+
+    def deploy_while_orders_arrive(self):
+        self.aws.step(f"{self.stack}: go to production while orders arrive")
+        self.test.assertEqual(self.totals(), self.expected)
+        [parameters] = re.findall(r"```yaml\n(.+?)```", (ROOT / PAGE).read_text("utf-8"), re.S)
+        self.shell.run(f"printf %s {shlex.quote(parameters.replace(PAGES_ACCOUNT, ACCOUNT))} >production.yaml")
+        [deploy] = manual.block_with(PAGE, "sam deploy")
+        with ThreadPoolExecutor(1) as background:
+            deployment = background.submit(self.shell.run, deploy.replace(PAGES_STACK, self.stack))
+            self.order_until("the update", deployment.done)
+            deployment.result()
+        # This saves the wait for the next tick.
+        self.aws.client("lambda").invoke(FunctionName=self.outputs["FunctionName"], InvocationType="Event")
+        self.order_until("the new run to take over", self.is_superseded)
+        self.assert_exact_totals()
+
+        self.test.assertEqual(self.aws.outputs(self.stack), self.outputs)
+        alarms = self.aws.client("cloudwatch").describe_alarms(AlarmNamePrefix=self.stack)["MetricAlarms"]
+        self.test.assertEqual({tuple(alarm["AlarmActions"]) for alarm in alarms}, {(self.topic,)})
+        table = self.aws.client("dynamodb").describe_table(TableName=self.outputs["LeaseTableName"])["Table"]
+        self.test.assertTrue(table["DeletionProtectionEnabled"])
+
+    def give_up_a_bad_order(self):
+        self.aws.step(f"{self.stack}: a bad order goes to the queue, and its neighbours count")
+        self.order("coffee")
+        self.put("tea", BAD_ORDER)
+        self.assert_exact_totals()
+        [message] = self.aws.client("sqs").receive_message(QueueUrl=self.queue, MaxNumberOfMessages=10)["Messages"]
+        self.test.assertEqual(json.loads(message["Body"])["KinesisBatchInfo"]["batchSize"], 1)
+
+    def lift_the_protection(self):
+        table = self.outputs["LeaseTableName"]
+        self.aws.client("dynamodb").update_table(TableName=table, DeletionProtectionEnabled=False)
+
+    def is_superseded(self):
+        return any("run_superseded" in message for message in self.aws.log_messages(self.outputs["LogGroupName"]))
+
+    def order_until(self, description, probe):
+        def order_and_probe():
+            self.order("tea")
+            return probe()
+
+        self.aws.wait_for(description, order_and_probe, poll_seconds=0.5)
+
+    def assert_exact_totals(self):
+        """The stream has one shard, so the order of a new product is counted after all earlier ones."""
+        last = f"product-{len(self.expected)}"
+        self.order(last)
+        self.aws.wait_for("the last order's total", lambda: last in self.totals())
+        self.test.assertEqual(self.totals(), self.expected)
+
+    def order(self, product):
+        self.put(product, json.dumps({"product": product, "quantity": 1}))
+        self.expected[product] += 1
+
+    def put(self, key, data):
+        self.aws.client("kinesis").put_record(StreamName="orders", PartitionKey=key, Data=data.encode())
+
+    def totals(self):
+        items = self.aws.client("dynamodb").scan(TableName="counts", ConsistentRead=True)["Items"]
+        return {item["id"]["S"]: int(item["sold"]["N"]) for item in items}

@@ -1,0 +1,67 @@
+"""The stack of the project that `cargo lambda new` makes.
+
+It is derived from the template's text, not from its parsed form, because the project's owner edits it and needs the
+comments.
+"""
+
+import re
+import textwrap
+from collections.abc import Callable
+
+# They suit examples/rust-handler, and are written as YAML.
+DEFAULTS = {
+    "HandlerSetting": "own",
+    "TransactionTables": "counts",
+    # Live traffic would make tiny batches, and each is a billed transaction.
+    "MaximumBatchingWindowInSeconds": "5",
+    "BatchSize": "1000",
+    "BisectBatchOnFunctionError": '"true"',
+    "Monitoring": "lean",
+}
+INTRODUCTION = """\
+# leasehold's stack, with this project's handler as its function. Give parameters to `sam deploy`, or change their
+# defaults here before the first deployment: a stack keeps its values. The pages in docs/ are leasehold's.
+"""
+STATEMENT_INDENT = " " * 14
+
+
+def replace_once(text: str, pattern: str, replacement: str | Callable[[re.Match[str]], str]) -> str:
+    replaced, count = re.subn(pattern, replacement, text, flags=re.MULTILINE)
+    if count != 1:
+        raise NotImplementedError(f"template.yaml matches {pattern!r} {count} times instead of once: update {__name__}")
+    return replaced
+
+
+def with_updates_only(text: str) -> str:
+    """Turns the grants that the project's handler does not use into comments, from which its owner can restore them."""
+    text = replace_once(
+        text,
+        r"^( +)(- dynamodb:DeleteItem)\n +(- dynamodb:PutItem)\n",
+        r"\1# Uncomment these if the handler returns a Delete or a Put.\n\1# \2\n\1# \3\n",
+    )
+    checks = rf"^{STATEMENT_INDENT}- !If\n.*\n +- Sid: CheckTheHandlersConditions\n(?:{STATEMENT_INDENT} .*\n)+"
+    advice = "Uncomment this statement if the handler returns a ConditionCheck or a Put.\n"
+    comment = f"{STATEMENT_INDENT}# "
+    return replace_once(text, checks, lambda found: textwrap.indent(advice + textwrap.dedent(found[0]), comment))
+
+
+def stack(template: str, name: str) -> str:
+    """The template.yaml of the project `name`, from the text of leasehold's."""
+    text = template
+    for parameter, value in DEFAULTS.items():
+        text = replace_once(text, rf"^(  {parameter}:\n    Type: \w+\n    Default:) .+", rf"\1 {value}")
+    text = replace_once(text, r"Binary: shard-processor$", f'Binary: "{name}"')
+    text = replace_once(
+        text,
+        r"^( +)CodeUri: \.$",
+        rf'\1# `cargo lambda deploy` looks for a function with the name of the package.\n\1FunctionName: "{name}"\n\g<0>',
+    )
+    text = replace_once(text, r"^# `sam deploy --guided`.*\n", "")
+    return INTRODUCTION + with_updates_only(text)
+
+
+def liquid(template: str, notice: str) -> str:
+    """The file that cargo-lambda renders as `stack` gives it. The notice does not reach the project."""
+    # Liquid would take CloudFormation's {{resolve:…}} for one of its own expressions.
+    escaped = re.sub(r"\{[{%]", r"{{'\g<0>'}}", template)
+    return f"{{% comment %}}{notice}{{% endcomment -%}}\n" + stack(escaped, "{{project_name}}")
