@@ -42,7 +42,8 @@ def with_updates_only(text: str) -> str:
     checks = rf"^{STATEMENT_INDENT}- !If\n.*\n +- Sid: CheckTheHandlersConditions\n(?:{STATEMENT_INDENT} .*\n)+"
     advice = "Uncomment this statement if the handler returns a ConditionCheck or a Put.\n"
     comment = f"{STATEMENT_INDENT}# "
-    return replace_once(text, checks, lambda found: textwrap.indent(advice + textwrap.dedent(found[0]), comment))
+    # The empty line separates it from the next statement's comment.
+    return replace_once(text, checks, lambda found: textwrap.indent(advice + textwrap.dedent(found[0]), comment) + "\n")
 
 
 def stack(template: str, name: str) -> str:

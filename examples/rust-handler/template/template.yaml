@@ -1199,6 +1199,7 @@ Resources:
               #           - Name: !Select [4, !Split [",", !Sub "${TransactionTables},,,,"]]
               #         - !Ref AWS::NoValue
               #   - !Ref AWS::NoValue
+
               # A window's large state has rows of its own. The role can never delete a lease.
               - !If
                 - HasWindows
