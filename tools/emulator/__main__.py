@@ -16,7 +16,12 @@ from .processes import exit_on_signals, process_group
 
 POLL_SECONDS = 0.5
 # `cli` includes the function's DynamoDB source, and the default features have the rest.
-BUILD = "build --locked --profile quick --features cli --bin shard-processor --bin leasehold"
+# Nothing of the testkit is built. Naming it gives the AWS SDK the features that it has in `make local` and `make demo`,
+# so that the three share its build.
+BUILD = (
+    "build --locked --profile quick --package leasehold --package leasehold-testkit --features leasehold/cli "
+    "--bin shard-processor --bin leasehold"
+)
 
 
 def port_number(text: str) -> int:
