@@ -13,7 +13,8 @@ from iac import project
 
 SOURCE = (ROOT / "template.yaml").read_text("utf-8")
 FOLDER = ROOT / "examples/rust-handler/template"
-[CHECKLIST] = map(yaml.safe_load, re.findall(r"```yaml\n(.+?)```", (ROOT / "docs/production.md").read_text("utf-8"), re.S))
+PAGE = (ROOT / "docs/production.md").read_text("utf-8")
+[CHECKLIST] = map(yaml.safe_load, re.findall(r"```yaml\n(.+?)```", PAGE, re.S))
 # What the project's stack would need if it were deployed from leasehold's own template.
 PARAMETERS = {
     "TargetFunctionName": "",

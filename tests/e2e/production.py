@@ -4,7 +4,6 @@ import json
 import re
 import shlex
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 
 from emulator import ACCOUNT, ROOT, manual
 
@@ -33,13 +32,10 @@ class Update:
         [parameters] = re.findall(r"```yaml\n(.+?)```", (ROOT / PAGE).read_text("utf-8"), re.S)
         self.shell.run(f"printf %s {shlex.quote(parameters.replace(PAGES_ACCOUNT, ACCOUNT))} >production.yaml")
         [deploy] = manual.block_with(PAGE, "sam deploy")
-        with ThreadPoolExecutor(1) as background:
-            deployment = background.submit(self.shell.run, deploy.replace(PAGES_STACK, self.stack))
-            self.order_until("the update", deployment.done)
-            deployment.result()
+        self.shell.run(deploy.replace(PAGES_STACK, self.stack), meanwhile=lambda: self.order("tea"))
         # This saves the wait for the next tick.
         self.aws.client("lambda").invoke(FunctionName=self.outputs["FunctionName"], InvocationType="Event")
-        self.order_until("the new run to take over", self.is_superseded)
+        self.order_until_the_new_run_takes_over()
         self.assert_exact_totals()
 
         self.test.assertEqual(self.aws.outputs(self.stack), self.outputs)
@@ -60,15 +56,12 @@ class Update:
         table = self.outputs["LeaseTableName"]
         self.aws.client("dynamodb").update_table(TableName=table, DeletionProtectionEnabled=False)
 
-    def is_superseded(self):
-        return any("run_superseded" in message for message in self.aws.log_messages(self.outputs["LogGroupName"]))
-
-    def order_until(self, description, probe):
-        def order_and_probe():
+    def order_until_the_new_run_takes_over(self):
+        def order_and_look():
             self.order("tea")
-            return probe()
+            return any("run_superseded" in message for message in self.aws.log_messages(self.outputs["LogGroupName"]))
 
-        self.aws.wait_for(description, order_and_probe, poll_seconds=0.5)
+        self.aws.wait_for("the new run to take over", order_and_look)
 
     def assert_exact_totals(self):
         """The stream has one shard, so the order of a new product is counted after all earlier ones."""

@@ -52,12 +52,18 @@ class Terminal:
             raise mismatch(step, read(log))
         return read(log)
 
-    def run(self, command):
+    def run(self, command, meanwhile=lambda: None):
+        """Returns the command's output. `meanwhile` is called repeatedly until the command ends."""
+
+        def has_ended():
+            meanwhile()
+            return process.poll() is not None
+
         log = self.new_log(command)
         save = f"{{ export -p; printf 'cd %q\\n' \"$PWD\"; }} >{shlex.quote(str(self.state))}"
         # -a exports every assignment, so that it is saved.
         with self.spawn(f"set -a\n{command} || exit\n{save}", log) as process:
-            self.wait_for(command, lambda: process.poll() is not None)
+            self.wait_for(command, has_ended)
         if process.returncode:
             raise EmulatorError(f"`{command}` ended with status {process.returncode}:\n{ending(read(log))}")
         return read(log)
