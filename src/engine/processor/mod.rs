@@ -202,7 +202,9 @@ impl Processor {
             // The checkpoint stays before the first record that a bounded read excludes. A window's state must not
             // include records after the checkpoint, so those are not handled.
             let after_excluded = lane.shard.lease.watermark().after_excluded();
-            return self.deliver(items.keep_before(after_excluded.unwrap_or(u64::MAX)), false).await;
+            return self
+                .deliver(items.keep_before(after_excluded.unwrap_or(u64::MAX)), false)
+                .await;
         }
 
         // One group has the records of parked keys, and one the others. Usually the second is empty.

@@ -42,7 +42,9 @@ impl Laptop {
     /// Runs the last command that `text` suggests.
     fn paste(&self, text: &str) -> Running {
         let mut shell = self.command("sh");
-        shell.args(["-c", &text.rsplit('`').nth(1).unwrap().replacen("leasehold", TOOL, 1)]);
+        // As an argument, the tool's path may have spaces.
+        let suggested = text.rsplit('`').nth(1).unwrap().replacen("leasehold", r#""$0""#, 1);
+        shell.args(["-c", &suggested, TOOL]);
         Running::start(shell)
     }
 
