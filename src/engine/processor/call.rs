@@ -66,8 +66,8 @@ impl BatchFailure {
             FailureKind::Failed | FailureKind::Partly => attempted,
             FailureKind::Hopeless(_) => attempted.min(1),
             // No record is at fault, unless a single one is already too much.
-            FailureKind::TooMany => usize::from(attempted == 1),
-            FailureKind::NotTried | FailureKind::Throttled => 0,
+            FailureKind::TooMany if attempted == 1 => 1,
+            FailureKind::TooMany | FailureKind::NotTried | FailureKind::Throttled => 0,
         };
         Self { kind, error, attempted, records }
     }
