@@ -100,8 +100,8 @@ impl HeldLane {
         context.counters.bytes.add(done.iter().map(|record| record.data.len() as u64).sum());
     }
 
-    /// Has the renewal task, the row's only writer, send one transaction with `what` and the checkpoint after `batch`.
-    /// Waits until its outcome is known. The outer error ends the lane.
+    /// Has the renewal task, which makes all of the owner's writes, send one transaction with `what` and the checkpoint
+    /// after `batch`. Waits until its outcome is known. The outer error ends the lane.
     pub(super) async fn commit(
         &self,
         work: &Work,

@@ -1,4 +1,4 @@
-//! How a processor asks the renewal task for a transaction, since only that task writes to the shard's row.
+//! How a processor asks the renewal task for a transaction, since that task makes all of the owner's writes to the row.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! The renewal task of one lease: the only writer to the shard's row while the lease is held.
+//! The renewal task of one lease: it makes all of the owner's writes to the shard's row while the lease is held.
 //!
 //! It runs as its own task, so that no handler can starve a renewal. It sends one write at a time. A write that it
 //! abandons may still land, which the counter in every condition makes harmless.

@@ -2,7 +2,8 @@
 //!
 //! - The *reader* divides the shard's pages among *lanes*, and one *processor* per lane calls the handler. They advance
 //!   the *watermark*, up to which all records are done. Items are numbered from 0 under each lease.
-//! - The *renewal task* is the row's only writer. It stores the watermark as the checkpoint, and finally releases.
+//! - The *renewal task* makes all of the worker's writes to the row. It stores the watermark as the checkpoint, and
+//!   finally releases.
 //! - Processors are polled only while their *gate* is open. Once it is shut, one that has no thread can never start.
 
 mod report;
