@@ -40,11 +40,20 @@ def without_tests(path):
 CODE = "\n".join(without_tests(path) for path in (ROOT / "src").rglob("*.rs"))
 DEFINITIONS = ("Cargo.toml", "template.yaml", "deploy/terraform/*.tf", "deploy/cdk/*.ts")
 DEPLOYMENT = "\n".join(path.read_text("utf-8") for place in DEFINITIONS for path in ROOT.glob(place))
+HELPERS = "\n".join(
+    path.read_text("utf-8") for folder in ("testkit/src", "tests/support") for path in (ROOT / folder).rglob("*.rs")
+)
 EVENTS = set(re.findall(r'\bevent = "(\w+)"', CODE))
 
 
 def prose(text):
     return re.sub(r"^ *```.*?^ *```", "", text, flags=re.M | re.S)
+
+
+def unknown(named, words):
+    """The pairs of page and name that `words` lacks. The page on testing may also name the tests' helpers."""
+    with_helpers = words | set(re.findall(r"\w+", HELPERS))
+    return [(page, name) for page, name in named if name not in (with_helpers if page == "testing.md" else words)]
 
 
 def named_events(text):
@@ -108,7 +117,7 @@ class Names(unittest.TestCase):
         named = [
             (page, name) for page, text in pages.items() for name in re.findall(r"`([a-z]+(?:_[a-z]+)+)`", prose(text))
         ]
-        self.assertEqual([it for it in named if it[1] not in words], [])
+        self.assertEqual(unknown(named, words), [])
 
     def test_metrics_and_other_capitalised_names_exist(self):
         """Prose does not mark a name as a metric, so it may also be a parameter, an alarm, a type or an API action."""
@@ -119,7 +128,7 @@ class Names(unittest.TestCase):
             for page, text in pages.items()
             for name in re.findall(r"`([A-Z][a-z]+[A-Za-z]*)`", prose(text))
         ]
-        self.assertEqual([it for it in named if it[1] not in words], [])
+        self.assertEqual(unknown(named, words), [])
         self.assertEqual([it for it in mentions(r"\bmetric `([A-Z]\w+)`") if it[1] not in METRICS], [])
 
     def test_variables_exist(self):
