@@ -51,7 +51,8 @@ impl Renewer {
 
         let store = &*self.shard.context.store;
         let held = &self.shard.lease;
-        // The request may delay the next renewal by one timeout, which leaves that time to hang twice before the fence.
+        // The request may delay the next renewal by one timeout. That renewal can then still time out twice before the
+        // fence.
         let limit = (RENEWAL_INTERVAL + WRITE_TIMEOUT).saturating_sub(held.renewed_at().elapsed());
         let limit = limit.min(held.until_fence());
         // Only the first request has a turn. A resend must not keep others waiting for an answer that may never come.
