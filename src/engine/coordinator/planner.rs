@@ -1,7 +1,10 @@
 //! Keeps the history that the pure [`plan`] depends on, and assembles its input.
 //!
 //! A *full scan* reads the rows of all unfinished shards that this run does not hold. A *claim* is a request for a
-//! shard that another run holds. The *candidates* are the shards that may be read now.
+//! shard that another run holds. The *candidates* are the shards that may be read now. A *finished* row is that of a
+//! closed shard that has been read to its end. In a *relay* one run reads all shards; otherwise runs get equal shares.
+//! The *permanent standby* is the one idle run that stays in case an owner stops. A *recovery run* is started by a
+//! crash. `Membership` is the state that a run's streams share.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,16 +24,15 @@ use crate::engine::failure::FailureTracker;
 use crate::engine::timing::{FINISHED_SCAN, PLAN_INTERVAL};
 use crate::lease::{OwnerId, StoreError};
 
-/// The planning state of one session.
+/// The planning state of one stream, kept until a pause, a failure or the run's end.
 pub(super) struct Planner {
     started: Instant,
     /// When the last full scan returned.
     full_scan_at: Instant,
     /// Whether it succeeded, and no plan has been made since.
     follows_full_scan: bool,
-    /// For the log only. What fails a run is a row that stays unreadable.
+    /// For the log only, which it limits to a warning a minute. What fails a run is a row that stays unreadable.
     scan_failures: FailureTracker,
-    /// When the finished rows were last scanned.
     pub(super) finished_scan_at: Instant,
     /// The other owners in the last full scan, and since when they have been the same.
     owners: BTreeSet<OwnerId>,
@@ -38,11 +40,13 @@ pub(super) struct Planner {
     /// Events are collected until this time before the next plan.
     pub(super) earliest_plan: Instant,
     pub(super) rng: fastrand::Rng,
+    /// Present if a relay may grow to several runs while one is *strained*: it has too little CPU to catch up.
     pub(super) scaling: Option<Scaling>,
     pub(super) standby: Standby,
 }
 
 impl Planner {
+    /// No scan or change of owners has happened yet, so the time since each counts from now.
     pub(super) fn new(context: &Arc<Context>, membership: &Membership) -> Self {
         let now = Instant::now();
         Self {
@@ -86,7 +90,8 @@ impl Planner {
         }
     }
 
-    /// Makes the next plan, and remembers what later plans need of it. `shards` must have been refreshed.
+    /// Makes the next plan, and remembers what later plans need of it. `shards.refresh` must have been called, so that
+    /// the candidates are current. Predecessors are the runs whose shards, and so CPU use, this one has just taken on.
     pub(super) fn plan(
         &mut self,
         context: &Context,
@@ -110,6 +115,8 @@ impl Planner {
         let now = Instant::now();
         self.earliest_plan = now + PLAN_INTERVAL.mul_f64(candidates.len() as f64 / 1_000.0);
 
+        // Later plans, also of the run's other streams, need to know whether an owner that denied a claim has gained
+        // shards since, which deployment replaces which, and which other runs work on this stream.
         claims.denials.record_holdings(&plan.other_owners);
         membership.succession().note_plan(context, &plan);
         // A run that a new deployment replaces acquires nothing more, so it is of no use as the permanent standby.
@@ -134,7 +141,8 @@ impl Planner {
         plan
     }
 
-    /// Decides which of other runs' claims this run can grant. It must directly follow a full scan.
+    /// Decides which of other runs' claims this run can grant. It must directly follow a full scan. The `live_owners`
+    /// are the owners and claimants seen in the last seconds, who count even if that scan does not show them.
     pub(super) fn grants(
         &self,
         context: &Context,
@@ -151,7 +159,8 @@ impl Planner {
         plan::grants(&situation, claims.live_owners())
     }
 
-    /// Collects the inputs to a plan, with all times on the lease table's clock.
+    /// Collects the inputs to a plan, with all times on the lease table's clock. `update_predecessors` must have just
+    /// been called if there is a `scaling`.
     fn situation<'a>(
         &self,
         context: &'a Context,
@@ -173,6 +182,7 @@ impl Planner {
 
         let sharing = match run.relay {
             None => Sharing::Balanced,
+            // The horizon is how far ahead an idle run waits for a release.
             Some(horizon) => Sharing::Relay(Relay {
                 horizon,
                 other_streams: membership.other_streams(),
@@ -187,9 +197,9 @@ impl Planner {
             Waiting::WhileWorthwhile
         };
 
-        // A worker that had no time for a batch shows that a claimed shard would get none either, unless the run still
-        // has long to go. A run that only catches up exits within seconds, and a recovery run comes only for expired
-        // leases.
+        // A worker that had no time for a batch shows that a claimed shard would get none either, unless the run has
+        // longer to go than any scheduled run. A run that only catches up exits within seconds, and a recovery run
+        // comes only for expired leases. None of these claims a share from other runs.
         let is_out_of_time = workers.outcomes.had_no_time() && !run.outlasts_others();
         let wants_share = !(is_out_of_time || run.stop_when_caught_up || run.is_recovery_run);
 

@@ -28,12 +28,11 @@ struct Denial {
     /// The length of this backoff. The owner's next denial doubles it.
     wait: Duration,
     until: Timestamp,
-    /// The number of shards that the owner held in the first plan after the denial.
+    /// The number of unclaimed shards that the owner held in the first plan after the denial. `None` until that plan.
     holdings: Option<usize>,
 }
 
 impl Denials {
-    /// The number of stored claims and denials.
     pub(crate) fn len(&self) -> usize {
         self.pending.len() + self.denied.len()
     }
@@ -95,7 +94,6 @@ impl Denials {
     }
 }
 
-/// The outcome of a claim, as shown by its row.
 enum ClaimAnswer {
     Pending,
     Granted,
@@ -104,10 +102,11 @@ enum ClaimAnswer {
 
 /// What the shard's last row shows of the claim that this run made on `holder`.
 fn answer(state: &ShardState, holder: &OwnerId, me: &OwnerId, now: Timestamp) -> ClaimAnswer {
-    // While the write is in flight, the last row predates the claim and would look like a denial.
+    // While the claim's write is in flight (`Claiming`), the last row predates it and would look like a denial.
     if state.ownership == Ownership::Claiming {
         return ClaimAnswer::Pending;
     }
+    // Nothing is known if the last read has failed or is outdated. A `row` of `None` was read, and does not exist.
     let Some((read_at, row)) = state.last_read() else { return ClaimAnswer::Pending };
 
     let still_held = row.as_ref().filter(|row| row.is_live(*read_at) && row.is_owned_by(holder));

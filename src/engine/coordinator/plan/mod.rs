@@ -3,7 +3,9 @@
 //! A run *acquires* a shard whose lease is free. It *claims* one that another run holds, by asking for it in the
 //! shard's row; the owner then grants the claim and releases the shard, or denies it. A *scan* reads rows of the lease
 //! table, and a *full scan* those of all unfinished shards that this run does not hold. A run is *superseded* once a
-//! later scheduled run (a *tick*) with other code or settings has begun to replace it.
+//! later scheduled run (a *tick*) with other code or settings has begun to replace it. Owners *announce* in each row
+//! when they will release it. A `Tally` counts the leases by owner; its `held_or_pending` is this run's shards and its
+//! acquisitions and claims in flight, without those that it is `handing_over` to claimants.
 //!
 //! The rules are under "Sharing" in docs/internals/rules.md, and their constants come from a simulation.
 
@@ -28,7 +30,7 @@ use crate::engine::timing::{
 use crate::lease::OwnerId;
 use crate::time::Timestamp;
 
-/// The maximum number of concurrent acquisitions.
+/// The maximum number of concurrent acquisitions. The rest are planned again when one of them returns.
 pub(crate) const MAX_ACQUISITIONS: usize = 16;
 
 /// An unfinished shard whose parents are finished, and which may therefore be acquired.
@@ -38,7 +40,6 @@ pub(crate) struct Candidate<'a> {
     pub(crate) state: &'a ShardState,
 }
 
-/// The inputs to a plan.
 #[derive(Debug)]
 pub(crate) struct Situation<'a> {
     pub(crate) now: Timestamp,
@@ -72,7 +73,6 @@ pub(crate) enum Sharing {
     Relay(Relay),
 }
 
-/// The inputs that only a relay needs.
 #[derive(Clone, Debug)]
 pub(crate) struct Relay {
     /// An idle run waits only for a release that is at most this far ahead. Another tick comes within this time.
@@ -88,7 +88,7 @@ pub(crate) struct Relay {
 pub(crate) enum Waiting {
     /// A scheduled run: while it can expect a shard in time to use it.
     WhileWorthwhile,
-    /// A service, or the permanent standby.
+    /// A service, or the permanent standby: the one idle run that stays in case an owner stops.
     Always,
     /// A recovery run, started after a crash: until the leases that it first saw have expired or been renewed.
     UntilFirstExpiry,
@@ -134,17 +134,14 @@ impl Situation<'_> {
     }
 }
 
-/// The rows that a scan reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ScanScope {
     All,
     Rows(Vec<Arc<str>>),
 }
 
-/// The coordinator's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Scan at this time.
     Scan(Timestamp, ScanScope),
     /// Plan again when an operation in progress completes.
     Wait,
@@ -152,10 +149,9 @@ pub(crate) enum Step {
     Leave,
 }
 
-/// A summary of the run's other streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OtherStreams {
-    /// This run holds a shard of one of them.
+    /// This run holds a shard of one of its other streams.
     pub(crate) has_worker: bool,
     /// One of them is active: this run has a shard to read, acquire or wait for there.
     pub(crate) has_active_stream: bool,
@@ -165,10 +161,8 @@ pub(crate) struct OtherStreams {
     pub(crate) decides_successor: bool,
 }
 
-/// The result of one round of planning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// The free shards to acquire.
     pub(crate) acquire: Vec<Arc<str>>,
     /// The shards to claim, with their current owners.
     pub(crate) claim: Vec<(Arc<str>, OwnerId)>,
@@ -184,7 +178,6 @@ pub(crate) struct Plan {
     pub(crate) superseded_by: Option<OwnerId>,
 }
 
-/// Decides which shards to acquire and claim, and when to scan next.
 pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
     let tally = Tally::of(situation);
     let superseded_by = tally.superseded_by(situation);
@@ -206,7 +199,6 @@ pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
     }
 }
 
-/// The part of a [`Plan`] that says what to do.
 struct Moves {
     acquire: Vec<Arc<str>>,
     claim: Vec<(Arc<str>, OwnerId)>,
@@ -218,7 +210,7 @@ struct Moves {
 fn compete(situation: &Situation<'_>, tally: &Tally<'_>) -> Moves {
     let acquire = tally.choose_free_shards(situation);
 
-    // The shards of an earlier deployment come first: its runs may have lost their permissions.
+    // A take-over claims the shards of runs that this one supersedes. It comes first: they may have lost permissions.
     let take_over_claims = tally.choose_take_over_claims(situation);
     let is_taking_over = !take_over_claims.is_empty();
     let claim = if !situation.history.follows_full_scan {
@@ -274,20 +266,21 @@ impl Grants {
     }
 }
 
-/// Decides which claims to grant. It must directly follow a full scan. `recently_seen` has the owners and claimants of
-/// the last seconds, which that scan may not show.
+/// Decides which claims to grant. It must directly follow a full scan. `recently_seen` has the other owners and
+/// claimants of the last seconds, which that scan may not show.
 pub(crate) fn grants<'a>(
     situation: &Situation<'a>,
     recently_seen: impl Iterator<Item = &'a OwnerId>,
 ) -> Grants {
     let tally = Tally::of(situation);
     if let Sharing::Relay(Relay { scale: Some(scale), .. }) = &situation.sharing {
-        // Here shares follow the load and not the number of runs, so the owner insists on only one shard.
+        // Here shares follow the load and not the number of runs, so the owner insists on only one shard. It admits
+        // the runs that already work, and as many new ones as the limit on runs allows.
         let recipients = Some(scale.admitted(&tally, recently_seen));
         return Grants { count: tally.held_or_pending.saturating_sub(1), recipients };
     }
 
-    // The owner keeps at least the minimum share.
+    // The owner keeps at least an equal share, rounded down. Owners that are about to exit are not `sharing_owners`.
     let in_scan = tally.sharing_owners(situation.now).map(|(owner, _)| owner);
     let other_runs: BTreeSet<_> = in_scan.chain(recently_seen).collect();
     let min_share = tally.shard_count / (other_runs.len() + 1);
@@ -298,7 +291,7 @@ pub(crate) fn grants<'a>(
 
 /// Decides when to scan next, and which rows (§scan-schedule). This plan is already `acquiring` some shards.
 fn next_scan(situation: &Situation<'_>, tally: &Tally<'_>, acquiring: &[Arc<str>]) -> Step {
-    // The rows that this run writes need no scan: each write returns its row.
+    // A row that this run holds, acquires or is writing a claim to needs no scan: each write returns its row.
     let acquiring: BTreeSet<_> = acquiring.iter().collect();
     let not_ours = situation.candidates.iter().filter(|candidate| {
         candidate.state.ownership == Ownership::None && !acquiring.contains(candidate.shard)
@@ -339,7 +332,7 @@ fn next_full_scan_at(
         due = due.min((claim_activity_at + CLAIM_POLL).max(now));
     }
     if tally.could_claim_more(situation) && now > full_scan_at + FAST_SCAN {
-        // Claims are only made directly after a full scan.
+        // This run is below its share and some owner could spare a shard, but claims need a new full scan.
         due = due.min(now + FREE_POLL);
     }
     due
@@ -349,7 +342,9 @@ fn next_full_scan_at(
 fn reread_at(situation: &Situation<'_>, state: &ShardState) -> Option<Timestamp> {
     let now = situation.now;
     let earliest = match state.eligibility(now) {
+        // A shard that this run has handed over is not claimed back, but may be acquired once it is free.
         Eligibility::Ready | Eligibility::HandedOver { .. } => now,
+        // The last attempt at the shard, or the last read of its row, has failed, and is retried at that time.
         Eligibility::Backoff { until: at, .. } | Eligibility::Unreadable { retry_at: at } => {
             at.max(now)
         }
@@ -358,22 +353,26 @@ fn reread_at(situation: &Situation<'_>, state: &ShardState) -> Option<Timestamp>
             return None;
         }
     };
+    // The row is unknown if it was never read, is outdated or could not be read. A `row` of `None` does not exist.
     let Some((seen_at, row)) = state.last_read() else { return Some(earliest) };
 
     let live = row.as_ref().filter(|row| row.is_live(*seen_at) && !row.is_owned_by(situation.me));
     let Some(row) = live else {
         // The lease is free, and left to other runs for now. The poll is measured from the last read, so that
-        // replanning does not postpone it: a lease that stays free is eventually acquired as a leftover.
+        // replanning does not postpone it: if no other run acquires the lease, this one does, whatever its share.
         return Some(earliest.max(*seen_at + FREE_POLL));
     };
 
     // Another run holds the lease. It becomes free when that run grants our claim, crashes, or releases as announced.
+    // `earliest` does not apply: a backoff delays acquiring the shard, not learning that the lease has ended.
     let is_claimed_by_me = row.live_claim(now).is_some_and(|claim| claim.by == *situation.me);
     let after_claim = is_claimed_by_me.then_some(now + CLAIM_POLL);
     let after_expiry = row.expiry.map(|expiry| expiry.max(now) + AFTER_EXPIRY);
 
     // The row is polled from shortly before the announced release until it changes, since a last batch may run long.
     // Polls count from the last read: acquiring the shards that were released first must not postpone the others.
+    // The poll comes `SCAN_COALESCING` after `next_poll`, so even an overdue one waits that long. The clamp subtracts
+    // the same amount, so that the poll is never more than `RELEASE_POLL` from now.
     let next_poll = (*seen_at + RELEASE_POLL).clamp(now, now + RELEASE_POLL - SCAN_COALESCING);
     let releases_at = row.announcement().and_then(|plan| plan.at);
     let around_release = releases_at.map(|at| (at - RELEASE_POLL).max(next_poll + SCAN_COALESCING));

@@ -7,6 +7,9 @@
 //!
 //! Runs do not talk to each other. They rank themselves by how long each leaves a free shard to the others, in
 //! multiples of a *grace* period: the time that the preferred run needs to acquire it.
+//!
+//! The `Tally` describes this stream. Its `owners` are the other runs that hold or claim shards. Each holds `unclaimed`
+//! leases that nobody has asked for, and would have `after_claims` shards if all claims, its own too, were granted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -67,7 +70,7 @@ impl<'a> LastOwner<'a> {
 }
 
 impl Scale {
-    /// Chooses the unclaimed free shards to acquire.
+    /// Chooses the unclaimed free shards to acquire. A run is working if it holds a shard of any of its streams.
     pub(super) fn choose_free_shards<'a>(
         &self,
         tally: &Tally<'a>,
@@ -150,11 +153,11 @@ impl Scale {
         grace: Duration,
     ) -> Option<Duration> {
         let last = LastOwner::of(shard);
-        // Only runs below the shard limit matter. If all are full, the shard needs a standby whatever the limit on
-        // runs.
+        // Only runs below the shard limit matter. If all are full, a standby is needed whatever the limit on runs.
         let runs_with_room =
             || tally.owners.iter().filter(|(_, other)| !situation.is_full(other.after_claims));
 
+        // An owner's successor is the run that has just acquired one of its shards.
         let has_successor = runs_with_room().any(|(_, other)| other.is_successor_of(last.owner));
         let is_at_run_limit = self.other_runs_without(tally, last.owner) >= self.max_runs;
         let has_other_taker = runs_with_room().any(|(owner, _)| Some(*owner) != last.owner);
@@ -170,6 +173,8 @@ impl Scale {
                 !other.is_strained() && last.fits_beside(other.cpu_percent())
             }
         };
+        // Another stream decides the successor if other runs work on it, or if it was subscribed earlier and is
+        // active, which means that this run has a shard to read, acquire or wait for there.
         let others_go_first =
             relay.other_streams.decides_successor || runs_with_room().any(may_acquire);
 
@@ -206,7 +211,7 @@ impl Scale {
         // A run's streams share one CPU quota, so a run that is busy on another would be no help here.
         let is_busy_elsewhere =
             relay.other_streams.has_worker && self.cpu_percent > ROOM_PERCENT / 2;
-        // The relay grows by one run at a time.
+        // The relay grows by one run at a time, and a run with a claim outstanding is joining.
         let is_another_run_joining =
             tally.owners.values().any(|other| other.after_claims > other.unclaimed);
         let is_at_run_limit = self.other_runs_without(tally, None) >= self.max_runs;
@@ -214,6 +219,7 @@ impl Scale {
             return Vec::new();
         }
 
+        // Skip owners that are about to exit, have no shard that this run may claim, or have recently denied a claim.
         let now = situation.now;
         let mut donors: Vec<_> = (tally.owners.iter())
             .filter(|(owner, other)| {
@@ -243,7 +249,8 @@ impl Scale {
     }
 
     /// The runs that this owner may hand shards to without exceeding the limit on runs: those that already work, and as
-    /// many newcomers from the rows and the `claimants` as there are places left.
+    /// many newcomers from the rows and the `claimants` as there are places left. A run works if it holds a lease,
+    /// or this run is handing one over to it.
     pub(super) fn admitted<'a>(
         &self,
         tally: &Tally<'a>,

@@ -25,7 +25,8 @@ impl Tally<'_> {
         situation.succession.superseded_by.as_ref().or_else(in_rows).cloned()
     }
 
-    /// Chooses the shards to claim from the runs that this one supersedes.
+    /// Chooses the shards to claim from the runs that this one supersedes. A run `may_take_over` only shortly after its
+    /// start. It skips owners that have recently denied a claim, and shards that are already claimed or that back off.
     pub(super) fn choose_take_over_claims(
         &self,
         situation: &Situation<'_>,
@@ -43,11 +44,11 @@ impl Tally<'_> {
                     && !situation.denials.is_backing_off(owner, other.unclaimed, now)
             })
             .collect();
-        // The run that ends first needs a successor first.
+        // The run that ends first needs a successor first. `release.at` is the end that it has announced in its rows.
         superseded.sort_by_key(|(_, other)| other.release.map(|release| release.at));
 
-        // A relay has scaled out because one run had too little CPU for all shards. So this tick replaces only one
-        // run, the same in all its plans and streams, and leaves the others to later ticks.
+        // In a relay one run reads all shards. With a `scale` it may have grown to several, because one had too little
+        // CPU. So this tick replaces only one, the same in all its plans and streams. Later ticks replace the others.
         if let Sharing::Relay(Relay { scale: Some(_), .. }) = &situation.sharing {
             match &situation.succession.taking_over_from {
                 Some(chosen) => superseded.retain(|(owner, _)| **owner == chosen),

@@ -5,7 +5,10 @@
 //!
 //! *Balanced* runs each read an equal *share* of the shards. In a *relay* one run reads them all, and idle runs wait as
 //! *standbys* to succeed it. In both modes a free shard is first left to the run that should get it. After a *grace*
-//! period any run acquires it, so that no shard starves.
+//! period any run acquires it as a *leftover*, so that no shard starves.
+//!
+//! A shard's *eligibility* is `Ready` if this run may both acquire and claim it. It *backs off* until its retry if a
+//! run has failed on it. It is *excluded* if its row is invalid or deleted, or this run is caught up or out of time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +34,6 @@ pub(super) struct OtherOwner<'a> {
     pub(super) after_claims: usize,
     /// When it releases its shards. `None` if it has made claims but holds no lease.
     pub(super) release: Option<&'a ReleasePlan>,
-    /// The shards that may be claimed from it.
     pub(super) claimable: Vec<&'a Arc<str>>,
     /// Whether it holds a lease, or this run is handing one over to it.
     pub(super) is_working: bool,
@@ -68,12 +70,11 @@ impl OtherOwner<'_> {
     }
 }
 
-/// Whether a shard is backing off after a failure, and its retry is not imminent.
 fn is_in_long_backoff(eligibility: &Eligibility, now: Timestamp) -> bool {
     matches!(eligibility, Eligibility::Backoff { until, .. } if *until > now + RETRY_IMMINENT)
 }
 
-/// Whether an idle run waits for a free shard (§failed-shards-rest).
+/// Whether an idle run waits for a free shard (§failed-shards-rest). A backoff `is_own` if this run failed last.
 fn is_waited_for(eligibility: &Eligibility, situation: &Situation<'_>) -> bool {
     match eligibility {
         Eligibility::Backoff { until, is_own }
@@ -92,8 +93,8 @@ fn is_waited_for(eligibility: &Eligibility, situation: &Situation<'_>) -> bool {
 
 /// Whether an idle run waits for another owner's live lease, whose row is `row`, to be released or to expire.
 fn ends_in_time(state: &ShardState, row: &Row, situation: &Situation<'_>) -> bool {
-    // A lease that announces no release, or an overdue one, is waited for once: until the expiry first seen. A later
-    // expiry shows that its owner is alive.
+    // A lease that announces no release, or an overdue one, is waited for once: until the expiry first seen, which
+    // `foreign_expiry` holds for such leases only. A later expiry shows that its owner is alive.
     if let Some(first_expiry) = state.foreign_expiry {
         let is_unrenewed = row.expiry.is_some_and(|expiry| expiry <= first_expiry);
         return is_unrenewed && situation.leaves_useful_time(first_expiry);
@@ -103,7 +104,7 @@ fn ends_in_time(state: &ShardState, row: &Row, situation: &Situation<'_>) -> boo
     let Some(releases_at) = row.announcement().and_then(|release| release.at) else { return false };
     let is_near = match &situation.sharing {
         Sharing::Balanced => true,
-        // A later run will be there for a release beyond the horizon.
+        // Another scheduled run starts within the `horizon`, and will be there for any later release.
         Sharing::Relay(relay) => releases_at <= situation.now + relay.horizon,
     };
     is_near && situation.leaves_useful_time(releases_at)
@@ -126,7 +127,6 @@ pub(super) struct Tally<'a> {
     pub(super) owners: BTreeMap<&'a OwnerId, OtherOwner<'a>>,
     /// Free shards that this run has claimed. Other runs leave them to it.
     pub(super) free_claimed_by_me: Vec<Candidate<'a>>,
-    /// The number of free shards that other runs have claimed.
     pub(super) free_claimed_by_others: usize,
     /// The remaining free shards, in the order to attempt them.
     pub(super) free: Vec<Candidate<'a>>,
@@ -152,12 +152,12 @@ impl<'a> Tally<'a> {
         tally
     }
 
-    /// Adds one shard to the tally.
     fn count(&mut self, situation: &Situation<'a>, candidate: Candidate<'a>) {
         let state = candidate.state;
         let now = situation.now;
 
-        // This run's own part in a lease is more recent than the row that it last read.
+        // This run's own part in a lease is more recent than the row that it last read. `Acquiring` and `Claiming`
+        // last only while the write is in flight, and `HandingOver` until this run has released the lease.
         match &state.ownership {
             Ownership::None => {}
             Ownership::Acquiring | Ownership::Claiming | Ownership::Held => {
@@ -178,7 +178,7 @@ impl<'a> Tally<'a> {
             }
         }
 
-        // A row that has not been read is neither free nor held (§unknown-is-not-absent).
+        // A row that has not been read is neither free nor held (§unknown-is-not-absent). An absent one is free.
         let Some((seen_at, row)) = state.last_read() else {
             self.shard_count += 1;
             self.may_get_free_shard |= is_waited_for(&state.eligibility(now), situation);
@@ -195,7 +195,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Counts another owner's live lease.
+    /// Counts another owner's live lease. `claim` is the unexpired claim in its row, if there is one.
     fn count_live(
         &mut self,
         candidate: Candidate<'a>,
@@ -237,7 +237,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Counts a shard on which no other run has a live lease.
+    /// Counts a shard on which no other run has a live lease. `claim` is the unexpired claim in its row, if any.
     fn count_free(
         &mut self,
         candidate: Candidate<'a>,
@@ -295,12 +295,10 @@ impl<'a> Tally<'a> {
         self.sharing_owners(now).count() + 1
     }
 
-    /// An equal share of the shards, rounded down.
     fn min_share(&self, now: Timestamp) -> usize {
         self.shard_count / self.owner_count(now)
     }
 
-    /// An equal share of the shards, rounded up.
     fn max_share(&self, now: Timestamp) -> usize {
         self.shard_count.div_ceil(self.owner_count(now))
     }
@@ -325,6 +323,7 @@ impl<'a> Tally<'a> {
         // The successor acquires every shard, which takes a while if there are a thousand.
         let rounds = self.shard_count / MAX_ACQUISITIONS;
         let grace = FREE_GRACE + ACQUIRE_ROUND * rounds as u32;
+        // A relay that may grow to several runs divides the shards by CPU use instead.
         if let Some(scale) = &relay.scale {
             return scale.choose_free_shards(self, situation, relay, grace);
         }
@@ -334,7 +333,8 @@ impl<'a> Tally<'a> {
         let share = if is_working { self.shard_count } else { 0 };
 
         // If each standby took what it could, they would split the stream, and all be billed. So they race for the
-        // first shard by name, and the winner takes the rest. There is no race if the successor is already clear.
+        // first shard by name, and the winner takes the rest. There is no race if the successor is already clear:
+        // the run that gets another of the streams, or one that works here and has room.
         let is_racing = self.held_or_pending == 0
             && !relay.other_streams.decides_successor
             && !self.other_run_has_room(situation);
@@ -371,7 +371,8 @@ impl<'a> Tally<'a> {
         situation: &Situation<'_>,
         acquiring: usize,
     ) -> Vec<(Arc<str>, OwnerId)> {
-        // A run that leaves a free shard to others has no reason to ask for a held one.
+        // A run that leaves a free shard to others has no reason to ask for a held one. Nor is a hand-over worthwhile
+        // (`wants_share`) for a run that only recovers from a crash or catches up, or has too little time for a batch.
         let leaves_free_shards = acquiring < self.free.len() + self.free_claimed_by_me.len();
         if !situation.wants_share || situation.is_ending() || leaves_free_shards {
             return Vec::new();
@@ -379,7 +380,7 @@ impl<'a> Tally<'a> {
 
         match &situation.sharing {
             Sharing::Balanced => self.choose_balancing_claims(situation, acquiring),
-            // In a relay, only a run without work claims shards, to relieve runs that are short of CPU.
+            // In a relay that may scale out, only a run without work claims shards, to relieve runs short of CPU.
             Sharing::Relay(relay) => match &relay.scale {
                 Some(scale) if acquiring == 0 => scale.choose_claims(self, situation, relay),
                 _ => Vec::new(),
@@ -388,6 +389,7 @@ impl<'a> Tally<'a> {
     }
 
     /// Chooses claims that bring this run towards an equal share, each from the owner that then has the most shards.
+    /// An owner that has recently denied a claim is skipped, unless it has gained shards since.
     fn choose_balancing_claims(
         &self,
         situation: &Situation<'_>,
@@ -445,11 +447,14 @@ impl<'a> Tally<'a> {
 
         let mut leases = self.live_leases.iter();
         match situation.waiting {
+            // This is a service, or the one standby that stays in case an owner stops.
             Waiting::Always => true,
-            // A lease that has been renewed since this run first saw it is not the crashed owner's.
+            // This run was started after an owner crashed, to acquire its leases as they expire. `first_expiry` is the
+            // first expiry that it saw of any other run's lease on the shard. A later one shows an owner that is alive.
             Waiting::UntilFirstExpiry => {
                 leases.any(|(state, row)| row.expiry <= state.first_expiry)
             }
+            // Any other run stays only if it can expect a shard in time to use it.
             Waiting::WhileWorthwhile => {
                 self.can_get_share_by_claiming(situation)
                     || leases.any(|(state, row)| ends_in_time(state, row, situation))
