@@ -13,7 +13,6 @@ use crate::util::panics;
 /// A throttled acquisition was not applied, and is attempted up to this many times.
 const ATTEMPTS: u32 = 40;
 
-/// The answer to an acquisition.
 pub(super) struct Acquisition {
     /// When it was sent, by the host's clocks. The lease counts from then.
     pub(super) sent: Moment,
@@ -22,8 +21,8 @@ pub(super) struct Acquisition {
     pub(super) result: Acquire,
 }
 
-/// Attempts to acquire a shard whose row was last `seen` like this. Only throttled attempts are repeated here; any
-/// other error is left to the coordinator.
+/// Attempts to acquire a shard whose row was last `seen` like this, or `None` if no row is known. The write stores when
+/// this run plans to release it. Only throttled attempts are repeated here; other errors are left to the coordinator.
 pub(super) async fn acquire(
     context: &Context,
     shard: &str,

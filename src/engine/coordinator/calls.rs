@@ -18,7 +18,7 @@ use crate::source::{SourceError, SourceErrorKind, SourceProfile, StreamName};
 use crate::util::backoff::Backoff;
 use crate::util::sync::lock;
 
-/// A call, by its service and action.
+/// A call to the stream's service, which may also be DynamoDB Streams, or to the lease table, by its action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Call {
     Kinesis(&'static str),
@@ -33,7 +33,7 @@ impl Call {
     pub(super) const READ_ROWS: Self = Self::Table("BatchGetItem");
 }
 
-/// The stream-wide calls of one session.
+/// The stream-wide calls of one session, which lasts until the stream is paused or fails, or the run ends.
 pub(super) struct StreamCalls {
     stream: StreamName,
     profile: SourceProfile,
@@ -115,7 +115,7 @@ impl StreamCalls {
         let opening = *lock(&self.opening);
 
         if let Some((call, since)) = opening {
-            // A run that was stopped early is not blamed for a call that had only just begun.
+            // A run that was stopped early is not blamed for a call that is not yet overdue, which takes seconds.
             let is_excused = is_early && !Operation::StreamCall.is_overdue(since.elapsed(), run);
             if !is_excused {
                 let last_error = failures.get(&call).and_then(FailureTracker::problem).cloned();
@@ -123,12 +123,12 @@ impl StreamCalls {
             }
         }
 
-        // Any run's last call may fail by chance, so otherwise only a failure that has lasted counts.
+        // Any run's last call may fail by chance, so `run_error` returns only a failure that has lasted for seconds.
         let oldest = failures.values().max_by_key(|tracker| tracker.age())?;
         oldest.run_error(Operation::StreamCall, run)
     }
 
-    /// The error for a call that was still unanswered when the run ended.
+    /// The error for a call that was still unanswered when the run ended. `key` names the stream's row in the table.
     fn timed_out(&self, call: Call) -> Problem {
         let Self { stream, profile, key, .. } = self;
         let text = |what: String, service: &str| {

@@ -35,16 +35,16 @@ pub(super) enum ClaimEvent {
     Received(ClaimSeen),
 }
 
-/// The claims of one session, in both directions.
 pub(super) struct Claims {
     writes: JoinSet<ClaimEvent>,
+    /// This run's pending claims, and the owners that denied earlier ones, which it does not ask again for a while.
     pub(super) denials: Denials,
     sender: UnboundedSender<ClaimSeen>,
     receiver: UnboundedReceiver<ClaimSeen>,
     unanswered: Vec<ClaimSeen>,
-    /// When each other owner or claimant was last seen.
+    /// When each other owner or claimant was last seen. Recent ones count when the shards are divided among runs.
     owners: BTreeMap<OwnerId, Instant>,
-    /// When a claim was last made, received or completed.
+    /// When a claim was last made, received or completed. The rows are scanned more often for a while after that.
     pub(super) active_at: Instant,
 }
 
@@ -62,7 +62,6 @@ impl Claims {
         }
     }
 
-    /// Where renewal tasks report claims.
     pub(super) fn sender(&self) -> UnboundedSender<ClaimSeen> {
         self.sender.clone()
     }
@@ -94,8 +93,8 @@ impl Claims {
         self.denials.resolve_claims(&context.owner, context.store.now(), |shard| shards.get(shard));
     }
 
-    /// Starts a task that writes a claim on a shard, which was last seen held by `holder`. It ends in a
-    /// [`ClaimEvent::Written`].
+    /// Starts a task that writes a claim on a shard, if `holder` still owns it and no other claim is live. The task
+    /// ends in a [`ClaimEvent::Written`]. Until then, `Claiming` makes plans count the shard as this run's.
     pub(super) fn send(
         &mut self,
         context: &Arc<Context>,
@@ -138,7 +137,7 @@ impl Claims {
                 self.unanswered.push(seen);
             }
             ClaimEvent::Written { shard, holder, at, result } => {
-                // From here on the row shows the claim, if there is one.
+                // `None` means that this run has no lease or write on the shard. Only the row shows its claim now.
                 shards.state_mut(&shard).ownership = Ownership::None;
                 match *result {
                     Ok((is_in_place, row)) => {

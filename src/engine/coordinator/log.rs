@@ -8,7 +8,8 @@ use crate::report::problem::Problem;
 use crate::report::summary::Outcome;
 use crate::time::Timestamp;
 
-/// Logs an acquired lease. `before` is the last row seen before the acquisition.
+/// Logs an acquired lease. `before` is the last row seen before the acquisition. `start.origin` says why reading starts
+/// at `start.start`, and `start.iterator` is a stored iterator that is tried first.
 pub(super) fn acquired(
     context: &Context,
     shard: &str,
@@ -16,7 +17,8 @@ pub(super) fn acquired(
     taken: &Taken,
     before: Option<&Row>,
 ) {
-    // The time since the expiry is logged only for another run's lease, and not for one that this run reacquires.
+    // `had_expired` means that an expired lease was replaced. The time since then is logged only for another run's
+    // lease, and not for one that this run reacquires.
     let expired = before.filter(|row| taken.had_expired && !row.is_owned_by(&context.owner));
     tracing::info!(
         event = "lease_acquired", %shard, from = ?start.origin, start = ?start.start, iterator = start.iterator.is_some(),
@@ -25,7 +27,6 @@ pub(super) fn acquired(
     );
 }
 
-/// Logs the end of a lease, as a warning if it was lost.
 pub(super) fn ended(context: &Context, report: &ShardReport) {
     let ShardReport { shard, outcome, records, checkpoint, error, row, .. } = report;
     let error = error.as_ref().map(Problem::text);

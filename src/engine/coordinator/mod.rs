@@ -12,10 +12,12 @@
 //! | [`workers`], [`claims`] | Carry out the plan. |
 //! | [`outcomes`], [`consumption`] | What to report, and what to record in the stream's row. |
 //!
-//! A run *acquires* a free lease, and *claims* a live one by asking its owner for it. A *scan* reads rows of the lease
-//! table, and a *full scan* those of all unfinished shards that this run does not hold. A *listing* asks the stream for
-//! its shards. In a *relay*, one run reads all shards and hands them to the next. The *permanent standby* is the one
-//! idle run that stays in case an owner stops. A run is *superseded* once a changed deployment has begun to replace it.
+//! A *run* is one invocation or service. It *acquires* a free lease, and *claims* a live one by asking its owner for
+//! it. Its *share* is its equal part of the shards. A *scan* reads rows of the lease table, and a *full scan* those of
+//! all unfinished shards that this run does not hold. A *listing* asks the stream for its shards. In a *relay*, one run
+//! reads all shards and hands them to the next. The *permanent standby* is the one idle run that stays in case an owner
+//! stops. It holds a claim on the *stream's row*, where an operator can also pause the stream. A run is *superseded*
+//! once a later scheduled run with other code or settings has begun to replace it.
 
 mod acquire;
 mod calls;
@@ -78,7 +80,7 @@ async fn contain_panic<T>(
 
 /// One session: the time for which a stream is read without a pause or a failure.
 struct Coordinator<'a> {
-    /// Its `phases.stop` ends this session only.
+    /// Its `phases.stop` ends this session only. Its `phases.end` is the last step of the run's shutdown.
     context: Arc<Context>,
     /// Retries the calls that concern the whole stream, and keeps their failures for the run's result.
     calls: Arc<StreamCalls>,
@@ -93,7 +95,6 @@ struct Coordinator<'a> {
     consumption: Option<PendingEntry>,
 }
 
-/// What the event loop needs to know of a plan that has been acted on.
 struct Planned {
     next: Step,
     /// Whether there is no shard to read, acquire or wait for.
@@ -139,7 +140,7 @@ impl Coordinator<'_> {
             // Created before the plan, so that a change in between ends the wait below.
             let other_streams_changed = self.membership.other_streams_changed();
 
-            // Some children may start only once their parents' rows have been read again.
+            // A parent that has left the listing or may have been reset must have its row read before a child starts.
             let now = self.context.store.now();
             self.shards.refresh(now);
             let parents = self.shards.parents_to_read(now);
@@ -214,7 +215,7 @@ impl Coordinator<'_> {
         let finished_scan_at = self.planner.next_finished_scan_at();
         let events = async {
             self.apply_next_event().await;
-            // A plan visits every shard, so planning after each event would be quadratic.
+            // A plan visits every shard, so events are collected until `earliest_plan` to avoid quadratic work.
             while timeout_at(earliest_plan, self.apply_next_event()).await.is_ok() {}
         };
 
@@ -224,7 +225,7 @@ impl Coordinator<'_> {
             () = crate::time::at(wake_at) => None,
             // Only a relay's plan depends on the run's other streams.
             () = other_streams_changed, if is_relay => None,
-            // The next round reads the parent's row again.
+            // A child waits for its parent's row, which the next round reads again.
             () = sleep(ROW_READ_BACKOFF.max), if waits_for_parent => None,
             () = sleep_until(finished_scan_at) => self.begin_finished_scan(),
             () = sleep(time) => scope,
@@ -264,8 +265,9 @@ impl Coordinator<'_> {
         [silence_check, strain_check, self.planner.standby.renew_at()].into_iter().flatten().min()
     }
 
-    /// Applies to be the permanent standby, renews that claim, or gives it up. Returns whether it tried to write the
-    /// claim.
+    /// Applies to be the permanent standby, renews that claim, or gives it up. Returns whether it tried to write it. An
+    /// `Eligible` run may still apply. `keeps_run_alive` is true of the standby, even once it is too near its end to
+    /// renew and has no `renew_at`. A run that was refused, or is to keep no standby, matches neither and never writes.
     async fn update_standby(&mut self, has_nothing_to_do: bool) -> bool {
         let context = self.context.clone();
         let standby = self.planner.standby;
@@ -300,7 +302,7 @@ impl Coordinator<'_> {
         true
     }
 
-    /// Makes a plan, and starts the claims and acquisitions that it asks for.
+    /// Makes a plan, and starts the claims and acquisitions that it asks for. `self.shards` must have been refreshed.
     fn plan_and_act(&mut self) -> Planned {
         self.claims.read_answers(&self.context, &self.shards);
         let plan = self.planner.plan(
@@ -311,6 +313,8 @@ impl Coordinator<'_> {
             &mut self.claims,
         );
         let has_nothing_to_do = plan.is_idle && !self.expects_shards();
+        // One run should get all streams of a relay, so their plans need to know whether this run has work here, and
+        // whether another run that holds shards here has room for more.
         self.membership.note_plan(plan.other_run_has_room, has_nothing_to_do);
 
         for (shard, holder) in plan.claim {
@@ -324,7 +328,9 @@ impl Coordinator<'_> {
         Planned { next, has_nothing_to_do }
     }
 
-    /// Grants or denies other runs' pending claims. It must directly follow a full scan.
+    /// Grants or denies other runs' pending claims. It must directly follow a full scan, which shows the shares.
+    /// `grants.count` is how many shards this run can spare, and none is reserved for claims that must be granted: one
+    /// of those uses up a spare shard if any is left, and otherwise takes the run below its share.
     fn answer_claims(&mut self) {
         let mut grants = self.planner.grants(
             &self.context,
@@ -335,12 +341,14 @@ impl Coordinator<'_> {
         );
 
         for seen in self.claims.take_unanswered() {
-            // An operator or a newer deployment always gets the shard. Other runs get only what this one can spare.
+            // An operator or a newer deployment always gets the shard. `allows` admits another run while `count` is
+            // above zero, unless a relay's limit on working runs excludes it.
             let by = &seen.claim.by;
             let must_grant =
                 by.as_str().starts_with(OPERATOR_PREFIX) || by.supersedes(&self.context.owner);
             let should_grant = must_grant || grants.allows(by);
 
+            // This differs from `should_grant` only if the worker has ended since, leaving nothing to hand over.
             let was_granted = self.workers.answer_claim(seen, should_grant, &mut self.shards);
             if was_granted {
                 grants.count = grants.count.saturating_sub(1);
@@ -393,7 +401,7 @@ impl Coordinator<'_> {
             |shard: &str| self.shards.is_done_or_held_by_other(shard, now, &context.owner);
         self.workers.outcomes.excuse_failures(has_moved_on);
 
-        // The metric of unread shards needs all rows to be current.
+        // The metric of unread shards, which no run has held for a long time, needs all rows to be current.
         if is_full_scan && is_complete {
             tracing::debug!(rows, "scanned all rows");
             let unread = self.shards.without_reader(&context.run, stream.opened_at, now);
@@ -440,7 +448,7 @@ impl Coordinator<'_> {
     }
 
     /// Joins every task. The session's `phases.stop` must be cancelled, which is what ends the workers. A shard whose
-    /// acquisition returns now is released at once.
+    /// acquisition returns now gets a worker that releases it at once.
     async fn shut_down(&mut self) {
         let end = self.context.phases.end.clone();
         self.workers.clear_queue();

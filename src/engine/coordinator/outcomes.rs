@@ -15,7 +15,6 @@ use crate::report::problem::Problem;
 use crate::report::summary::{Outcome, Reason, ShardSummary};
 use crate::util::panics::Panicked;
 
-/// What became of a stream in a run.
 #[derive(Debug)]
 pub(crate) struct StreamReport {
     pub(crate) reason: Reason,
@@ -48,7 +47,6 @@ impl StreamReport {
     }
 }
 
-/// The outcomes of one stream's shards in one run.
 #[derive(Debug, Default)]
 pub(super) struct Outcomes {
     stream: String,
@@ -109,17 +107,18 @@ impl Outcomes {
         }
     }
 
-    /// Adds a worker's report. A shard may be held several times: its records add up, its first start position stays,
-    /// and otherwise the latest report wins.
+    /// Adds a worker's report. A shard may be held several times: its records add up, the origin of its first start
+    /// position (`from`) stays, and otherwise the latest report wins. A report without a checkpoint keeps the last one.
     pub(super) fn add(&mut self, report: ShardReport, is_handed_over: bool) {
         self.caught_up |= report.caught_up;
-        // A worker that was told to release its shard does not show that the run is out of time.
+        // A worker that was asked to release, by a stop or a claim, does not show that the run is out of time.
         self.had_no_time |= report.had_no_time && !report.was_asked;
         self.stuck |= report.stuck;
         let ShardReport { shard, outcome, from, records, checkpoint, behind_ms, error, .. } =
             report;
 
-        // A retry that was stopped before it read anything does not clear a failure.
+        // A retry that was stopped before it read anything does not clear a failure. `behind_ms` is the lag that the
+        // last read reported, so it tells an empty read from none.
         let read_nothing = outcome == Outcome::Released && records == 0 && behind_ms.is_none();
         if read_nothing
             && let Some(earlier) = self.shards.get_mut(&shard)
@@ -191,7 +190,7 @@ impl Outcomes {
         }
     }
 
-    /// Sets a shard's outcome as of now, and returns its entry, which is created if it has none.
+    /// Sets a shard's outcome as of now, and returns its entry. A new entry is blank, for the caller to fill in.
     fn set_outcome(&mut self, shard: &Arc<str>, outcome: Outcome) -> &mut ShardOutcome {
         let now = Instant::now();
         let summary = || ShardSummary {

@@ -11,10 +11,9 @@ use crate::time::Timestamp;
 /// A shard's row if it has one, or why it could not be read.
 type ScannedRow = Result<Option<FullRow>, StoreError>;
 
-/// The result of a scan.
 #[derive(Debug)]
 pub(super) struct Scan {
-    /// When it was sent.
+    /// When the scan was sent, by the lease table's clock.
     pub(super) at: Timestamp,
     pub(super) rows: Vec<(Arc<str>, ScannedRow)>,
     /// Why no row at all could be read.
@@ -38,7 +37,7 @@ pub(super) async fn read(context: &Context, shards: Vec<Arc<str>>) -> Result<Sca
         Err(error) => return Err(error),
     };
 
-    // Each shard gets a result. A row that the reply lacks is an error, since a missing row would restart the shard.
+    // Replies are in the order of `keys`. One that is lacking is an error, since an absent row would restart the shard.
     let omitted = || {
         StoreError::new(StoreErrorKind::Unavailable, "the lease table did not answer for this row")
     };

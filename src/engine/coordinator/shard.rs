@@ -1,7 +1,8 @@
 //! What a run knows of one shard: its row, whether the run holds it, and whether it may acquire it.
 //!
 //! A *claim* is one run's request for a shard that another holds. Owners *announce* in the row when they will release
-//! it. One that does not is *foreign*: another kind of consumer, which may hold the shard for ever.
+//! it, or that they have no deadline. One that announces nothing is *foreign*: another kind of consumer, which may hold
+//! the shard for ever. A lease is *live* until it is released or expires. A *scan* reads rows of the lease table.
 
 use crate::engine::failure::FailureTracker;
 use crate::engine::timing::{LONGEST_RUN, RELEASE_OVERDUE, ROW_READ_BACKOFF};
@@ -65,7 +66,6 @@ pub(crate) enum LineageWarning {
     Unlisted,
 }
 
-/// A run's state for one shard.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ShardState {
     pub(super) ownership: Ownership,
@@ -77,9 +77,10 @@ pub(crate) struct ShardState {
     /// When to read the row again after a failed read.
     reread_at: Timestamp,
     pub(super) acquire_failure: FailureTracker,
-    /// Since when the lease has been seen free.
+    /// Since when no other run has been seen with a live lease. A shard that stays free may be acquired by any run.
     pub(super) free_since: Option<Timestamp>,
-    /// The first expiry seen of a live lease that announces no release, or an overdue one.
+    /// The first expiry seen of a live lease that announces no release, or an overdue one. An idle run waits for such a
+    /// lease only until then, because a later expiry shows that its owner is alive.
     pub(super) foreign_expiry: Option<Timestamp>,
     /// When any run was last known to hold it.
     pub(super) held_at: Option<Timestamp>,
@@ -92,7 +93,8 @@ pub(crate) struct ShardState {
     pub(super) load: Option<OwnerLoad>,
     /// When the shard was reset to the trim horizon, by the last scan.
     pub(super) reset_at: Option<Timestamp>,
-    /// The first expiry seen of a live lease. A recovery run waits until then.
+    /// The first expiry seen of any other run's live lease; unlike `foreign_expiry`, it is never cleared. A run started
+    /// after a crash waits until then, since a lease that has been renewed is not that of the run which crashed.
     pub(super) first_expiry: Option<Timestamp>,
 }
 
@@ -103,8 +105,8 @@ impl ShardState {
             return self.deferral.clone();
         }
 
-        // A run that fails stores the time of the retry in the row. If that is later than this run's own backoff,
-        // another run has failed since.
+        // A run that fails stores the time of the retry in the row, and `rests_until` returns it while it is ahead. If
+        // that is later than this run's own backoff, another run has failed since.
         let stored_retry = self.row().and_then(|row| row.rests_until(now));
         if let Eligibility::Backoff { until, .. } = self.deferral
             && until > now
@@ -132,8 +134,8 @@ impl ShardState {
     /// Applies a valid row, or the absence of one, as found by a call that was sent `at` that time.
     pub(super) fn observe(&mut self, at: Timestamp, row: Option<Row>, me: &OwnerId) {
         let is_deferral_over = match self.deferral {
-            // The next scheduled run would have recreated the row by now, or it is back. A call that was sent before
-            // the deletion does not show that.
+            // The row is back, or the next scheduled run would have recreated it by now, since none lasts longer than
+            // `LONGEST_RUN`. A call that was sent before the deletion does not show that it is back.
             Eligibility::RowDeleted { at: deleted } => {
                 at >= deleted + LONGEST_RUN || (row.is_some() && at > deleted)
             }
@@ -183,7 +185,6 @@ impl ShardState {
             now + self.read_failure.span().clamp(ROW_READ_BACKOFF.first, ROW_READ_BACKOFF.max);
     }
 
-    /// Discards the row, which is outdated.
     pub(super) fn forget_row(&mut self) {
         self.seen = None;
         self.free_since = None;
@@ -201,7 +202,6 @@ impl ShardState {
         };
     }
 
-    /// Notes that the acquisition was answered.
     pub(super) fn end_acquisition(&mut self, ownership: Ownership) {
         self.ownership = ownership;
         self.acquire_failure.clear();
@@ -236,7 +236,6 @@ impl ShardState {
         !self.is_unreadable() || self.reread_at <= now
     }
 
-    /// Why the row is invalid, if it is.
     pub(super) fn invalid_row(&self) -> Option<&Problem> {
         if let Eligibility::InvalidRow(problem) = &self.deferral { Some(problem) } else { None }
     }
@@ -246,7 +245,6 @@ impl ShardState {
         if self.is_unreadable() { None } else { self.seen.as_ref() }
     }
 
-    /// The row as last seen.
     pub(super) fn row(&self) -> Option<&Row> {
         self.seen.as_ref()?.1.as_ref()
     }

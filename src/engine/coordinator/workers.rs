@@ -1,7 +1,9 @@
 //! Acquires leases, starts a worker for each, and notes how they end.
 //!
 //! A *worker* reads one shard under its lease. Another run may *claim* that shard, which is to ask for it. If the claim
-//! is granted, the worker finishes its batch and releases the lease: a *hand-over*.
+//! is granted, the worker finishes its batch and releases the lease: a *hand-over*. A *plan* is the coordinator's
+//! choice of shards to acquire. A *gap* is records that expired unread. A *parked* partition key has had a record sent
+//! to the on-failure destination, and its later records follow it there to keep their order.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -41,7 +43,6 @@ pub(super) enum WorkerEvent {
     Ended(Box<ShardReport>),
 }
 
-/// What a new worker needs of the open stream.
 #[derive(Clone)]
 struct Attachment {
     stream: Arc<OpenStream>,
@@ -53,7 +54,6 @@ struct Attachment {
 /// The acquisitions and workers of one stream.
 pub(super) struct Workers {
     context: Arc<Context>,
-    /// Set once the stream is open.
     attachment: Option<Attachment>,
     started: Instant,
     /// The shards that the last plan chose, and that wait for a free slot.
@@ -205,7 +205,7 @@ impl Workers {
         self.leases.set(self.running.len() + self.acquiring.len());
     }
 
-    /// Grants or denies a claim. Returns whether the shard is being handed over.
+    /// Grants or denies a claim, which the worker then carries out. Returns whether the shard is being handed over.
     pub(super) fn answer_claim(
         &self,
         ClaimSeen { shard, claim }: ClaimSeen,
@@ -225,7 +225,6 @@ impl Workers {
         should_grant
     }
 
-    /// Waits for an acquisition or a worker to end.
     pub(super) async fn next(&mut self) -> WorkerEvent {
         tokio::select! {
             biased;
@@ -244,8 +243,8 @@ impl Workers {
                     self.start_worker(shard, sent, *taken, shards);
                     self.start_acquisitions(shards);
                 }
-                // Another run was first, so the shard has a reader. The queue waits for the next plan, which sees that
-                // run.
+                // Another run was first, so the shard leaves the metric of `unread` shards, which have no reader. The
+                // queue waits for the next plan, which sees that run.
                 Acquire::Held(row) => {
                     self.context.counters.unread.remove(&shard);
                     shards.observe(&shard, at, row.map(|row| *row), &self.context.owner);
@@ -261,8 +260,8 @@ impl Workers {
         is_handed_over
     }
 
-    /// Schedules the retry of a failed acquisition, and records the failure. That fails the run at its end, unless
-    /// the shard has found a reader by then or the run is full (§no-silent-failure).
+    /// Schedules the retry of a failed acquisition, and records the failure. That fails the run at its end, unless the
+    /// shard has found a reader by then or the run is at its shard limit (§no-silent-failure).
     fn note_failed_acquisition(
         &mut self,
         shard: &Arc<str>,
@@ -299,8 +298,8 @@ impl Workers {
         }
     }
 
-    /// Starts the worker for a lease that was `taken` by an acquisition `sent` at that time. The stream must be
-    /// attached.
+    /// Starts the worker for a lease that was `taken` by an acquisition `sent` at that time, from which the lease
+    /// counts. The stream must be attached, or the lease is left to expire.
     fn start_worker(
         &mut self,
         id: Arc<str>,
@@ -311,8 +310,8 @@ impl Workers {
         let Some(Attachment { stream, cursors, claims }) = self.attachment.clone() else { return };
         let context = self.context.clone();
 
-        // An expired lease means that its owner may have crashed on a record. If an earlier attempt replaced that lease
-        // and lost its reply, only the state still knows.
+        // An expired lease means that its owner may have crashed on a record, which `had_expired` tells the worker. If
+        // an earlier attempt replaced that lease and lost its reply, only the state still knows.
         let state = shards.state_mut(&id);
         if state.replaces_expired_owner {
             taken.had_expired = true;
@@ -320,7 +319,7 @@ impl Workers {
         }
         state.end_acquisition(Ownership::Held);
 
-        // A parent that expired unfinished concerns its child only if that must fail on the gap.
+        // A parent is *lost* if it expired unfinished. That concerns its child only if the child must fail on the gap.
         let lost_parent = if context.read.on_gap == OnGap::Fail {
             shards.lost_parent(&context, &id)
         } else {
@@ -330,17 +329,24 @@ impl Workers {
             start_at: context.read.start_at,
             until: context.read.until,
             deaggregate: context.deaggregate,
+            // When any run first opened the stream, which is where `LATEST` starts.
             opened_at: stream.opened_at,
             created_at: stream.row().created_at,
             retention: stream.retention(),
+            // A young shard was created within the retention period, so none of its records has expired.
             is_young: shards.is_young(&id, context.store.now()),
+            // When an operator reset the shard to the trim horizon, from the row as the acquisition found it.
             reset_at: taken.lease.inherited.reset_at,
             has_finished_parent: shards.has_finished_parent(&id),
             lost_parent,
+            // By the stream's clock, since it is compared with arrival times. With `None`, no reply has just reported
+            // that time, so it is estimated from the stream's last description.
             now: stream.now(None),
+            // The constants in which Kinesis and DynamoDB Streams differ, such as an iterator's lifetime.
             profile: context.source.catalog.profile(&context.stream),
         };
-        // There is no start position if the row shows nothing left to read. The worker then only releases the lease.
+        // A shard without a position of its own continues from its ancestors', which `shards.inherited` finds. There is
+        // no start position if the row shows nothing left to read. The worker then only releases the lease.
         let start = choose_start(&taken.row, shards.inherited(&id), &terms);
         context.counters.count_acquisition(&id);
         if let Some(start) = &start {
@@ -410,14 +416,14 @@ impl Workers {
         state.defer(eligibility_after(&report, is_handed_over, context, now));
 
         // The claimant will meet a failure on the shard too, and report it. It knows nothing of a deleted row, or of a
-        // handler that blocks a thread of this process.
+        // `stuck` handler, which blocks a thread of this process.
         let claimant_reports_failure = is_handed_over && !report.row_deleted && !report.stuck;
         self.outcomes.add(report, claimant_reports_failure);
         is_handed_over
     }
 }
 
-/// When this run may acquire a shard again after its worker has ended.
+/// When this run may acquire a shard again after its worker has ended. `DoneForRun` leaves it to the next run.
 fn eligibility_after(
     report: &ShardReport,
     is_handed_over: bool,
@@ -428,20 +434,22 @@ fn eligibility_after(
     if report.row_deleted {
         return Eligibility::RowDeleted { at: now };
     }
-    // Claiming the shard back would pass it to and fro.
+    // Claiming the shard back would pass it to and fro. It may still be acquired meanwhile if its lease is free.
     if is_handed_over {
         return Eligibility::HandedOver { until: now + CLAIM_BACKOFF.max };
     }
 
     match report.outcome {
-        // The cause may be fixed meanwhile. The retry is at the time in the row, which other runs keep to as well.
+        // The cause may be fixed meanwhile. The retry is at the time in the row, which other runs keep to as well. A
+        // run that only catches up waits for no retry. With `had_no_time`, the only problem is that the run ended
+        // before a batch was done, so no failure was stored.
         Outcome::Failed if !context.run.stop_when_caught_up && !report.had_no_time => {
             let stored = report.row.as_ref().and_then(|row| row.rests_until(now));
             Eligibility::backoff(stored.unwrap_or(now + FAILED_AGAIN))
         }
         // The row alone decides whether the shard can be acquired.
         Outcome::Finished | Outcome::Lost | Outcome::Left => Eligibility::Ready,
-        // The worker was told to stop, which says nothing about its shard.
+        // The worker was asked to release, by a stop or a granted claim, which says nothing about its shard.
         Outcome::Released | Outcome::Failed if report.was_asked => Eligibility::Ready,
         // Otherwise it has caught up or run out of time. A run that lasts longer than a scheduled one has no next run
         // to leave the shard to.
