@@ -13,7 +13,8 @@ use crate::record::position::OnGap;
 use crate::source::StreamFacts;
 
 impl ShardTable {
-    /// Since when the records of an expired shard were wanted, if it is unfinished and that is past the retention.
+    /// The time from which this reader wanted the records of `shard`, if some may have expired unread. `None` means no
+    /// loss is known: the shard is done or has no row, or the stream is not open. The shard must have expired.
     fn loss(&self, context: &Context, shard: &str) -> Option<WantedFrom> {
         let stream = self.stream.as_ref()?;
         if self.is_done(shard) {
@@ -23,10 +24,11 @@ impl ShardTable {
         let row = state.row()?;
         let from = WantedFrom::of(row, state.reset_at, context.read.start_at, stream.opened_at);
 
-        // If the row has a time, the shard existed then and has expired since. The stream's retention may have been
-        // raised afterwards and would hide that, so the shortest possible one is used.
+        // If the row has a time up to which its records are done, the shard existed then and has expired since. The
+        // stream's retention may have been raised afterwards and would hide that, so the shortest possible one is used.
         let retention =
             if row.done_to().is_some() { Some(MIN_RETENTION) } else { stream.retention() };
+        // An unknown time or retention counts as a loss. `now(None)` is the service's clock, with no newer reading.
         from.may_have_expired(retention, stream.now(None)).then_some(from)
     }
 

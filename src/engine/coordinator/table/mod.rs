@@ -3,7 +3,8 @@
 //! A *listing* is the stream's list of shards, and a *scan* a read of their rows in the lease table. A *dangling*
 //! parent is one that a shard names but listings lack, usually because it has expired; its row still decides whether
 //! and where its children start. A shard is *done* if it is finished, or has been read to the end time of a *bounded
-//! read*. An operator may *reset* a shard to an earlier position, which reopens it if it was done.
+//! read*. An operator may *reset* a shard to an earlier position, which reopens it if it was done. The *lineage* has
+//! the listed shards with their parents and children, and remembers missing ones that may still exist.
 
 mod lost;
 mod problems;
@@ -105,7 +106,6 @@ impl ShardTable {
         self.changed.extend(self.states.keys().cloned());
     }
 
-    /// A shard's state, to change it.
     pub(super) fn state_mut(&mut self, shard: &Arc<str>) -> &mut ShardState {
         self.changed.insert(shard.clone());
         self.states.entry(shard.clone()).or_default()
@@ -133,7 +133,8 @@ impl ShardTable {
         self.marks.update(&self.lineage, &rows, self.bounds, changed.iter());
     }
 
-    /// Applies a listing that was `sent` at that instant, and has just returned.
+    /// Applies a listing that was `sent` at that instant, and has just returned. The lineage uses both times, and the
+    /// rows, to judge whether a shard that the listing lacks has expired.
     pub(super) fn update_listing(&mut self, context: &Context, shards: Vec<Shard>, sent: Instant) {
         let dangling_before = self.lineage.dangling_parents().clone();
         let now = context.store.now();
@@ -146,7 +147,7 @@ impl ShardTable {
         // Scans read the rows of the shards that have a state, so each listed shard gets one.
         for shard in lineage.listed() {
             let state = self.states.entry(shard.clone()).or_default();
-            // The shard is back, and is warned of again if it goes missing again.
+            // A shard that was warned of as missing is back, and is warned of again if it goes missing again.
             if state.warning == Some(LineageWarning::Unlisted) {
                 state.warning = None;
             }
@@ -159,7 +160,7 @@ impl ShardTable {
             state.acquire_failure.clear();
         }
 
-        // A service must not keep every shard that it has ever seen.
+        // A long-lived run must not keep every shard that it has ever seen, but keeps those that it has a part in.
         let exists = |shard: &Arc<str>| lineage.is_known(shard) || dangling.contains(shard);
         self.states.retain(|shard, state| exists(shard) || state.ownership != Ownership::None);
         self.maybe_reopened.retain(exists);
@@ -169,7 +170,8 @@ impl ShardTable {
         self.log_warnings(context);
     }
 
-    /// Applies a scan, and refreshes the table.
+    /// Applies a scan, and refreshes the table through `log_warnings`. For each shard, the scan has its row, `None` if
+    /// it has no row, or an error, which is either transient or means that the row is malformed.
     pub(super) fn apply_scan(&mut self, context: &Context, scan: Scan) {
         // Resets come first, so that a parent's row in this same scan counts as read again.
         for (shard, found) in &scan.rows {
@@ -182,6 +184,7 @@ impl ShardTable {
             if was_read {
                 self.maybe_reopened.remove(&shard);
             }
+            // This was the extra read for a parent that has left the listing. If it failed, `fail_read` sets a retry.
             self.state_mut(&shard).has_left_listing = false;
 
             match row {
@@ -190,6 +193,7 @@ impl ShardTable {
                     let found = found.map(|full| without_superseded_failure(context, full));
                     let (row, extras) = found.map(|full| (full.row, full.extras)).unzip();
                     self.apply_row(context, &shard, scan.at, row);
+                    // The scaling needs the owner's CPU load, and the check for lost records the time of a reset.
                     let Extras { load, reset_at, .. } = extras.unwrap_or_default();
                     let state = self.state_mut(&shard);
                     state.load = load;
@@ -225,10 +229,11 @@ impl ShardTable {
 
         let is_live = row.as_ref().is_some_and(|row| row.is_live(at));
         self.state_mut(shard).observe(at, row, &context.owner);
-        // Another run has completed the shard, so this run's failure to acquire it no longer matters.
+        // Another run has completed the shard, so this run's failure to acquire it is no longer reported.
         if self.is_done(shard) {
             self.state_mut(shard).acquire_failure.clear();
         }
+        // `unread` is the metric of shards that need a reader and have none. A live lease shows that there is one.
         if is_live || self.is_done(shard) {
             context.counters.unread.remove(shard);
         }
@@ -246,8 +251,8 @@ impl ShardTable {
         self.state_mut(shard).observe(at, row, me);
     }
 
-    /// If this new `row` shows a reset, makes the shard wait until its parents' rows have been read again. It must be
-    /// called before the row is applied.
+    /// If this new `row` shows a reset that no run has started from yet, makes the shard wait until its parents' rows
+    /// have been read again. It must be called before the row is applied, or the reset would count as seen before.
     ///
     /// An operator pauses the stream to reset several shards, but a run that was frozen or cut off may have missed the
     /// whole pause (§edit-while-paused). It would then read the child before a parent that it still takes for done.
@@ -257,7 +262,7 @@ impl ShardTable {
             return;
         }
 
-        // A parent without a row may be presumed finished.
+        // A parent whose last read found no row may be presumed finished, so it is read again too.
         let has_no_row = |parent: &str| {
             matches!(self.get(parent).and_then(ShardState::last_read), Some((_, None)))
         };
@@ -338,7 +343,6 @@ impl ShardTable {
         self.bounds.is_some_and(|bounds| row.is_read_to_bound(bounds))
     }
 
-    /// Whether this is a bounded read, and all of it is done.
     pub(super) fn is_bounded_read_done(&self) -> bool {
         let is_valid =
             |shard: &Arc<str>| self.get(shard).and_then(ShardState::invalid_row).is_none();
@@ -347,7 +351,6 @@ impl ShardTable {
             && self.lineage.listed().all(is_valid)
     }
 
-    /// Whether the shard was last seen done, or held by another owner.
     pub(super) fn is_done_or_held_by_other(
         &self,
         shard: &str,
@@ -363,7 +366,7 @@ impl ShardTable {
         self.marks.readable()
     }
 
-    /// The shards to plan for: the readable ones, and this run's.
+    /// The shards to plan for, as of the last refresh: the readable ones that may be started, and this run's.
     pub(super) fn candidates(&self) -> Vec<Candidate<'_>> {
         let candidate = |shard| {
             // Counts the work per shard, for tests.
@@ -371,7 +374,7 @@ impl ShardTable {
             let state = self.states.get::<Arc<str>>(shard)?;
             let must_not_start =
                 state.invalid_row().is_some() || self.may_have_reopened_parent(shard);
-            // A shard that this run already has counts towards its share in any case.
+            // A shard that this run holds, acquires or claims counts towards its share of the stream in any case.
             if must_not_start && state.ownership == Ownership::None {
                 return None;
             }

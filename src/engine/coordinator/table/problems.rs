@@ -1,7 +1,7 @@
 //! The warnings and errors that follow from the shard table.
 //!
 //! A *dangling* parent is one that a shard names but the stream's listings lack. Its row decides whether and where its
-//! children start.
+//! children start. A shard is *readable* if it is listed and unfinished, and its parents are finished or have expired.
 
 use std::sync::Arc;
 
@@ -19,8 +19,9 @@ const UNLISTED: &str = "ListShards omits a shard that is unfinished and cannot h
      children are waiting; if it will not come back, set its row's checkpoint to SHARD_END";
 
 impl ShardTable {
-    /// Refreshes the table. Then logs each shard once that may have lost records, or that blocks its children although
-    /// it is unlisted.
+    /// Refreshes the table. Then warns once of each shard that expired with wanted records unread (`Expired`), that has
+    /// no row but a started descendant (`PresumedFinished`), or that blocks its children because listings omit it
+    /// although it cannot have expired (`Unlisted`).
     pub(super) fn log_warnings(&mut self, context: &Context) {
         self.refresh(context.store.now());
         let expired =
@@ -37,7 +38,8 @@ impl ShardTable {
 
         for (shard, warning) in expired.chain(presumed).chain(unlisted) {
             let Some(state) = self.states.get_mut(&shard) else { continue };
-            // The shard may have been finished since its row was read, so the warning waits for the next read.
+            // A shard that has just left the listing may have been finished since its row was read, so the warning
+            // waits for the next read, which clears `has_left_listing`.
             let is_unsure = warning == LineageWarning::Expired && state.has_left_listing;
             let is_repeat = state.warning == Some(warning);
             // No other warning replaces that of an expiry, or the same gap could be counted twice.
@@ -77,15 +79,16 @@ impl ShardTable {
         })
     }
 
-    /// What kept the run, which has shut down, from starting a shard.
+    /// What kept the run, which has shut down, from starting a shard. `None` if nothing did, or if another run has
+    /// since held or finished the shard, which clears `acquire_failure`.
     fn why_unavailable(
         &self,
         shard: &str,
         state: &ShardState,
         run: &RunSettings,
     ) -> Option<Problem> {
-        // A row is not needed while its shard waits for a parent, or once this run would not acquire it any more. That
-        // exclusion does not depend on the time.
+        // A row is not needed while its shard waits for a parent, or once the shard is excluded: its row is invalid or
+        // was deleted, or this run is done with it. That does not depend on the time, so any time can be passed.
         let is_excluded = state.eligibility(Timestamp::default()).is_excluded();
         let is_relevant =
             self.readable().contains(shard) || self.lineage.dangling_parents().contains(shard);

@@ -10,8 +10,8 @@ use crate::engine::timing::TWO_TICKS;
 use crate::time::Timestamp;
 
 impl ShardTable {
-    /// The readable shards that have long had no reader. It must directly follow a scan of all rows. No reader was
-    /// expected before `opened_at`, when the stream was first opened.
+    /// The shards that are ready to be read, but have long had no reader. It must directly follow a scan of all rows.
+    /// No reader was expected before `opened_at`, when the stream was first opened.
     pub(crate) fn without_reader(
         &self,
         run: &RunSettings,
@@ -19,7 +19,8 @@ impl ShardTable {
         now: Timestamp,
     ) -> BTreeSet<Arc<str>> {
         let needs_reader = |state: &ShardState| {
-            // A run that only catches up releases each shard for good once it has.
+            // A run that only catches up releases each shard for good once it has, and marks it as excluded. A shard
+            // with an invalid row is excluded too, but does lack a reader.
             let has_caught_up = run.stop_when_caught_up
                 && state.eligibility(now).is_excluded()
                 && state.invalid_row().is_none();
@@ -27,7 +28,8 @@ impl ShardTable {
             !state.is_held() && !has_caught_up && !state.is_unreadable()
         };
 
-        // A shard may be without a reader until the next scheduled run, which starts within either of these times.
+        // A shard may be without a reader until the next scheduled run. That starts within two ticks of a schedule of
+        // every minute, or within `run.relay`, the time for which an idle run waits to succeed the working one.
         let tolerated = TWO_TICKS.max(run.relay.unwrap_or_default());
         let is_overdue = |shard: &str| {
             // A child could not be read before its parents ended.
