@@ -1,7 +1,8 @@
 //! The warning for a stream that stays scaled out or reaches the limit on runs: more memory buys the same CPU.
 //!
 //! A stream is *scaled out* while several runs read it because one has too little CPU. Each run stores its *load*, its
-//! CPU use, in its rows. It is *strained* while it uses most of its quota and does not catch up.
+//! CPU use, in its rows. It is *strained* while it uses most of its quota and does not catch up. Only then does its
+//! load have a `needed_percent`: the share of the quota that it would need to keep up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,7 +44,7 @@ impl Advice {
         let needed = |load: &&OwnerLoad| load.needed_percent.unwrap_or(load.cpu_percent);
         let runs = loads.len();
         let percent = loads.iter().map(needed).sum();
-        // If all loads fit into one run, the stream is about to return to one.
+        // If all loads fit into one run, whose limit is `ROOM_PERCENT`, the stream is about to return to one.
         if runs < 2 || percent <= ROOM_PERCENT {
             self.scaled_since = None;
             return None;
@@ -59,12 +60,11 @@ impl Advice {
         Some(ScaledOut { runs, percent, is_capped })
     }
 
-    /// Notes that no other run works on the stream.
     pub(super) fn note_single_run(&mut self) {
         self.scaled_since = None;
     }
 
-    /// Warns if that is due, by the loads in the rows of these shards.
+    /// Warns if that is due, by the loads in the rows of `shards`, which are all readable shards, whoever holds them.
     pub(super) fn warn_if_due(
         &mut self,
         context: &Context,
@@ -97,7 +97,8 @@ impl Advice {
     }
 }
 
-/// One load for each working run: this run's `own`, and those in the rows of the others' live leases.
+/// One load for each working run: this run's `own`, and those in the rows of the others' live leases. A shard's state
+/// has the row and the load that were last read, and when; for a shard that this run holds, they are outdated.
 fn loads<'a>(own: &'a OwnerLoad, shards: &[Candidate<'a>]) -> Vec<&'a OwnerLoad> {
     let of_other_owner = |candidate: &Candidate<'a>| {
         let state = candidate.state;

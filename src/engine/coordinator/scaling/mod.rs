@@ -31,7 +31,6 @@ pub(crate) struct Peers {
     working: BTreeMap<String, BTreeSet<OwnerId>>,
 }
 
-/// The scaling state of one stream.
 pub(super) struct Scaling {
     context: Arc<Context>,
     max_runs: usize,
@@ -55,8 +54,8 @@ impl Scaling {
         })
     }
 
-    /// Judges whether the run is strained, if that is due or its shards have changed. The result is left in the
-    /// counters, where renewals find it.
+    /// Judges whether the run is strained, if that is due or its shards have changed since the meter's last verdict.
+    /// The meter leaves the result in `counters.needed_percent`, where renewals find it.
     pub(super) fn update_strain(&mut self, workers: &Workers) {
         let context = &self.context;
         let at = Instant::now();
@@ -67,7 +66,7 @@ impl Scaling {
         self.check_at = at + STRAIN_CHECK;
 
         let lags = workers.held().map(|shard| {
-            // More CPU would not help a shard that is blocked by a failing batch.
+            // More CPU would not help a shard that is blocked by a failing batch. The meter ignores a lag of `None`.
             let lag =
                 if shard.lease.is_blocked() { None } else { context.counters.lags.of(&shard.id) };
             (shard.id.clone(), lag)
@@ -89,12 +88,13 @@ impl Scaling {
         }
     }
 
-    /// Notes the runs whose shards this one has just acquired, and forgets those of long ago.
+    /// Notes the runs whose shards this one has just acquired, and forgets them after `INHERITANCE`. Until then,
+    /// `scale` adds their CPU use to this run's. The `candidates` are the stream's readable shards and this run's.
     pub(super) fn update_predecessors(&self, candidates: &[Candidate<'_>]) {
         let now = self.context.store.now();
         let mut peers = lock(&self.peers);
-        // Scans skip the shards that this run holds, so their states still show the last owner's load, and when it
-        // left.
+        // Scans of the lease table skip the shards that this run holds, so their states still show the last owner's
+        // load, and in `free_since` when this run first saw the lease free.
         for Candidate { state, .. } in candidates.iter().filter(|shard| shard.state.is_held()) {
             if let Some((load, since)) = state.load.as_ref().zip(state.free_since)
                 && load.owner != self.context.owner

@@ -1,5 +1,5 @@
-//! Whether a run is strained: it uses most of its CPU quota, and would not catch up within a run (§strain-recruits).
-//! Pure.
+//! Judges whether a run is strained: it uses most of its CPU quota, and would not catch up within a run
+//! (§strain-recruits). A shard's *lag* is the age of the position up to which its records are done. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,6 +42,7 @@ impl StrainMeter {
     }
 
     /// Updates the verdict in `needed_percent`: if the run is strained, the share of its CPU quota that it would need.
+    /// Otherwise it is `None`. `cpu_percent` is the share in use, or `None` if there is no quota or no measurement yet.
     pub(super) fn update(
         &mut self,
         sample: LagSample,
