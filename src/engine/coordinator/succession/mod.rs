@@ -1,7 +1,7 @@
 //! Keeps and logs a run's part in a change of deployment (§new-deployment-takes-over).
 //!
-//! A scheduled run *supersedes* the runs of its function that started earlier with other code or settings, and claims
-//! their shards.
+//! A scheduled run *supersedes* the runs of its function that started earlier with other code or settings, and *claims*
+//! their shards: it asks for them through their rows. A *plan* lists the shards to claim, each with its holder.
 
 use super::plan::{Plan, Succession};
 use crate::engine::context::Context;
@@ -27,7 +27,8 @@ pub(super) fn without_superseded_failure(context: &Context, mut found: FullRow) 
 }
 
 impl Succession {
-    /// Remembers, and logs once, that the run is superseded, and the first run that it takes over from.
+    /// Remembers, and logs once, that the run is superseded, and the first run that it takes over from. The later plans
+    /// of all its streams read both: where the load needs several runs, each new run replaces only one old one.
     pub(super) fn note_plan(&mut self, context: &Context, plan: &Plan) {
         if let (None, Some(by)) = (&self.superseded_by, &plan.superseded_by) {
             tracing::info!(
