@@ -29,7 +29,8 @@ impl PendingEntry {
         self.due_at <= Instant::now()
     }
 
-    /// Writes the entry if it differs. Returns itself if that must be retried; reading does not depend on it.
+    /// Writes the entry if it differs from the one that was `seen`, but a local run (`leasehold run`) never replaces a
+    /// deployed one's. Returns itself if the write must be retried; reading does not depend on it.
     pub(super) async fn record(self, context: &Context) -> Option<Self> {
         let tables = &context.read.transactions.tables;
         let entry = Consumption {

@@ -17,7 +17,6 @@ use crate::engine::open_stream::OpenStream;
 use crate::report::problem::Problem;
 use crate::source::Shard;
 
-/// The listings of one session. At most one is in progress.
 pub(super) struct Discovery {
     schedule: ListingSchedule,
     task: JoinSet<Result<Vec<Shard>, Problem>>,
@@ -36,7 +35,8 @@ impl Discovery {
         self.has_listed
     }
 
-    /// Starts a listing if one is due. Returns when the next is due, unless one is in progress.
+    /// Starts a listing if one is due; at most one runs at a time. Returns when the next is due, or `None` while one is
+    /// in progress, whose result `next` delivers. `rng` adds jitter, so that runs do not list at the same moment.
     pub(super) fn list_if_due(
         &mut self,
         context: &Arc<Context>,
@@ -49,11 +49,12 @@ impl Discovery {
             return None;
         }
 
-        // Listings come sooner while the last one is known to be incomplete about some shards.
+        // Listings come sooner while shards are unresolved: ended with no child listed, or unfinished but not listed.
         let now = Instant::now();
         let unresolved = shards.unresolved();
         let mut due = self.schedule.due_at(&unresolved);
-        // A correction of the stream's retention is stored with a listing, and a short run would have no second one.
+        // A deadline is set once this run has read a record that the stream's row counts as expired. That correction of
+        // the retention is stored with a listing, and a short run would have no second one.
         if let Some(longest_wait) = stream.listing_deadline() {
             due = due.min(self.schedule.sent_at() + longest_wait);
         }

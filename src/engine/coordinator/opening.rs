@@ -2,7 +2,8 @@
 //!
 //! The lease table has one row for the stream itself, with its ARN, creation time and retention. The checkpoints belong
 //! to that stream, and would skip records in another of the same name. A DynamoDB table gets a new stream each time
-//! streams are enabled, while the old one stays readable for a day.
+//! streams are enabled, while the old one stays readable for a day. `update_stream` writes only the attributes that the
+//! row lacks and a changed retention, and returns the row as it is then stored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenS
     let describe = || context.source.catalog.describe(stream);
     let latest = match call_source(context, calls, Call::DESCRIBE, describe).await {
         Err(problem) if !lacks_stream(&problem) => return Err(problem),
-        // If the table has no stream now, the row may still name one that can be read.
+        // If the DynamoDB table is gone or has no stream now, the row may still name one that can be read.
         latest => latest,
     };
     let mut described_at = Instant::now();
@@ -38,7 +39,8 @@ pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenS
     let read = || context.store.read_stream(&key);
     let stored = calls.retry(Call::READ_STREAM_ROW, read, StoreError::is_transient).await?;
 
-    // A stream that was replaced, or whose table is gone, is read to its end first.
+    // A table's stream that was replaced, or whose table is gone, is read to its end first, unless it has expired.
+    // `previous` is a name pinned to its ARN. It is `None` for Kinesis, or if the row names the table's current stream.
     let previous = stored.arn.as_ref().and_then(|arn| match &latest {
         Ok(latest) => stream.predecessor(arn, &latest.arn),
         Err(_) => stream.pinned(arn),
@@ -67,7 +69,7 @@ pub(super) async fn open(context: &Context, calls: &StreamCalls) -> Result<OpenS
         // This "window" is the time between the start and the end of the read, not a tumbling window.
         return Err(Problem::new(Cause::Window, text));
     }
-    // Only the first run checks whether the start time has expired. For later runs it may have been read in time.
+    // Only the first run reports a start time that has expired. For later runs it may have been read in time.
     if stored.opened_at.is_none() {
         gap::check_start(context, &found, now)?;
     }
@@ -102,8 +104,9 @@ fn lacks_stream(problem: &Problem) -> bool {
     matches!(problem.cause(), Cause::Source(error) if error.lacks_stream)
 }
 
-/// Explains settings with which every run would succeed and read nothing (§no-start-ahead). `latest` stands for
-/// `opened_at`, the time of the first run. `is_server_time` says whether `now` is from the service's clock.
+/// Explains settings with which every run would succeed and read nothing (§no-start-ahead). `Latest` stands for
+/// `opened_at`, the time of the first run, and `until` is the arrival time at which reading ends. `is_server_time` says
+/// whether `now` is from the service's clock. `is_ahead` tolerates a minute of clock skew.
 fn why_range_is_empty(
     context: &Context,
     opened_at: Timestamp,
@@ -135,8 +138,8 @@ fn why_range_is_empty(
     }
 }
 
-/// Lists the shards, and first describes the stream again if that is due. Fails if the stream is disabled and has been
-/// read to its end. `finished` has the shards that are known to be finished, if no other is readable.
+/// Lists the shards, and first describes the stream again if that is due. Fails if it is a table's disabled stream and
+/// has been read to its end. `finished` has the finished shards, or is `None` while any shard is left to read.
 pub(super) async fn list_shards(
     context: &Context,
     stream: &OpenStream,
@@ -188,8 +191,8 @@ pub(crate) fn disabled_remedy(name: &StreamName) -> String {
     )
 }
 
-/// Describes the stream again, and stores a changed retention. Fails only if it is now another stream; a failed call is
-/// repeated with the next listing.
+/// Describes the stream again, and stores a changed retention. Fails only if it is now another stream. After a failed
+/// call, `stream` is not updated and so stays stale, which makes the next listing try again.
 async fn describe_again(context: &Context, stream: &OpenStream) -> Result<(), Problem> {
     let key = context.stream_key();
     let mut row = stream.row();
@@ -205,8 +208,8 @@ async fn describe_again(context: &Context, stream: &OpenStream) -> Result<(), Pr
     let found = row_of(&context.stream, &description, &row, now);
     check_same_stream(context, &row, &found)?;
 
-    // Records that arrived before `gone` are assumed to have expired. An older one that this run has read disproves
-    // that.
+    // Raising the retention restores nothing, so records that arrived before `gone` are assumed to have expired. If
+    // this run has read an older one all the same, the correction is its arrival time.
     let mut retention = found.retention;
     if let Some(retention) = &mut retention
         && let Some(arrived_at) = stream.retention_correction()
@@ -225,7 +228,6 @@ async fn describe_again(context: &Context, stream: &OpenStream) -> Result<(), Pr
     Ok(())
 }
 
-/// Calls the stream's service, retries transient errors, and counts throttles for the metrics.
 async fn call_source<T, F: Future<Output = Result<T, SourceError>>>(
     context: &Context,
     calls: &StreamCalls,
@@ -245,8 +247,9 @@ fn count_if_throttled(context: &Context, error: &SourceError) {
     }
 }
 
-/// The row of a stream that is opened `now`, given the `stored` one. A stream that was named by its ARN has that ARN,
-/// even if the reply omits it.
+/// The values to offer to `update_stream` for a stream that is opened `now`; `None` leaves an attribute as it is. A
+/// stream that was named by its ARN has that ARN, even if the reply omits it. The `stored` row is needed to tell which
+/// records had already expired when the retention was raised.
 pub(crate) fn row_of(
     stream: &StreamName,
     description: &StreamDescription,
@@ -275,7 +278,7 @@ pub(crate) fn without_placeholders(row: StreamRow) -> StreamRow {
 }
 
 /// Checks that the stream's `row` describes the stream that was `found` (§same-stream). Unknown values are not
-/// compared.
+/// compared. `tool_advice` drops its text if the leases are in a store that the command-line tool cannot edit.
 fn check_same_stream(context: &Context, row: &StreamRow, found: &StreamRow) -> Result<(), Problem> {
     let stream = &context.stream;
     let arns = row.arn.as_ref().zip(found.arn.as_ref());

@@ -21,6 +21,7 @@ pub(super) async fn read_paused(context: &Context) -> Result<(bool, Attributes),
 
 /// Polls until the stream's row says that it is paused, or with `paused` false, that it is not. Fails on an error that
 /// is not transient. The first read comes after one interval, since the caller has just read the row or is about to.
+/// Transient errors are noted in `calls`, which fails the run if they have lasted and still persist when it ends.
 pub(super) async fn wait_until(
     paused: bool,
     context: &Context,

@@ -1,5 +1,6 @@
 //! The state that a run's streams share. A stream that was paused or has failed is read again only while the run
-//! continues with other streams, and at a hand-over one successor should get all streams (§one-successor).
+//! continues with other streams, and at a hand-over one successor should get all streams (§one-successor). A
+//! *successor* is the run that acquires the shards when their owner releases them. Idle runs race for that part.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -9,7 +10,6 @@ use super::plan::{OtherStreams, Succession};
 use super::scaling::Peers;
 use crate::util::sync::lock;
 
-/// The streams of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SiblingStreams {
     slots: Arc<watch::Sender<Vec<StreamSlot>>>,
@@ -17,7 +17,6 @@ pub(crate) struct SiblingStreams {
     succession: Arc<Mutex<Succession>>,
 }
 
-/// The state of one stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct StreamSlot {
     is_being_read: bool,
@@ -27,7 +26,7 @@ struct StreamSlot {
     held_by_others: bool,
     /// Whether it has no shard to acquire or wait for.
     is_idle: bool,
-    /// Whether the run is its permanent standby.
+    /// Whether the run is its permanent standby: the one idle run that stays in case an owner stops.
     is_standby: bool,
 }
 
@@ -46,7 +45,8 @@ impl OtherStreams {
         let others = || earlier.iter().chain(later);
         let is_active = |slot: &StreamSlot| slot.is_being_read && !slot.is_idle;
 
-        // Only earlier streams decide, or two active streams would each defer to the other.
+        // With `decides_successor`, this stream holds no race of its own. It follows one that other runs work on, or an
+        // earlier active one. If later active ones counted too, two streams would each defer to the other.
         let has_earlier_active_stream = earlier.iter().any(is_active);
         Self {
             has_worker: others().any(|slot| slot.has_worker),
@@ -62,7 +62,6 @@ impl OtherStreams {
 pub(crate) struct Activity(watch::Receiver<Vec<StreamSlot>>);
 
 impl SiblingStreams {
-    /// Registers a stream as being read.
     pub(crate) fn membership(&self) -> Membership {
         let mut index = 0;
         self.slots.send_modify(|slots| {
@@ -84,17 +83,14 @@ impl Membership {
         });
     }
 
-    /// Marks the stream as being read again.
     pub(crate) fn rejoin(&self) {
         self.change(|slot| slot.is_being_read = true);
     }
 
-    /// Marks the stream as not being read.
     pub(crate) fn leave(&self) {
         self.change(|slot| *slot = StreamSlot::default());
     }
 
-    /// Records whether the run is working on a shard of the stream.
     pub(crate) fn set_working(&self, is_working: bool) {
         self.change(|slot| slot.has_worker = is_working);
     }
@@ -107,7 +103,6 @@ impl Membership {
         });
     }
 
-    /// Records whether the run is the stream's permanent standby.
     pub(crate) fn set_standby(&self, is_standby: bool) {
         self.change(|slot| slot.is_standby = is_standby);
     }
@@ -133,12 +128,10 @@ impl Membership {
         async move { drop(slots.wait_for(|slots| OtherStreams::excluding(index, slots) != now).await) }
     }
 
-    /// Subscribes to whether the run is working on any stream.
     pub(crate) fn activity(&self) -> Activity {
         Activity(self.siblings.slots.subscribe())
     }
 
-    /// Waits until no stream is read.
     pub(crate) async fn all_streams_left(&self) {
         // The channel stays open, because `self` holds the sender.
         let is_empty = |slots: &Vec<StreamSlot>| !slots.iter().any(|slot| slot.is_being_read);

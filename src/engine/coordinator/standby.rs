@@ -39,14 +39,15 @@ impl Standby {
         if let Self::Holding { renew_at } = self { Some(renew_at) } else { None }
     }
 
-    /// Applies for the place, or renews it, and returns the new state. The run must have no work.
+    /// Applies for the place if `Eligible`, or renews it if `Holding`, and returns the new state. The run must be idle.
     pub(super) async fn claim(self, context: &Context) -> Self {
         let run = &context.run;
         let now = Instant::now();
         let is_renewal = self.keeps_run_alive();
 
         // The next standby must be in place before this run ends. For that, this claim has to expire and a new run has
-        // to start, which happens within `run.relay`. The overlap takes at most half of a short run.
+        // to start, which happens within `run.relay`, the time for which idle runs wait for a release. `scaled` limits
+        // the overlap to half of this run's length.
         let overlap = run.scaled(run.relay.unwrap_or(Duration::ZERO) + CLAIM_DURATION, 2);
         if run.stop_at.is_some_and(|stop_at| stop_at <= now + overlap) {
             return if is_renewal { Self::Retiring } else { Self::Off };
@@ -64,7 +65,7 @@ impl Standby {
                 event = "standing_by",
                 "this run stays as the standby, and acquires any lease that expires"
             ),
-            // The table's trouble may cost the owner its leases, so this is no time to leave.
+            // The lease table's trouble may cost the working run its leases, so this is no time to leave.
             Err(error) if is_renewal => {
                 tracing::debug!(%error, "failed to renew the standby's claim")
             }

@@ -1,8 +1,9 @@
 //! Reads a stream in sessions (§read-again).
 //!
-//! A *session* is the life of one [`Coordinator`], and a pause or a failure ends it. While the run continues with other
-//! streams, a new session starts when the pause ends, or a minute after the failure. It knows only which shards still
-//! have a worker, and what to report. A stream's [`Membership`] is how it learns of the run's other streams.
+//! A *run* is one invocation, or the life of a service; its settings are a context's field `run`. A *session* is the
+//! life of one [`Coordinator`], and a pause or a failure ends it. While the run continues with other streams, a new
+//! session starts when the pause ends, or a minute after the failure. It knows only which shards still have a worker,
+//! and what to report. A stream's [`Membership`] is how it learns of the run's other streams.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -26,7 +27,6 @@ use crate::report::problem::Problem;
 use crate::report::summary::Reason;
 use crate::time::at;
 
-/// Why a session ended.
 type SessionEnd = Result<Reason, Problem>;
 
 /// Reads a stream until the run stops or there is nothing to do. Returns with every lease released and every task
@@ -50,7 +50,8 @@ pub(crate) async fn supervise(run: Arc<Context>, membership: Membership) -> Stre
 
         membership.rejoin();
         let mut next = new_session(&run, &membership);
-        // If the run ends during the reopening, the previous session's end is the more useful report.
+        // A run that ends while it opens a stream normally fails with the unanswered call. That is turned off for a
+        // reopening, because the previous session's end is the more useful report.
         next.calls.end_opening();
         next.shards.inherit(session.shards);
         next.workers.inherit(session.workers);
@@ -77,7 +78,7 @@ fn new_session<'a>(run: &Context, membership: &'a Membership) -> Coordinator<'a>
 }
 
 /// Runs a session until it ends, and tells its workers to stop. If the run stops before the stream is open again, the
-/// result is the `previous_end`.
+/// result is the `previous_end`. Any other stop is a `Deadline`, even one that was requested early.
 async fn run_session(
     session: &mut Coordinator<'_>,
     mut previous_end: Option<SessionEnd>,
@@ -103,7 +104,9 @@ async fn run_session(
         session.coordinate(&stream).await
     };
 
-    // A run that stops or gives up while a call for the stream keeps failing must not report success.
+    // A run that stops or gives up while a call for the stream keeps failing must not report success. `failure_at_stop`
+    // returns such a failure, or a call that the opening still waits for, unless the stop `is_early` and the call is
+    // recent.
     let end = tokio::select! {
         // The stop comes first, so that the shards which workers release are not acquired again.
         biased;
@@ -134,9 +137,10 @@ async fn run_session(
     end
 }
 
-/// Completes when a scheduled run in a relay, where one run reads and later ones wait to succeed it, has had no shard
-/// for longer than it could be waiting for a release and an expiry. Newer runs are waiting for the same thing by then,
-/// and they would pile up (§no-crowd).
+/// Completes when a scheduled run in a relay, where one run reads and later ones wait to succeed it, has been inactive
+/// for longer than it could be waiting for a release (`horizon`) and an expiry. Newer runs are waiting for the same
+/// thing by then, and they would pile up (§no-crowd). A run is *active* while it holds a shard of any stream, or is the
+/// one idle run that stays as the permanent standby.
 async fn idle_timeout(run: &RunSettings, mut activity: Activity) {
     let Some(horizon) = run.relay else { return pending().await };
     let has_deadline = run.total.is_some();
@@ -144,7 +148,7 @@ async fn idle_timeout(run: &RunSettings, mut activity: Activity) {
         return pending().await;
     }
 
-    // The time starts again whenever the run becomes inactive.
+    // The time starts again whenever the run becomes inactive. The loop ends only if the run's streams are gone.
     let longest_wait = horizon.saturating_add(2 * LEASE_DURATION);
     while activity.until_inactive().await {
         if timeout(longest_wait, activity.until_active()).await.is_err() {
@@ -170,7 +174,7 @@ async fn wait_for_restart(session: &mut Coordinator<'_>, run: &Context, end: &Se
             Ok(_) => drop(contain_panic(run, pause::wait_until(false, run, &calls)).await),
             Err(_) => sleep(STREAM_RETRY).await,
         }
-        // Too little time is left to use the stream.
+        // Too little time is left to use the stream, so one of the other two branches below ends the wait.
         if run.run.stop_at.is_some_and(|stop_at| stop_at < Instant::now() + USEFUL_TIME) {
             pending::<()>().await;
         }
@@ -197,9 +201,11 @@ fn report(session: Coordinator<'_>, end: SessionEnd, was_full: bool) -> StreamRe
     let mut outcomes = workers.outcomes;
     let now = context.store.now();
     shards.refresh(now);
+    // A failure is dropped if its shard has moved on, and either was handed over or failed at least 15 minutes ago.
     outcomes.excuse_failures(|shard| shards.is_done_or_held_by_other(shard, now, &context.owner));
 
     // A run that could not read what was there must not succeed, even if it never held the shard (§no-silent-failure).
+    // Other runs store their failures in the rows, where they count until the shard is retried.
     for (shard, problem) in shards.failed_elsewhere(now) {
         outcomes.fail_unless_failed(shard, problem);
     }
@@ -209,6 +215,7 @@ fn report(session: Coordinator<'_>, end: SessionEnd, was_full: bool) -> StreamRe
             outcomes.fail(&shard, problem);
         }
     }
+    // No run can read a shard with an invalid row, or the children of an unfinished parent that listings omit.
     for (shard, problem) in shards.needing_repair() {
         outcomes.fail(&shard, problem);
     }
