@@ -1,9 +1,9 @@
-//! Records a lane's attempts for later owners. During crash recovery it also carries out a [`CallPlan`]: it delays,
-//! isolates and records a call that may crash the process.
+//! Records the attempts of a *lane*, one of a shard's concurrent queues, for later owners. If the previous owner may
+//! have crashed, it also carries out recovery's [`CallPlan`]: it delays, isolates and records a *suspect* call.
 //!
 //! - A *part* is the leading records of a [`Work`] that the next call gets. Its [`Attempts`] hold its failed calls
 //!   (`tries`), the calls that never returned (`unended`), and how many records they had (`size`).
-//! - Attempts are kept in the shard's watermark. Each renewal stores them in the row, and a *flush* does so at once.
+//! - The shard's in-memory *watermark* keeps attempts. Each renewal stores them in the lease row, a *flush* at once.
 //! - To *record* a call is to store it as unended before it starts, so that a crash counts against its records.
 //! - Every call holds a *slot*. An exclusive one lets a suspect batch run *alone* in the process, so that a crash is
 //!   its own. A lane with *priority* makes other shards wait for its first call.
@@ -31,10 +31,11 @@ use crate::time::with_reminders;
 pub(super) struct CallPermit {
     /// Set if the call is recorded in the row.
     undo: Option<Undo>,
-    /// A broken aggregate needs none.
+    /// `None` for an aggregate that cannot be unpacked, which gets no call.
     slot: Option<CallSlot>,
+    /// A place within the limit on concurrent calls to the handler's target, such as a Lambda function.
     pub(super) turn: Option<CallTurn>,
-    /// Set if the last call lost a race: the turn at its items, from before this call reads them.
+    /// Set if the last call lost a race. It keeps this process's other transactions off the same DynamoDB items.
     pub(super) item_turn: Option<ItemTurn>,
 }
 
@@ -45,7 +46,6 @@ struct Undo {
     end: usize,
 }
 
-/// The attempts of a lane's batches.
 #[derive(Default)]
 pub(super) struct AttemptLog {
     /// Set for the first lane if the previous owner may have crashed.
@@ -59,7 +59,6 @@ impl AttemptLog {
         Some(work.attempts().unwrap_or_else(|| self.storable(lane, stored, false)))
     }
 
-    /// Sets the attempts of the next records.
     pub(super) fn set(&self, lane: &HeldLane, work: &mut Work, attempts: Attempts) {
         work.set_attempts(attempts);
         if let Some(index) = work.next_index() {
@@ -89,7 +88,7 @@ impl AttemptLog {
     }
 
     /// Waits until the next call may start, and records it first if recovery requires that. This may shorten the part,
-    /// and then updates its `attempts`.
+    /// and then updates its `attempts`. If the last call `was_throttled`, this one goes first in the target's queue.
     pub(super) async fn prepare_call(
         &mut self,
         lane: &HeldLane,
@@ -109,16 +108,18 @@ impl AttemptLog {
         if let Some(delay) = plan.delay {
             self.yield_priority();
             let problem = Self::report_crashes(lane, work, before.unended, delay.as_secs());
+            // This sleeps for the delay, and reports the shard as blocked if the failure is a lasting one.
             blockage.back_off(lane, work, delay, &problem).await?;
         }
 
         let slot = self.wait_for_slot(lane, plan.is_alone).await?;
-        // If the call should run alone but another one never ends, a crash would prove nothing.
+        // If the call should run alone but another one never ends, a crash would prove nothing, so it is not recorded.
         let record = if slot.is_alone() == plan.is_alone { plan.record } else { None };
         call.slot = Some(slot);
         call.turn = Some(lane.unless_stopped(lane.shard.context.target.turn(was_throttled)).await?);
-        // A call that lost a race reserves the DynamoDB items before it reads them again. This comes last, because
-        // other shards wait for those items, and their holder must not wait for a slot or the target.
+        // A call *lost a race* if another writer made its transaction fail a condition. Before reading again, its retry
+        // reserves the DynamoDB items for that call's duration (at most `RACE_TIME`) plus a commit. This comes last,
+        // because other shards wait for those items, and their holder must not wait for a slot or the target.
         if let Some(lost) = work.races.last_lost() {
             let turn = lane.shard.context.item_turns.queue(&lost.writes, lost.call.min(RACE_TIME));
             lane.unless_stopped(turn.begun()).await?;
@@ -135,7 +136,7 @@ impl AttemptLog {
                 return Err(end);
             }
             if record.all() == before.all() {
-                // The batch was bisected instead of counted, and stays so.
+                // `all` is `tries` plus `unended`. The batch was bisected instead of counted, and stays so.
                 *attempts = record;
             }
         }
@@ -179,7 +180,8 @@ impl AttemptLog {
             .with_signature(Signature::Crashes)
     }
 
-    /// Waits for a slot. A call that `is_alone` gets an exclusive one, or a shared one if another call does not end.
+    /// Waits for a slot. A call that `is_alone` gets an exclusive one, or a shared one if `exclusive` times out because
+    /// another call does not end. `shared` waits for lanes with priority, here for at most a quarter of the run.
     pub(super) async fn wait_for_slot(
         &mut self,
         lane: &HeldLane,
@@ -239,8 +241,8 @@ impl AttemptLog {
         }
     }
 
-    /// Notes a call's result, and frees its slot. The result is stored first if a suspect call comes next, or if the
-    /// row still records a call that was rejected.
+    /// Notes a call's result, and frees its slot. The result is stored first if a suspect call holds or awaits the
+    /// exclusive slot, or if the row still records a call that was *rejected*: throttled, or its target unavailable.
     pub(super) async fn finish_call(
         &mut self,
         lane: &HeldLane,
@@ -252,7 +254,8 @@ impl AttemptLog {
         match (end, call.undo) {
             (CallEnd::Done, _) => {}
             (CallEnd::Rejected { attempts, done }, Some(undo)) => {
-                // A rejection says nothing about the records, so the next call is recorded in this one's place.
+                // A rejection says nothing about the records, so the next call is recorded in this one's place. If the
+                // call finished some (`done`), the old attempts do not apply to the rest.
                 is_undone = true;
                 work.undo_cuts_before(undo.end);
                 self.recovery.iter_mut().for_each(CrashTracker::record_next);

@@ -1,7 +1,7 @@
 //! Reports a batch that keeps failing: in the log, in the shard's row, and as the run's error.
 //!
-//! A brief failure is only retried. A *lasting* one *blocks* the shard. Items are numbered from 0 under each lease,
-//! so a blockage that an earlier owner left in the row is at index 0.
+//! A brief failure is only retried. A *lasting* one *blocks* the shard. A *lane* is one of a shard's concurrent queues.
+//! Its records, or *items*, are numbered from 0 under each lease, so an earlier owner's blockage is at index 0.
 
 use std::time::Duration;
 
@@ -25,7 +25,6 @@ pub(super) struct Blockage {
     reported: Option<BlockedBy>,
 }
 
-/// The records that block a shard.
 struct Range<'a> {
     first: &'a SequenceNumber,
     last: &'a SequenceNumber,
@@ -55,7 +54,6 @@ impl Blockage {
         lane.unless_stopped(sleep(time)).await
     }
 
-    /// Records that the next records have failed.
     pub(super) fn note_failure(&mut self, lane: &HeldLane, work: &Work, problem: &Problem) {
         self.tracker.record(problem.clone());
         let (Some(index), Some(first)) = (work.next_index(), work.records().first()) else {
@@ -83,7 +81,7 @@ impl Blockage {
     }
 
     /// Reports the failure of the records from item `index` on, if it is lasting: if it has repeated for a while, or if
-    /// an earlier owner failed on the same records.
+    /// an earlier owner failed on the same records. The caller has added it to `tracker`. The next renewal stores it.
     fn report_if_lasting(
         &mut self,
         lane: &HeldLane,
@@ -96,9 +94,10 @@ impl Blockage {
         let lease = &lane.shard.lease;
         let earlier = lease.blocked(index);
         let is_inherited = if is_conflict(problem) {
-            // A conflict is normal, unless the table has blocked the earlier owner too.
+            // A conflict with another write to an item is normal, unless the table has blocked the earlier owner too.
             earlier.as_ref().is_some_and(|earlier| earlier.cause == BlockedBy::Table)
         } else {
+            // `has_failed_before` means that the row had a failed attempt or two crashes, even if it had no blockage.
             earlier.is_some() || (index == 0 && lane.shard.has_failed_before)
         };
         if !is_inherited && !self.is_lasting(lane) {
@@ -147,7 +146,6 @@ impl Blockage {
         self.reported.is_some() || self.tracker.lasting(Operation::Batch, run).is_some()
     }
 
-    /// Records that the lane has made progress.
     pub(super) fn note_progress(&mut self) {
         let ended = std::mem::take(self);
         if ended.reported.is_some() {

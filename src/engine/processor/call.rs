@@ -19,7 +19,6 @@ use crate::report::spans::{self, SpanOutcome};
 use crate::time::with_reminders;
 use crate::util::panics::text;
 
-/// The outcome of one handler call.
 #[derive(Debug)]
 pub(crate) enum Called {
     Done,
@@ -48,7 +47,6 @@ impl Called {
     }
 }
 
-/// The failure of a handler call.
 #[derive(Debug)]
 pub(crate) struct BatchFailure {
     pub(crate) kind: FailureKind,
@@ -77,7 +75,6 @@ impl BatchFailure {
         matches!(self.kind, FailureKind::NotTried | FailureKind::Throttled)
     }
 
-    /// The failure of an aggregate that cannot be unpacked.
     pub(super) fn broken(reason: &str) -> Self {
         let kind = FailureKind::Hopeless(GivenUp::BrokenAggregate);
         Self::of_all(kind, HandlerError::new(reason).payload_free(), 1)
@@ -108,6 +105,7 @@ async fn call_handler(
     batch: &Batch,
     cancel: &CancellationToken,
 ) -> (Called, usize) {
+    // This starts a timer, by which a call that is cancelled is later judged.
     batch.begins();
     // The async block also catches a panic that occurs before the handler returns its future.
     let call = AssertUnwindSafe(async { handler.handle(batch.clone()).await }).catch_unwind();
@@ -120,7 +118,8 @@ async fn call_handler(
     if let Ok(Ok(Handled::Failed(_))) = &result
         && batch.reply().is_none()
     {
-        // The document of given-up records shows the handler's reply. A list of failed records counts as one.
+        // Given-up records go to the on-failure destination with the last reply, which only handlers that invoke a
+        // function store. A list of failed records counts as a reply too: the default one, which has no function error.
         batch.replied(Some(FunctionReply::default()));
     }
 
@@ -129,10 +128,11 @@ async fn call_handler(
         let attempted = handled_together(handler, batch, done);
         (Called::Failed(BatchFailure::of_all(kind, error, attempted)), done)
     };
-    // `for_mode` fails a result that could lose writes: none with transactions, or some without.
+    // With transactions on, `for_mode` turns `All` and `Failed` into errors, because the handler must return writes.
+    // With them off, it does that to `Commit`, because nothing would commit the writes.
     match result.map(|handled| handled?.for_mode(batch.is_transactional())) {
         Ok(Ok(Handled::All)) => (Called::Done, batch.len()),
-        // No record is done until the writes are committed.
+        // No record is done yet. The retry loop commits the writes, and then counts the whole batch as done.
         Ok(Ok(Handled::Commit(writes))) => (Called::Commit(writes), 0),
         Ok(Ok(Handled::NotStarted)) => (Called::NotStarted, done),
         Ok(Ok(Handled::Failed(records))) if records.is_empty() => (Called::Done, batch.len()),
@@ -150,9 +150,9 @@ async fn call_handler(
     }
 }
 
-/// Interprets a partial batch failure. `left` holds the records that the handler began but did not mark as done.
-/// Returns the failure, and how many more records are done. An aggregate's user records share a sequence number; those
-/// already done stay done.
+/// Interprets a partial batch failure, which `named` the failed records. `left` holds those that the handler began but
+/// did not mark as done. Returns the failure, and how many more records are done. An aggregate's user records share a
+/// sequence number; those already done stay done. `payload_free` exempts an error's text from redaction.
 fn partial_failure(left: &[Record], named: &[SequenceNumber]) -> (BatchFailure, usize) {
     let named: HashSet<_> = named.iter().collect();
     let Some(first) = left.iter().position(|record| named.contains(&record.sequence)) else {
@@ -166,9 +166,9 @@ fn partial_failure(left: &[Record], named: &[SequenceNumber]) -> (BatchFailure, 
     let records = left.iter().filter(|record| named.contains(&record.sequence)).count();
     let kind = match left {
         // The remaining records were delivered with others that succeeded, so they have had no attempt as a batch of
-        // their own. AWS's documentation counts attempts the same way.
+        // their own, and `Partly` counts none. AWS's documentation counts attempts the same way.
         _ if first > 0 => FailureKind::Partly,
-        // The number does not say which user record of the aggregate failed. Smaller batches will.
+        // The number does not say which user record of the aggregate failed. `TooMany` halves the batch to find it.
         [one, next, ..] if one.sequence == next.sequence => FailureKind::TooMany,
         _ => FailureKind::Failed,
     };
@@ -176,8 +176,8 @@ fn partial_failure(left: &[Record], named: &[SequenceNumber]) -> (BatchFailure, 
     (BatchFailure { kind, error, attempted: left.len(), records }, first)
 }
 
-/// Awaits `work` on `records`, and logs a warning after every `long`, because in a service no deadline ends it
-/// (§log-obstacles).
+/// Awaits `work` on `records`, and logs a warning after every `long`, because in a long-lived service no deadline ends
+/// it (§log-obstacles). `whose` names the callee in the warning, such as "the handler".
 pub(crate) async fn warn_while_pending<T>(
     whose: &str,
     records: &[Record],

@@ -1,8 +1,12 @@
 //! Makes a lane's calls within the run's time, and decides whether running out of time counts as an attempt or fails
 //! the run (§what-is-an-attempt).
 //!
-//! A run has its own length (`total`), and knows the `usual` one of the runs that follow. A call is judged by the usual
-//! length, since those runs must repeat it. A *turn* is a place within the limit on the handler's concurrent calls.
+//! A run has its own length (`total`), and knows the `usual` one of the runs that follow; without a deadline both are
+//! `None`. A call is judged by the usual length, since those runs must repeat it. A *lane* is one of a shard's
+//! concurrent queues. A *turn* is a place within the limit on concurrent calls to the handler's *target* function.
+//!
+//! `Stopped` and `CutShort` leave the records to the next run, and do not fail this one. `LastingFailure` fails the
+//! run, but lets the next owner continue at once. `Failed` fails the run, and marks the shard as failed.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -27,7 +31,6 @@ pub(super) struct Caller {
     pub(super) time: CallTime,
     /// Whether calls run in another function, where they cannot be cancelled.
     pub(super) is_remote: bool,
-    /// Set if the last call was throttled.
     throttled: Option<Throttled>,
 }
 
@@ -44,7 +47,6 @@ impl Caller {
         Self { time, is_remote: shard.has_remote_handler(), throttled: None }
     }
 
-    /// Forgets the throttling of an earlier batch.
     pub(super) fn begin_batch(&mut self) {
         self.throttled = None;
     }
@@ -84,7 +86,7 @@ impl Caller {
         beside: impl Future<Output = ()>,
     ) -> (Called, usize) {
         let HeldShard { context, lease, .. } = &*lane.shard;
-        // A remote call cannot be cancelled, and would overlap the next owner's.
+        // A remote call cannot be cancelled, and would overlap the next owner's if it outlasted the run.
         if self.is_remote
             && !self.time.remote_call_fits(context.target.longest_call(), batch.time_left())
         {
@@ -96,6 +98,8 @@ impl Caller {
         }
 
         let began = Instant::now();
+        // A warning is logged if the call outlasts both a scheduled run (15 min) and the time that the handler
+        // declares.
         let long = LONGEST_RUN.max(context.declared_call_time.unwrap_or_default());
         let calling = call(&*context.handler, batch, lease.token());
         let mut calling = pin!(warn_while_pending("the handler", batch, long, calling));
@@ -122,7 +126,7 @@ impl Caller {
         let context = &lane.shard.context;
         context.target.record_call(took);
 
-        // The timeout is that of one request, and a batch that is handled in steps takes several.
+        // The timeout is that of one request, so it applies only if the handler takes the whole batch in one step.
         let outlasts = |timeout| {
             took > timeout + CLOCK_RESOLUTION
                 && handled_together(&*context.handler, batch, 0) == batch.len()
@@ -147,8 +151,8 @@ impl Caller {
     }
 
     /// Judges a cancelled call. One that had half of a usual run will not finish in the next run either, so it counts
-    /// as an attempt. In a shorter run it never does, but it fails the run if an earlier run has cut it off too.
-    /// Also returns the attempts of the unfinished records.
+    /// as an attempt. In a shorter run it never does, but it fails the run if an earlier run has cut it off too. Also
+    /// returns the attempts to store for the records after the first `done`, which had `before` until this call.
     pub(super) fn judge_cancelled(
         lane: &HeldLane,
         batch: &Batch,
@@ -158,7 +162,7 @@ impl Caller {
         let context = &lane.shard.context;
         let end = lane.cancelled();
         let attempted = handled_together(&*context.handler, batch, done);
-        // Neither a lost lease nor a call that had finished all its records is an attempt.
+        // Only the run's end gives `Stopped`. Neither a lost lease nor a call that finished its records is an attempt.
         if end != ProcessEnd::Stopped || attempted == 0 {
             return (end, before);
         }
@@ -173,6 +177,7 @@ impl Caller {
         let had_half = |run: Option<Duration>| run.is_some_and(|run| lasted >= run / 2);
         // A run without a deadline was stopped from outside, which says nothing about the call.
         if had_half(context.run.usual) {
+            // `tried` counts an attempt, or halves the next batch if the policy bisects. No retry follows in this run.
             let (attempts, _) = context.read.policy_for_unended_calls().tried(before, attempted);
             return (ProcessEnd::Failed(problem), attempts);
         }
@@ -180,7 +185,8 @@ impl Caller {
             return (ProcessEnd::CutShort(problem), before);
         }
 
-        // The call had half of a short run. A stored size tells a call that was cut off from one that never started.
+        // The call had half of a short run. The `size` stored below tells a call that was cut off from one never
+        // started.
         let earlier_shortage = Self::note_no_time(lane);
         if earlier_shortage.is_some() && before.size.is_some() {
             return (ProcessEnd::Failed(problem), before);
@@ -188,7 +194,8 @@ impl Caller {
         (ProcessEnd::CutShort(problem), Attempts { size: u32::try_from(attempted).ok(), ..before })
     }
 
-    /// Notes in the row that the next records lacked time. Returns when an earlier run noted the same, if one did.
+    /// Notes in the lease row that the next records lacked time. The first note stays until the checkpoint moves.
+    /// Returns its time if an earlier run made it.
     fn note_no_time(lane: &HeldLane) -> Option<Timestamp> {
         let now = lane.shard.context.store.now();
         let began = lane.shard.context.run.began;
@@ -198,11 +205,11 @@ impl Caller {
     }
 
     /// Judges a call that was not started for lack of time, and that `which` describes. The run fails if no run is
-    /// likely to have enough.
+    /// likely to have enough: if over three quarters of a usual run were left, or an earlier run lacked time too.
     pub(super) fn judge_declined(&self, lane: &HeldLane, batch: &Batch, which: &str) -> ProcessEnd {
         let earlier_shortage = Self::note_no_time(lane);
         let Some((left, usual)) = batch.time_left().zip(lane.shard.context.run.usual) else {
-            // Without a deadline, only a stop is a reason to decline a call.
+            // Without a deadline, only a request to stop and release the shard is a reason to decline a call.
             if lane.stop.is_cancelled() {
                 return ProcessEnd::Stopped;
             }
@@ -221,7 +228,7 @@ impl Caller {
         let problem = format!(
             "the handler did not begin {which}, as only {left_ms} of the {usual_ms} ms that a run has were left"
         );
-        // A lane that has made a call in this run has started whatever the earlier run left to it.
+        // `longest` is set by this lane's first successful call, which has handled what the earlier run left to it.
         let has_made_call = self.time.longest().is_some();
         match earlier_shortage {
             Some(at) if !has_made_call => ProcessEnd::LastingFailure(no_time(format!(

@@ -1,8 +1,8 @@
 //! Brings a shard's lanes to the same position before a release (§done-stays-done). Records that one lane has finished
 //! ahead of another would be delivered again by the next owner.
 //!
-//! That is *draining*. Items are numbered in shard order, and a lane stops at its *goal*: the number after the furthest
-//! item that any lane has started.
+//! That is *draining*. A *lane* is one of a shard's concurrent queues, and an *item* a record in it. Items are numbered
+//! in shard order, and a lane stops at its *goal*: the number after the furthest item that any lane has started.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -28,7 +28,6 @@ impl Front {
         self.0.fetch_max(end, Ordering::AcqRel);
     }
 
-    /// Records the result of a lane's work.
     pub(super) fn record_result(&self, worked: &Result<(), ProcessEnd>) {
         if worked.is_err() {
             self.record_start(Self::ABANDONED);
@@ -70,7 +69,7 @@ impl Drain {
     }
 
     /// The next batch to handle while the shard is being released, if a call of it fits: one that was waiting for more
-    /// records and would wait again at the next owner, or records that other lanes have passed.
+    /// records and would wait again at the next owner, or records that other lanes have passed. `None` ends the lane.
     pub(super) async fn next(
         &mut self,
         batcher: &mut Batcher,
@@ -78,6 +77,7 @@ impl Drain {
         call_time: &CallTime,
         context: &Context,
     ) -> Option<Ready> {
+        // The run's shutdown cancels calls at this time. It is `None` without a deadline, and then any call fits.
         let cancel_at = context.cancel_at();
         let left = |at: Instant| at.saturating_duration_since(Instant::now());
 
@@ -91,14 +91,15 @@ impl Drain {
             }
         }
 
-        // A single lane has no other to catch up with.
+        // A single lane has no other to catch up with. Several lanes may delay the release by `LANE_DRAIN` to do so.
         let until = self.started_at + LANE_DRAIN;
         let until = cancel_at.map_or(until, |at| at.min(until));
         if batcher.lanes() == 1 || !call_time.surely_fits(Some(left(until))) {
             return None;
         }
         let goal = self.goal(front)?;
-        // The reader has stopped, so only records that were already read can come.
+        // The reader has stopped, so only records that were already read can come. Skipped ones are done without a
+        // call.
         match timeout_at(until, batcher.next()).await.ok()?? {
             Ready::Batch(items) => self.take_before(items, goal).map(Ready::Batch),
             skipped @ Ready::Skipped(_) => Some(skipped),

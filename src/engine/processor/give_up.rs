@@ -2,8 +2,9 @@
 //!
 //! - A *part* is the leading records of a [`Work`]. Its [`Attempts`] cover the next `size` records of the shard.
 //! - With parking, a given-up record's key is *parked*: its later records are given up too, which keeps their order.
-//! - With transactions, a *receipt* is a row that lets a redrive apply given-up records exactly once.
+//! - With transactions, a *receipt* is a row that lets a *redrive*, a replay from the destination, apply records once.
 //! - To *pass* records is to mark them as done in the *watermark*, which the next renewal stores as the checkpoint.
+//! - A *lane* is one of a shard's concurrent queues. A `ProcessEnd` ends it, and `Failed` also fails the shard and run.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ pub(super) struct GiveUp<'a> {
 
 impl GiveUp<'_> {
     /// Gives up the next records without a call if they are too old, have no attempts left or have a parked key.
-    /// Returns whether it did.
+    /// Returns whether it did. `before` are the part's attempts so far, and the caller has cut it to their `size`.
     pub(super) async fn give_up_if_due(
         &mut self,
         work: &mut Work,
@@ -55,7 +56,7 @@ impl GiveUp<'_> {
             // An earlier run ended between the last attempt and the write to the destination.
             GivenUp::RetryAttemptsExhausted
         } else if cut_at_parked(&parked, work) {
-            // The part is now its leading records with parked keys.
+            // The part is now its leading records with parked keys. Otherwise it was cut before the first such record.
             self.give_up_part(work, GivenUp::KeyParked, Attempts::default(), None).await?;
             return Ok(true);
         } else {
@@ -80,7 +81,8 @@ impl GiveUp<'_> {
         Ok(true)
     }
 
-    /// Gives up the current part of `work`, and retries until that succeeds or the lane must end.
+    /// Gives up the current part of `work`, and retries until that succeeds or the lane must end. The `attempts` and
+    /// the error of the `last_call`, if this run made one, are written to the destination with the records.
     pub(super) async fn give_up_part(
         &mut self,
         work: &mut Work,
@@ -140,8 +142,8 @@ impl GiveUp<'_> {
         }
     }
 
-    /// Writes all of the part to the destination, and then passes it in the transaction that issues its receipt. A
-    /// crash in between leaves documents without a receipt, which a redrive does not apply (§redrive-once).
+    /// Writes all of the part to the destination, and then passes it and parks `keys` in the transaction that issues
+    /// its receipt. A crash in between leaves records there without a receipt, which a redrive skips (§redrive-once).
     async fn give_up_with_receipt(
         &mut self,
         work: &mut Work,
@@ -165,6 +167,7 @@ impl GiveUp<'_> {
         let receipt = ReceiptWrite::issue(key, failed.at, *fencing_token, &batch);
         let lane = self.lane;
         let mut backoff = Backoff::between(COMMIT_BACKOFF);
+        // The commit advances the watermark itself. A transaction that DynamoDB cancels is sent again.
         while let Err(cancellation) = lane
             .commit(work, &batch, Committed::Receipt(receipt.clone(), keys.clone()), None)
             .await?
@@ -179,6 +182,7 @@ impl GiveUp<'_> {
         Ok(())
     }
 
+    /// Describes the part for the destination. Its count of attempts includes calls that never returned.
     fn failed_batch(
         &self,
         work: &Work,
@@ -204,7 +208,8 @@ impl GiveUp<'_> {
         }
     }
 
-    /// Makes one call to the destination. The inner error can be retried, and the outer one ends the lane.
+    /// Makes one call to the destination. The inner error can be retried, and the outer one ends the lane. The call has
+    /// no timeout, and a run may have no deadline, so a warning is logged after each `LONGEST_RUN` (15 min).
     async fn put(
         &self,
         destination: &dyn ErasedDestination,
@@ -219,6 +224,9 @@ impl GiveUp<'_> {
         let fatal = |kind, text: String| {
             ProcessEnd::Failed(write_problem(failed, DestinationError::new(kind, text)))
         };
+        // `lease.cancelled()` fires when the lease is lost, or when the run's shutdown cancels running calls
+        // (`Stopped`). That becomes a failure, or a destination that never answers would block the shard while every
+        // run succeeds.
         tokio::select! {
             biased;
             () = self.lane.shard.lease.cancelled() => Err(match self.lane.cancelled() {

@@ -1,4 +1,4 @@
-//! One lane's view of its held shard: whether it may work, and how it records progress.
+//! The view that a *lane*, one of a shard's concurrent queues, has of its shard: whether it may work, and its progress.
 
 use std::sync::Arc;
 
@@ -15,7 +15,6 @@ use crate::lease::Cancellation;
 use crate::record::Record;
 use crate::subscription::failure::FailurePolicy;
 
-/// A lane of a shard that this run holds.
 pub(super) struct HeldLane {
     pub(super) shard: Arc<HeldShard>,
     /// Ends the lane after its current batch, so that the shard can be released.
@@ -68,6 +67,8 @@ impl HeldLane {
         }
     }
 
+    /// Builds the handler's batch. Its `deadline` is the planned one, and `ending` lets it see an earlier stop of the
+    /// run. The `fencing_token` is the lease row's counter after the acquisition, for the handler's own writes.
     pub(super) fn batch_of(&self, records: Vec<Record>) -> Batch {
         let HeldShard { context, stream, id, lease, .. } = &*self.shard;
         let batch = Batch::from(BatchParts {
@@ -101,7 +102,8 @@ impl HeldLane {
     }
 
     /// Has the renewal task, which makes all of the owner's writes, send one transaction with `what` and the checkpoint
-    /// after `batch`. Waits until its outcome is known. The outer error ends the lane.
+    /// after `batch`, which must be the next records of `work`. A `turn` keeps this process's other transactions off
+    /// its items. Waits until the outcome is known. The inner error is the transaction's, and the outer ends the lane.
     pub(super) async fn commit(
         &self,
         work: &Work,
@@ -116,6 +118,7 @@ impl HeldLane {
         self.shard.lease.commits.submit(CommitRequest { marks, batch, what, turn, reply });
         tokio::select! {
             biased;
+            // The reply is dropped only if the lease ends while the outcome is unknown, and then the other arm fires.
             Ok(outcome) = outcome => Ok(outcome),
             () = self.shard.lease.cancelled() => Err(self.cancelled()),
         }

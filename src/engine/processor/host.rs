@@ -1,4 +1,4 @@
-//! A held shard's lane as the [`Host`] of its batches. It passes each step of a delivery to the part that owns it.
+//! A *lane*, one of a shard's concurrent queues, as the [`Host`] that carries out the steps of its batches' retry loop.
 //!
 //! - [`Work`] is a batch, and its *part* the leading records that the next call gets. `cut` shortens the part.
 //! - [`Attempts`] are a part's failed calls, and its `size` then. They are stored in the shard's row for later owners.
@@ -27,7 +27,6 @@ use crate::lease::{Attempts, CancelReason, Cancellation};
 use crate::report::problem::Problem;
 use crate::util::backoff::Backoff;
 
-/// The parts of a lane's processor that a delivery uses.
 pub(super) struct LaneHost {
     pub(super) lane: HeldLane,
     pub(super) attempts: AttemptLog,
@@ -84,10 +83,10 @@ impl Host for LaneHost {
         is_first: bool,
     ) -> Result<Option<Attempts>, ProcessEnd> {
         let lane = &self.lane;
-        // Whether to continue after an interrupted wait is decided below.
+        // Queued lease writes get the CPU first. Whether to continue after an interrupted wait is decided below.
         let _ = lane.unless_stopped(lane.shard.context.capacity.yield_to_lease_writes()).await;
         lane.check_lease()?;
-        // A batch that was ready at the stop gets one call.
+        // A batch that was ready when the lane was told to stop gets one call. `is_first` is set only for that call.
         if !is_first && lane.stop.is_cancelled() {
             return Err(ProcessEnd::Stopped);
         }
@@ -98,7 +97,8 @@ impl Host for LaneHost {
         Ok((!is_given_up).then_some(before))
     }
 
-    /// Waits until the part's call may start. `None` if the open tumbling window had to be closed first.
+    /// Waits until the part's call may start, and builds its batch. `before` are its attempts, which crash recovery may
+    /// change. Returns `None` if the open tumbling window had to be closed first, and the loop then asks again.
     async fn prepare(
         &mut self,
         work: &mut Work,
@@ -133,9 +133,10 @@ impl Host for LaneHost {
         prepared: &mut Prepared<CallPermit>,
     ) -> (Called, usize) {
         let Prepared { batch, before, call } = prepared;
-        // After a crash, a call is counted in the row before it starts. A very long one has that taken back.
+        // After a crash, a call is counted in the row before it starts. `beside` takes that back if it runs very long.
         let beside = self.attempts.unrecord_after_timeout(&self.lane, work, call);
         let (called, done) = self.caller.call(&self.lane, batch, beside).await;
+        // This other turn is the call's place within the handler's concurrency limit, which adapts to the outcome.
         self.caller.end_turn(call.turn.take(), &called);
 
         // The item turn ends here, unless there are writes to commit.
@@ -148,7 +149,8 @@ impl Host for LaneHost {
         (called, done)
     }
 
-    /// Sends `writes` and the checkpoint after `batch` in one transaction, during a turn at the items.
+    /// Sends `writes` and the checkpoint after `batch` in one transaction, during a turn at the items. The call has
+    /// taken that turn already if its last transaction failed a condition. Otherwise it queues for one now.
     async fn commit(
         &mut self,
         work: &Work,
@@ -203,7 +205,8 @@ impl Host for LaneHost {
         }
     }
 
-    /// Decides how the lane ends after a call that was cancelled, or not started for lack of time.
+    /// Decides how the lane ends after a call that was cancelled, or not started for lack of time. The first `done`
+    /// records are finished. `before` are the others' attempts, which undo any count made in advance of the call.
     async fn abandon(
         &mut self,
         work: &mut Work,
@@ -217,7 +220,7 @@ impl Host for LaneHost {
         }
 
         self.attempts.finish_call(&self.lane, work, call, CallEnd::Incomplete(before)).await;
-        // An earlier failure of these records is the more useful error.
+        // An earlier failure of these records is the more useful error, and the processor attaches it to `Stopped`.
         if self.blockage.is_failing() {
             return ProcessEnd::Stopped;
         }

@@ -3,7 +3,6 @@
 use crate::engine::renewal::watermark::Mark;
 use crate::record::Record;
 
-/// A record on its way to the handler.
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
     pub(crate) mark: Mark,
@@ -11,12 +10,10 @@ pub(crate) struct Item {
     pub(crate) what: Disposition,
 }
 
-/// The items of one batch. An undeliverable record is always alone, because its outcome would apply to the whole batch.
+/// The items of one batch. A `Broken` record is always alone, because its failure would apply to the whole batch.
 #[derive(Debug)]
 pub(crate) enum Items {
-    /// Records for the handler.
     Good { marks: Vec<Mark>, records: Vec<Record> },
-    /// An undeliverable record.
     Broken { mark: Mark, record: Record, reason: Box<str> },
 }
 
@@ -67,7 +64,6 @@ impl Items {
         }
     }
 
-    /// The index of the first item.
     pub(crate) fn first_index(&self) -> Option<u64> {
         match self {
             Self::Good { marks, .. } => marks.first().map(|mark| mark.index),
@@ -75,7 +71,7 @@ impl Items {
         }
     }
 
-    /// Adds an item, or returns it if it cannot share a batch with these.
+    /// Adds an item, or returns it if it cannot share a batch with these. The caller keeps out items to be skipped.
     #[must_use]
     pub(crate) fn push(&mut self, item: Item) -> Option<Item> {
         let Self::Good { marks, records } = self else { return Some(item) };
@@ -94,7 +90,6 @@ impl Items {
     }
 }
 
-/// How a record is to be processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Disposition {
     /// Pass it to the handler.

@@ -61,7 +61,6 @@ pub(super) struct FirstLane {
     pub(super) read_to: Option<oneshot::Receiver<Timestamp>>,
 }
 
-/// The processor of one lane.
 pub(super) struct Processor {
     batcher: Batcher,
     delivery: Delivery,
@@ -154,7 +153,7 @@ impl Processor {
         }
     }
 
-    /// Handles or skips the batcher's next items, and prepares for the following ones. An error ends the lane.
+    /// Handles the next items, or skips filtered ones, and prepares for the following ones. An error ends the lane.
     async fn process_ready(&mut self, ready: Ready) -> Result<(), ProcessEnd> {
         if let Some(recovery) = &mut self.host.attempts.recovery {
             // Recovery lasts for a certain time, counted from the first items. Later calls change nothing.
@@ -184,10 +183,10 @@ impl Processor {
         }
         // The delivery may have learnt how many records fit in a transaction.
         self.batcher.set_size(self.delivery.batch_size(lane.shard.context.read.batch_size));
+        // Recovery must cover what the crashed owner did after its last renewal: a lease's duration plus one call.
         attempts.end_recovery_if_complete(lane, caller.time.longest().unwrap_or_default()).await
     }
 
-    /// Marks items as done without a call.
     fn skip(&self, items: &[Item]) -> Result<(), ProcessEnd> {
         let lane = &self.host.lane;
         lane.check_lease()?;
@@ -199,15 +198,16 @@ impl Processor {
     async fn handle(&mut self, items: Items) -> Result<(), ProcessEnd> {
         let LaneHost { lane, attempts, .. } = &self.host;
         if lane.shard.window.is_some() {
-            // The checkpoint stays before the first record that a bounded read excludes. A window's state must not
-            // include records after the checkpoint, so those are not handled.
+            // A bounded read excludes records that arrived after its end time, and the checkpoint stays before the
+            // first. A window's state must not include records after the checkpoint, so those are not handled.
             let after_excluded = lane.shard.lease.watermark().after_excluded();
             return self
                 .deliver(items.keep_before(after_excluded.unwrap_or(u64::MAX)), false)
                 .await;
         }
 
-        // One group has the records of parked keys, and one the others. Usually the second is empty.
+        // One group has the records of parked keys, and one the others. The second is empty without parked keys, and in
+        // recovery, whose stored attempts describe consecutive records.
         let [first, second] = parked::separate(lane, items, attempts.recovery.is_some());
         let is_scattered = second.len() > 0;
         self.deliver(first, is_scattered).await?;

@@ -1,7 +1,8 @@
 //! The calls of a tumbling window: passes its state from each call to the next, and makes the final one.
 //!
 //! A window is *open* from its first call until its *final call*, which has no records, *closes* it. The shard's
-//! *keeper* holds the open window, and has its state stored together with the checkpoint.
+//! *keeper* holds the open window, and has its state stored together with the checkpoint. Windows follow arrival times,
+//! so they use the stream service's clock: `stream.now(None)` estimates it without a fresh reply.
 
 use std::future::ready;
 
@@ -41,7 +42,7 @@ pub(super) fn cut_to_next_window(
     Some(window)
 }
 
-/// Advances over the first `done` records of a call and, in a window, to the state that it returned.
+/// Marks the first `done` records of a call as done and, in a window, adopts its new state in the same step.
 ///
 /// # Errors
 /// If the call returned no state.
@@ -75,7 +76,6 @@ pub(super) fn next_window_check(HeldLane { shard, .. }: &HeldLane) -> Option<Ins
     Instant::now().checked_add(wait)
 }
 
-/// The parts of a lane that take part in a window's final call.
 pub(super) struct FinalCalls<'a> {
     pub(super) lane: &'a HeldLane,
     pub(super) attempts: &'a mut AttemptLog,
@@ -108,7 +108,8 @@ impl FinalCalls<'_> {
         }
     }
 
-    /// Repeats a window's final call until it succeeds. It is never given up, because no destination takes a state.
+    /// Repeats a window's final call until it succeeds. It is never given up, because no destination takes a state. If
+    /// the run stops first, `attach_failure` adds the last failure to the lane's end, and a lasting one fails the run.
     pub(super) async fn close(&mut self, window: TumblingWindow) -> Result<(), ProcessEnd> {
         let shard = self.lane.shard.clone();
         let mut backoff = Backoff::between(HANDLER_BACKOFF);
@@ -139,6 +140,7 @@ impl FinalCalls<'_> {
                 .map_err(|end| self.blockage.attach_failure(self.lane, end))?;
         }
 
+        // A blockage in the row normally ends when its records are done. A final call has none, so it is cleared here.
         shard.lease.unblock_final_call();
         keeper.advance(&shard.lease, WindowProgress::after_final_call(&window), || {});
         self.blockage.note_progress();
@@ -154,12 +156,14 @@ impl FinalCalls<'_> {
         Ok(())
     }
 
-    /// Makes one final call, and returns the handler's error if it fails.
+    /// Makes one final call, and returns the handler's error if it fails. `Err` means that no more calls may be made.
     async fn final_call(&mut self, batch: &Batch) -> Result<Option<HandlerError>, ProcessEnd> {
         let shard = self.lane.shard.clone();
+        // Queued lease writes get the CPU first.
         self.lane.unless_stopped(shard.context.capacity.yield_to_lease_writes()).await?;
         if self.attempts.recovery.is_some() {
-            // Otherwise a crash in this call would be blamed on the records before it.
+            // The last owner may have crashed. Without a flush, a crash in this call would be blamed on earlier
+            // records.
             self.lane.unless_stopped(shard.lease.flush()).await?;
         }
         // Like any call, it waits while a batch that may crash the process runs alone, and for the concurrency limit.
