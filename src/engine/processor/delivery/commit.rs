@@ -1,6 +1,7 @@
 //! Cuts a batch into transactions, and has their writes committed (§exactly-once).
 //!
 //! A *part* is the records of one call, and so of one transaction. A [`Cancellation`] says why DynamoDB refused it.
+//! A failure of kind `TooMany` means that the part was certainly too large. An `Excess` says in which way.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,7 +19,6 @@ use crate::util::backoff::{Backoff, Waits};
 pub(crate) const COMMIT_BACKOFF: Waits =
     Waits { first: Duration::from_millis(20), max: Duration::from_secs(2) };
 
-/// Writes that were not committed.
 pub(super) struct Uncommitted {
     pub(super) failure: BatchFailure,
     /// `None` if they were not even sent.
@@ -33,7 +33,6 @@ pub(super) struct Committer {
 }
 
 impl Committer {
-    /// The most records to put in a batch, so that it divides into full transactions.
     pub(super) fn batch_size(&self, configured: usize) -> usize {
         self.size.batch_size(configured)
     }
@@ -65,7 +64,8 @@ impl Committer {
         self.size.record_excess(records, excess)
     }
 
-    /// Logs that batches are split, once for this shard. A repeated item also gets one warning for all shards.
+    /// Logs that batches are split, once for this shard. A repeated item also gets one warning for all shards, which
+    /// share the `counters`. `type_only` drops any text of the error that could quote a payload.
     fn log_split(&mut self, rules: &Rules, failure: &BatchFailure, records: usize, excess: Excess) {
         if excess == Excess::RepeatedItem
             && !rules.counters.warned_of_repeated_item.swap(true, Ordering::Relaxed)
@@ -89,8 +89,9 @@ impl Committer {
         }
     }
 
-    /// Commits the writes of the current part. Transient cancellations are retried without another call. The inner
-    /// error fails the call, and the outer one ends the delivery.
+    /// Commits the writes of the current part, whose records are `batch`. Transient cancellations are retried without
+    /// another call, for as long as the host answers `Resend`. The inner error fails the call for all its records. The
+    /// outer one ends the delivery, as when the lease is lost.
     pub(super) async fn commit<H: Host>(
         &mut self,
         rules: &Rules,
@@ -103,6 +104,7 @@ impl Committer {
             let failure = BatchFailure::of_all(error.kind(), error, batch.len());
             Ok(Err(Uncommitted { failure, cancellation }))
         };
+        // Writes are not sent if they have too many actions, a malformed one, or a table that is not allowed.
         if let Err(error) = rules.transactions.check_writes(writes) {
             return failed(error, None);
         }
@@ -131,7 +133,8 @@ impl Committer {
     }
 }
 
-/// How a failed part was too much for one call or transaction, or `None` if fewer records would not help.
+/// How a failed part was too much for one call or transaction, or `None` if fewer records would not help. `Oversized`
+/// means that the call ran out of time, memory or reply size. `Unmeasured` means that it is unknown by how much.
 pub(super) fn excess_of(
     failure: &BatchFailure,
     cancellation: Option<&Cancellation>,

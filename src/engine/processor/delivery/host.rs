@@ -1,4 +1,8 @@
-//! What the retry loop needs from the origin of a batch.
+//! What the retry loop needs from the origin of a batch, which is a held shard or the tool's redrive.
+//!
+//! A `Work` is a batch, and its *part* the leading records that the next handler call gets. `Attempts` count a part's
+//! failed calls towards *giving it up*, which means that it is handled no more. A throttled call, or one that finds a
+//! dependency unavailable, is *rejected* and no attempt. An `Err(End)` ends the *delivery*, which is the batch's loop.
 
 use std::time::Duration;
 
@@ -15,34 +19,36 @@ use crate::report::problem::Problem;
 /// The methods are listed in the order in which the loop uses them for one call. Every call that was prepared is
 /// finished or abandoned, unless its commit ends the delivery.
 pub(crate) trait Host {
-    /// Why a batch is left unfinished.
+    /// Why a batch is left unfinished, such as a lost lease or the end of the run.
     type End;
     /// What a call holds from its preparation until its result is recorded.
     type Call;
 
-    /// Returns the attempts that the next part has had, or `None` if it was given up without a call.
+    /// Cuts the next part to the size of its earlier attempts and returns those, or `None` if it was given up without
+    /// a call. `is_first` is set until the batch has had one round of the loop, which it gets even if the run stops.
     async fn next_part(
         &mut self,
         work: &mut Work,
         is_first: bool,
     ) -> Result<Option<Attempts>, Self::End>;
 
-    /// Waits until a call may start, and builds its batch. It may shorten the part, and record the call in advance.
-    /// Returns `None` if something else had to be done first.
+    /// Waits until a call may start, and builds its batch. It may shorten the part, and record the call in advance,
+    /// so that a crash counts against it. `before` comes from `next_part`. Returns `None` if a tumbling window had to
+    /// be closed first, and the loop then starts again at `next_part`.
     async fn prepare(
         &mut self,
         work: &mut Work,
         before: Attempts,
     ) -> Result<Option<Prepared<Self::Call>>, Self::End>;
 
-    /// Calls the handler. Returns the outcome, and the number of leading records that are done.
+    /// Calls the handler. Returns the outcome, and how many leading records are done: none if writes await a commit.
     async fn call(
         &mut self,
         work: &mut Work,
         prepared: &mut Prepared<Self::Call>,
     ) -> (Called, usize);
 
-    /// Commits `writes` together with the record that `batch` is done, and waits until the outcome is known.
+    /// Commits the handler's `writes` and the progress past `batch` in one transaction, and waits for a known outcome.
     async fn commit(
         &mut self,
         work: &Work,
@@ -50,10 +56,10 @@ pub(crate) trait Host {
         writes: &Writes,
     ) -> Result<CommitOutcome, Self::End>;
 
-    /// Records that the first `done` records of `batch` are done.
+    /// Records that the first `done` records of `batch` are done, which may be none, and advances `work` past them.
     ///
     /// # Errors
-    /// If the call's result cannot be used. None of the records is done then.
+    /// If the handler returned no state for its tumbling window. None of the records is done then.
     fn complete(&mut self, work: &mut Work, batch: &Batch, done: usize)
     -> Result<(), BatchFailure>;
 
@@ -77,7 +83,8 @@ pub(crate) trait Host {
     /// Waits for a fraction of a second, before a retry that follows no failure.
     async fn pause(&mut self, wait: Duration) -> Result<(), Self::End>;
 
-    /// Records a failure, and waits before the retry. There is no `wait` if the retry is [queued](RetryHints).
+    /// Notes `problem` for the report of a blocked shard, and waits at least `wait` before the retry, unless the
+    /// delivery must end. There is no `wait` if the retry is [queued](RetryHints).
     async fn back_off(
         &mut self,
         work: &Work,
@@ -85,7 +92,8 @@ pub(crate) trait Host {
         problem: &Problem,
     ) -> Result<(), Self::End>;
 
-    /// Gives the part up.
+    /// Gives the part up, and advances `work` past it. A shard sends its records to the on-failure destination, with
+    /// their `attempts` and the error and reply of the `last_call`, which is `None` if none has failed in this run.
     async fn give_up(
         &mut self,
         work: &mut Work,
@@ -95,7 +103,6 @@ pub(crate) trait Host {
     ) -> Result<(), Self::End>;
 }
 
-/// A call that may start.
 pub(crate) struct Prepared<Call> {
     pub(crate) batch: Batch,
     /// The attempts of the batch, without this call.
@@ -103,7 +110,6 @@ pub(crate) struct Prepared<Call> {
     pub(crate) call: Call,
 }
 
-/// The outcome of one transaction.
 pub(crate) enum CommitOutcome {
     Committed,
     /// It was cancelled, and the same writes are to be sent again.
@@ -126,9 +132,9 @@ pub(crate) enum CallEnd {
 /// How a host wants the retry of a failed call to be made.
 #[derive(Default)]
 pub(crate) struct RetryHints {
-    /// The retry waits for a turn at the handler, instead of backing off.
+    /// The call was throttled, and its retry waits for the handler's concurrency limit instead of backing off.
     pub(crate) is_queued: bool,
-    /// The retry takes half as many records as the failure policy says.
+    /// The retry takes half as many records as the failure policy says, to find the one that blocks the shard.
     pub(crate) is_halved: bool,
 }
 

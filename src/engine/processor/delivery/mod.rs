@@ -1,7 +1,8 @@
 //! The retry loop of one batch: calls the handler until every record is done or given up.
 //!
 //! It decides what follows each call: a commit, a smaller batch, a retry or giving up. Everything that depends on
-//! where the records come from is left to a [`Host`]. A held shard's lane is one host, and a redrive is the other.
+//! where the records come from is left to a [`Host`]. One host is a lane, which is one of a held shard's concurrent
+//! queues. The other is the tool's redrive. A host's error ends the delivery, as when the lease is lost.
 //!
 //! - [`Work`] is a batch, and its *part* the leading records that the next call gets. `cut` shortens the part.
 //! - An *attempt* is a failed call that counts towards giving its records up. A *free retry* counts none.
@@ -34,7 +35,6 @@ use crate::report::counters::Counters;
 use crate::subscription::failure::FailurePolicy;
 use crate::subscription::transactions::TransactionSettings;
 
-/// The settings by which a shard's batches are delivered.
 pub(crate) struct Rules {
     pub(crate) shard: Arc<str>,
     pub(crate) handler: Arc<dyn ErasedHandler>,
@@ -66,11 +66,11 @@ struct FailedCall<'a> {
     before: Attempts,
 }
 
-/// A retry that counts no attempt.
+/// A retry of the part's first `records`, which counts no attempt.
 struct FreeRetry {
     records: usize,
     wait: Duration,
-    /// Whether later runs keep to this number of records too.
+    /// Whether later runs keep to this number of records too. It is then stored as the `size` of their attempts.
     is_stored: bool,
 }
 
@@ -90,7 +90,7 @@ impl Delivery {
         self.committer.batch_size(configured)
     }
 
-    /// Handles `work` until all of it is done or given up.
+    /// Handles `work` until all of it is done or given up. A round makes at most one call, so a retry is a new round.
     pub(crate) async fn deliver<H: Host>(
         &mut self,
         host: &mut H,
@@ -106,6 +106,7 @@ impl Delivery {
                 continue;
             };
             self.committer.cut_to_transaction(&self.rules, work);
+            // `before` is the part's attempts so far. `None` means that the host had to close a tumbling window first.
             if let Some(prepared) = host.prepare(work, before).await? {
                 self.call_once(host, work, prepared).await?;
             }
@@ -113,7 +114,8 @@ impl Delivery {
         Ok(())
     }
 
-    /// Makes one call for the current part, and acts on its result.
+    /// Makes one call for the current part, and acts on its result. `done` counts the leading records that it finished.
+    /// A `broken` part is a KPL aggregate that cannot be unpacked, and fails without reaching the handler.
     async fn call_once<H: Host>(
         &mut self,
         host: &mut H,
@@ -129,7 +131,7 @@ impl Delivery {
         let Prepared { call, mut before, batch } = prepared;
         self.backoffs.note_call(&called);
 
-        // A call that returned writes has the outcome of their commit.
+        // A call that returned writes has the outcome of their commit. `cause` is `None` if they were never sent.
         let mut cancellation = None;
         let mut lost = None;
         if let Called::Commit(writes) = &called {
@@ -165,8 +167,8 @@ impl Delivery {
             (Called::Failed(failure), _, Some(excess)) => {
                 self.after_excess(work, failure, batch.len(), excess)
             }
-            // A handler may go on after a record that it reports as failed, so the window's state may include later
-            // ones. That state is dropped, and the records before the failed one are handled again by themselves.
+            // A handler may go on after a record that it reports as failed, so its tumbling window's state may include
+            // later ones. That state is dropped, and the records before the failed one are handled again by themselves.
             (Called::Failed(_), ..) if batch.window().is_some() && done > 0 => {
                 Some(FreeRetry::of(done))
             }
@@ -181,6 +183,7 @@ impl Delivery {
         }
 
         // Records that are done stay done, even if the call failed. The rest then start again without attempts.
+        // `complete` fails if the handler returned no state for its tumbling window.
         if let Err(failure) = host.complete(work, &batch, done) {
             called = Called::Failed(failure);
             done = 0;
@@ -197,6 +200,7 @@ impl Delivery {
                     FailedCall { batch: &batch, done, failure, cancellation, excess, before };
                 self.retry_or_give_up(host, work, call, failed).await
             }
+            // A call is not started if too little of the run is left, and is cancelled if work on the shard must end.
             Called::NotStarted if done < batch.len() => {
                 Err(host.abandon(work, call, unfinished(called)).await)
             }
@@ -211,8 +215,8 @@ impl Delivery {
 
     /// The free retry after a failed condition, or `None` if a single record has had all of them.
     ///
-    /// Retries let the handler read fresh values. After them, halving finds the record at fault. That may take longer
-    /// than a run, so the size is stored.
+    /// Retries let the handler read fresh values, and `retry_after` returns a wait while it grants one. After them,
+    /// halving finds the record at fault. That may take longer than a run, so the size is stored.
     fn after_failed_condition(
         &self,
         host: &impl Host,
@@ -220,7 +224,7 @@ impl Delivery {
         lost: LostRace,
     ) -> Option<FreeRetry> {
         let records = lost.records;
-        // Each run has its own free retries, so a call that fills a run would get them for ever.
+        // Each run has its own free retries, so a call whose time (`lost.call`) fills a run would get them for ever.
         let can_repeat = host.can_repeat(lost.call);
         let retry = match work.races.retry_after(lost, can_repeat) {
             Some(wait) => FreeRetry { wait, ..FreeRetry::of(records) },
@@ -233,8 +237,9 @@ impl Delivery {
         Some(retry)
     }
 
-    /// Several `records` that certainly do not fit are split at once, and no failure is reported. A failure that may
-    /// also be a mistake or an outage gets no free retry here, so that it is reported and backs off.
+    /// Learns a size for later transactions from any excess. Several `records` that certainly do not fit (`TooMany`)
+    /// are split at once, and no failure is reported. A single record, or a failure that may also be a mistake or an
+    /// outage, gets no free retry here (`None`), so that it is reported and backs off.
     fn after_excess(
         &mut self,
         work: &mut Work,
@@ -247,7 +252,7 @@ impl Delivery {
             return None;
         }
         if let Excess::Actions(_) = excess {
-            // The few records that are cut off would otherwise be a nearly empty transaction.
+            // Too many actions cut off only a few records. They join the next part, or their transaction would be tiny.
             work.join_next_part();
         }
         Some(FreeRetry::of(fewer))

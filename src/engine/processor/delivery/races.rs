@@ -12,7 +12,7 @@ use crate::engine::timing::{CONFLICT_BACKOFF, RACE_TIME};
 use crate::handler::Writes;
 use crate::util::backoff::Backoff;
 
-/// The most free retries of one allowance.
+/// The most free retries of one allowance. `RACE_TIME` limits the handler's time for them.
 const RETRIES: u32 = 10;
 
 /// A call whose writes failed a condition, and which is presumed to have lost a race.
@@ -25,7 +25,7 @@ pub(crate) struct LostRace {
     pub(crate) call: Duration,
 }
 
-/// The failed conditions of a batch's next records.
+/// The failed conditions of a batch's next records. A *free retry* counts no attempt towards giving them up.
 #[derive(Debug, Default)]
 pub(crate) struct Races {
     /// The latest failure since the batch made progress.
@@ -96,6 +96,7 @@ impl Races {
     /// `can_repeat` is false if the call is too long to be repeated within a run.
     pub(super) fn retry_after(&mut self, lost: LostRace, can_repeat: bool) -> Option<Duration> {
         let is_unchanged = self.last.as_ref().is_some_and(|last| last.writes == lost.writes);
+        // A failure with fewer records than the last one is that of a half, and so is no retry of the same call.
         let previous = self.last.as_ref().filter(|last| lost.records >= last.records);
         if previous.is_none() {
             // This is the first failure of these records, or of this half of them.

@@ -1,7 +1,9 @@
 //! Follows a failed call with a retry or by giving up, as the failure policy says.
 //!
 //! An *attempt* is a failure that counts towards giving the records up. A *rejection* is none: the call was throttled,
-//! or a dependency was unavailable. The *part* is the leading records of a [`Work`] that the next call gets.
+//! or a dependency was unavailable. The *part* is the leading records of a [`Work`] that the next call gets, and `cut`
+//! shortens it. In a `FailedCall`, the first `done` records succeeded, the next `failure.attempted` were handled
+//! together, and `failure.records` of those are at fault. `before` is their attempts without this call.
 
 use std::time::Duration;
 
@@ -86,10 +88,11 @@ impl Delivery {
         let hints;
         let (attempts, remedy) = if failure.is_rejection() {
             hints = host.finish(work, call, CallEnd::Rejected { attempts: before, done }).await;
-            // The host may have restored an earlier part, with its attempts.
+            // `finish` undoes what crash recovery did for this call, which may restore a longer part and its attempts.
             (work.attempts().unwrap_or(before), Remedy::Again(work.records().len()))
         } else {
-            // Valid records must not be given up together because they were too many.
+            // Valid records must not be given up together because they were too many, as an `excess` suggests. `failed`
+            // returns the new attempts, and either how many leading records to retry or why to give them up.
             let policy = self.rules.policy.bisecting_if(excess.is_some());
             let (attempts, remedy) = policy.failed(failure.kind, before, failure.attempted);
             hints = host.finish(work, call, CallEnd::Incomplete(attempts)).await;
@@ -101,11 +104,12 @@ impl Delivery {
         // A handler that seems to write by itself would apply its records again with each call.
         let fixed_wait = self.backoffs.handler_writes_by_itself().then_some(WAIT_FOR_WRITES);
         let backoff = self.backoffs.after(failure);
+        // The host asks for halving if it can report only a blocked part's first record, until that is the failing one.
         let len = match remedy {
             Remedy::Again(len) if hints.is_halved => len.div_ceil(2),
             Remedy::Again(len) => len,
             Remedy::GiveUp(reason) => {
-                // Only the records that the attempts cover are given up. Later ones were never started.
+                // Only the `size` records that the attempts cover are given up. Later ones were never started.
                 work.cut(attempts.size);
                 backoff.reset();
                 return host.give_up(work, reason, attempts, Some(failed)).await;
@@ -138,7 +142,9 @@ impl Delivery {
         Ok(())
     }
 
-    /// Describes a failed call. A rejection blames the table or the handler, and any other failure the records.
+    /// Describes a failed call. A rejection blames the table if it cancelled the commit, or else the handler. Any other
+    /// failure blames the records. `type_only` drops text that could quote a payload, and `about` lets problems that
+    /// differ only in the batch's sequence numbers count as the same.
     fn problem(
         &self,
         FailedCall { batch, done, failure, cancellation, .. }: &FailedCall<'_>,

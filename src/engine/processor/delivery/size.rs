@@ -1,4 +1,4 @@
-//! Learns how many of a shard's records fit in one transaction. Pure.
+//! Learns how many of a shard's records fit in one transaction. Pure. A *part* is the records of one handler call.
 //!
 //! There is no limit until a part of a batch has been too much. Two limits are learnt separately, and the lower one
 //! applies. A reply with too many actions says by how much it is too large, so that limit is an [`Estimate`]. Other
@@ -33,7 +33,7 @@ pub(super) enum Excess {
     Unmeasured,
 }
 
-/// The limit on the records of one transaction.
+/// The limit on the records of one transaction, which has room for `MAX_ACTIONS` of the handler's actions.
 #[derive(Debug, Default)]
 pub(super) struct TransactionSize {
     limits: Limits,
@@ -75,7 +75,7 @@ impl TransactionSize {
         }
     }
 
-    /// Records that a part of so many `records` was too much. Returns how many of them to retry.
+    /// Records that a part of so many `records`, at least one, was too much. Returns how many of them to retry.
     pub(super) fn record_excess(&mut self, records: usize, excess: Excess) -> usize {
         if records == 1 {
             self.undo_search(excess);
@@ -130,7 +130,7 @@ impl TransactionSize {
         in_proportion
     }
 
-    /// Records that so many `records` were committed with so many `actions`.
+    /// Learns from a commit: updates the estimate, raises a ceiling that has held, and ends a search that is complete.
     pub(super) fn record_commit(&mut self, records: usize, actions: usize) {
         if let Some(estimate) = &mut self.limits.estimate {
             estimate.records = running_mean(estimate.records, records as f64);

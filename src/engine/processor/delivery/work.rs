@@ -1,7 +1,7 @@
 //! Tracks progress through a batch, and which part of it to handle next.
 //!
 //! The *current part* starts at the first record that is not done, and is what the next call gets. An *offset* counts
-//! within the batch. An *index* is an item's number in its shard.
+//! within the batch. An *item* is a record, its *index* is its number in the shard, and its `Mark` holds that index.
 
 use super::races::Races;
 use crate::destination::FunctionReply;
@@ -24,7 +24,7 @@ pub(crate) struct Failed {
 pub(crate) struct Work {
     marks: Vec<Mark>,
     whole: Batch,
-    /// Why this batch's only record is undeliverable, if it is.
+    /// Set if this batch's only record is a KPL aggregate that cannot be unpacked. It holds the reason.
     broken: Option<Box<str>>,
     /// The number of leading records that are done or given up.
     finished: usize,
@@ -35,15 +35,16 @@ pub(crate) struct Work {
     /// The failed attempts that this run counted, with the index of the part's first item. They describe the whole
     /// part, whereas those stored for other runs may describe only its first record.
     attempts: Option<(u64, Attempts)>,
-    /// Whether other records of the shard lie between this batch's records.
+    /// Whether this batch was picked out of a larger one, so other records lie between its own. The caller sets it.
     pub(crate) is_scattered: bool,
-    /// The failed conditions of the next records.
+    /// The failed transaction conditions of the next records, which limit how often they are retried without counting.
     pub(crate) races: Races,
-    /// The last call's error and reply, for the failure document if the records are given up before the next call.
+    /// The last call's error and reply, for the on-failure destination if the records are given up before another call.
     pub(crate) last_call: Option<Failed>,
 }
 
 impl Work {
+    /// Starts with all `items` as one part. `batch_of` wraps their records, in order, in the batch that a handler gets.
     pub(crate) fn new(items: Items, batch_of: impl FnOnce(Vec<Record>) -> Batch) -> Self {
         let (marks, records, broken) = match items {
             Items::Good { marks, records } => (marks, records, None),
@@ -83,12 +84,10 @@ impl Work {
         (self.next_index() == Some(index)).then_some(attempts)
     }
 
-    /// Sets the current part's failed attempts.
     pub(crate) fn set_attempts(&mut self, attempts: Attempts) {
         self.attempts = self.next_index().map(|index| (index, attempts));
     }
 
-    /// The end offset of the current part.
     pub(crate) fn part_end(&self) -> usize {
         self.ends.last().copied().unwrap_or(self.finished)
     }
@@ -120,17 +119,14 @@ impl Work {
         }
     }
 
-    /// The current part's records.
     pub(crate) fn records(&self) -> &[Record] {
         &self.whole[self.finished..self.part_end()]
     }
 
-    /// The current part's marks.
     pub(crate) fn marks(&self) -> &[Mark] {
         &self.marks[self.finished..self.part_end()]
     }
 
-    /// Why the current part is undeliverable, if it is.
     pub(crate) fn broken(&self) -> Option<&str> {
         self.broken.as_deref()
     }
