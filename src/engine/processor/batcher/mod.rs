@@ -2,6 +2,7 @@
 //!
 //! A *lane* is one of a shard's concurrent queues. It receives its *part* of each page, and holds memory for it. Every
 //! lane gets each KPL *aggregate* whole, and picks out its own user records. A *broken* one cannot be unpacked.
+//! An *item* is one record with a `Mark`, which holds its index in the shard and whether it ends its Kinesis record.
 //!
 //! A batch is first filled with records that were already read. Without a batching window it is then dispatched, unless
 //! the shard is behind and its next page is being fetched. In that case it waits briefly for that page. It never waits
@@ -45,7 +46,7 @@ const MAX_FOREIGN_ITEMS: usize = 1_000;
 pub(crate) struct Batcher {
     lane: Lane,
     parts: VecDeque<Part>,
-    /// The batch being built.
+    /// The batch being built. It holds either `Good` records, or one `Broken` aggregate, which is always alone.
     batch: Items,
     payload: PayloadSize,
     /// The memory held by the batch being built, or by the previous batch until the next one starts.
@@ -61,7 +62,6 @@ pub(crate) struct Batcher {
     counters: Arc<Counters>,
 }
 
-/// The age of the batch being built.
 #[derive(Clone, Copy, Debug)]
 struct BatchAge {
     /// When its oldest record was read.
@@ -76,7 +76,7 @@ impl BatchAge {
     }
 }
 
-/// The entries of a received page that have not been examined yet.
+/// The unexamined entries of a received page. An entry is one `Item`, a run of `Plain` records, or an `Aggregate`.
 #[derive(Debug)]
 struct Part {
     read_at: Instant,
@@ -103,15 +103,13 @@ impl PayloadSize {
     }
 }
 
-/// A lane's next unit of work.
 #[derive(Debug)]
 pub(crate) enum Ready {
     Batch(Items),
-    /// Items that skip the handler and count as done.
+    /// Items that skip the handler and count as done: filtered records, and aggregates with nothing left (`Skip`).
     Skipped(Vec<Item>),
 }
 
-/// How long a batch waits for more records.
 #[derive(Debug)]
 enum Wait {
     None,
@@ -121,7 +119,7 @@ enum Wait {
 
 impl Batcher {
     /// Creates a batcher for `lane`. Its size and batching window correspond to the event source mapping's `BatchSize`
-    /// and `MaximumBatchingWindowInSeconds`.
+    /// and `MaximumBatchingWindowInSeconds`. `context.read` holds the subscription's settings.
     pub(crate) fn new(lane: Lane, context: &Context) -> Self {
         Self {
             lane,
@@ -145,7 +143,6 @@ impl Batcher {
         self.flush_at = at;
     }
 
-    /// Sets the most records in later batches.
     pub(crate) fn set_size(&mut self, size: usize) {
         self.size = size;
     }
@@ -167,7 +164,7 @@ impl Batcher {
 
     /// Returns the next unit of work, or `None` once the reader has ended and nothing is left. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<Ready> {
-        // The previous batch is done. A batch that is still being filled keeps its memory.
+        // The caller asks only once the previous batch is done. A batch that is still being filled keeps its memory.
         if self.batch.len() == 0 {
             self.memory.give_back();
         }
@@ -194,8 +191,9 @@ impl Batcher {
                 Err(TryRecvError::Empty) => match self.wait_limit(status) {
                     Wait::None => break,
                     Wait::Until(until) => {
-                        // The reader starts the other lanes once this one is empty. It is, because that status
-                        // promises no page and no room, and so dispatches any pending batch.
+                        // After a failure or crash, the first lane works alone, and the reader starts the others once
+                        // it is empty. It is empty here, because that status has no page `coming` and no `room`, so
+                        // `wait_limit` has dispatched any pending batch. `at(None)` below never completes.
                         if status.awaits_empty {
                             self.lane.emptied.notify_one();
                         }
@@ -212,6 +210,7 @@ impl Batcher {
                 break;
             };
             self.behind_ms = behind_ms;
+            // A page that went whole to this lane makes all its records this lane's, whatever their keys.
             self.lane.is_whole = is_whole;
             self.parts.push_back(Part { read_at, entries: entries.into(), memory });
         }
@@ -226,7 +225,7 @@ impl Batcher {
         std::mem::take(&mut self.batch)
     }
 
-    /// How long to wait for the next page. An empty batch waits indefinitely.
+    /// How long to wait for the next page, which may be `coming` and has `room` bytes. An empty batch has no limit.
     fn wait_limit(&self, status: ReaderStatus) -> Wait {
         let may_wait = match self.batching_window.is_zero() {
             true => status.coming,
@@ -255,7 +254,8 @@ impl Batcher {
         self.age.is_some_and(|age| age.started_at.elapsed() >= BATCH_LINGER && is_due(age))
     }
 
-    /// Moves pending items into the batch until it is complete. Returns the items that skip the handler.
+    /// Moves pending items into the batch until it is complete. Returns the items that skip the handler. It stops after
+    /// a batch's worth of those, or `MAX_FOREIGN_ITEMS` of other lanes, so that other tasks can run.
     fn fill(&mut self) -> Vec<Item> {
         let mut skipped = Vec::new();
         let mut foreign_left = MAX_FOREIGN_ITEMS;
@@ -283,7 +283,8 @@ impl Batcher {
         skipped
     }
 
-    /// Returns whether the filter drops `record`. Dropped records count as done (§filtered-is-done).
+    /// Returns whether the filter drops `record`. Dropped records count as done (§filtered-is-done). `Unreadable` means
+    /// that no pattern matched, and one needed a JSON payload. All shards share the `counters`, and so one warning.
     fn filter_out(&self, record: &Record) -> bool {
         let Some(filter) = &self.filter else { return false };
         let verdict = filter.verdict(record);
@@ -305,7 +306,8 @@ impl Batcher {
     }
 
     /// The common fast path: moves as many records as fit, when none needs a filter or lane check. Returns whether it
-    /// applied. The batch must not be complete.
+    /// applied. The batch must not be complete. `lanes()` is 1 if the whole page is this lane's, and `index` is that
+    /// of the entry's next record. The batch keeps the whole part's memory reserved.
     fn move_plain_records(&mut self) -> bool {
         let (None, 1) = (&self.filter, self.lane.lanes()) else { return false };
         let Some(part) = self.parts.front_mut() else { return false };
@@ -337,12 +339,13 @@ impl Batcher {
     }
 
     /// Takes this lane's next item, passing over at most `foreign_left` items of other lanes. An emptied part stays at
-    /// the front until the item has been placed.
+    /// the front until the item has been placed. `None` if nothing is pending, or `foreign_left` has run out.
     fn take_one(&mut self, foreign_left: &mut usize) -> Option<Item> {
         loop {
             self.drop_emptied();
             let part = self.parts.front_mut()?;
             match part.entries.pop_front()? {
+                // A single item is known to be this lane's. Any other entry yields its items one by one, for any lane.
                 Entry::Item(item) => return Some(item),
                 mut several => {
                     let Some(item) = several.next() else { continue };
@@ -356,7 +359,8 @@ impl Batcher {
         }
     }
 
-    /// Adds `item` to the batch, or returns it if it does not fit. Its part must still be at the front.
+    /// Adds `item` to the batch, or returns it if it exceeds the byte limit, which only a batching window has, or if a
+    /// broken aggregate would share a batch. Its part must still be at the front.
     fn put(&mut self, mut item: Item) -> Option<Item> {
         if !self.batching_window.is_zero() {
             let fits = self.payload.try_add(&item.record);
@@ -368,7 +372,7 @@ impl Batcher {
             self.age.get_or_insert_with(|| BatchAge::starting_now(part.read_at));
             match self.filter {
                 None => self.memory.hold(&part.memory),
-                // The filter may drop nearly all of the part, so hold memory only for this record.
+                // The filter may drop nearly all of the part, so count only this record. `fill` reserves its bytes.
                 Some(_) => {
                     let bytes = part.detach(&mut item.record);
                     self.memory.hold_record(&part.memory, bytes);
