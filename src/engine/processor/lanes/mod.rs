@@ -2,7 +2,7 @@
 //!
 //! All records of a partition key use the same lane, so they stay in order. The shard's reader sends each lane its
 //! *part* of a page, and its own [status](ReaderStatus). An *item* is a plain record, or one of the user records that a
-//! KPL *aggregate* holds.
+//! KPL *aggregate* holds. Its `Mark` has its index in the shard, and is `last` if it ends its Kinesis record.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroUsize;
@@ -41,7 +41,6 @@ pub(crate) struct PagePart {
     pub(crate) entries: Vec<Entry>,
     pub(crate) read_at: Instant,
     pub(crate) behind_ms: Option<u64>,
-    /// The memory reserved for these entries.
     pub(crate) memory: Arc<PartMemory>,
     /// Whether the whole page went to this lane.
     pub(crate) is_whole: bool,
@@ -108,7 +107,6 @@ pub(crate) enum Entry {
 }
 
 impl Entry {
-    /// The number of items.
     pub(crate) fn len(&self) -> u64 {
         match self {
             Self::Plain { records, .. } => records.len() as u64,
@@ -126,7 +124,8 @@ impl Entry {
         }
     }
 
-    /// Takes the next item of a multi-item entry. Returns `None` for [`Entry::Item`].
+    /// Takes the next item of a multi-item entry, to be handled. Returns `None` if none is left, and for
+    /// [`Entry::Item`], which the caller takes by value. `users.len()` counts the user records that are left.
     pub(crate) fn next(&mut self) -> Option<Item> {
         match self {
             Self::Plain { index, records } => {
@@ -185,7 +184,7 @@ pub(crate) struct Lane {
 }
 
 impl Lanes {
-    /// Creates `count` lanes, and returns their sending side and receiving ends.
+    /// Creates `count` lanes, all in use, with no page limit. A lane wants pages until `batch_size` items are queued.
     pub(crate) fn new(count: NonZeroUsize, batch_size: usize) -> (Self, Vec<Lane>) {
         let of = count.get();
         let (lanes, ends) = (0..of).map(|number| lane(number, of)).unzip();
@@ -210,7 +209,6 @@ impl Lanes {
         self.others_may_start.clone().drop_guard()
     }
 
-    /// The record limit for the next page.
     pub(crate) fn page_limit(&self) -> u32 {
         let all_are_used = self.used() == self.lanes.len();
         if all_are_used { u32::MAX } else { self.page_limit.load(Ordering::Relaxed) }
@@ -265,6 +263,7 @@ impl Lanes {
     }
 
     /// Distributes a page and its `memory` among the lanes. `room` is the number of bytes available for the next page.
+    /// `more_coming` says that it will be fetched soon, and `behind_ms` is this page's `MillisBehindLatest`, if known.
     /// A closed lane is ignored: it means that work on the shard is stopping.
     pub(crate) fn send(
         &self,
@@ -276,7 +275,7 @@ impl Lanes {
     ) {
         let was_coming = self.coming.swap(more_coming, Ordering::Relaxed);
         if entries.is_empty() && !was_coming {
-            // No lane was waiting for this page.
+            // No lane was waiting for this page, and none gets records from it. Their status stays "not coming".
             self.coming.store(false, Ordering::Relaxed);
             return;
         }
@@ -310,7 +309,6 @@ impl Lanes {
     }
 }
 
-/// Creates both ends of lane `number`, out of `of` lanes.
 pub(crate) fn lane(number: usize, of: usize) -> (Inlet, Lane) {
     let (pages, parts) = mpsc::unbounded_channel();
     let (status, seen) = watch::channel(IDLE);
@@ -319,7 +317,8 @@ pub(crate) fn lane(number: usize, of: usize) -> (Inlet, Lane) {
     (inlet, Lane { pages: parts, status: seen, number, of, is_whole: false, emptied })
 }
 
-/// Splits a page and its memory reservation into one part per lane.
+/// Splits a page and its memory reservation into one part per lane. A `PartMemory` keeps the lane's own bytes reserved,
+/// and those of the aggregates until the last lane drops it. Cloning an aggregate does not copy its data.
 fn divide_page(
     page: Vec<Entry>,
     lanes: usize,
@@ -344,7 +343,7 @@ fn divide_page(
         }
     }
 
-    // The reservation is divided in proportion to the bytes.
+    // The reservation includes the handler's needs too, so it is divided in proportion. `split` moves bytes out of it.
     let all = shared + parts.iter().map(|(_, size)| size).sum::<usize>();
     let bytes = memory.bytes();
     let mut part_of = |size| memory.split(bytes.saturating_mul(size) / all.max(1));
@@ -359,7 +358,6 @@ impl Lane {
         if self.is_whole { 1 } else { self.of }
     }
 
-    /// Whether `item` belongs to this lane.
     pub(crate) fn takes(&self, item: &Item) -> bool {
         self.lanes() == 1 || lane_of(item, self.of) == self.number
     }
