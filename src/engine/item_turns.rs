@@ -49,7 +49,7 @@ struct State {
 struct Ticket {
     /// Sorted.
     items: Vec<ItemId>,
-    /// The longest that its turn lasts.
+    /// The longest that its turn lasts. After that, `end_overdue` frees its items.
     limit: Duration,
     /// How many later tickets have begun with one of its items.
     passes: u32,
@@ -92,6 +92,7 @@ impl State {
         }
     }
 
+    /// Begins a waiting ticket's turn, and wakes its task. The caller must have checked that none of its items is held.
     fn begin(&mut self, number: u64) {
         let Some(ticket) = self.waiting.remove(&number) else { return };
         for (_, earlier) in self.waiting.range_mut(..number) {

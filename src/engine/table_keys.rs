@@ -1,6 +1,7 @@
 //! Learns the keys of the handlers' tables, so that their `Put`s can take [turns](super::item_turns).
 //!
-//! Every other action shows its table's key. For a table that has had only `Put`s, the store is asked in the
+//! A *turn* keeps this process's other transactions away from a DynamoDB item. A `Put` does not say which attributes
+//! are the key, but every other action does. For a table that has had only `Put`s, the lease store is asked in the
 //! background: turns only save cancellations, so no commit waits for the answer.
 
 use std::collections::HashMap;
@@ -37,7 +38,7 @@ impl TableKeys {
         lock(&self.0).names.items(writes)
     }
 
-    /// Starts asking `store` for the key of `table`, if that is due.
+    /// Starts asking `store` for the names of the key attributes of `table`, if that is due. A timeout is transient.
     pub(super) fn look_up(&self, table: &str, store: &Arc<dyn LeaseStore>) {
         if !self.begin_lookup(table) {
             return;
@@ -67,6 +68,8 @@ impl TableKeys {
         is_due
     }
 
+    /// Notes the answer. `Ok(None)` means that this store cannot describe tables. Only a transient error leaves the
+    /// retry that `begin_lookup` has scheduled.
     fn end_lookup(&self, table: &str, answer: Result<Option<Vec<String>>, StoreError>) {
         let mut state = lock(&self.0);
         let State { names, lookups } = &mut *state;

@@ -28,7 +28,6 @@ struct TargetState {
     longest: Option<(Duration, Instant)>,
 }
 
-/// A call in the queue.
 #[derive(Debug)]
 struct Waiter {
     woken: Arc<Notify>,
@@ -59,7 +58,8 @@ impl TargetState {
 }
 
 impl Target {
-    /// Waits until a call may start. One that `was_throttled` has had its wait, and goes first.
+    /// Waits until a call may start. It counts as running until the result is dropped. `was_throttled` is set for the
+    /// retry of a throttled call, which has had its wait and goes first. Dropping the future gives up the place.
     pub(super) async fn turn(self: &Arc<Self>, was_throttled: bool) -> CallTurn {
         let place = {
             let mut state = lock(&self.0);
@@ -73,7 +73,7 @@ impl Target {
         };
 
         while !place.try_start() {
-            // A limit that expires wakes nobody, so this polls too.
+            // A limit expires after `LIMIT_LIFETIME` without a throttle. That wakes nobody, so this polls too.
             let _ = timeout(LIMIT_LIFETIME, place.woken.notified()).await;
         }
         CallTurn(self.clone())
