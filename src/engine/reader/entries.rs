@@ -13,7 +13,6 @@ use crate::record::kpl::{self, Unpacked, Users};
 use crate::record::{HashRange, Record, SequenceNumber};
 use crate::time::Timestamp;
 
-/// Turns records into entries.
 #[derive(Debug)]
 pub(super) struct PagePreparer {
     /// Records that arrived before this time are dropped.
@@ -21,23 +20,21 @@ pub(super) struct PagePreparer {
     /// The end of a bounded read.
     pub(super) until: Option<Until>,
     pub(super) opens_aggregates: bool,
-    /// How much of an aggregate after the checkpoint earlier runs have finished.
+    /// The aggregate after the checkpoint that earlier runs have begun, and how many of its user records are `done`.
     pub(super) partial: Option<Partial>,
     /// The shard's hash key range, if the listing had it.
     pub(super) hash_range: Option<HashRange>,
-    /// The index of the next item.
     pub(super) next_index: u64,
 }
 
-/// The entries of one page.
 #[derive(Debug, Default)]
 pub(super) struct PreparedPage {
     pub(super) entries: Vec<Entry>,
     /// The arrival time of the first record.
     pub(super) begins_at: Option<Timestamp>,
-    /// The index of the first item after a record that a bounded read excluded by its arrival time.
+    /// The index of the first item after a record that a bounded read excluded. The checkpoint must stay before that.
     pub(super) after_excluded: Option<u64>,
-    /// The number of user records whose keys belong to other shards, in aggregates built before a reshard.
+    /// How many user records have keys of other shards, in aggregates built before a reshard. They are still delivered.
     pub(super) outside_hash_range: u64,
 }
 
@@ -66,7 +63,8 @@ impl PagePreparer {
         let begins_at = records.first().and_then(|first| first.arrived_at);
         let mut page = PreparedPage { begins_at, ..PreparedPage::default() };
 
-        // Arrival times can step back, so wanted records may follow the first excluded one.
+        // `cut` truncates `records` at the first excluded one, and returns `None` if there is none. Otherwise it
+        // returns the later records that are still wanted, which exist because arrival times can step back.
         let after_cut = self.until.as_mut().and_then(|until| until.cut(&mut records));
         self.push_entries(records, &mut page);
         if let Some(after_cut) = after_cut {
@@ -76,7 +74,6 @@ impl PagePreparer {
         page
     }
 
-    /// Whether a bounded read has excluded any record.
     pub(super) fn has_excluded(&self) -> bool {
         self.until.is_some_and(|until| until.has_excluded())
     }
@@ -112,10 +109,12 @@ impl PagePreparer {
             let partial = self.partial.as_ref().filter(|of| of.sequence == record.sequence);
             let already_done = partial.map_or(0, |partial| partial.done);
             let opened = kpl::open(&record);
+            // The mark is for a record that stays one item. `last` says that the item completes its record.
             let mark = Mark { index: self.next_index, last: true };
             let item = |what| Entry::Item(Item { mark, record, what });
             let entry = match opened {
                 Unpacked::Plain => item(Disposition::Handle),
+                // An aggregate that cannot be decoded becomes one item, which carries the reason.
                 Unpacked::Broken(malformed) => {
                     item(Disposition::Broken(malformed.to_string().into()))
                 }

@@ -1,7 +1,7 @@
 //! Records a reader's failures, and reports one that has lasted (§log-obstacles).
 //!
-//! Consecutive failures form a *streak*, which fails the run if it is long enough when the reader stops. Throttling and
-//! a lack of memory are *contention*, which often passes, and is logged only after a minute.
+//! Consecutive failures form a *streak*, kept in `tracker`, which fails the run if it is long enough when the reader
+//! stops. Throttling and a lack of memory are *contention*, which often passes, and is logged only after a minute.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) struct ReadFailures {
     /// Whether any page has arrived.
     pub(super) has_read: bool,
     call_started_at: Instant,
-    /// When a malformed reply was last logged.
+    /// When a malformed reply was last logged. That happens at most once in the length of the longest scheduled run.
     warned_at: Option<Instant>,
 }
 
@@ -68,7 +68,7 @@ impl ReadFailures {
         self.tracker.log_unless_brief_contention();
     }
 
-    /// Ends the failure if a page makes progress, and records a malformed reply.
+    /// Ends the streak if a page makes progress, and records a malformed reply. Records up to `page.after` are not new.
     pub(super) fn observe(&mut self, page: &Retrieved) {
         // A new record is progress even in a malformed reply, which then starts a new streak.
         let is_new = |last: &Record| page.after.as_ref().is_none_or(|after| last.sequence > *after);
@@ -88,7 +88,8 @@ impl ReadFailures {
             let text = format!("reading {} gave a malformed reply: {what}", self.shard);
             self.extend_streak(SourceError::new(SourceErrorKind::Unavailable, text));
         }
-        // Any conclusive reply shows that reading works, even an empty one.
+        // Only an `Unclear` reply leaves open whether the shard goes on. Any other shows that reading works, even an
+        // empty or malformed one, and so also ends a streak that was extended just above.
         if page.phase != ShardPhase::Unclear {
             self.tracker.clear();
         }
@@ -111,7 +112,8 @@ impl ReadFailures {
         SourceError::new(SourceErrorKind::Shard, text).into()
     }
 
-    /// The failure that has lasted until the reader stopped, if any. `unanswered` is the call that was in flight.
+    /// The failure that has lasted until the reader stopped, if any. `unanswered` is the name and start time of the
+    /// call in flight. `run_error` and `is_overdue` judge the duration, and are stricter if no page has arrived yet.
     pub(super) fn lasting_failure(
         &self,
         unanswered: Option<(&'static str, Instant)>,
@@ -122,7 +124,8 @@ impl ReadFailures {
             return self.tracker.run_error(operation, run);
         }
 
-        // A call that hangs has returned no error yet, but the run must not report success either.
+        // A call that hangs has returned no error yet, but the run must not report success either. The signature lets
+        // the run report the same hanging call of several shards as one error, although their texts differ.
         let (call, since) = unanswered?;
         let shard = &self.shard;
         let waited = since.elapsed();

@@ -5,7 +5,7 @@
 //! - The *tip* is the position after the shard's newest record. A source that reports no lag only *presumes* it after a
 //!   few empty pages, and on request *confirms*, with many more, that it has read up to a time.
 //! - A *bounded read* ends at an arrival time, `until`, and *excludes* later records.
-//! - A page needs a *reservation* in the memory budget and, under a CPU quota, a *permit*.
+//! - A page needs a *reservation* in the memory budget and, under a CPU quota, a *permit*: its turn at the CPU.
 
 mod entries;
 mod failures;
@@ -42,7 +42,6 @@ use crate::source::{
 use crate::time::Timestamp;
 use crate::util::sync::lock;
 
-/// Why a reader ended.
 #[derive(Debug)]
 pub(crate) enum ReadEnd {
     /// The run is over, or the lease is lost.
@@ -57,7 +56,6 @@ pub(crate) enum ReadEnd {
     Failed(SourceError),
 }
 
-/// A reader's result.
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) end: ReadEnd,
@@ -66,21 +64,20 @@ pub(crate) struct Read {
     pub(crate) unread: Option<Problem>,
 }
 
-/// The reader of one shard.
 pub(super) struct Reader {
     shard: Arc<HeldShard>,
     lanes: Lanes,
     preparer: PagePreparer,
     gap_terms: GapTerms,
-    /// When reading began, by the service's clock.
+    /// When reading began, by the service's clock, as it is compared with the arrival times of records.
     began_at: Timestamp,
     /// Whether this run crosses the same empty pages as an earlier one, whose iterator has expired. It must not presume
     /// the tip before a record arrives, or every run would stop at the same page.
     recrosses_empty_pages: bool,
-    /// The shard's part of the memory budget.
+    /// The shard's access to the memory budget, which also estimates the size of its next page.
     share: Share,
     invocations: Option<Invocations>,
-    /// The record limit of the latest request.
+    /// The record limit of the latest request. The lanes may cap it while only the first of them is in use.
     limit: u32,
     /// The lag that the latest page reported, and whether the shard had more.
     behind_ms: Option<u64>,
@@ -106,12 +103,14 @@ impl Reader {
         let from = Opening {
             bookmark: start.iterator,
             start: start.start,
+            // Only the CLI starts at a given record.
             first: None,
             after: start.after,
             past_retention: start.past_retention,
             is_closed: shard.is_closed,
             partial: start.progress.partial.as_ref().map(|partial| partial.sequence.clone()),
             facts: stream.clone(),
+            // Memory for the data that enhanced fan-out pushes before a page is requested.
             buffer: Box::new(context.budget.buffer()),
         };
         let preparer = PagePreparer {
@@ -129,6 +128,7 @@ impl Reader {
             lanes,
             preparer,
             gap_terms: start.gap_terms,
+            // `None`: there is no reply at hand to take the service's time from.
             began_at: stream.now(None),
             recrosses_empty_pages: start.has_lost_iterator,
             share: context.budget.share(context.stream.name(), largest, has_lanes),
@@ -151,12 +151,12 @@ impl Reader {
         if let ReadEnd::Failed(error) = &end
             && reader.preparer.next_index > 0
         {
-            // The worker reports it only once the earlier records are handled, which may take the whole run.
+            // The caller reports it only once the items already passed on are handled, which may take the whole run.
             tracing::warn!(event = "read_stopped", %error, "stopped reading shard after an error");
         }
 
         let mut unread = reader.failures.lasting_failure(cursor.unanswered());
-        // After a lasting failure, the lag of the last page is out of date.
+        // After a lasting failure, the last page's lag is out of date. In a *stall*, calls succeed without progress.
         let behind_ms = if unread.is_some() { None } else { reader.behind_ms };
         if cursor.is_stalled() {
             unread = Some(reader.failures.stall_error(reader.behind_ms));
@@ -228,7 +228,8 @@ impl Reader {
         };
         let page = cursor.next(pin!(room)).await?;
 
-        // The reservation has grown while the reply arrived. It carries the permit until the records are handled.
+        // The reservation has grown while the reply arrived. It carries the permit until the records are handled,
+        // unless `page_arrived` releases that because the page is small.
         let reservation = allowance.and_then(|allowance| allowance.take());
         let mut reservation = reservation.unwrap_or_else(|| self.share.empty_reservation());
         reservation.attach(self.shard.context.capacity.page_arrived(permit, self.page_load(&page)));
@@ -237,9 +238,9 @@ impl Reader {
         Ok((page, reservation))
     }
 
-    /// Waits until a lane needs a page, for memory for it, and for this shard's turn at the CPU.
+    /// Waits until a lane needs a page, for memory for one record, and for a permit, which is `None` without a quota.
     async fn wait_for_room(&mut self) -> (Reservation, Option<Permit>) {
-        // An earlier failure is not retried meanwhile, so this time does not count towards its duration.
+        // An earlier failure is not retried meanwhile, so its streak is set aside, and resumed below without this time.
         let streak = self.failures.tracker.clear();
         let began = Instant::now();
         self.lanes.wait_until_page_wanted().await;
@@ -298,6 +299,7 @@ impl Reader {
         let arrival = |record: Option<&Record>| record?.arrived_at;
         let ends = arrival(page.records.first()).zip(arrival(page.records.last()));
         let written_in = match ends {
+            // The shard has a backlog, so only the arrival times show how fast these records were written.
             Some((first, last)) if page.more.is_some() => last.since(first),
             // A page that reaches the tip has all that was written since the previous one.
             _ => interval,
@@ -322,13 +324,15 @@ impl Reader {
     ) -> Result<Option<ReadEnd>, SourceError> {
         self.observe(&page);
         let is_at_tip = page.phase == ShardPhase::Open && page.tip >= Tip::Presumed;
-        // A tip without a time, as on a table's stream, resets the shard's lag but is no position to resume at.
+        // `read_to` is the time up to which the shard has been read. A tip without one, as on a DynamoDB stream, is
+        // *quiet*: it resets the shard's lag, but gives no time to resume at.
         let is_quiet = is_at_tip && page.read_to.is_none() && page.behind_ms == Some(0);
         let confirmed_to = page.confirmed_to;
         let Retrieved { records, size, after, gap, behind_ms, read_to, at, phase, more, .. } = page;
         if let Some(gap) = gap {
             let HeldShard { context, id, stream, lease, .. } = &*self.shard;
             gap::report_in_shard(context, &**stream, id, &gap, self.gap_terms)?;
+            // Stored state from here on, such as failed attempts, may describe the lost records, and is discarded.
             lease.watermark().skip_gap(self.preparer.next_index);
         }
 
@@ -336,7 +340,7 @@ impl Reader {
         let entries = self.make_entries(records, after);
         self.note_activity(newest_arrival, is_at_tip, confirmed_to);
 
-        // Empty pages can complete a bounded read, too.
+        // Empty pages can complete a bounded read, too. `is_all` says that the shard had no later records.
         if let Some(until) = &mut self.preparer.until {
             if let Some(read_to) = read_to {
                 until.advance_to(read_to);
@@ -346,10 +350,12 @@ impl Reader {
             }
         }
         let is_complete = self.preparer.until.is_some_and(|until| until.is_complete());
+        // `more` is when the next page of a backlog can be fetched, and `None` if no backlog is known.
         let next_page_at = if is_complete { None } else { more };
         self.has_backlog = next_page_at.is_some();
 
-        // The reservation was an estimate, and records may have been dropped since.
+        // The reservation was an estimate, and records may have been dropped since. `settle` sets it to the real size,
+        // and returns how many more bytes the shard may hold.
         let total = entries.iter().map(Entry::size).sum();
         let spare_bytes = reservation.settle(self.page_cost().of(PageBytes { total, ..size }));
         // A partly filled batch waits for more records only if the next page comes soon or, with a batching window,
@@ -371,7 +377,8 @@ impl Reader {
             ShardPhase::Open | ShardPhase::Closed => {}
         }
 
-        // The cursor's bookmark lets a later run resume here, which would skip any excluded records.
+        // The position is stored once all earlier items are done. A later run resumes there with the cursor's bookmark,
+        // which would skip any excluded records.
         if !has_excluded {
             self.shard.lease.watermark().note_position(ReaderPosition {
                 index: self.preparer.next_index,
@@ -405,14 +412,14 @@ impl Reader {
         activity.tip = is_at_tip.then_some(self.preparer.next_index);
     }
 
-    /// Updates the size estimate and the failure tracker from a page.
+    /// Updates the size estimate and the failure tracker. A page's `overflow` did not fit in memory, and is read again.
     fn observe(&mut self, page: &Retrieved) {
         let records = page.records.len();
         let behind_ms = page.behind_ms;
         let bytes = page.size.total;
         let overflow = page.overflow.map(|rest| rest.first_record);
         tracing::debug!(records, bytes, overflow, behind_ms, "read a page");
-        // An empty malformed reply says nothing about the next page's size.
+        // An empty reply that is `Unclear`, or inconclusive, says nothing about the lag or the next page's size.
         if records > 0 || page.phase != ShardPhase::Unclear {
             self.failures.has_read = true;
             self.behind_ms = behind_ms;

@@ -24,7 +24,6 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Until {
     end: Timestamp,
-    /// Whether a record was excluded.
     has_excluded: bool,
     is_complete: bool,
 }
@@ -39,7 +38,6 @@ impl Until {
         self.is_complete
     }
 
-    /// Whether a record was excluded.
     pub(crate) fn has_excluded(&self) -> bool {
         self.has_excluded
     }

@@ -1,8 +1,9 @@
 //! The age of a shard's stored position, which decides whether a gap is suspected when the shard is opened. Pure.
 //!
 //! A *gap* is records that expired unread. It is suspected if the position is before the *horizon*, which is now less
-//! the retention. A *probe* then reopens the shard before that position, to see if its record is still there. A *young*
-//! shard was created after the horizon, and so has lost nothing.
+//! the retention. A *probe* then drops the stored iterator and reopens the shard before that position, to see if its
+//! record is still there. A *young* shard was created after the horizon, and so has lost nothing. A *bounded read* ends
+//! at `until`. `opened_at` is when any consumer first opened the stream.
 
 use super::StartTerms;
 use crate::engine::gap::WantedFrom;
@@ -12,31 +13,33 @@ use crate::record::position::is_ahead;
 use crate::source::profile::TipEvidence;
 use crate::time::Timestamp;
 
-/// The time up to which the shard is done, if its position is older than the retention. `None` if either is unknown.
+/// If the position is before the horizon, returns the time up to which the shard is done, which starts a probe. Returns
+/// `None` if no probe is needed, or if the position's time or the retention is unknown.
 pub(super) fn expired_position(
     row: &Row,
     resume: &Resume,
     terms: &StartTerms,
 ) -> Option<Timestamp> {
-    // The later of the checkpointed record's arrival and the time up to which the shard was empty after it.
+    // `passed_at` is when the checkpointed record arrived, and no record follows that one up to `empty_at`.
     let read_to = row.passed_at().max(resume.empty_at);
-    // A shard with neither is as old as the wait of its first record.
+    // `waits_since` is when the first unhandled record arrived or, until one has been read, when the shard was started.
     let position = read_to.or(resume.waits_since)?;
-    // The record that waits after the position may still be there.
+    // Nothing before the waiting record is left to handle, so `done_at` may be after the horizon. The last line still
+    // tests `position`, because reading resumes there, and the service may reject it once it has expired.
     let done_at = position.max(resume.waits_since.unwrap_or(position));
     let horizon = terms.now - terms.retention?;
 
-    // If a source reports no lag, its empty pages never move the position. A probe would drop the iterator, and every
-    // run would read the same ones.
+    // DynamoDB Streams reports no lag, so its empty pages never move the position. They move `waits_since` instead,
+    // whenever the shard seems to have no more records. While that time is retained and the iterator is recent enough
+    // to use, a probe would only drop the iterator, and every run would read the same empty pages.
     let can_resume = terms.profile.tip != TipEvidence::Lag
         && done_at > horizon
         && resume.iterator.as_ref().is_some_and(|issued| terms.is_fresh(issued));
     if position < horizon && !can_resume { Some(done_at) } else { None }
 }
 
-/// Since when the records of a shard without a checkpoint have been waiting, if it is to be read `since` a time.
-///
-/// That is normally now. A time before the horizon makes the reader suspect a gap.
+/// Since when the records of a shard without a checkpoint have been waiting, if it is to be read `since` a time. That
+/// is normally now. A time before the horizon makes the reader suspect a gap.
 pub(super) fn waiting_since(row: &Row, since: Option<Timestamp>, terms: &StartTerms) -> Timestamp {
     // The epoch stands for the oldest record, and is no start time.
     let start_time = since.filter(|since| *since > Timestamp::default());
@@ -44,7 +47,8 @@ pub(super) fn waiting_since(row: &Row, since: Option<Timestamp>, terms: &StartTe
     let created_at = terms.created_at.filter(|at| !is_ahead(*at, terms.now));
     let start_time = start_time.map(|time| time.max(created_at.unwrap_or(time)));
 
-    // An operator wants the records from the reset's time or, after a reset to the oldest, those that were left then.
+    // An operator has reset the shard, and no run has started it since. The records are wanted from the chosen time or,
+    // after a reset to the oldest record, from the moment of the reset (`reset_at`).
     if row.is_newly_reset() {
         let Some(wanted_from) = start_time.or(terms.reset_at) else { return terms.now };
         let has_expired = terms.retention.is_some_and(|all| wanted_from < terms.now - all);
@@ -53,11 +57,12 @@ pub(super) fn waiting_since(row: &Row, since: Option<Timestamp>, terms: &StartTe
 
     let Some(retention) = terms.retention else { return terms.now };
     let horizon = terms.now - retention;
-    // The shard has been read, only from another start.
+    // An earlier run has started the shard, only from another start position, so it has not been left unread.
     if row.is_begun_by_us() {
         return terms.now;
     }
-    // A parent has expired unfinished. Its child must begin with that gap, however young it is.
+    // A parent has expired with wanted records. Its child must report that gap, however young it is, so the result is
+    // before the horizon even if the time from which they were wanted is later or unknown.
     if let Some(WantedFrom(parent_wanted_from)) = terms.lost_parent {
         let expired = horizon - CLOCK_RESOLUTION;
         return parent_wanted_from.map_or(expired, |from| from.min(expired));
@@ -73,6 +78,6 @@ pub(super) fn waiting_since(row: &Row, since: Option<Timestamp>, terms: &StartTe
         Some(since) => since.max(terms.opened_at),
         None => terms.opened_at,
     };
-    // By `opened_at` the caller recognises a shard whose row may merely have been deleted.
+    // An expired result is at most `opened_at`, by which the caller recognises that the row may merely be deleted.
     if wanted_from < horizon { wanted_from.min(terms.opened_at) } else { terms.now }
 }

@@ -1,9 +1,11 @@
 //! Chooses where to start reading a shard (§checkpoint-wins, §children-inherit).
 //!
-//! Beside its checkpoint, a row has *progress*: the finished part of an aggregate (`partial`), and a `resume` point
-//! with an iterator and the time up to which the shard was empty. Its `since` is the time at which the shard was
-//! started, and its `start_at` one to which an operator has reset it; in both, the epoch stands for the oldest record.
-//! A *gap* is records that expired unread.
+//! Beside its checkpoint, a row has *progress*: the finished part of an aggregate (`partial`), and a `resume` point.
+//! That has an iterator, the time up to which no record follows the checkpoint (`empty_at`), when the service reported
+//! that (`told_at`), and since when the next record has waited (`waits_since`). The row's `passed_at()` is when the
+//! checkpointed record arrived, if known. Its `since` is the time from which the shard was started, and its `start_at`
+//! one to which an operator has reset it; in both, the epoch stands for the oldest record. A *gap* is records that
+//! expired unread. A *bounded read* ends at the arrival time `until`.
 
 mod age;
 
@@ -33,7 +35,6 @@ pub(crate) struct StartTerms {
     pub(crate) opened_at: Timestamp,
     /// When the stream was created, if reported.
     pub(crate) created_at: Option<Timestamp>,
-    /// How long the stream keeps records.
     pub(crate) retention: Option<Duration>,
     /// Whether the shard was created within the stream's retention period.
     pub(crate) is_young: bool,
@@ -43,8 +44,9 @@ pub(crate) struct StartTerms {
     pub(crate) has_finished_parent: bool,
     /// Set if a parent has expired with records that were wanted, and that must stop this shard.
     pub(crate) lost_parent: Option<WantedFrom>,
-    /// Now, by Kinesis's clock.
+    /// Now, by the service's clock.
     pub(crate) now: Timestamp,
+    /// How the service behaves: Kinesis and DynamoDB Streams differ.
     pub(crate) profile: SourceProfile,
 }
 
@@ -55,7 +57,7 @@ impl StartTerms {
     }
 }
 
-/// Where to start reading, and why.
+/// Where to start reading, and why. The `origin` is only reported, in the log and the run's summary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StartPosition {
     /// An iterator that resumes at the exact position, as long as Kinesis accepts it.
@@ -75,6 +77,7 @@ pub(crate) struct StartPosition {
     pub(crate) progress: Progress,
     /// The position's time, if it is older than the stream's retention. Records after it may have expired.
     pub(crate) past_retention: Option<Timestamp>,
+    /// For judging a gap that the reader finds: from when records are wanted, and whether the row may be deleted.
     pub(crate) gap_terms: GapTerms,
 }
 
@@ -111,7 +114,7 @@ impl StartPosition {
     }
 }
 
-/// Chooses the start position, or returns `None` if the shard is done.
+/// Chooses the start position, or returns `None` if the shard, or its part of a bounded read, is done.
 ///
 /// `row` must come from the write that acquired the lease, never from an earlier read. A stored checkpoint overrides
 /// `start_at`, as does a time that an operator set in the row.
@@ -138,7 +141,7 @@ pub(crate) fn choose_start(
     // Without a checkpoint, stored progress is valid only if the shard was opened as it would be now.
     if row.checkpoint.is_none() && row.since != stored.since {
         let waits_since = Some(waiting_since(row, stored.since, terms));
-        // The tool may have placed the shard inside an aggregate, together with the reset.
+        // A reset that no run has applied keeps its progress: the CLI may have placed the shard inside an aggregate.
         let kept = if row.is_newly_reset() { progress } else { Progress::default() };
         progress = Progress { resume: Some(Resume { waits_since, ..Resume::default() }), ..kept };
     }
@@ -163,7 +166,8 @@ pub(crate) fn choose_start(
         position.origin = Origin::Partial;
     }
 
-    // Probe for a gap: if the checkpointed record is still there, nothing after it was lost.
+    // Probe for a gap: if the checkpointed record is still there, nothing after it was lost. Reading starts well before
+    // it, since a record can become readable long after it arrived. `after` skips the records that are done.
     if past_retention.is_some()
         && position.after.is_some()
         && let Some(checkpoint_at) = row.passed_at()
@@ -192,6 +196,7 @@ fn may_have_lost_row(past_retention: Option<Timestamp>, terms: &StartTerms) -> b
 }
 
 /// The checkpoint; or else the time of a reset, the start that the shard inherits, or the subscription's start.
+/// `inherited` is `Nothing` if no ancestor has a position, and `Since` if they skipped the records before a time.
 fn stored_or_initial(row: &Row, inherited: Inherited, terms: &StartTerms) -> StartPosition {
     if let Some(Checkpoint::At(sequence)) = &row.checkpoint {
         return StartPosition::after(sequence);
@@ -223,18 +228,20 @@ fn stored_or_initial(row: &Row, inherited: Inherited, terms: &StartTerms) -> Sta
 }
 
 /// Resumes where an earlier run stopped, if that improves on `position`. A time is set beside the iterator, in case the
-/// service rejects that.
+/// service rejects that. `resume` must belong to the row's checkpoint, and `position` come from `stored_or_initial`.
 fn apply_resume_point(position: &mut StartPosition, row: &Row, resume: Resume, terms: &StartTerms) {
     position.has_lost_iterator = resume.iterator.as_ref().is_some_and(|it| !terms.is_fresh(it));
     let issued = resume.iterator.filter(|issued| terms.is_fresh(issued));
 
     // Ignore a future time: records may still arrive before it.
     let empty_at = resume.empty_at.filter(|at| !is_ahead(*at, terms.now));
-    // Somewhat before `empty_at`, because arrival times step back and records can appear late.
+    // `after_silence` gives the earlier of a minute before `empty_at`, because arrival times step back, and an hour
+    // before `told_at`, because a record can become readable that late.
     let reopen_at = empty_at.map(|at| after_silence(at, resume.told_at.unwrap_or(at)));
     let is_further = |time: &Timestamp| match &position.start {
         Start::TrimHorizon => true,
         Start::AtTimestamp(stored) => time > stored,
+        // If the checkpoint's time is unknown, the time is still safe: `after` skips any records that are done.
         Start::AfterSequenceNumber(_) => row.passed_at().is_none_or(|at| at < *time),
     };
     let reopen_at = reopen_at.filter(is_further);
