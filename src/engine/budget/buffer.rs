@@ -1,4 +1,4 @@
-//! The part of the budget that a subscription's buffer takes.
+//! The part of the memory budget that the receive buffer of a shard's enhanced fan-out subscription takes.
 //!
 //! A buffer is held for as long as its shard is read, so it does not count as a page: it reduces the budget that the
 //! pages share. An eighth of that is the *reserve*, with which shards that hold nothing can always read small records.
@@ -21,14 +21,13 @@ pub(crate) struct BufferReservation {
 }
 
 impl Budget {
-    /// A buffer of no bytes yet.
     pub(crate) fn buffer(self: &Arc<Self>) -> BufferReservation {
         BufferReservation { budget: self.clone(), bytes: 0 }
     }
 }
 
 impl BufferMemory for BufferReservation {
-    /// Sets the size, or returns `false`. It grows only into memory that is free and not part of the reserve.
+    /// Sets the size, or returns `false`. It grows only into memory that pages have not `used`, outside the reserve.
     fn try_resize(&mut self, bytes: usize) -> bool {
         if bytes == self.bytes {
             return true;
@@ -45,6 +44,7 @@ impl BufferMemory for BufferReservation {
 
         state.buffers = buffers;
         self.bytes = bytes;
+        // A smaller buffer leaves more for pages, so shards that queue for memory may be served now.
         self.budget.serve_waiters(state);
         true
     }

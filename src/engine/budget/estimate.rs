@@ -28,13 +28,13 @@ const ASSUMED_RECORD: usize = 2 << 10;
 #[derive(Clone)]
 pub(crate) struct PageCost {
     pub(crate) handler: Arc<dyn ErasedHandler>,
-    /// How many batches of the page are handled at once.
+    /// How many batches of the page are handled at once: one in each *lane*, a queue of the shard's records.
     pub(crate) lanes: usize,
     pub(crate) batch_size: usize,
 }
 
 impl PageCost {
-    /// The records, and what the handler needs for one batch in each lane.
+    /// The records, and the extra memory that the handler needs, such as for a copy, for one batch in each lane.
     pub(crate) fn of(&self, page: PageBytes) -> usize {
         let batch =
             page.total.div_ceil(self.lanes).min(page.largest.saturating_mul(self.batch_size));
@@ -48,7 +48,6 @@ impl fmt::Debug for PageCost {
     }
 }
 
-/// What a page was like.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PageSize {
     pub(crate) records: usize,
@@ -99,7 +98,6 @@ pub(super) struct ShardEstimate {
 }
 
 impl ShardEstimate {
-    /// Of a shard that has not been read yet.
     pub(super) fn new(stream: StreamEstimate, largest: Option<usize>) -> Self {
         let largest = largest.unwrap_or(LARGEST_PAGE).max(1);
         let timeout_cap = stream.timeout_cap;
@@ -111,7 +109,6 @@ impl ShardEstimate {
         Self { record_size: self.record_size.or_else(|| stream().record_size), ..self }
     }
 
-    /// The estimate after this page.
     pub(super) fn after(mut self, page: PageSize) -> Self {
         // A full page may have been ended by its limit, and then says nothing about the next one's size.
         let is_at_tip = page.behind_ms == Some(0) && page.records < page.limit as usize;
@@ -124,7 +121,6 @@ impl ShardEstimate {
         self
     }
 
-    /// A page of at most `limit` records did not arrive in time.
     pub(super) fn record_cut_short(&mut self, limit: u32) {
         self.timeout_cap.record_cut_short(limit);
     }
@@ -144,7 +140,8 @@ impl ShardEstimate {
         let full_page_records =
             (even_share.clamp(SMALL_PAGE, LARGE_PAGE) / self.record_size()).max(cost.batch_size);
 
-        // The largest number that fits, by bisection: a handler's memory need not grow in proportion.
+        // The largest number that fits, by bisection: a handler's memory need not grow in proportion. One record is
+        // requested even if it is not expected to fit, since the bound is enforced while the reply arrives.
         let mut limit = 1;
         let mut too_many = full_page_records.min(MAX_RECORDS as usize) + 1;
         while too_many - limit > 1 {

@@ -23,7 +23,6 @@ impl PartMemory {
     }
 }
 
-/// What a batch takes.
 #[derive(Debug, Default)]
 pub(crate) struct BatchMemory {
     parts: Vec<Arc<PartMemory>>,
@@ -46,7 +45,6 @@ impl BatchMemory {
         self.single_records.get_or_insert_with(|| (part.own.empty(), 0)).1 += bytes;
     }
 
-    /// How many bytes it holds.
     pub(crate) fn bytes(&self) -> usize {
         self.parts_bytes + self.single_records.as_ref().map_or(0, |(reserved, _)| reserved.bytes())
     }

@@ -57,7 +57,7 @@ pub(crate) struct Budget {
 #[derive(Debug, Default)]
 struct State {
     used: usize,
-    /// The bytes that the buffers of subscriptions take. They are not part of `used`.
+    /// The bytes that the receive buffers of enhanced fan-out subscriptions take. They are not part of `used`.
     buffers: usize,
     /// The number of shards that are being read.
     shares: usize,
@@ -120,7 +120,6 @@ impl RoomRequest {
 }
 
 impl Budget {
-    /// A budget of `bytes`.
     pub(crate) fn new(bytes: usize) -> Arc<Self> {
         Arc::new(Self { total: bytes.max(1), state: Mutex::default() })
     }
@@ -148,7 +147,6 @@ impl Budget {
         lock(&self.state)
     }
 
-    /// The budget without the buffers.
     fn for_pages(&self, state: &State) -> usize {
         self.total - state.buffers
     }
@@ -177,7 +175,7 @@ impl Budget {
 
     /// The most bytes that a page could take if no shard were waiting.
     fn room_without_waiters(&self, state: &State, page: RoomRequest) -> usize {
-        // Counted for the test that the work per shard does not grow with their number.
+        // `visit` only counts this call, for the test that the work per shard does not grow with their number.
         visit();
         let used_by_others = state.used - page.reserved;
         let free = self.free(state, page);
@@ -191,7 +189,7 @@ impl Budget {
             return part.saturating_sub(page.held).max(for_lanes);
         }
         match page.room_for {
-            // No record is too large for ever: it gets through when only small pages are held.
+            // No record is too large for ever: it gets through once the others hold no more than the reserve's size.
             RoomFor::OneRecord if used_by_others <= self.for_pages(state) / RESERVE => usize::MAX,
             RoomFor::OneRecord => free.max(self.part_of_reserve(state, page)),
             RoomFor::Page => part.max(self.part_of_reserve(state, page)),
@@ -216,7 +214,7 @@ impl Budget {
         (*least <= self.room(state, record)).then_some(*ticket)
     }
 
-    /// Serves the waiters that there is room for, and releases the lock.
+    /// Grows the reservation of each waiter that there is room for, sends it to that waiter, and releases the lock.
     fn serve_waiters(&self, mut state: MutexGuard<'_, State>) {
         let mut served = Vec::new();
         while let Some(ticket) = self.next_waiter(&state)
@@ -233,7 +231,6 @@ impl Budget {
         }
     }
 
-    /// Bytes that are held or reserved.
     #[cfg(test)]
     pub(crate) fn used(&self) -> usize {
         self.state().used

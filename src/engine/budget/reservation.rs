@@ -1,7 +1,8 @@
 //! Bytes of the budget that one shard holds.
 //!
 //! A shard's *part* is what it may hold, normally an eighth of the free memory. A page's *room* is the size to which
-//! its reservation may grow. *Waiters* are shards that hold nothing and queue for the memory of one record.
+//! its reservation may grow: what its shard's other pages leave of the part or, for one record of a shard that holds
+//! nothing, all free memory. *Waiters* are shards that hold nothing and queue for the memory of one record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -41,7 +42,6 @@ impl Holder {
         RoomRequest { reserved, held: self.held() - reserved, room_for, has_lanes: self.has_lanes }
     }
 
-    /// A reservation of no bytes yet.
     pub(super) fn reservation(self: &Arc<Self>) -> Reservation {
         Reservation { holder: self.clone(), bytes: 0, permit: None }
     }
@@ -73,14 +73,14 @@ impl Reservation {
         true
     }
 
-    /// Grows for one more record, with which the page takes `after` bytes; `before` is `None` for the first record.
-    /// Returns the bytes that are reserved within the shard's part, or `None` if the record does not fit.
+    /// Grows for one more record, which takes the page from `before` bytes (`None` for its first record) to `after`.
+    /// Returns the size up to which the page may grow without another call, or `None` if the record does not fit.
     pub(super) fn try_add(&mut self, before: Option<usize>, after: usize) -> Option<usize> {
         let holder = self.holder.clone();
         let budget = &holder.budget;
         let mut state = holder.budget.state();
 
-        // A record must begin within the shard's part, so at most one ends beyond it.
+        // Any record but the first must begin within the shard's part, so at most one ends beyond it.
         let request = holder.request(self.bytes, RoomFor::Page);
         let part = budget.room(&state, request);
         if before.is_some_and(|before| before >= part) {
@@ -144,7 +144,6 @@ impl Reservation {
         self.holder.reservation()
     }
 
-    /// An empty reservation in a budget of its own.
     #[cfg(test)]
     pub(crate) fn nothing() -> Self {
         Holder::new(&Budget::new(1), false).reservation()

@@ -20,7 +20,6 @@ const TURNS: Waits = Waits { first: Duration::from_secs(2), max: Duration::from_
 /// How often a shard that waits to read ahead checks whether other shards have released memory.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// The share of one shard.
 #[derive(Debug)]
 pub(crate) struct Share {
     holder: Arc<Holder>,
@@ -40,17 +39,15 @@ impl Share {
         Self { holder: Holder::new(budget, has_lanes), stream, estimate }
     }
 
-    /// Whether nothing of the shard is in memory.
     pub(crate) fn holds_nothing(&self) -> bool {
         self.holder.held() == 0
     }
 
-    /// A reservation of no bytes.
     pub(crate) fn empty_reservation(&self) -> Reservation {
         self.holder.reservation()
     }
 
-    /// Waits for room for the next record, and calls `on_wait` first if it has to. May be dropped at any await.
+    /// Waits for room for the next record, and calls `on_wait` before each wait. May be dropped at any await.
     pub(crate) async fn reserve_record(&self, cost: &PageCost, on_wait: impl Fn()) -> Reservation {
         let mut reservation = self.empty_reservation();
         loop {
@@ -58,8 +55,8 @@ impl Share {
             let released = self.holder.released.notified();
             let need = self.estimate.least_room(cost);
             let held = self.holder.held();
-            // Reading ahead in ever smaller pages would waste calls, so it needs room for half of what is held, up to
-            // half a small page.
+            // `need` is the expected cost of one record, and only that is reserved. But reading ahead in ever smaller
+            // pages would waste calls, so `min_room` must be available: half of what is held, up to half a small page.
             let min_room = need.max(held.min(SMALL_PAGE) / 2);
             if reservation.try_grow(min_room, need, RoomFor::OneRecord) {
                 return reservation;
@@ -67,7 +64,7 @@ impl Share {
 
             on_wait();
             if held > 0 {
-                // Only this shard's own releases notify it.
+                // Only this shard's own releases notify it, so it polls for those of the others.
                 let _ = timeout(RECHECK, released).await;
             } else if let Some(granted) = self.wait_in_queue(need).await {
                 return granted;
@@ -75,7 +72,7 @@ impl Share {
         }
     }
 
-    /// Queues until `need` bytes are granted. The shard must hold nothing.
+    /// Queues until `need` bytes are granted, or returns `None` if the grant is dropped. The shard must hold nothing.
     async fn wait_in_queue(&self, need: usize) -> Option<Reservation> {
         let budget = &*self.holder.budget;
         let (grant, mut granted) = oneshot::channel();
@@ -88,6 +85,7 @@ impl Share {
         let mut turn = TURNS.first;
         let mut has_priority = true;
         loop {
+            // This also serves the queue, so memory that is free already is granted at once.
             ticket.set_priority(has_priority);
             if let Ok(granted) = timeout(turn, &mut granted).await {
                 return granted.ok();
