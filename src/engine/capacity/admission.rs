@@ -85,6 +85,8 @@ impl Admission {
         }
     }
 
+    /// Issues a permit if so many slots are free, after expiring old permits if necessary. Only the first in line calls
+    /// it. While the CPU quota is used up (saturated), permits live longer, since more work would not help.
     fn try_admit(self: &Arc<Self>, slots: usize) -> Option<Permit> {
         let mut permits = self.permits();
         if permits.used + slots > self.slots {

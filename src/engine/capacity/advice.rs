@@ -1,4 +1,4 @@
-//! Which memory size, or which batch size, would be enough. Pure.
+//! Which memory size, or which batch size, would give a Lambda function enough CPU for its shards. Pure.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const TARGET_USE: f64 = 0.7;
 /// A call costs about as much CPU as this many bytes of records.
 const CALL_BYTES: f64 = 50_000.0;
 
-/// An invocation of the target costs less, because it wakes no reader.
+/// An invocation of the *target*, the function that handles the batches, costs less, because it wakes no reader.
 const INVOCATION_BYTES: f64 = 30_000.0;
 
 /// The batch size that is advised. A larger one saves little more.
@@ -26,7 +26,7 @@ pub(super) const LARGE_BATCH: usize = 1_000;
 const MIN_SAVING: f64 = 0.1;
 const MAX_PERCENT: f64 = 95.0;
 
-/// How a shard's records are divided into invocations of the target.
+/// How a shard's records are divided into invocations of the target: among concurrent `lanes`, and then into batches.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Invocations {
     pub(crate) batch_size: usize,
@@ -53,7 +53,7 @@ pub(crate) struct PageLoad {
     pub(crate) written_in: Duration,
     /// The time since the shard's previous page.
     pub(crate) interval: Duration,
-    /// How often the shard would be read if the CPU allowed it.
+    /// How often the shard would be read if the CPU allowed it: the configured polling interval.
     pub(crate) poll: Duration,
 }
 
@@ -72,6 +72,8 @@ pub(super) struct Demand {
 }
 
 impl Demand {
+    /// Adds a page that arrived while the process held `shards` leases. Over the page's interval, its shard needed the
+    /// bytes at the rate at which they were written, and one call for each poll.
     pub(super) fn add(&mut self, page: PageLoad, shards: usize) {
         let bytes = page.bytes as f64;
         let interval = page.interval.as_secs_f64();

@@ -1,4 +1,5 @@
-//! How many leases the process may hold, over all streams.
+//! How many leases the process may hold, over all streams. Lambda grants CPU in proportion to memory, and renewals need
+//! CPU, so the limit follows the function's memory. Outside Lambda there is no quota, and no limit.
 
 use std::sync::atomic::Ordering;
 
@@ -50,7 +51,8 @@ impl LeaseCount {
         all.unwrap_or(0).saturating_sub(self.count)
     }
 
-    /// Warns once if the limit is reached and the stream would otherwise have `wanted` leases.
+    /// Warns once if the limit is reached and the stream would otherwise have `wanted` leases. The advised memory has
+    /// the CPU both to renew and to poll the shards of all streams.
     pub(crate) fn warn_if_limited(&mut self, wanted: usize) {
         let Some(quota) = &self.capacity.0 else { return };
         if self.has_warned || !self.is_full() || wanted <= self.count {

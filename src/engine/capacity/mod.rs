@@ -31,13 +31,13 @@ pub(crate) use crate::util::ticks::Ticks;
 pub(crate) use crate::util::vcpu::MB_PER_VCPU;
 
 /// The leases that a run holds at most, per MB. At 0.4 ms of CPU for a renewal, these use half of the quota. A CPU
-/// that is four times slower still renews each before its fence.
+/// that is four times slower still renews each before its *fence*, at which an owner without a renewal stops working.
 const LEASES_PER_MB: usize = 2;
 
 /// The CPU time that is set aside for cancelling a shard's call and releasing its lease: twice that of a renewal.
 const RELEASE_CPU: Duration = Duration::from_micros(800);
 
-/// One slot of each admission queue for this many MB: 16 slots at 128 MB.
+/// An admission queue limits the work in flight to its *slots*. It has one for this many MB: 16 slots at 128 MB.
 const MB_PER_SLOT: usize = 8;
 
 /// A page takes one slot for each so many bytes ...
@@ -71,12 +71,12 @@ impl Quota {
 }
 
 impl Capacity {
-    /// The capacity of a Lambda function with this memory.
     #[cfg(feature = "environment")]
     pub(crate) fn of_function(memory_mb: u32) -> Self {
         Self::measured_by(memory_mb, Box::new(cpu::process_time))
     }
 
+    /// The capacity of a function with this memory. `clock` returns the CPU time that the process has used so far.
     pub(super) fn measured_by(memory_mb: u32, clock: CpuClock) -> Self {
         let cpu = Arc::new(CpuMeter::new(f64::from(memory_mb) / f64::from(MB_PER_VCPU), clock));
         // With fewer slots than the largest page takes, that page would never be admitted.
@@ -93,7 +93,6 @@ impl Capacity {
         })))
     }
 
-    /// Waits until a lease write may start.
     pub(crate) async fn admit_lease_write(&self) -> Option<Permit> {
         Some(self.0.as_ref()?.lease_writes.admit(1).await)
     }
@@ -127,12 +126,11 @@ impl Capacity {
         (RELEASE_CPU * leases * MB_PER_VCPU).checked_div(quota.memory_mb).unwrap_or_default()
     }
 
-    /// The common wake-up times of this process.
+    /// The wake-up times that all shards' polls and renewals share, because calls in a series cost less CPU.
     pub(crate) fn ticks(&self) -> Ticks {
         self.0.as_ref().map(|quota| quota.ticks).unwrap_or_default()
     }
 
-    /// Starts to measure CPU use.
     pub(crate) fn measure_cpu(&self) -> Option<CpuSpan> {
         self.0.as_ref().map(|quota| CpuSpan::start(&quota.cpu))
     }

@@ -11,7 +11,7 @@ use super::{Capacity, CpuSpan, Demand, Quota, advice};
 /// A limit is reported when two periods of this length in a row show it: the start of a run is always busy.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// What limits a run, and the memory in MB or the batch size that would be enough.
+/// What limits a run, and the memory in MB that would be enough, or a `batch_size` that would be enough instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bottleneck {
     Cpu { percent: u64, needed_mb: u32, batch_size: Option<usize> },
@@ -45,14 +45,16 @@ impl Quota {
         }
     }
 
-    /// What limited the run in a period in which it used `percent` of its CPU quota.
+    /// What limited the run in a period in which it used `percent` of its CPU quota, if anything did. `shortfall` is
+    /// `None` unless shards wait for memory. `demand` compares the work that the shards needed with the work done.
     fn bottleneck(
         &self,
         percent: u64,
         shortfall: Option<f64>,
         demand: Demand,
     ) -> Option<Bottleneck> {
-        // The CPU comes first, because pages that wait for it also fill the read-ahead budget.
+        // The CPU comes first, because pages that wait for it also fill the read-ahead budget. It is the limit from 85
+        // to 120 %: any more shows that no quota is enforced. `overload` is the needed work over the work done.
         if advice::is_cpu_limited(percent) {
             let overload = demand.overload(PERIOD);
             let needed_mb = advice::memory_for_cpu(self.memory_mb, percent, overload);
@@ -65,6 +67,7 @@ impl Quota {
     }
 }
 
+/// Logs the bottleneck. `advice::remedy` says to raise `MemorySize` and, beyond Lambda's maximum, to add runs.
 fn warn(memory_mb: u32, bottleneck: Bottleneck) {
     match bottleneck {
         Bottleneck::Cpu { percent, needed_mb, batch_size } => {
