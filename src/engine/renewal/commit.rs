@@ -25,7 +25,7 @@ pub(crate) struct PendingCommit {
     resend_at: Option<Instant>,
 }
 
-/// What the renewal task does after a request.
+/// What the renewal task does after a request: wait for its next event, renew at once, or end the lease.
 pub(super) enum AfterCommit {
     Wait,
     Renew,
@@ -43,7 +43,8 @@ impl Renewer {
         }
     }
 
-    /// Makes one request for the pending or the next transaction, and replies to the processor if that settles it.
+    /// Makes one request for the pending or the next transaction. If that settles it, replies to the processor, which
+    /// is the task that called the handler. Otherwise it stays in `self.pending`, for a resend or a renewal.
     pub(super) async fn send_commit(&mut self, order: &mut ReleaseOrder) -> AfterCommit {
         let Some(mut pending) = self.pending.take().or_else(|| self.begin_commit()) else {
             return AfterCommit::Wait;
@@ -85,7 +86,8 @@ impl Renewer {
                 self.pending = Some(pending);
                 return AfterCommit::Wait;
             }
-            // The request was rejected, the store panicked, or the time is up. The renewal settles the transaction.
+            // The request was rejected, the store panicked, or the time is up. The renewal settles the transaction, and
+            // the next call here reports the outcome.
             Ok(Ok(CommitState::NeedsRenewal) | Err(_)) | Err(_) => {
                 self.pending = Some(PendingCommit { resend_at: None, ..pending });
                 return AfterCommit::Renew;
@@ -105,6 +107,7 @@ impl Renewer {
         // A copy, because the watermark itself may advance only once the transaction is committed.
         let mut after = self.shard.lease.watermark().clone();
         request.apply_to(&mut after);
+        // A batch that is given up has no writes, only a receipt that records this.
         let (writes, receipt) = match &request.what {
             Committed::Writes(writes) => (writes.clone(), None),
             Committed::Receipt(receipt, _) => (Writes::new(), Some(receipt.clone())),
@@ -116,6 +119,7 @@ impl Renewer {
                 Some(PendingCommit { request, commit, backoff, resend_at: None })
             }
             Err(error) => {
+                // `Unusable` blocks the shard without counting an attempt against the records.
                 let cancellation = Cancellation::new(CancelReason::Unusable, error.to_string());
                 let _ = request.reply.send(Err(cancellation));
                 None

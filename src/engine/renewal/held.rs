@@ -19,16 +19,16 @@ use crate::lease::{FENCE_AFTER, ShardFailure, Standing};
 use crate::time::{Moment, SharedClock};
 use crate::util::sync::lock;
 
-/// A held lease: its fence, and the progress to store with the next write.
 pub(crate) struct HeldLease {
     clock: SharedClock,
-    /// Cancelled when the lease is lost or the run cancels its handlers.
+    /// Cancelled when work on the shard must end: the lease is lost, or the run cancels its handlers.
     work: CancellationToken,
     watermark: Mutex<Watermark>,
     state: Mutex<State>,
     flush_requested: Notify,
     /// Not a `watch` channel, which wakes tasks in a random order: simulated histories must be repeatable.
     written: Notify,
+    /// Passes a processor's transactions to the renewal task.
     pub(crate) commits: CommitSlot,
 }
 
@@ -36,15 +36,15 @@ struct State {
     /// When the last applied acquisition or renewal was sent.
     renewal_sent: Moment,
     is_lost: bool,
+    /// The error that ended the work, if any. Once stored in the row, it makes all runs skip the shard for a while.
     failure: Option<ShardFailure>,
-    /// Lasting failures, by the index of their first item.
+    /// Batches that keep failing and are still retried, by the index of their first item.
     blocked: BTreeMap<u64, Blocked>,
     /// The number of flushes requested, and of those that a write has covered.
     flushes_requested: u64,
     flushes_stored: u64,
 }
 
-/// The values for a lease write.
 pub(crate) struct Snapshot {
     pub(crate) standing: Standing,
     /// What blocks the shard at that position.
@@ -84,12 +84,10 @@ impl HeldLease {
         lock(&self.watermark)
     }
 
-    /// A token that is cancelled when work on the shard must end.
     pub(crate) fn token(&self) -> &CancellationToken {
         &self.work
     }
 
-    /// Completes when work on the shard must end.
     pub(crate) fn cancelled(&self) -> WaitForCancellationFuture<'_> {
         self.work.cancelled()
     }
@@ -110,7 +108,6 @@ impl HeldLease {
         self.work.cancel();
     }
 
-    /// When the last applied renewal was sent.
     pub(super) fn renewed_at(&self) -> Instant {
         lock(&self.state).renewal_sent.monotonic()
     }
@@ -165,7 +162,8 @@ impl HeldLease {
         self.written.notify_waiters();
     }
 
-    /// Has the watermark stored now, and waits until it is. If the lease ends first, this never completes.
+    /// Has the renewal task store the watermark now, and waits until it calls `confirm_renewal` for that write. If the
+    /// lease ends first, this never completes, so the caller must also wait for `cancelled`.
     pub(crate) async fn flush(&self) {
         let number = {
             let mut state = lock(&self.state);

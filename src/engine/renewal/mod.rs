@@ -37,7 +37,6 @@ use crate::report::problem::{Cause, Problem};
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
-/// How a lease ended.
 #[derive(Debug)]
 pub(crate) struct LeaseEnd {
     pub(crate) outcome: LeaseOutcome,
@@ -57,7 +56,7 @@ pub(crate) enum LeaseOutcome {
     Edited,
     /// The row was deleted.
     Deleted,
-    /// It is left to expire.
+    /// No release was stored, so the lease is left to expire.
     Abandoned,
 }
 
@@ -72,12 +71,12 @@ pub(crate) struct ClaimSeen {
     pub(crate) claim: Claim,
 }
 
-/// The renewal task of one lease.
 pub(super) struct Renewer {
     /// Its `lease` has the fence and the standing, which the reader and the processors share.
     pub(super) shard: Arc<HeldShard>,
-    /// The row as this task last saw it, which each write is conditional on.
+    /// The row as this task last saw it, which each write is conditional on. `answer` sets how renewals edit a claim.
     pub(super) lease: Lease,
+    /// The coordinator's answers: a claim is `denied`, or the shard `is_releasing` after a grant or the run's stop.
     pub(super) control: Control,
     /// To the coordinator, which answers claims.
     pub(super) claims: mpsc::UnboundedSender<ClaimSeen>,
@@ -103,18 +102,16 @@ enum WriteKind {
     Vacate,
 }
 
-/// The values that every attempt at a write sends.
 #[derive(Default)]
 struct WriteValues {
     standing: Standing,
-    /// The number of flushes that the write covers.
+    /// The number of flushes requested before `standing` was taken. They are complete once the write is applied.
     flushes: u64,
 }
 
-/// The outcome of one attempt at a write.
 enum Reply<T> {
     Applied(Box<Row>),
-    /// The condition failed on this row.
+    /// The condition failed on this row, or on a deleted one if it is `None`.
     Rejected(Option<Box<Row>>),
     Failed(StoreError),
     /// No reply came within the write's timeout, or before the fence.
@@ -132,7 +129,7 @@ impl<T> Reply<T> {
     }
 }
 
-/// The result of a write and its retries. The errors are those of the last attempt.
+/// The result of a write and its retries, each of which has a `Reply`. The errors are those of the last attempt.
 enum WriteResult<T> {
     Applied(Row),
     /// The condition failed on this row. `was_unanswered`: an earlier attempt may have been applied.
@@ -146,11 +143,12 @@ enum WriteResult<T> {
 }
 
 impl Renewer {
-    /// Renews the lease until it is lost, or `order` ends it. Sends the processor's transactions between renewals.
+    /// Renews the lease until it is lost, or `order` ends it. Between renewals it sends *commits*: transactions that
+    /// store a handler's writes together with the checkpoint.
     pub(super) async fn run(mut self, mut order: ReleaseOrder) -> LeaseEnd {
         let shard = self.shard.clone();
         let order = loop {
-            // All shards' timers fire on common ticks, because each waking of an idle process costs CPU.
+            // `before` rounds down to a tick that all shards share, because each waking of an idle process costs CPU.
             let ticks = shard.context.capacity.ticks();
             let renew_at = ticks.before(shard.lease.renewed_at() + RENEWAL_INTERVAL, RENEWAL_TICK);
             // A suspension may stop the timers' clock, so the fence is checked between renewals too.
@@ -335,7 +333,8 @@ impl Renewer {
             return WriteValues::default();
         }
 
-        // A position is stored only with the state of its tumbling window. While that is unsaved, an earlier pair is.
+        // A position is stored only with the state of its tumbling window. While that is unsaved, `next_write` returns
+        // an earlier pair. It returns `None` until the window is loaded.
         let HeldShard { context, lease: held, window, .. } = &*self.shard;
         let paired = window.as_ref().and_then(|window| window.next_write(held));
         let (Snapshot { standing, blocked, flushes }, window) = match paired {
@@ -345,12 +344,16 @@ impl Renewer {
             None => (held.snapshot(), None),
         };
 
-        // `blocked` and `window` name the position that this write leaves, and are void at any other.
+        // `blocked` describes a lasting failure of the next records, and `None` removes it. It and `window` name the
+        // position that this write leaves, and are void at any other.
         let position = RowPosition::after(&standing, self.lease.checkpoint());
+        // The profile has the service's constants. Only on DynamoDB Streams does a finished shard's row get a TTL.
         let profile = context.source.catalog.profile(&context.stream);
         self.lease.extras = ExtraChange {
             blocked: position.bind(blocked),
+            // Other runs read this run's CPU use here.
             load: context.load().into(),
+            // When the shard was last reset to the trim horizon.
             reset: Edit::Leave,
             expires: row_expiry(
                 profile.finished_row_life,
@@ -376,7 +379,8 @@ impl Renewer {
         }
     }
 
-    /// Moves the fence, completes the flushes, and unparks the partition keys that an operator has taken off the row.
+    /// Moves the fence and completes the flushes. Partition keys that an operator has taken off the row are no longer
+    /// *parked*, so their records reach the handler again.
     fn confirm_renewal(&self, sent: Moment, values: &WriteValues, row: &Row) {
         self.shard.lease.confirm_renewal(sent, values.flushes);
         if let Some(written) = &values.standing.parked {
@@ -398,7 +402,8 @@ impl Renewer {
         }
     }
 
-    /// Has the next renewal extend a granted claim, which would otherwise expire while the last batch finishes.
+    /// Has the next renewal extend a granted claim, which would otherwise expire while the last batch finishes. Any
+    /// claim counts as granted once the shard is being released.
     fn extend_granted_claim(&mut self) {
         let Some(claim) = &self.claim else { return };
         if !self.control.is_releasing() {
@@ -416,7 +421,8 @@ impl Renewer {
         self.lease.answer(edit);
     }
 
-    /// Logs a manual edit of the `row`, and returns the lease's end. It has the row's checkpoint, not this run's.
+    /// Logs a manual edit of the `row`, and returns the lease's end. It has the row's checkpoint, not the one up to
+    /// which this run was `done`. `LeaseLost(None)` means that no error of the store caused the loss.
     fn end_as_edited(&self, row: Row) -> LeaseEnd {
         let done = self.shard.lease.snapshot().standing.checkpoint;
         let done = done.as_ref().map_or("none", Checkpoint::as_str);

@@ -6,7 +6,8 @@
 //!
 //! The *resume point* spares the next run the empty pages after the checkpoint. It has an iterator, the time up to
 //! which the shard is empty (`empty_at`), and when that was observed (`told_at`). A *bounded read* ends at an arrival
-//! time, and *excludes* later records: they get no index, and the checkpoint stays before the first, for a later run.
+//! time, and *excludes* later records: they get no index, and the checkpoint stays before the first, for a later run. A
+//! partition key is *parked* once a record of it was given up; its later records are given up too, to keep the order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -17,16 +18,14 @@ use crate::record::position::BoundedRead;
 use crate::record::{Record, SequenceNumber};
 use crate::time::Timestamp;
 
-/// An item's position in its shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
-    /// Counted from 0, in shard order.
+    /// The item's position in shard order, counted from 0 under each lease.
     pub(crate) index: u64,
     /// Whether this item completes its Kinesis record. False for every user record of an aggregate but the last.
     pub(crate) last: bool,
 }
 
-/// The reader's position.
 #[derive(Clone, Debug)]
 pub(crate) struct ReaderPosition {
     /// The index of the next item.
@@ -44,6 +43,7 @@ pub(crate) struct ReaderPosition {
 /// The position before which every item is done. It only advances, and never past the shard's end.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Watermark {
+    /// `None` until it first moves under this lease. `checkpoint_at` is the arrival time of its record.
     checkpoint: Option<Checkpoint>,
     checkpoint_at: Option<Timestamp>,
     since: Option<Timestamp>,
@@ -51,22 +51,22 @@ pub(crate) struct Watermark {
     partial: Option<Partial>,
     /// The resume point. Everything before it is done.
     resume: Option<Resume>,
-    /// When the first record after the checkpoint began waiting. Cleared once this run passes that record.
+    /// When the first record after the checkpoint began waiting, which gives the lag. Cleared once that record is done.
     waits_since: Option<Timestamp>,
     /// The lowest index that is not done.
     next_index: u64,
     /// The index of the first item after a record that a bounded read excluded. The checkpoint stays before that
     /// record, even if later items are done.
     after_excluded: Option<u64>,
-    /// The completed ranges above `next_index`, as start and exclusive end. When keys alternate between lanes, each
-    /// user record of a large aggregate is a range of its own.
+    /// The completed ranges above `next_index`, as start and exclusive end. When keys alternate between lanes (the
+    /// shard's concurrent queues), each user record of a large aggregate is a range of its own.
     done_ranges: BTreeMap<u64, u64>,
     /// The records that the watermark can advance to at the end of a range, by item index: a complete record under its
     /// last item, a partial one under its lowest noted item.
     done_records: BTreeMap<u64, DoneRecord>,
     /// Failed attempts, by the index of the failed batch's first item.
     attempts: BTreeMap<u64, Attempts>,
-    /// When this or an earlier run first had no time left to start the batch after the watermark.
+    /// When any run first had no time left to start the batch after the watermark. Cleared when the position moves.
     left_at: Option<Timestamp>,
     /// The reader's position, while it is ahead of the watermark.
     reader: Option<ReaderPosition>,
@@ -98,13 +98,12 @@ impl DoneRecord {
 }
 
 impl Watermark {
-    /// The index of the first item that is not done.
     pub(crate) fn next_index(&self) -> u64 {
         self.next_index
     }
 
-    /// Creates a watermark from the stored `progress`. `since` is the shard's start time, if it was opened at a
-    /// timestamp. Records with a key in `parked` are not handled.
+    /// Creates a watermark from the `progress` that the row stores beyond its checkpoint. `since` is the shard's start
+    /// time, if it was opened at a timestamp.
     pub(crate) fn new(
         since: Option<Timestamp>,
         progress: Progress,
@@ -114,6 +113,7 @@ impl Watermark {
         let Progress { partial, mut resume, attempts } = progress;
 
         // The row keeps these two times inside `resume` and `attempts`, but they are cleared at other moments.
+        // `standing` puts them back. A value that is the default without its time held nothing else, and is dropped.
         let waits_since = resume.as_mut().and_then(|resume| resume.waits_since.take());
         let resume = resume.filter(|resume| *resume != Resume::default());
         let left_at = attempts.and_then(|attempts| attempts.left_at);
@@ -147,7 +147,7 @@ impl Watermark {
         }
     }
 
-    /// Marks `items` as done, and advances the watermark if possible.
+    /// Marks `items` as done, and advances the watermark if possible. They must be in shard order, and may have gaps.
     pub(crate) fn mark_done<'a>(&mut self, items: impl Iterator<Item = (Mark, &'a Record)>) {
         let ceiling = self.after_excluded.unwrap_or(u64::MAX);
 
@@ -269,7 +269,6 @@ impl Watermark {
         }
     }
 
-    /// The index of the first item after a record that a bounded read excluded.
     pub(crate) fn after_excluded(&self) -> Option<u64> {
         self.after_excluded
     }
@@ -352,7 +351,6 @@ impl Watermark {
         }
     }
 
-    /// The parked partition keys.
     pub(crate) fn parked(&self) -> Arc<BTreeSet<String>> {
         self.parked.clone()
     }
@@ -378,12 +376,10 @@ impl Watermark {
         }
     }
 
-    /// The failed attempts of the batch that starts at `index`.
     pub(crate) fn attempts(&self, index: u64) -> Attempts {
         self.attempts.get(&index).copied().unwrap_or_default()
     }
 
-    /// Sets the failed attempts of the batch that starts at `index`.
     pub(crate) fn set_attempts(&mut self, index: u64, attempts: Attempts) {
         if attempts == Attempts::default() {
             self.attempts.remove(&index);
@@ -416,8 +412,11 @@ impl Watermark {
         resume.goes_on = goes_on;
     }
 
-    /// The state to store in the lease row.
+    /// The state to store in the lease row. A `checkpoint` or `since` of `None` leaves the row's value unchanged, while
+    /// a `None` inside `progress` removes it. `failure` is the error that ended the work on the shard: the watermark
+    /// does not know it, and `HeldLease::snapshot` fills it in.
     pub(crate) fn standing(&self) -> Standing {
+        // Only the next batch's attempts are stored. The row keeps `left_at` in them, and `waits_since` in `resume`.
         let tried = self.attempts.get(&self.next_index).copied().unwrap_or_default();
         let attempts = Attempts { left_at: self.left_at, ..tried };
         // The next run would charge these attempts to the excluded record, which follows the checkpoint.
