@@ -51,21 +51,22 @@ use crate::util::truncate::{ONE_NAME, cut};
 const NO_THREAD: &str = "the handlers of other shards block all handler threads, so this shard's never ran; \
      its records are left for the next run";
 
-/// An acquired shard, ready to be worked on.
 pub(super) struct Worker {
     pub(super) context: Arc<Context>,
     pub(super) cursors: Arc<dyn CursorFactory>,
     pub(super) stream: Arc<OpenStream>,
     pub(super) id: Arc<str>,
-    /// The parked partition keys, from its row or its parents'.
+    /// The partition keys whose records are given up because an earlier one was, from the shard's row or its parents'.
     pub(super) parked: BTreeSet<String>,
     pub(super) hash_range: Option<HashRange>,
     pub(super) is_closed: bool,
+    /// The acquisition's result: the lease, and the row as it was then.
     pub(super) taken: Taken,
     /// When the acquisition was sent. The lease counts from then.
     pub(super) sent: Moment,
     /// `None` if nothing is left to read.
     pub(super) start: Option<StartPosition>,
+    /// Its `release` is cancelled, and it `is_releasing`, once the run stops or grants another run's claim.
     pub(super) control: Control,
     pub(super) claims: mpsc::UnboundedSender<ClaimSeen>,
 }
@@ -73,7 +74,7 @@ pub(super) struct Worker {
 impl Worker {
     /// Reads, handles and renews, and finally releases the shard.
     pub(super) async fn work(self, shard: Arc<HeldShard>) -> ShardReport {
-        // The first records stay blocked in the row until they are done.
+        // If the row says that the first records keep failing (`blocked`), it goes on saying so until they are done.
         if let Some(blocked) = self.taken.lease.inherited.blocked.clone() {
             shard.lease.set_blocked(0, blocked);
         }
@@ -96,6 +97,7 @@ impl Worker {
         };
 
         self.prepare_release(&shard.lease, &work);
+        // With tumbling windows, the last state is saved before the release, and the one it replaces is deleted after.
         let storage = WindowStorage::of(&shard);
         if let Some(storage) = storage {
             storage.save_before_release().await;
@@ -117,26 +119,30 @@ impl Worker {
         }
 
         let report = report(self.id, self.start.map(|start| start.origin), work, lease);
-        // A stream that has stopped may have been reopened since, and has its own view of the error.
+        // `is_of_stream` makes the coordinator stop the whole stream for this error. A stream that has stopped may have
+        // been reopened since, and has its own view of the error.
         let is_of_stream = report.is_of_stream && !self.context.phases.stop.is_cancelled();
         ShardReport { was_asked: self.control.is_releasing(), is_of_stream, ..report }
     }
 
-    /// The state to pass to [`Self::work`].
+    /// Builds the state that the reader, the processors and the renewal task share, to pass to [`Self::work`].
     pub(super) fn held_shard(&self) -> HeldShard {
+        // `progress` is what the row stores beyond its checkpoint. `since` is the start time, if reading began at one.
         let (since, mut progress) = match &self.start {
             Some(start) => (start.since, start.progress.clone()),
             None => (None, self.taken.row.progress()),
         };
+        // The row still named this run with a live lease, so its last owner did not crash.
         let is_reacquired = self.taken.was_own && !self.taken.had_expired;
         if is_reacquired && let Some(attempts) = &mut progress.attempts {
             // `unended` counts calls that may have crashed. This process only lost the lease during the last one.
             attempts.unended = attempts.unended.saturating_sub(1);
         }
-        // A single crash can have many causes. A second one points to the records.
+        // `tries` counts failed calls. A single crash can have many causes, but a second one points to the records.
         let has_failed_before =
             progress.attempts.is_some_and(|attempts| attempts.tries > 0 || attempts.unended > 1);
 
+        // The idle exit counts from the arrival of the checkpoint's record, or else from the stream's first opening.
         let last_arrival = self.taken.row.passed_at().unwrap_or(self.stream.opened_at);
         let watermark = Watermark::new(since, progress, self.parked.clone());
         let Context { clock, phases, .. } = &*self.context;
@@ -178,13 +184,15 @@ impl Worker {
         // After a possible crash, recovery uses one lane, to find the batch that caused it.
         let attempts = shard.lease.watermark().attempts(0);
         let recovery = CrashTracker::start(context, &self.taken, attempts, &lanes);
-        // A batch that has failed before goes first: if it fails again, every run would repeat the other lanes' work.
+        // A batch has a `size` once it has failed or was cut off. It then goes first: if it fails again, every run
+        // would repeat the other lanes' work. Those lanes start when the guard `single_lane` is dropped.
         let batch_size = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
         let has_failed = attempts.size.is_some() && recovery.is_none();
         let single_lane =
             if has_failed { Some(lanes.use_first_lane_only(batch_size)) } else { None };
 
         let gate = Arc::new(Gate::default());
+        // The lanes share the furthest item that any has started, so that slow ones can catch up before a release.
         let front = Arc::new(Front::default());
         let (report_read_to, read_to) = oneshot::channel();
         let read_to = shard.window.is_some().then_some(read_to);
@@ -202,7 +210,8 @@ impl Worker {
             "leasehold itself, the stream's source, the clock, or one of the handler's methods,";
         let reading = Reader::read(shard.clone(), &*self.cursors, start, lanes, stop.clone());
         let reading = reading.inspect(|read| {
-            // An open tumbling window can be closed if no record is left before its end.
+            // The first lane learns the time before which no record is left, to close a tumbling window that ends by
+            // then. That is any time for a closed shard, and the end time for a read that is bounded by one (`Until`).
             let read_to = match read.end {
                 ReadEnd::Closed => Some(Timestamp::from_millis(i64::MAX)),
                 ReadEnd::Until { .. } => context.read.until,
@@ -218,7 +227,7 @@ impl Worker {
         WorkEnd { records: shard.records.get(), ..work }
     }
 
-    /// Adds to the final write whether the shard is finished or has failed.
+    /// Adds to the final write whether the shard is finished, has failed, or was read to the end time (`until`).
     fn prepare_release(&self, lease: &HeldLease, work: &WorkEnd) {
         if work.is_shard_finished() && !lease.is_lost() {
             lease.watermark().finish();
@@ -243,7 +252,6 @@ impl Worker {
     }
 }
 
-/// Runs a processor while the gate is open.
 async fn process(gate: Arc<Gate>, processor: Processor) -> ProcessEnd {
     // Panics of a handler's or destination's call are caught where it is made.
     let culprits = "leasehold itself, the clock, or one of the handler's methods,";
@@ -253,8 +261,8 @@ async fn process(gate: Arc<Gate>, processor: Processor) -> ProcessEnd {
     }
 }
 
-/// Waits for the reader and the processors, and abandons processors that outlast the run's shutdown. The result has no
-/// `processed` if a handler still blocks its thread.
+/// Waits for the reader and the processors, and abandons processors that outlast the run's shutdown. The result has the
+/// worst of the lanes' ends, or no `processed` if a handler still blocks its thread. The caller fills in `records`.
 async fn join(
     Phases { shut, end, .. }: &Phases,
     reading: impl Future<Output = Result<Read, Panicked>>,
@@ -295,8 +303,9 @@ async fn join(
                 processors.abort_all();
                 join_by = Some(Instant::now() + JOIN_TIMEOUT);
             }
-            // A task that survives its abort either blocks its thread, or has none.
+            // A task that survives its abort blocks its thread, or has none. `at(None)` never completes.
             () = at(join_by), if !processors.is_empty() => {
+                // `shut` returns whether a processor is still being polled. `shut_if_idle` above shuts only if none is.
                 let is_blocking = gate.shut();
                 processed = if is_blocking { None } else { Some(no_thread()) };
                 processors.detach_all();

@@ -1,7 +1,11 @@
 //! Builds the report of how the work on a shard ended.
 //!
 //! It has three sources: the reader, the processors that call the handler, and the lease. A lease that was `Edited` was
-//! changed manually in its row, and one that was `Abandoned` is left to expire.
+//! changed manually in its row, one that was `Abandoned` is left to expire, and the row of a `Deleted` one is gone.
+//!
+//! Processors end with a problem in three ways. `CutShort`: the run ended before a batch was done, which is no failure.
+//! `LastingFailure`: it ended while a batch kept failing, or the previous run had no time for that batch either. This
+//! fails the run, but the next owner may continue at once. `Failed`: the shard itself has failed.
 
 use std::sync::Arc;
 
@@ -14,11 +18,9 @@ use crate::report::summary::{Origin, Outcome};
 use crate::source::SourceErrorKind;
 use crate::util::panics::Panicked;
 
-/// The error for a shard whose handler cannot be stopped.
 const STUCK: &str = "the handler blocks its thread and could not be cancelled, so its shard was not released; \
      restart the process, and move blocking work to `spawn_blocking`";
 
-/// The result of the work on a shard.
 #[derive(Debug)]
 pub(crate) struct ShardReport {
     pub(crate) shard: Arc<str>,
@@ -26,6 +28,7 @@ pub(crate) struct ShardReport {
     pub(crate) from: Option<Origin>,
     pub(crate) records: u64,
     pub(crate) checkpoint: Option<String>,
+    /// How far the reader was behind the shard's newest record, if known.
     pub(crate) behind_ms: Option<u64>,
     pub(crate) error: Option<Problem>,
     /// Whether the shard had no new records, and should not be read again in this run.
@@ -34,7 +37,6 @@ pub(crate) struct ShardReport {
     pub(crate) stuck: bool,
     /// Whether the error affects the whole stream, such as a missing read permission.
     pub(crate) is_of_stream: bool,
-    /// Whether the shard's row was deleted during this run.
     pub(crate) row_deleted: bool,
     /// Whether the shard was released because the run stopped, or another run claimed it.
     pub(crate) was_asked: bool,
@@ -45,7 +47,7 @@ pub(crate) struct ShardReport {
 }
 
 impl ShardReport {
-    /// The report for a worker that ended without producing one.
+    /// The report for a worker that panicked. Nothing is known of its work, so all other fields are empty.
     pub(crate) fn failed(shard: Arc<str>, error: Problem) -> Self {
         Self {
             shard,
@@ -66,9 +68,9 @@ impl ShardReport {
     }
 }
 
-/// How reading and processing ended.
 #[derive(Default)]
 pub(super) struct WorkEnd {
+    /// `None` if the reader was never started.
     pub(super) read: Option<Result<Read, Panicked>>,
     /// `None` if a handler blocks its thread, so that its processor could not be joined.
     pub(super) processed: Option<ProcessEnd>,
@@ -95,7 +97,7 @@ impl WorkEnd {
         matches!(self.read_end_if_all_done(), Some(ReadEnd::Closed))
     }
 
-    /// Whether a bounded read of the shard is complete.
+    /// Whether the shard was read up to a set end time, and all those records are done.
     pub(super) fn is_bounded_read_complete(&self) -> bool {
         matches!(self.read_end_if_all_done(), Some(ReadEnd::Until { .. }))
     }
@@ -104,13 +106,11 @@ impl WorkEnd {
         matches!(self.read_end(), Some(ReadEnd::CaughtUp))
     }
 
-    /// Whether the whole stream cannot be read.
     fn is_of_stream(&self) -> bool {
         matches!(self.read_end(), Some(ReadEnd::Failed(error))
             if error.kind() == SourceErrorKind::Stream)
     }
 
-    /// The reader's error or panic.
     fn read_error(&self) -> Option<Problem> {
         match &self.read {
             Some(Ok(Read { end: ReadEnd::Failed(error), .. })) => Some(error.clone().into()),
@@ -124,8 +124,7 @@ impl WorkEnd {
         if self.is_of_stream() { None } else { self.problem() }
     }
 
-    /// Whether the only problem is a handler call interrupted by the run's deadline. That is reported, but is not a
-    /// failure.
+    /// Whether the only problem is a handler call cut short by the run's deadline. That is reported, but is no failure.
     fn is_only_cut_short(&self) -> bool {
         matches!(&self.processed, Some(ProcessEnd::CutShort(_))) && self.had_no_time()
     }
@@ -139,7 +138,6 @@ impl WorkEnd {
         is_late && self.read_error().is_none()
     }
 
-    /// The reader's or the handler's error.
     fn problem(&self) -> Option<Problem> {
         let handler = match &self.processed {
             Some(
@@ -150,7 +148,8 @@ impl WorkEnd {
             _ => None,
         };
         let unread = || match self.read() {
-            // A run without a single successful read has failed.
+            // A run without a single successful read has failed. `unread` is a lasting read failure or stall that was
+            // still being retried when the reader was stopped.
             Some(Read { end: ReadEnd::Stopped, unread, .. }) => unread.clone(),
             _ => None,
         };
@@ -160,7 +159,7 @@ impl WorkEnd {
 }
 
 /// Combines the results of the work and of the lease into the shard's report. `from` is where reading started, and
-/// `None` if nothing was left to read.
+/// `None` if nothing was left to read. `was_asked` is left false for the caller to set.
 pub(super) fn report(
     shard: Arc<str>,
     from: Option<Origin>,
@@ -186,8 +185,10 @@ pub(super) fn report(
     };
 
     let outcome = match lease.outcome {
+        // A stuck handler is an error even here, so the next two arms leave it to `error.is_some()`.
         LeaseOutcome::Edited if finished_manually && !stuck => Outcome::Finished,
         LeaseOutcome::Lost | LeaseOutcome::Edited if !stuck => Outcome::Lost,
+        // A lost shard continues from its row. A deleted row took the checkpoint with it, which is a failure.
         LeaseOutcome::Deleted => Outcome::Failed,
         LeaseOutcome::Released if work.is_only_cut_short() => Outcome::Released,
         _ if error.is_some() => Outcome::Failed,
