@@ -66,7 +66,7 @@ impl Isolation {
         CallSlot { _ticket: self.wait_for(issue).await, alone: None }
     }
 
-    /// Waits until a call may start alone. Returns `None` if another call does not end.
+    /// Waits until a call may start alone. Returns `None`, and bars no call, if a running one does not end in time.
     pub(crate) async fn exclusive(&self) -> Option<CallSlot> {
         // New calls are barred first, or the running ones might never all have ended.
         let exclude = |state: &mut State| {
@@ -83,7 +83,8 @@ impl Isolation {
         }
 
         // The exclusion ends with the call, or after a timeout. It is kept in a task, because the call may block its
-        // thread. The extra time is for the shard's row to stop counting the call as a possible crash.
+        // thread. The call is noted in its shard's lease row beforehand as a possible crash, and `LEASE_DURATION` is
+        // extra time for that note to be taken back.
         let ended = CancellationToken::new();
         let alone = Some(ended.clone().drop_guard());
         tokio::spawn(async move {

@@ -28,8 +28,8 @@ use super::timing::{CRASH_DELAY, ISOLATION_TIMEOUT, LONGEST_RUN};
 use crate::lease::{Attempts, LEASE_DURATION, Taken};
 use crate::subscription::failure::FailurePolicy;
 
-/// What to do before a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// What to do before a call. By default it starts at once, beside others, and nothing is stored first.
 pub(super) struct CallPlan {
     pub(super) delay: Option<Duration>,
     /// Whether no other call of the process may run beside it.
@@ -51,12 +51,13 @@ pub(super) struct CrashTracker {
     crashed_lanes: u32,
     /// Routes all records through one lane, so that a crash points to one batch.
     _single_lane: DropGuard,
-    /// Makes other shards wait for this one's first call.
+    /// While it is set, other shards wait for this one's first call.
     priority: Option<Ticket>,
 }
 
 impl CrashTracker {
-    /// Starts recovery if the previous owner may have crashed. `attempts` are those of the first batch.
+    /// Starts recovery if the previous owner may have crashed: its lease `had_expired`, or the row counts a crash.
+    /// `attempts` are the first batch's. Unlike the row's, they omit a call during which this run lost the lease.
     pub(super) fn start(
         context: &Context,
         taken: &Taken,
@@ -69,17 +70,18 @@ impl CrashTracker {
             return None;
         }
 
+        // This is the subscription's failure policy, except that it always bisects if transactions are on.
         let policy = context.read.policy_for_unended_calls();
         let batch_size = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
-        // Without a retry limit the culprit is never given up, so it need not be found exactly. The page limit bounds
-        // the records that are still queued in the single lane when recovery ends.
+        // Without a retry limit the culprit is never given up, so it need not be found exactly, and one lane's time is
+        // enough. The page limit bounds the records that are still queued in the single lane when recovery ends.
         let (crashed_lanes, page_limit) = match policy.retries {
             None => (1, batch_size),
             Some(_) => (context.read.lanes.get(), batch_size.saturating_mul(10)),
         };
 
-        // Other shards wait for a suspect batch, or their calls would crash with it. After two crashes it is delayed
-        // instead, so that they progress.
+        // A batch `may_have_crashed` if it counts a crash, or is being bisected. Other shards wait for such a batch, or
+        // their calls would crash with it. After two crashes it is delayed instead, so that they progress.
         let goes_first = attempts.unended < 2 && policy.may_have_crashed(attempts);
         let priority = if goes_first { Some(context.isolation.reserve()) } else { None };
         Some(Self::new(crashed_lanes, lanes.use_first_lane_only(page_limit), priority))
@@ -97,7 +99,8 @@ impl CrashTracker {
         }
     }
 
-    /// Plans the next call, of `len` records with these attempts. `spare` is the time that the run has beyond the call.
+    /// Plans the next call, of `len` records with these attempts. `spare` is the time that the run has beyond the call,
+    /// and `None` without a deadline. A delay takes at most half of it.
     pub(super) fn plan_call(
         &mut self,
         policy: &FailurePolicy,
@@ -126,6 +129,7 @@ impl CrashTracker {
         // Two crashes identify the culprit. It runs alone again only if further crashes may get it given up.
         let needs_proof = policy.retries.is_some() || attempts.unended < 2;
         let is_alone = needs_proof && policy.may_have_crashed(attempts);
+        // `started` counts the call as one more crash or, if the policy bisects, halves a batch of several records.
         CallPlan { delay, is_alone, record: Some(policy.started(attempts, len)) }
     }
 
@@ -141,7 +145,6 @@ impl CrashTracker {
         self.next_recorded = self.calls;
     }
 
-    /// Whether other shards are waiting for this one's first call.
     pub(super) fn has_priority(&self) -> bool {
         self.priority.is_some()
     }
