@@ -26,7 +26,7 @@ pub(crate) enum Operation {
     FirstRead,
     /// Reading a shard, after a page has arrived.
     Read,
-    /// Handling, committing or giving up a lane's next records.
+    /// Handling, committing or giving up the next records in one of a shard's queues.
     Batch,
 }
 
@@ -46,7 +46,8 @@ impl Operation {
 
     /// Whether `evidence` shows a lasting failure of this operation. The first arm that matches applies.
     ///
-    /// Some limits shrink to a quarter or a half of a short run, which could otherwise never fail.
+    /// `LASTING_FAILURE` is 5 s, and `LASTING_CONTENTION` 60 s. `run.scaled(limit, n)` caps a limit at 1/n of the run,
+    /// since a short run could otherwise never fail. `run.total` is the run's length, and `None` without a deadline.
     fn has_lasted(self, evidence: Evidence<'_>, run: &RunSettings) -> bool {
         use Evidence::{Failures, Unanswered};
         let quarter = run.scaled(LASTING_FAILURE, 4);
@@ -54,7 +55,7 @@ impl Operation {
         match (self, evidence) {
             // Reads of a row may be far apart, so the time since the last failure shows nothing.
             (Self::RowRead, Failures(streak)) => streak.span() >= quarter,
-            // Not shortened in a short run: shards that share an item are healthy as long as each commits now and then.
+            // Not shortened in a short run: shards that share a table item are healthy if each commits now and then.
             (Self::Batch, Failures(streak)) if is_conflict(&streak.problem) => {
                 streak.age() >= LASTING_CONTENTION
             }
@@ -63,7 +64,7 @@ impl Operation {
             (Self::Batch, Failures(streak)) => streak
                 .first_error_at
                 .is_some_and(|first| streak.last_at > first && first.elapsed() >= quarter),
-            // A run that has read nothing must fail, even if it was only throttled (§no-silent-failure).
+            // A run that has read nothing must fail on any error of the service, even throttling (§no-silent-failure).
             (Self::FirstRead, Failures(streak))
                 if matches!(streak.problem.cause(), Cause::Source(_)) =>
             {
@@ -97,7 +98,6 @@ pub(crate) struct FailureTracker {
     logged_at: Option<Instant>,
 }
 
-/// Failures without a success between them.
 #[derive(Clone, Debug)]
 pub(crate) struct Streak {
     first_at: Instant,
@@ -108,7 +108,6 @@ pub(crate) struct Streak {
 }
 
 impl Streak {
-    /// The time from the first failure until now.
     fn age(&self) -> Duration {
         self.first_at.elapsed()
     }
@@ -128,7 +127,6 @@ impl Streak {
 }
 
 impl FailureTracker {
-    /// Records a failure.
     pub(crate) fn record(&mut self, problem: impl Into<Problem>) {
         self.record_since(Instant::now(), problem);
     }
@@ -163,7 +161,6 @@ impl FailureTracker {
         self.streak.as_ref().map(|streak| &streak.problem)
     }
 
-    /// The time since the first failure.
     pub(crate) fn age(&self) -> Duration {
         self.streak.as_ref().map_or(Duration::ZERO, Streak::age)
     }

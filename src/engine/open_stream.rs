@@ -24,7 +24,6 @@ pub(crate) struct OpenStream {
     described: Mutex<LatestDescription>,
 }
 
-/// The stream's latest description.
 struct LatestDescription {
     at: Instant,
     row: StreamRow,
@@ -44,7 +43,8 @@ impl LatestDescription {
 }
 
 impl OpenStream {
-    /// `row` is the stream's own row, and `description` arrived `at` that instant.
+    /// `row` is the stream's own row in the lease table, into which the caller has merged the ARN and `opened_at`. An
+    /// ARN that the service never reported stays empty. `description` arrived `at` that instant.
     pub(crate) fn new(
         name: &StreamName,
         store: Arc<dyn LeaseStore>,
@@ -56,6 +56,7 @@ impl OpenStream {
         let opened_at = row.opened_at.unwrap_or_default();
         let now = description.server_time.unwrap_or_else(|| store.now());
         Self {
+            // A DynamoDB table's name is pinned to the ARN of the described stream. A Kinesis name has no such form.
             name: name.pinned(&description.arn).unwrap_or_else(|| name.clone()),
             arn,
             opened_at,

@@ -19,7 +19,7 @@ pub(crate) struct RunSettings {
     pub(crate) idle_exit: Option<Duration>,
     /// Whether it was started after a crash, to acquire the leases that then expire.
     pub(crate) is_recovery_run: bool,
-    /// The most working runs, if this is a relay that scales out.
+    /// The most working runs, if this is a relay that scales out. One that only catches up never does.
     pub(crate) max_runs: Option<usize>,
     /// Whether it applies to be the permanent standby: the idle run that stays in case an owner stops.
     pub(crate) keeps_standby: bool,
@@ -27,18 +27,18 @@ pub(crate) struct RunSettings {
     pub(crate) is_local: bool,
     /// The planned length of this run.
     pub(crate) total: Option<Duration>,
-    /// The usual length of the runs that follow it.
+    /// The usual length of the runs that follow it. It exceeds `total` only in a shorter run, such as a manual one.
     pub(crate) usual: Option<Duration>,
     /// When it stops reading the stream and releases its shards.
     pub(crate) stop_at: Option<Instant>,
     /// The planned phases of the whole run's shutdown.
     pub(crate) ends: Option<Ends>,
-    /// The seed of its random choices.
     pub(crate) seed: u64,
 }
 
 impl RunSettings {
-    /// The settings of a run that begins now.
+    /// The settings of a run that begins now. `run` has the options that the user chose, and `ends` the times of its
+    /// shutdown phases if it has a deadline. `ends.deadline` is when it must have returned.
     pub(crate) fn new(run: &Run, ends: Option<&Ends>) -> Self {
         let now = Instant::now();
         let total = ends.map(|ends| ends.deadline.saturating_duration_since(now));
