@@ -21,7 +21,6 @@ use crate::time::Timestamp;
 /// the shard is reopened at the horizon, and records that are done are dropped.
 const EXPIRED_LAG_TENTHS: u32 = 9;
 
-/// A stretch of a shard that has expired unread.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Gap {
     /// The last record before the gap, and the time up to which the shard was done.
@@ -64,7 +63,7 @@ enum Suspicion {
     AtHorizon(Option<Timestamp>),
 }
 
-/// The gap detector of one shard.
+/// The gap detector of one shard. `stream` knows the retention, and its `now(None)` estimates the service's clock.
 pub(crate) struct GapDetector {
     stream: Arc<dyn StreamFacts>,
     suspicion: Suspicion,
@@ -95,7 +94,6 @@ impl GapDetector {
         self.suspicion != Suspicion::None
     }
 
-    /// Call once a page has shown whether there is a gap.
     pub(crate) fn clear_suspicion(&mut self) {
         self.suspicion = Suspicion::None;
     }
@@ -153,6 +151,7 @@ impl GapDetector {
     ///
     /// The page came at `now` and starts with `first`. `after` is the newest record that was fetched or done before it.
     /// `read_to` is how far the shard is read with it, and `is_all_read` means that the shard has no further records.
+    /// `now` is by the service's clock, which can be `CLOCK_RESOLUTION` too early, so `is_retained` allows for that.
     pub(crate) fn on_page(
         &mut self,
         after: Option<&SequenceNumber>,
@@ -174,7 +173,8 @@ impl GapDetector {
             Suspicion::AtHorizon(done_at) => done_at,
         };
 
-        // Records can follow an empty page. So it settles nothing until the shard is read past the position.
+        // Records can follow an empty page. So it settles nothing until the shard is read past the position: up to a
+        // later `time`, or to its newest record (`is_all`).
         let is_past_position = read_to
             .is_some_and(|read| read.is_all || done_at.is_none_or(|done_at| read.time > done_at));
         if first.is_none() && !is_all_read && !is_past_position {

@@ -31,7 +31,7 @@ use super::{Opening, Retrieved, ShardPhase, Start, StreamFacts};
 use crate::record::{Record, SequenceNumber};
 use crate::time::Timestamp;
 
-/// A validated reply.
+/// A validated reply. `overflow` did not fit in memory and is read again, and `malformed` names a fault in the reply.
 pub(super) struct ArrivedPage {
     /// The records, in order and without duplicates.
     pub(super) records: Vec<Record>,
@@ -58,13 +58,12 @@ pub(super) struct Movement {
     pub(super) follows_tip: bool,
 }
 
-/// Where to open a shard.
 pub(super) enum OpenAt {
     Start(Start),
     Record(SequenceNumber),
 }
 
-/// What is known of one shard while it is read.
+/// The state of one shard. `evidence` says whether its source reports a `Lag`, or only `EmptyPages` suggest the tip.
 pub(super) struct ShardTracker {
     facts: Arc<dyn StreamFacts>,
     evidence: TipEvidence,
@@ -99,7 +98,7 @@ impl ShardTracker {
         }
     }
 
-    /// The time by the service's clock. `reported` is the time in the reply just received, if any.
+    /// The time by the service's clock. `reported` is the time in the reply just received; without one it is estimated.
     pub(super) fn now(&self, reported: Option<Timestamp>) -> Timestamp {
         self.facts.now(reported)
     }
@@ -148,7 +147,6 @@ impl ShardTracker {
         self.confirmation.wanted = if self.evidence == TipEvidence::Lag { None } else { time };
     }
 
-    /// Call when the shard has a new iterator.
     pub(super) fn on_open(&mut self) {
         self.tip.on_open();
     }
@@ -167,6 +165,7 @@ impl ShardTracker {
         if !self.gaps.is_probing() {
             return false;
         }
+        // Only a probe before the first fetched record has such a checkpoint. `advance` settles any other probe.
         let (Some(checkpoint), Some(first), Some(last)) =
             (self.position.probed_checkpoint(), records.first(), records.last())
         else {
@@ -195,7 +194,7 @@ impl ShardTracker {
         }
     }
 
-    /// Advances over a reply. The caller knows when more can be fetched, and sets [`Retrieved::more`].
+    /// Returns the page for the reader. The caller knows when more can be fetched, and sets [`Retrieved::more`].
     pub(super) fn advance(&mut self, page: ArrivedPage) -> (Retrieved, Movement) {
         let ArrivedPage {
             records,
@@ -231,6 +230,8 @@ impl ShardTracker {
             is_dead_end: continuation == Continuation::Unknown,
             at,
         };
+        // `read_to` is the time up to which the shard is now read, if known. The tip is `NotReached`, `Presumed`
+        // (probably reached) or `Confirmed`, in that order. `confirmation` counts empty pages for `confirm_up_to`.
         let read_to = self.tip.on_reply(observation, Instant::now());
         let tip = self.tip.tip(read_to, self.evidence);
         self.confirmation.on_page(records.is_empty() && has_iterator, at);
@@ -251,6 +252,7 @@ impl ShardTracker {
         let is_all_read = has_ended || (!reports_lag && tip == Tip::Confirmed);
         let gap =
             self.gaps.on_page(self.position.last(), records.first(), read_to, is_all_read, at);
+        // `after` is the previous position, up to which the reader drops repeated records. An empty page has none.
         let after = self.position.advance(last, read_to, at);
 
         // Reading goes on at full pace while a confirmation is pending or a gap is undecided. A run that presumed the
@@ -264,7 +266,9 @@ impl ShardTracker {
             confirmed_to: self.confirmation.reached,
             phase: match continuation {
                 Continuation::Ended => ShardPhase::Ended,
+                // `Circle` returned the request's own iterator, and `Unknown` is a dead end. Later pages settle both.
                 Continuation::Circle | Continuation::Unknown => ShardPhase::Unclear,
+                // `Truncated` has no usable iterator, but reading continues after its last record.
                 Continuation::Next(()) | Continuation::Truncated if self.is_closed => {
                     ShardPhase::Closed
                 }
@@ -292,21 +296,22 @@ impl ShardTracker {
     }
 
     /// Resolves a dead end, using a listing made after it. `is_dropped` means that the iterator will not be retried.
-    /// Returns an empty page to report, unless the shard is closed and must be read again.
+    /// Returns an empty page that moves no position, or `None` if the shard is closed and must be read again.
     pub(super) fn resolve_dead_end(
         &mut self,
         is_listed_closed: bool,
         is_dropped: bool,
     ) -> Option<Retrieved> {
         self.is_closed |= is_listed_closed;
+        // The tip tracker remembers the first dropped iterator of a closed shard, and returns true for the second.
         let has_ended = self.tip.resolve_dead_end(is_listed_closed && is_dropped);
         let at = self.facts.now(None);
         if is_listed_closed && !has_ended {
-            // The end needs the dead ends of two iterators, because nothing is read after it.
+            // One faulty iterator must not end the shard, because nothing is read after its end.
             return None;
         }
 
-        // The end of the shard settles a suspected gap: no record is left after it.
+        // This page has no first record and no `read_to`, so only the shard's end can settle a suspected gap.
         let gap = self.gaps.on_page(self.position.last(), None, None, has_ended, at);
         Some(Retrieved {
             records: Vec::new(),
@@ -328,6 +333,8 @@ impl ShardTracker {
     /// Prepares to reopen a stalled shard at its position. If that has not helped before and the position has expired,
     /// it is reopened at the horizon.
     pub(super) fn resolve_stall(&mut self, lag: Duration) {
+        // `times` counts the reopenings without progress, including this one. `on_stall` judges expiry by the
+        // position's time, or by `lag` if that is unknown, and refuses if the shard is already opened at the horizon.
         let times = self.tip.resolve_stall();
         let at_horizon =
             if times > 1 { self.gaps.on_stall(self.position.at(), lag) } else { false };

@@ -8,7 +8,6 @@ use crate::source::timing::CLOCK_RESOLUTION;
 use crate::source::tracker::tip::{ReadTo, after_silence};
 use crate::time::Timestamp;
 
-/// How far a shard has been fetched.
 #[derive(Debug)]
 pub(super) struct ReadPosition {
     /// Where to open the shard until a record has been fetched.
@@ -88,7 +87,6 @@ impl ReadPosition {
         self.last.as_ref()
     }
 
-    /// The time of the position, if known.
     pub(super) fn at(&self) -> Option<Timestamp> {
         self.at
     }
@@ -99,7 +97,8 @@ impl ReadPosition {
     }
 
     /// Advances over a page that came `at` that time, and whose `last` record has this number and arrival time. If it
-    /// has records, returns the newest record that was fetched or done before it.
+    /// has records, returns the newest record that was fetched or done before it. `read_to` is the time up to which the
+    /// shard is read with this page, or `None` if the replies do not show that.
     pub(super) fn advance(
         &mut self,
         last: Option<(&SequenceNumber, Option<Timestamp>)>,
@@ -109,6 +108,7 @@ impl ReadPosition {
         if let Some(read_to) = read_to {
             self.at = Some(read_to.time);
             if last.is_none() {
+                // The result is somewhat before `read_to.time`, and well before `at`, as records can show up late.
                 self.after_silence = Some(after_silence(read_to.time, at));
             }
         }

@@ -70,7 +70,6 @@ impl ReadTo {
     }
 }
 
-/// The state of a shard after its latest reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::source) enum TipState {
     /// It has, or may have, more records.
@@ -95,13 +94,11 @@ pub(in crate::source) struct Observation<'a> {
     /// The reported lag, if the reply is consistent.
     pub(in crate::source) lag: Option<Duration>,
     pub(in crate::source) has_iterator: bool,
-    /// Whether it has neither a next iterator nor children.
     pub(in crate::source) is_dead_end: bool,
     /// When it came, by the service's clock.
     pub(in crate::source) at: Timestamp,
 }
 
-/// The state machine of one shard.
 #[derive(Debug)]
 pub(in crate::source) struct TipTracker {
     state: TipState,
@@ -169,12 +166,10 @@ impl TipTracker {
         }
     }
 
-    /// Whether this record has been received before.
     pub(in crate::source) fn has_received(&self, record: &SequenceNumber) -> bool {
         self.newest.as_ref().is_some_and(|newest| record <= newest)
     }
 
-    /// Call when the shard has a new iterator.
     pub(in crate::source) fn on_open(&mut self) {
         self.silence = Silence::default();
         self.dead_ends = 0;
@@ -203,6 +198,7 @@ impl TipTracker {
         let read_to = self.silence.add(reply)?;
 
         // Reading well past a dead iterator disproves it: a shard can be empty for days and have records after that.
+        // Arrival times can step back by `ARRIVAL_SKEW`, so a smaller advance proves nothing.
         let is_well_past = self.empty_to.is_none_or(|to| read_to.time >= to + ARRIVAL_SKEW);
         if !self.had_dead_iterator || is_well_past {
             self.had_dead_iterator = false;
@@ -285,8 +281,8 @@ impl Silence {
         let agreed_lag = previous_lag.max(lag);
         let time = (previous_at - previous_lag).min(page.at - lag);
 
-        // A service that has lost the position reports a steady or growing lag, so the lag must have fallen. A fall
-        // below `ARRIVAL_SKEW` is of no use to a later run, which reopens the shard that much earlier.
+        // A service that has lost the position reports a steady or growing lag, so the lag must have fallen. A later
+        // run reopens the shard `ARRIVAL_SKEW` earlier, as arrival times can step back, so a smaller fall is of no use.
         let first_lag = *self.first_lag.get_or_insert(agreed_lag);
         let has_fallen = agreed_lag.saturating_add(ARRIVAL_SKEW) <= first_lag;
         let is_all = agreed_lag.is_zero();
