@@ -5,7 +5,9 @@
 //! parent or child change.
 //!
 //! A shard is *absent* if the last listing omitted it, which does not prove that it has expired: listings can be stale.
-//! A *bounded read* ends at a given arrival time, its *bound*. A *row* is a shard's item in the lease table.
+//! A *bounded read* ends at a given arrival time, its *bound*. A *row* is a shard's item in the lease table. A
+//! *dangling* parent is named by a child, but has no listing entry. The *threshold* (`confirmed_after`) is how long
+//! listings must omit a shard before it can count as expired. `Rows` gives the rows as they were last read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +27,7 @@ struct ShardFacts {
     is_unreadable: bool,
     has_position: bool,
     is_finished: bool,
-    /// Leasehold has started the shard.
+    /// The row shows that leasehold has started the shard. Another consumer's checkpoint does not count.
     is_started: bool,
     /// The shard has been read to the end of a bounded read.
     is_read_to_bound: bool,
@@ -33,14 +35,16 @@ struct ShardFacts {
     continues_in_children: bool,
     /// The shard was not known to be finished when this run started one of its children.
     is_bypassed: bool,
-    /// The shard is missing from the last listing, but cannot have expired.
+    /// The shard is absent, but cannot have expired: it is being read, or its row has a time within the last day.
     must_exist: bool,
+    /// The shard has been absent for long enough, its row was read, and `must_exist` does not hold.
     is_expired: bool,
     /// The shard has been missing for longer than the threshold, and no consumer is reading it.
     is_long_missing: bool,
 }
 
 impl ShardFacts {
+    /// `bounds` is `None` unless the read is bounded. A shard's row records whether such a read is done with it.
     fn of(shard: &str, lineage: &Lineage, rows: &impl Rows, bounds: Option<BoundedRead>) -> Self {
         visit();
         let row = rows.row(shard);
@@ -72,18 +76,15 @@ impl ShardFacts {
     }
 }
 
-/// A shard in the lineage graph, with its marks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ShardNode {
     id: Arc<str>,
     /// Indices into `Marks::shards`, as are `children`.
     parents: Vec<usize>,
     children: Vec<usize>,
-    /// Whether all of its children are listed.
+    /// Whether it has as many known children as a closed shard must have, or the one child of a merge.
     has_all_its_children: bool,
-    /// The shard was missing from the last listing.
     is_absent: bool,
-    /// The shard is known only as the parent of another, and has no listing entry.
     is_dangling: bool,
     facts: ShardFacts,
     /// Leasehold has started a descendant, which implies that this shard was finished by then.
@@ -128,7 +129,6 @@ impl ShardNode {
     }
 }
 
-/// The shards of a lineage, with their cached marks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Marks {
     /// In topological order: each shard comes after its parents.
@@ -144,7 +144,6 @@ pub(crate) struct Marks {
     childless: BTreeSet<Arc<str>>,
 }
 
-/// Inserts the shard into the set or removes it, according to `is_in`.
 fn set_membership(set: &mut BTreeSet<Arc<str>>, shard: &Arc<str>, is_in: bool) {
     if is_in {
         set.insert(shard.clone())
@@ -156,6 +155,7 @@ fn set_membership(set: &mut BTreeSet<Arc<str>>, shard: &Arc<str>, is_in: bool) {
 impl Marks {
     /// Computes the marks of all shards. `bounds` is the range of a bounded read.
     pub(crate) fn new(lineage: &Lineage, rows: &impl Rows, bounds: Option<BoundedRead>) -> Self {
+        // The order has every shard of the lineage and every dangling parent, each after its own parents.
         let order = lineage.topological_order();
         let indices: BTreeMap<_, _> = order.iter().cloned().zip(0..).collect();
         let index = |id: &str| indices.get(id).copied();
@@ -191,7 +191,7 @@ impl Marks {
         bounds: Option<BoundedRead>,
         changed: impl Iterator<Item = &'a Arc<str>>,
     ) {
-        // The facts of an absent shard also change with time, so it is always checked.
+        // The facts of an absent shard also change with time, so it is always checked. Unknown ids have no marks.
         let to_check = changed.filter_map(|id| self.indices.get(id)).chain(&self.absent);
         let to_check: BTreeSet<_> = to_check.copied().collect();
 
@@ -328,7 +328,6 @@ impl Marks {
         &self.readable
     }
 
-    /// Listed shards that are presumed finished because a descendant was started.
     pub(crate) fn presumed_done(&self) -> impl Iterator<Item = &Arc<str>> {
         self.presumed_done.iter()
     }

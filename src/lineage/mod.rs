@@ -58,7 +58,7 @@ impl Inherited {
     }
 }
 
-/// The shards of a stream as last listed, by id.
+/// The shards of a stream as last listed, by id. `profile` says how many children a closed shard of this source has.
 #[derive(Debug, Default)]
 pub(crate) struct Lineage {
     /// The shards in the last listing, plus those that have gone missing but may still exist.
@@ -119,7 +119,6 @@ impl Absence {
 }
 
 impl Lineage {
-    /// Creates an empty lineage for this kind of stream, with this threshold for missing shards.
     pub(crate) fn new(profile: SourceProfile, expiry_evidence: ExpiryEvidence) -> Self {
         Self { expiry_evidence, profile, ..Self::default() }
     }
@@ -137,7 +136,7 @@ impl Lineage {
     }
 
     /// Applies a newer listing, which was sent and answered at these times. A finished shard that is no longer listed
-    /// is treated as expired at once.
+    /// is treated as expired at once. `rows` says which shards are finished, and which cannot have expired yet.
     pub(crate) fn with_listing(
         mut self,
         shards: Vec<Shard>,
@@ -177,7 +176,7 @@ impl Lineage {
         newer.dangling = parents.filter(|id| !newer.is_known(id)).map(Arc::from).collect();
         newer.absent.extend(newer.dangling.iter().map(|id| (id.clone(), absence_of(id))));
 
-        // A service must not remember every shard that it has ever seen.
+        // A long-running process must not remember every shard that it has ever seen.
         let shards = &newer.shards;
         let absent = &newer.absent;
         newer.bypassed.retain(|id| shards.contains_key(id) || absent.contains_key(id));
@@ -234,18 +233,15 @@ impl Lineage {
         self.bypassed.extend(bypassed);
     }
 
-    /// The total number of stored entries.
     pub(crate) fn len(&self) -> usize {
         let graph = self.shards.len() + self.children.len() + self.dangling.len();
         graph + self.absent.len() + self.bypassed.len()
     }
 
-    /// The ids of the shards in the last listing.
     pub(crate) fn listed(&self) -> impl Iterator<Item = &Arc<str>> {
         self.shards.keys().filter(|id| !self.absent.contains_key(*id))
     }
 
-    /// The listing entry of a known shard.
     pub(crate) fn listing(&self, shard: &str) -> Option<&Shard> {
         self.shards.get(shard)
     }
@@ -255,22 +251,18 @@ impl Lineage {
         self.shards.get(shard).into_iter().flat_map(Shard::parents)
     }
 
-    /// The known children of a shard.
     pub(crate) fn children(&self, shard: &str) -> impl Iterator<Item = &str> {
         self.children.get(shard).into_iter().flatten().map(|child| &**child)
     }
 
-    /// Whether the shard was in the last listing.
     pub(crate) fn is_listed(&self, shard: &str) -> bool {
         self.shards.contains_key(shard) && !self.absent.contains_key(shard)
     }
 
-    /// Whether the shard is listed, or was listed earlier and may still exist.
     pub(crate) fn is_known(&self, shard: &str) -> bool {
         self.shards.contains_key(shard)
     }
 
-    /// Parents without a listing entry, usually because they have expired. Their children still depend on their rows.
     pub(crate) fn dangling_parents(&self) -> &BTreeSet<Arc<str>> {
         &self.dangling
     }
@@ -298,6 +290,7 @@ impl Lineage {
         while let Some(id) = next.pop() {
             for parent in self.parents(id) {
                 match rows.row(parent).filter(|row| row.checkpoint.is_some()) {
+                    // `since` is the time from which that ancestor was read. Its descendants skip older records too.
                     Some(row) => inherited = inherited.and(row.since),
                     // After a split and a merge, two paths lead to one ancestor.
                     None if seen.insert(parent) => next.push(parent),
@@ -339,7 +332,6 @@ impl<R: Rows> Rows for &R {
 
 /// The lease rows as last read.
 pub(crate) trait Rows {
-    /// The shard's row, if it has one.
     fn row(&self, shard: &str) -> Option<&Row>;
 
     /// Whether the last scan failed to read the row.
