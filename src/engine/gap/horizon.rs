@@ -28,7 +28,6 @@ impl Horizon {
         Self { period, initial_reach, described_at: Instant::now(), arrival_beyond_reach: None }
     }
 
-    /// The age of the oldest records that the stream can have now.
     pub(crate) fn reach(&self) -> Duration {
         self.period.min(self.initial_reach.saturating_add(self.described_at.elapsed()))
     }

@@ -2,7 +2,8 @@
 //!
 //! Kinesis answers an expired position in one of two ways: it rejects it, or it silently starts at the oldest record.
 //! So a position that is older than the [`Horizon`] is only *suspected*. The source opens the shard just
-//! before the last record that was read. If that record is still there, nothing after it was lost.
+//! before the last record that was read. If that record is still there, nothing after it was lost. A *row* is an item
+//! in the lease table, and a *bounded read* is one that ends at the arrival time `until`.
 
 mod horizon;
 mod wanted;
@@ -34,16 +35,17 @@ fn count_and_log(context: &Context, shard: Option<&str>, gap: &dyn Display) {
 /// What a reader knows, when it opens a shard, for judging a gap there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GapTerms {
+    /// The time from which the shard's records are wanted. If it is unknown, `may_have_expired` is true.
     pub(crate) wanted_from: WantedFrom,
     /// Whether no row shows that the shard was read, and the likely reason is that its row was deleted. Failing on
     /// that would fail every run.
     pub(crate) may_have_lost_row: bool,
 }
 
-/// Reports a gap in a shard.
+/// Counts and logs a gap that the source has found in a shard, unless none of the expired records was wanted.
 ///
 /// # Errors
-/// If the subscription is set to fail on a gap.
+/// If the subscription is set to fail on a gap. The error stops only this shard.
 pub(super) fn report_in_shard(
     context: &Context,
     stream: &dyn StreamFacts,
@@ -51,9 +53,10 @@ pub(super) fn report_in_shard(
     gap: &Gap,
     terms: GapTerms,
 ) -> Result<(), SourceError> {
-    // No record of the shard was read before the gap.
+    // `after` is the last record read before the gap, and `done_at` is the time up to which the shard was done.
     let is_at_start = gap.after.is_none();
-    // A table's shards expire all day long. That loses nothing if the reader only wants later records.
+    // The shards of a DynamoDB stream expire all day long. That loses nothing if the reader only wants later records.
+    // `now(None)` estimates the service's clock, by which records expire, without a reply at hand.
     let is_unwanted = is_at_start
         && gap.done_at.is_none()
         && !terms.wanted_from.may_have_expired(stream.retention(), stream.now(None));
@@ -66,6 +69,7 @@ pub(super) fn report_in_shard(
         count_and_log(context, Some(shard), &gap);
     } else if context.read.on_gap == OnGap::Fail {
         context.counters.gaps.add(1);
+        // `tool_advice` omits this command if the leases are in a store that the command-line tool cannot edit.
         let reset = format!("run {}, or ", accepting_command(shard));
         let text = format!(
             "stopped reading {shard} of {}, because records may be lost: {gap}; to accept the loss, \
@@ -80,7 +84,7 @@ pub(super) fn report_in_shard(
     Ok(())
 }
 
-/// A reset of the whole stream would repeat the records of the shards that have no gap.
+/// The command that accepts a loss. It names shards, as a reset of the whole stream would repeat the others' records.
 fn accepting_command(shards: &str) -> String {
     format!("`leasehold reset --shard {shards} --to trim_horizon --apply`")
 }
@@ -115,10 +119,11 @@ pub(super) fn report_expired_shard(context: &Context, shard: &str, after: Option
     count_and_log(context, Some(shard), &gap);
 }
 
-/// Reports a start time that has already expired when the stream is first opened. `found` describes the stream.
+/// Reports a start time that has already expired. Only the first run to open the stream may call it: for later runs,
+/// those records may have been read in time. `found` has the stream's creation time and how long its retention `lasts`.
 ///
 /// # Errors
-/// If a bounded read would get nothing, or is set to fail on a gap.
+/// If a bounded read would get nothing, or is set to fail on a gap. A read without an end only counts and logs the gap.
 pub(super) fn check_start(
     context: &Context,
     found: &StreamRow,
@@ -126,6 +131,7 @@ pub(super) fn check_start(
 ) -> Result<(), Problem> {
     let stream = &context.stream;
     let read = &context.read;
+    // The other starts, the oldest record and the latest, ask for nothing that has expired.
     let Position::AtTimestamp(start) = read.start_at else { return Ok(()) };
     let Some(Retention { lasts, .. }) = found.retention else { return Ok(()) };
     // No record is older than its stream, so an earlier start loses nothing.

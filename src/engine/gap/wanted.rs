@@ -12,7 +12,8 @@ pub(crate) struct WantedFrom(pub(crate) Option<Timestamp>);
 
 impl WantedFrom {
     /// For a shard with this row. `reset_at` is when an operator last reset it to the trim horizon, `start_at` is the
-    /// subscription's start, and `opened_at` is when any run first opened the stream.
+    /// subscription's start, and `opened_at` is when any run first opened the stream. The time up to which the lease
+    /// row shows all records as done (`done_to`) comes first, and the shard's start counts only without it.
     pub(crate) fn of(
         row: &Row,
         reset_at: Option<Timestamp>,
@@ -22,9 +23,10 @@ impl WantedFrom {
         let start = match row.start_at {
             // A checkpoint overrides every start, so only the time that the row is done to counts.
             _ if row.checkpoint.is_some() => None,
-            // An operator has reset the shard to a time, or with 0 to the oldest record that it then had.
+            // An operator's reset sets `row.start_at` to a time, or to 0 for the shard's oldest record at that moment.
             Some(time) if time > Timestamp::default() => Some(time),
             Some(_) => reset_at,
+            // `since` is the time from which a run began to read the shard, and `time()` is `None` for `Latest`.
             // Records that had expired when the stream was first opened were reported then.
             None => row.since.or(start_at.time()).max(Some(opened_at)),
         };
