@@ -5,7 +5,9 @@
 //! renewals repeat the last position that could be stored, so they never wait for a state to be written.
 //!
 //! A *snapshot* is a position with its window. It is *storable* if its state fits in the shard's row, or was *saved* to
-//! rows of its own. A *flush* is a request to store the current position at once, for which a lane waits.
+//! rows of its own. A *flush* is a request to store the current position at once, for which a *lane* (a queue of
+//! handler calls) waits. The *watermark* is the position up to which all records are done. A window's *state* is the
+//! JSON that the handler passes from call to call, and only an `open` window has one.
 
 use std::sync::{Arc, Mutex};
 
@@ -24,7 +26,7 @@ use crate::util::sync::lock;
 #[derive(Debug, Default)]
 pub(crate) struct WindowKeeper {
     kept: Mutex<KeptWindow>,
-    /// Notified when a state should be saved or deleted.
+    /// Wakes the storage task when a state should be saved or deleted.
     work_due: Notify,
 }
 
@@ -35,7 +37,7 @@ struct KeptWindow {
     version: u64,
     /// The newest saved state, and its version.
     saved: Option<(u64, StateRows)>,
-    /// The number of snapshots taken.
+    /// The number of snapshots taken. Each is numbered by it, so that an older one never replaces a newer.
     snapshots: u64,
     /// The newest snapshot that can be stored, and when it became so. `None` until the window is loaded.
     storable: Option<(WindowSnapshot, Instant)>,
@@ -48,10 +50,10 @@ struct KeptWindow {
     garbage: Vec<StateRows>,
 }
 
-/// A position and its window.
 #[derive(Clone, Debug)]
 pub(crate) struct WindowSnapshot {
     number: u64,
+    /// The checkpoint, the shard's failure, and the *parked* keys, whose records go to the on-failure destination.
     pub(crate) standing: Standing,
     pub(crate) blocked: Option<Blocked>,
     /// The number of flushes that it covers.
@@ -122,7 +124,8 @@ impl WindowKeeper {
         lock(&self.kept).progress.clone()
     }
 
-    /// Sets the window, and calls `mark_done` for the records that it adds. No write sees one without the other.
+    /// Sets the window, and calls `mark_done`, which moves the watermark over the records that it adds. Both happen
+    /// under the lock, so no write sees one without the other, and `mark_done` must not call the keeper.
     pub(crate) fn advance(
         &self,
         lease: &HeldLease,
@@ -153,14 +156,15 @@ impl WindowKeeper {
         let is_current = kept.try_make_storable(lease);
         let (mut snapshot, storable_at) = kept.storable.clone()?;
         if !is_current {
-            // The write repeats an older position. The failure and the parked keys must still be up to date.
+            // The write repeats an older position. The shard's failure (its error and retry time) must be up to date.
             let Snapshot { standing: current, flushes, .. } = lease.snapshot();
             snapshot.standing.failure = current.failure;
-            // A key that an operator has unparked since must not be parked again.
+            // A key that an operator has unparked since must not be parked again. Keys parked since belong to a later
+            // position, and are not added. `None` leaves the row's keys unchanged.
             if let (Some(parked), Some(still)) = (&mut snapshot.standing.parked, current.parked) {
                 parked.retain(|key| still.contains(key));
             }
-            // A lane waits for a flush, or the checkpoint has lagged for long enough.
+            // Ask the storage task for a save if a lane waits for a newer flush, or the checkpoint has lagged too long.
             if flushes > snapshot.flushes || storable_at.elapsed() >= STATE_SAVE_INTERVAL {
                 kept.is_save_due = true;
                 self.work_due.notify_one();
@@ -189,7 +193,8 @@ impl WindowKeeper {
         lock(&self.kept).is_save_due
     }
 
-    /// The current state, if it has yet to be saved. Its rows count as garbage until [`Self::finish_save`].
+    /// The current state, if it has yet to be saved. `rows_for` names new rows for it, which the caller then writes.
+    /// They count as garbage until [`Self::finish_save`], so that a save that fails halfway is cleaned up.
     pub(crate) fn begin_save(
         &self,
         lease: &HeldLease,

@@ -1,6 +1,8 @@
 //! Decides which window a record belongs to, and when a window ends (§windows-never-reopen). Pure.
 //!
-//! A window opens with the first successful call for one of its records, so a period without records has no window.
+//! A window opens with the first successful call for one of its records, so a period without records has no window. A
+//! *call* gives the handler records and the window's *state*, the JSON that it returned last. A *final call* has no
+//! records, and closes the window. A `TumblingWindow` has the start, the exclusive end and the state of one call.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +28,6 @@ pub(crate) struct OpenWindow {
     pub(crate) last: SequenceNumber,
 }
 
-/// How far a shard's windows have progressed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WindowProgress {
     /// The start of the open window. If none is open, the earliest start of the next.
@@ -52,7 +53,7 @@ impl WindowProgress {
             None => self.window_at(length, arrived_at.unwrap_or(now)),
         };
 
-        // The state and the records share one event. The first record is always taken, so that the shard advances.
+        // The state and the records share one Lambda event. The first record is always taken, so the shard advances.
         let mut size = window.state_json().len();
         let belongs = |record: &&Record| {
             size += size_of(record);

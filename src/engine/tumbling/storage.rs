@@ -20,10 +20,8 @@ use crate::lease::{Checkpoint, LeaseKey, StoreError, StoreErrorKind, Taken};
 use crate::report::problem::{Cause, Problem};
 use crate::util::backoff::Backoff;
 
-/// How often a call is made while it fails with a transient error.
 const CALL_ATTEMPTS: u32 = 8;
 
-/// The stored window of one held shard.
 #[derive(Clone, Copy)]
 pub(in crate::engine) struct WindowStorage<'a> {
     shard: &'a HeldShard,
@@ -36,7 +34,8 @@ impl<'a> WindowStorage<'a> {
         Some(Self { shard, keeper: shard.window.as_ref()? })
     }
 
-    /// Loads the window in the row that was acquired. No record may be handled before that.
+    /// Gives the keeper the window in the row that was acquired. No record may be handled before that. An error ends
+    /// the shard's processor: its lease is `Lost`, it was `Stopped` without a fault, or the shard has `Failed`.
     pub(in crate::engine) async fn load(
         self,
         taken: &Taken,
@@ -45,6 +44,7 @@ impl<'a> WindowStorage<'a> {
         let lease = &self.shard.lease;
         let loaded = tokio::select! {
             biased;
+            // Work on a lease is cancelled when it is lost, and also when the run shuts down.
             () = lease.cancelled() => {
                 return Err(if lease.is_lost() { ProcessEnd::Lost } else { ProcessEnd::Stopped });
             }
@@ -53,6 +53,7 @@ impl<'a> WindowStorage<'a> {
         };
         let (progress, rows) = loaded.map_err(|error| {
             let remedy = match error.kind() {
+                // The stored window is malformed. `tool_advice` is empty if the tool cannot edit this lease store.
                 StoreErrorKind::Row => self
                     .shard
                     .context
@@ -76,9 +77,10 @@ impl<'a> WindowStorage<'a> {
         let key = taken.lease.key();
         let invalid = |what| StoreError::new(StoreErrorKind::Row, format!("row {key} {what}"));
         let partial = self.shard.lease.watermark().standing().progress.and_then(|it| it.partial);
-        // `partial` is the progress inside an aggregate, which the state includes. If this run's start has dropped it,
-        // the state would count those user records twice.
+        // `partial` is the progress inside a KPL aggregate, which the state includes. This run starts from the one in
+        // its watermark. If that has dropped the row's, the state would count those user records twice.
         let is_resumed = partial == taken.row.progress().partial;
+        // `inherited` has the row's attributes as they were acquired. A `Current` window belongs to the row's position.
         let window = match taken.lease.inherited.window.clone() {
             RowWindow::Absent => return Ok(Default::default()),
             RowWindow::Malformed => return Err(invalid("has a malformed `window`")),
@@ -93,6 +95,7 @@ impl<'a> WindowStorage<'a> {
 
         let rows = window.rows().cloned();
         let StoredWindow { start, open } = window;
+        // Between two windows there is no state, and `start` is the earliest start of the next.
         let Some((end, state)) = open else {
             return Ok((WindowProgress { start, open: None }, None));
         };
@@ -149,6 +152,7 @@ impl<'a> WindowStorage<'a> {
         let saved = tokio::select! {
             biased;
             saved = timeout(STATE_RELEASE_TIMEOUT, self.save()) => saved.ok(),
+            // `shut` is the last step of a shutdown that still leaves time to release the lease.
             () = context.phases.shut.cancelled() => None,
         };
         match saved {
@@ -201,7 +205,8 @@ impl<'a> WindowStorage<'a> {
         rows.keys(&self.shard.context.stream_key(), &self.shard.id).collect()
     }
 
-    /// Makes a call that can be repeated safely. Lease writes go first.
+    /// Makes a call to the lease store that can be repeated safely. Each attempt waits until no lease write is queued,
+    /// so that states do not delay renewals. A timeout counts as `Unavailable`, which is transient, as is a throttle.
     async fn retry<T, F>(self, call: impl Fn() -> F) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,
