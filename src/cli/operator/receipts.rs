@@ -3,6 +3,7 @@
 //! With transactions, a batch that is given up or skipped is stored as a *document*. Its *receipt*, a row in the lease
 //! table, is *issued* when the checkpoint passes the batch, and lists the records that a *redrive* has applied since.
 //! A *rewind* moves a shard back, so that runs may apply those records themselves. Each shard has a log of its rewinds.
+//! A *backfill* delivers a DynamoDB table's existing items to the handler, and has one row per stream.
 
 use std::time::Duration;
 
@@ -100,7 +101,8 @@ pub(super) fn unread_records(context: &StreamContext, row: &Row) -> Option<Rewin
 }
 
 /// Logs a rewind of the shard whose row was `seen`. Call it before moving the shard. If the move then fails, a redrive
-/// only keeps records that it could have applied; after an unlogged move, it could apply them twice.
+/// only keeps records that it could have applied; after an unlogged move, it could apply them twice. The replay begins
+/// at `start`, and leaves out the user records of the next aggregate that `partial` shows as done.
 pub(super) async fn log_rewind(
     context: &StreamContext,
     shard: &str,
@@ -110,17 +112,20 @@ pub(super) async fn log_rewind(
 ) -> Result<(), ToolError> {
     let rewind = Rewind { at: context.store.now(), start, partial };
     let old = stored_rewinds(context, shard).await?;
+    // Entries are keyed by the row's lease counter, which orders them against receipts. `with` drops the earlier
+    // entries that this one includes, and replaces one of the same counter, whose move was never written.
     let new = old.with(seen.counter, rewind);
 
     // The whole log is replaced, so the condition keeps another command's entry from being overwritten.
     let (is_unchanged, edit) = old.replacement(new.clone());
     let key = Rewinds::key(&context.stream_key(), shard);
     let condition = Condition::All(vec![is_unchanged]);
+    // The log's row is no lease, so the change to the lease attributes is empty.
     let change = Change::default();
     let edits = [edit];
     match retry(|| rows::update(&*context.store, &key, &condition, &change, &edits)).await? {
         Update::Applied(_) => Ok(()),
-        // The reply to an earlier attempt was lost.
+        // The condition failed, but the row already has the new log: the reply to an earlier attempt was lost.
         Update::Refused(Some(row)) if Rewinds::read(&row) == Ok(new) => Ok(()),
         Update::Refused(_) => {
             let text = format!("another command is moving {shard} too: see `leasehold status`");
@@ -143,7 +148,8 @@ pub(crate) async fn spent(
     let mut spent = Vec::new();
     for (key, receipt) in keys.into_iter().zip(receipts) {
         let Some(issued_at) = receipt.issue().map(|issue| issue.at) else { continue };
-        // A finished backfill already includes the records that were given up before it (§backfill-covers).
+        // A receipt is complete once a redrive has applied or deleted each of its records. A finished backfill already
+        // includes the records that were given up before it (§backfill-covers).
         let is_settled = receipt.complete_since().is_some() || backfill.covers(issued_at);
         if is_settled && issued_at + RECEIPT_LIFETIME < now {
             spent.push(key);

@@ -6,6 +6,7 @@
 //!
 //! A record is *in doubt* if a run may have applied it: its receipt was never issued, or a later *rewind* (a move of
 //! the shard to an earlier position) replays it. If a run gave it up again, it has a later *copy* with another receipt.
+//! A *redrive* passes stored batches to the handler again, and a *backfill* passes it a DynamoDB table's current items.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +44,6 @@ pub(crate) enum Uncertainty {
     Unread,
 }
 
-/// Whether a record's writes are to be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Pending,
@@ -55,7 +55,7 @@ pub(super) enum Verdict {
     Unconfirmed(Uncertainty),
 }
 
-/// A stored batch's receipt and its shard's rewinds, as last read.
+/// A stored batch's receipt and its shard's rewinds, as last read. `key` is that of the receipt's row.
 pub(super) struct Ledger<'a> {
     context: &'a StreamContext,
     shard: String,
@@ -65,20 +65,21 @@ pub(super) struct Ledger<'a> {
     applies_unconfirmed: bool,
     receipt: Receipt,
     rewinds: Rewinds,
-    /// The records that runs had yet to read when the ledger was opened.
+    /// The records that runs had yet to read when the ledger was opened, as a rewind. `None` if there are none.
     unread: Option<Rewind>,
-    /// If a run holds the shard, the arrival time from which it may have records in memory.
+    /// If a run holds the shard, the arrival time from which it may have records in memory, or 0 if that is unknown.
     held_from: Option<Timestamp>,
     /// The shard's later copies and its oldest record, which are read only for records in doubt.
     evidence: &'a mut Evidence,
     /// The id of the latest backfill when the batch was chosen.
     backfill_id: String,
-    /// The sizes of the aggregates that this redrive has unpacked.
+    /// How many user records each aggregate has that this redrive unpacked. With all of them marked, it is applied.
     pub(super) unpacked: BTreeMap<SequenceNumber, u64>,
 }
 
 impl<'a> Ledger<'a> {
-    /// Reads what is needed to judge the `records` of `document`. `evidence` is that of its shard.
+    /// Reads what is needed to judge the `records` of `document`. `list` has all documents that this redrive has found.
+    /// `evidence` is shared by the batches of one shard, and reads each of its parts only once.
     pub(super) async fn open(
         context: &'a StreamContext,
         list: &Worklist,
@@ -89,11 +90,12 @@ impl<'a> Ledger<'a> {
     ) -> Result<Self, ToolError> {
         let shard = document.shard();
         let (invocation, at) = document.given_up();
-        // A derived id is the same in every redrive of the document, so each sees the marks of the others.
+        // A document that names no receipt gets an id derived from the run that gave it up, and when. That id is the
+        // same in every redrive of the document, so each sees the marks of the others.
         let id = document.receipt().cloned().unwrap_or_else(|| ReceiptId::derived(invocation, at));
 
         // The shard's row is read before the receipt. In the other order, a run could issue the receipt and pass its
-        // records in between, and they would look passed without a receipt.
+        // records in between, and they would look passed without a receipt. The inner error is a malformed row.
         let now = context.store.now();
         let row = context.full_row(shard).await??.row;
         let mut ledger = Self {
@@ -124,7 +126,6 @@ impl<'a> Ledger<'a> {
         Ok(ledger)
     }
 
-    /// Reads the receipt and the rewinds again.
     async fn refresh(&mut self) -> Result<(), ToolError> {
         let receipt = receipts::read_receipt(self.context, &self.key);
         let rewinds = receipts::read_rewinds(self.context, &self.shard);
@@ -193,6 +194,7 @@ impl<'a> Ledger<'a> {
     }
 
     /// Marks `records` in a transaction without writes. Each attempt reads the receipt again, and is conditional on it.
+    /// `Refused` means that the receipt has changed since, and `retry` repeats the attempt after a transient error.
     async fn mark(&self, records: &[Record]) -> Result<(), ToolError> {
         if records.is_empty() {
             return Ok(());
@@ -251,6 +253,8 @@ impl Journal for Ledger<'_> {
         }
         self.require_same_backfill().await?;
 
+        // `apply` only builds the transaction, which is `Refused` if the receipt has changed. The caller commits again
+        // after a `Conflict` or an `Unanswered` request, so neither is an error here.
         let transaction =
             self.receipt.apply(self.key.clone(), records, &self.unpacked, writes.clone());
         let cancellation = match self.context.store.transact(&transaction).await {
