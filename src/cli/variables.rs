@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_read_setting_is_judged_as_the_function_judges_it() {
-        let of_changes = r#"{"Filters":[{"Pattern":"{\"eventName\":[\"INSERT\"]}"}]}"#;
+        let of_changes = r#"{"dynamodb":{"Keys":{"id":{"S":["a"]}}}}"#;
         for (stream, name, value, is_valid) in [
             ("orders", "LEASEHOLD_BATCH_SIZE", "7", true),
             ("orders", "LEASEHOLD_BATCH_SIZE", "0", false),
