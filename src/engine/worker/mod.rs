@@ -263,6 +263,7 @@ async fn process(gate: Arc<Gate>, processor: Processor) -> ProcessEnd {
 
 /// Waits for the reader and the processors, and abandons processors that outlast the run's shutdown. The result has the
 /// worst of the lanes' ends, or no `processed` if a handler still blocks its thread. The caller fills in `records`.
+/// Before `shut`, the shutdown has cancelled `stop`, which ends the reader at once, and then every handler call.
 async fn join(
     Phases { shut, end, .. }: &Phases,
     reading: impl Future<Output = Result<Read, Panicked>>,
@@ -290,7 +291,8 @@ async fn join(
                 processed = processed.map(|others| others.or_worse(lane));
             }
             result = &mut reading, if read.is_none() => read = Some(result),
-            // The last moment for a release. Processors that have no thread now are barred from ever getting one.
+            // The last moment for a release. A processor that is left either blocks a thread or waits for one. If none
+            // is on a thread, the gate bars them for good, so a release is safe. That failure outranks the lanes' ends.
             () = shut.cancelled(), if !has_shut => {
                 has_shut = true;
                 if !processors.is_empty() && gate.shut_if_idle() {

@@ -9,7 +9,7 @@
 //!
 //! | Conclusion | Evidence |
 //! |---|---|
-//! | Read up to a time | Two consecutive empty pages that report no lag, or a lag that has fallen. |
+//! | Read up to a time | Two consecutive empty pages that report a lag of zero, or one that has fallen. |
 //! | Stalled (§reopen-iterator) | No new record and no fall in the lag for [`STALL_TIMEOUT`]. A lost position looks like this. |
 //! | Ended (§ends-where-closed) | The shard is listed as closed, and two separate iterators have each led nowhere three times. |
 //!
