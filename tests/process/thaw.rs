@@ -58,13 +58,14 @@ fn landed(world: &World, thawed: Instant) -> Vec<Kind> {
     late.filter(|write| write.applied != Some(false)).map(|write| write.kind).collect()
 }
 
-/// Stops a thawed run once it has ended its lease, and asserts that it reports the loss.
-async fn assert_lease_lost(function: &Function, run: impl Future<Output = Outcome>) {
+/// Stops a thawed run once it has ended its lease, and asserts that it reports the loss. Returns the shard's outcome,
+/// which is that of the run's last lease on it.
+async fn stop_after_loss(function: &Function, run: impl Future<Output = Outcome>) -> Value {
     assert!(function.printed("lease_ended").await, "{}", function.output());
     function.terminate();
     let summary = run.await.expect("a lost lease is no failure");
     assert_eq!(summary["lost"], 1, "{summary:#}");
-    assert_eq!(summary["shards"][0]["outcome"], "lost", "{summary:#}");
+    summary["shards"][0]["outcome"].clone()
 }
 
 /// A function with a `lambda:` handler whose endpoint is `url`.
@@ -99,12 +100,13 @@ async fn thawed_in_the_middle_of_a_call(successor_ends: bool) {
 
     let thawed = thaw(&first, frozen_at).await;
     gate.open();
-    assert_lease_lost(&first, frozen).await;
+    let outcome = stop_after_loss(&first, frozen).await;
     assert_eq!(held_up.count("Invoke"), 1, "no handler call after the thaw");
     // A shard that is free again may be acquired, as by any run. Later writes belong to that new lease.
     let landed = landed(&world, thawed);
     let has_reacquired = successor_ends && landed.first() == Some(&Kind::Take);
     assert!(landed.is_empty() || has_reacquired, "writes of the old lease landed: {landed:?}");
+    assert!(outcome == "lost" || (has_reacquired && outcome == "released"), "{outcome}");
     Ledger::of(&world.dynamo_proxy.take_log()).assert_sound();
 }
 
@@ -155,7 +157,7 @@ async fn at_most_one_call_spans_a_freeze_at_full_speed() {
     let before = deliveries();
     let thawed = thaw(&first, frozen_at).await;
     put += producer.put_at_rate(500, Amount::For(secs(2))).await;
-    assert_lease_lost(&first, frozen).await;
+    assert_eq!(stop_after_loss(&first, frozen).await, "lost");
     checkpointed(&world, &put).await;
     let after = deliveries() - before;
     println!("{before} records before, {after} after the thaw");
