@@ -16,7 +16,7 @@ use handler::Workload;
 use processes::{millis, secs};
 use trial::{Backlogs, Figures, Reader, Scene, Traffic};
 
-fn scenes() -> [Scene; 10] {
+fn scenes() -> [Scene; 11] {
     let backlog = |name, workload, processes, call| Scene {
         name,
         workload,
@@ -40,7 +40,8 @@ fn scenes() -> [Scene; 10] {
     [
         backlog("counter, one process", Workload::Counter, 1, Duration::ZERO),
         backlog("counter, four processes", Workload::Counter, 4, Duration::ZERO),
-        backlog("version", Workload::Version, 1, millis(20)),
+        backlog("version, one process", Workload::Version, 1, millis(20)),
+        backlog("version, four processes", Workload::Version, 4, millis(20)),
         backlog("disjoint", Workload::PerShard, 1, millis(20)),
         live("live, default batches", &[]),
         live("live, window of 5 s", windowed),
