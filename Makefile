@@ -307,7 +307,7 @@ chaos: released ## Kill, freeze and cut off the release binary for CHAOS_SECONDS
 		$(TEST) --test chaos -- --nocapture
 
 # An earlier release, by its commit or tag.
-OLD ?= 2442090
+OLD ?= b8f25c0
 OLD_BUILD := $(TARGET)/old
 OLD_RELEASED := $(OLD_BUILD)/shard-processor-$(OLD)
 
