@@ -137,7 +137,7 @@ bare-cargo-lambda: emulator
 # These mostly wait for ticks, so each file gets a process and an emulator, and all run at once.
 E2E ?= $(basename $(notdir $(wildcard tests/e2e/test_*.py)))
 E2E_TESTS := PATH="$(BARE_CARGO_LAMBDA)/bin:$$PATH" BINARIES="$(TARGET)/debug" PYTHONPATH=tools:tests/e2e \
-	$(ISOLATED) xargs -n 1 -P 8 python -m unittest
+	$(ISOLATED) xargs -n 1 -P $(words $(E2E)) python -m unittest
 
 .PHONY: e2e
 e2e: bare-cargo-lambda built ## Run the manual's deployments on an emulator of AWS (5 min after the build; E2E=test_update for one)
@@ -384,8 +384,8 @@ examples: tools ## Run the examples against local stand-ins, and show what they 
 	$(TEST) --test process examples::$(EXAMPLE) -- --show-output --include-ignored $(if $(filter Linux,$(shell uname)),,--skip python)
 
 .PHONY: new-project
-new-project: tools emulator cargo-lambda built ## Follow the tutorials with a compiled project, and build one for Lambda (builds the AWS SDK twice more)
-	BUILD_PROJECT=1 BINARIES="$(TARGET)/debug" PYTHONPATH=tools:tests/e2e $(ISOLATED) python -m unittest test_tutorials
+new-project: tools emulator cargo-lambda built ## Follow the Rust tutorial with a compiled project, and build one for Lambda (builds the AWS SDK twice more)
+	BUILD_PROJECT=1 BINARIES="$(TARGET)/debug" PYTHONPATH=tools:tests/e2e $(ISOLATED) python -m unittest test_rust_tutorial
 	$(TEST) --test process cargo_lambda:: -- --ignored --nocapture
 
 ##### Read about it

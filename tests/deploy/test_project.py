@@ -1,4 +1,4 @@
-"""The stack of the project that `cargo lambda new` makes. tests/e2e/test_tutorials.py renders and deploys it."""
+"""The stack of the project that `cargo lambda new` makes. tests/e2e/test_rust_tutorial.py renders and deploys it."""
 
 import re
 import sys

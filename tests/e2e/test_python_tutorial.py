@@ -1,0 +1,38 @@
+"""Follows the Python tutorial, and takes its stack to production."""
+
+import contextlib
+import re
+
+import production
+from emulator import ROOT
+from tutorial import Tutorial, sections
+
+PAGE = "docs/tutorial-python.md"
+
+
+class PythonTutorial(Tutorial):
+    def test_it_leads_to_the_totals_that_it_shows(self):
+        with self.users_machine("python-tutorial"):
+            self.follow_the_page()
+
+    def follow_the_page(self):
+        page = sections(PAGE)
+        first = self.terminal(self.checkout, self.outside)
+        self.aws.step("test the handler, and run it locally")
+        self.follow(first, page.pop("Test the handler"))
+        local, *steps = page.pop("Run it locally")
+        with contextlib.ExitStack() as others:
+            self.start_stand_ins(self.home / "python-counts", local, steps, others)
+            self.follow(first, steps)
+
+        # The emulator's folder has a built function already.
+        build, *on_aws = page.pop("Deploy it to AWS")
+        self.assertIn("make build", build.command)
+        shell = self.deploy_and_repair(page, on_aws)
+        stack = production.Update(self, shell, "counts-reader", totals={"coffee": 5, "tea": 6})
+        stack.deploy_while_orders_arrive()
+        self.clean_up(page, shell, stack)
+
+    def test_the_python_tutorial_shows_the_example(self):
+        [shown] = re.findall(r"```python\n(.+?)```", (ROOT / PAGE).read_text("utf-8"), re.S)
+        self.assertEqual(shown, (ROOT / "examples/python-counts/app.py").read_text("utf-8"))

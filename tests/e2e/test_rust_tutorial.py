@@ -1,0 +1,63 @@
+"""Follows the Rust tutorial, and takes its stack to production.
+
+The project's binary is the example `rust-handler`. `make new-project` sets BUILD_PROJECT=1, which compiles it.
+"""
+
+import contextlib
+
+import prebuilt
+import production
+from emulator import LOOPBACK, ROOT, network
+from iac.project import stack as project_template
+from tutorial import BUILDS_PROJECT, Tutorial, sections
+
+PAGE = "docs/tutorial.md"
+
+
+class RustTutorial(Tutorial):
+    def test_it_leads_to_the_totals_that_it_shows(self):
+        with self.users_machine("rust-tutorial"):
+            self.follow_the_page()
+
+    def follow_the_page(self):
+        page = sections(PAGE)
+        project = self.home / "order-counts"
+        first = self.terminal(self.checkout, self.outside)
+        self.aws.step("create and test the project")
+        self.follow(first, page.pop("Create the project"))
+        expected = project_template((ROOT / "template.yaml").read_text("utf-8"), "order-counts")
+        self.assertEqual((project / "template.yaml").read_text("utf-8"), expected)
+        [test] = page.pop("Test the handler")
+        if BUILDS_PROJECT:
+            first.run("cp leasehold/Cargo.lock order-counts")
+            first.follow(test)
+        else:
+            # tests/process/examples runs the same tests.
+            first.run(test.command.removesuffix(" && cargo test"))
+
+        self.aws.step("run it locally")
+        local, watch, *steps = page.pop("Run it locally")
+        with contextlib.ExitStack() as others:
+            self.start_stand_ins(project, local, steps, others)
+            with network.listen() as free:
+                port = free.getsockname()[1]
+            for step in watch, *steps:
+                step.command += f" --invoke-port {port}" if "cargo lambda" in step.command else ""
+            prebuilt.allow_time_to_catch_up(project / "events/run.json", project / "local.env")
+            printed = self.terminal(project, self.outside).start(watch, others)
+            self.assertIn(f"{LOOPBACK}:{port}", printed, "the function must listen only on loopback")
+            # cargo-lambda announces its server before that listens.
+            self.aws.wait_for("cargo-lambda's port", lambda: prebuilt.is_listening(port))
+            self.follow(first, steps)
+
+        shell = self.deploy_and_repair(page, on_aws=page.pop("Deploy it to AWS"))
+        stack = production.Update(self, shell, "order-counts", totals={"coffee": 5, "tea": 7})
+        stack.deploy_while_orders_arrive()
+        stack.give_up_a_bad_order()
+        self.clean_up(page, shell, stack)
+
+    def test_the_readmes_commands_are_the_rust_tutorials(self):
+        readme = sections("README.md")
+        followed = [step.command for steps in sections(PAGE).values() for step in steps]
+        for step in readme["Test it locally"] + readme["Deploy"]:
+            self.assertIn(step.command, followed)
