@@ -66,6 +66,10 @@ def against_a_mapping():
     )
 
 
+def dollars(page):
+    return re.findall(r"\$(\d+(?:\.\d+)?)", text(page))
+
+
 class Cost(unittest.TestCase):
     def assert_says(self, page, expected):
         self.assertTrue(expected in text(page), f"{page} should say:\n{expected}")
@@ -76,11 +80,11 @@ class Cost(unittest.TestCase):
         self.assert_says("docs/internals/cost-model.md", by_item())
         self.assert_says("docs/cost.md", of_a_table())
         self.assert_says("docs/cost.md", against_a_mapping())
-        self.assert_says("docs/cost.md", f"${cost.Stack(10, runs_working=5).total():.2f} in place of ${cost.Stack(10).total():.2f}")
+        for stack in cost.Stack(10, runs_working=5), cost.Stack(10), cost.Stack(24, 512):
+            self.assert_says("docs/cost.md", f"{stack.total():.2f}")
         least, lean, full = (cost.Stack(**given).total() for given in CHOICES.values())
-        self.assert_says("README.md", f"${lean:.0f} a month, or ${least:.2f} with `StopWhenCaughtUp=true`")
-        self.assert_says("README.md", f"Full monitoring adds ${full - lean:.0f}.")
-        self.assert_says("docs/comparison.md", f"${least:.0f} to ${full:.0f} a month")
+        self.assertCountEqual(dollars("README.md"), [f"{lean:.0f}", f"{least:.2f}", f"{full - lean:.0f}"])
+        self.assertCountEqual(dollars("docs/comparison.md"), [f"{least:.0f}", f"{full:.0f}"])
 
     def test_a_silent_tick_takes_longer_with_fan_out(self):
         polling, fan_out = (cost.Stack(memory=1024, idle=100, fan_out=it).usage() for it in (False, True))

@@ -63,6 +63,13 @@ class Docs(unittest.TestCase):
         linked = {file for file, _ in book.links(ROOT / "README.md")}
         self.assertEqual(set(ROOT.glob("docs/*.md")) - linked, {book.SUMMARY})
 
+    def test_the_readme_opens_with_the_leases_real_durations(self):
+        opening = PAGES[ROOT / "README.md"].split("\n\n")[1]
+        source = (ROOT / "src/lease/mod.rs").read_text("utf-8")
+        seconds = re.findall(r"const (?:LEASE_\w+|RENEWAL_INTERVAL): Duration = Duration::from_secs\((\d+)\)", source)
+        self.assertEqual(len(seconds), 2)
+        self.assertEqual(set(re.findall(r"(\d+) s\b", opening)), set(seconds))
+
     def test_make_targets_exist(self):
         targets = re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text("utf-8"), re.M)
         self.assertEqual([m for m in mentions(r"(?:`|^\$ |^)make ([a-z][\w-]*)") if m[1] not in targets], [])
@@ -91,14 +98,9 @@ class Docs(unittest.TestCase):
                 self.assertEqual([f"{name}={value}" for name, value in given.items()], [w.removesuffix('""') for w in words])
                 Stack(**({"StreamName": ""} if "SourceTable" in given else {}) | given)
 
-    def test_only_the_readme_shows_its_program(self):
-        [program] = re.findall(r"```rust.+?```", PAGES[ROOT / "README.md"], re.S)
-        self.assertEqual([page for page, text in PAGES.items() if program in text], [ROOT / "README.md"])
-        self.assertIn((ROOT / "README.md", "write-a-handler"), book.links(ROOT / "docs/exactly-once.md"))
-
-    def test_the_project_template_has_the_readmes_program_and_manifest(self):
+    def test_the_project_template_has_the_tutorials_program_and_the_readmes_manifest(self):
         project = ROOT / "examples/rust-handler/template"
-        [program] = re.findall(r"```rust.*?\n(.+?)```", PAGES[ROOT / "README.md"], re.S)
+        [program] = re.findall(r"```rust.*?\n(.+?)```", PAGES[ROOT / "docs/tutorial.md"], re.S)
         source = re.sub(r"\A//!.*\n\n", "", (project / "src/main.rs").read_text("utf-8"))
         self.assertEqual(source, program + "\n#[cfg(test)]\nmod tests;\n")
         [manifest] = re.findall(r"```toml\n(.+?)```", PAGES[ROOT / "README.md"], re.S)
@@ -107,8 +109,8 @@ class Docs(unittest.TestCase):
         self.assertEqual(shown - set((project / "Cargo.toml{{nil}}").read_text("utf-8").splitlines()), set())
 
     def test_the_template_accepts_the_parameter_files_as_sam_reads_them(self):
-        for page in "deploy.md", "cost.md", "production.md":
-            [text] = re.findall(r"```yaml\n(?!Globals:)(.+?)```", PAGES[ROOT / "docs" / page], re.S)
+        for page in "deploy.md", "cost.md", "production.md", "exactly-once.md", "opentelemetry.md", "security.md":
+            [text] = re.findall(r"```yaml\n(?!Globals:|Action:)(.+?)```", PAGES[ROOT / "docs" / page], re.S)
             with self.subTest(page), tempfile.TemporaryDirectory() as folder:
                 Path(folder, "parameters.yaml").write_text(text)
                 given = CfnParameterOverridesType().convert((f"file://{folder}/parameters.yaml",), None, None)

@@ -18,11 +18,12 @@ MANUAL = {
 }
 CURRENT = {page.name: text for page, text in MANUAL.items() if page.name not in HISTORY}
 FLAG = r"(?<![\w-])--[a-z][a-z0-9-]*"
-# Flags of SAM, cargo and the linker that the prose mentions on their own.
-FOREIGN_FLAGS = {"--parameter-overrides", "--s3-prefix", "--build-id", "--all-features", "--package"}
+# Flags of SAM, cargo, cargo-lambda and the linker that the prose mentions on their own.
+FOREIGN_FLAGS = {"--parameter-overrides", "--s3-prefix", "--build-id", "--all-features", "--package", "--env-var"}
 # Metrics of AWS's own services, and parts of their APIs.
 FOREIGN_NAMES = {
     "ConsistentRead",
+    "Globals",
     "IteratorAge",
     "ReadProvisionedThroughputExceeded",
     "EventSourceArn",
@@ -44,6 +45,12 @@ HELPERS = "\n".join(
     path.read_text("utf-8") for folder in ("testkit/src", "tests/support") for path in (ROOT / folder).rglob("*.rs")
 )
 EVENTS = set(re.findall(r'\bevent = "(\w+)"', CODE))
+
+
+def serialized_variants(enum):
+    """The names that an enum of the summary has in JSON."""
+    [body] = re.findall(rf"^pub enum {enum} {{(.+?)^}}", without_tests(ROOT / "src/report/summary.rs"), re.M | re.S)
+    return {re.sub(r"\B(?=[A-Z])", "_", name).lower() for name in re.findall(r"^ +(\w+),$", body, re.M)}
 
 
 def prose(text):
@@ -104,6 +111,10 @@ class Names(unittest.TestCase):
         cells = re.findall(r"^\| (`.+?`) \| (?:INFO|WARN|ERROR)", CURRENT["metrics.md"], re.M)
         self.assertEqual(set(re.findall(r"\w+", " ".join(cells))), EVENTS)
 
+    def test_every_reason_and_outcome_of_a_summary_is_documented(self):
+        named = set(re.findall(r"`(\w+)`", prose(CURRENT["metrics.md"])))
+        self.assertEqual((serialized_variants("Reason") | serialized_variants("Outcome")) - named, set())
+
     def test_events_in_sentences_exist(self):
         named = [(page, name) for page, text in CURRENT.items() for name in named_events(text)]
         self.assertGreater(len(named), 5)
@@ -112,7 +123,7 @@ class Names(unittest.TestCase):
     def test_names_with_underscores_exist(self):
         """This covers events in tables, and also fields, attributes, methods and recipes."""
         recipes = (ROOT / "examples/recipes/app.py").read_text("utf-8")
-        words = set(re.findall(r"\w+", CODE + DEPLOYMENT + recipes))
+        words = set(re.findall(r"\w+", CODE + DEPLOYMENT + recipes)) | serialized_variants("Reason")
         pages = {page: text for page, text in CURRENT.items() if page != "assumptions.md"}
         named = [
             (page, name) for page, text in pages.items() for name in re.findall(r"`([a-z]+(?:_[a-z]+)+)`", prose(text))

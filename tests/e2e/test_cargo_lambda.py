@@ -45,7 +45,7 @@ class CargoLambda(Scenario):
             self.assertEqual(statements(f"{prefix}-policy", stack.ACCOUNT, stack.REGION), expected)
 
     def test_the_pages_commands_work(self):
-        build, deploy, schedule, check, update, remove = manual.blocks((ROOT / PAGE).read_text("utf-8"))
+        build, deploy, schedule, check, update, from_file, remove = manual.blocks((ROOT / PAGE).read_text("utf-8"))
         with self.emulator("cargo-lambda") as emulator:
             emulator.environment = prebuilt.copy_checkout(emulator.folder / "checkout", emulator.environment)
             orders.prepare_stream(emulator)
@@ -58,9 +58,14 @@ class CargoLambda(Scenario):
             self.check_and_put(emulator, *check)
             self.assert_every_grant_was_used(emulator)
 
-            emulator.step("change one setting")
+            emulator.step("change the memory and one setting")
             emulator.run("\n".join(["cd checkout", *update]))
             variables = deployed["Variables"] | {"LEASEHOLD_BATCH_SIZE": "500"}
+            self.assertEqual(self.configuration(emulator), deployed | {"Variables": variables, "MemorySize": 256})
+
+            emulator.step("set a filter with a comma, which also resets the memory")
+            emulator.run("\n".join(["cd checkout", *from_file]))
+            variables |= {"LEASEHOLD_FILTER": '{"data":{"type":["buy","sell"]}}'}
             self.assertEqual(self.configuration(emulator), deployed | {"Variables": variables})
 
             emulator.step("remove everything")

@@ -19,6 +19,8 @@ class TwoStacks(Scenario):
             self.keep_totals(emulator)
             self.recover_from_a_crash(emulator)
             self.pause_and_rewind(emulator)
+            self.change_a_parameter(emulator)
+            self.raise_a_test_alarm(emulator)
             self.delete(emulator)
 
     def check_and_put(self, emulator):
@@ -63,16 +65,34 @@ class TwoStacks(Scenario):
 
     def pause_and_rewind(self, emulator):
         emulator.step("pause, rewind and resume")
-        commands = manual.block_with("README.md", "--rewind-only")
-        watch, steer = (command.replace("order-counts", orders.STREAM_STACK) for command in commands)
-        self.watch_until(emulator, watch, "1 held by")
-        emulator.run(steer)
+        commands = manual.block_with("README.md", " status") + manual.block_with("README.md", " pause")
+        status, pause, resume = (command.replace("order-counts", orders.STREAM_STACK) for command in commands)
+        emulator.wait_for("a held shard", lambda: "1 held by" in emulator.run(status))
+        emulator.run(pause)
+        emulator.run(f"leasehold --function {orders.STREAM_STACK} reset --to '2h ago' --rewind-only --apply")
+        emulator.run(resume)
         emulator.wait_for("the replay", lambda: len(orders.delivered(emulator)) > 1)
         self.assertEqual(orders.delivered(emulator), [RECORD, RECORD])
 
+    def change_a_parameter(self, emulator):
+        emulator.step("change a parameter, and read it back")
+        deploy, read = manual.block_with(orders.STREAM_GUIDE, "BatchSize=500")
+        emulator.run(deploy)
+        self.assertEqual(emulator.run(read).strip(), "500")
+        [failures] = manual.block_with(orders.STREAM_GUIDE, "describe-stack-events")
+        self.assertEqual(emulator.run(failures).strip(), "")
+
+    def raise_a_test_alarm(self, emulator):
+        emulator.step("raise a test alarm")
+        commands = "\n".join(manual.block_with("docs/production.md", "set-alarm-state"))
+        emulator.run(commands.replace("order-counts", orders.STREAM_STACK))
+        raised = emulator.client("cloudwatch").describe_alarms(StateValue="ALARM")["MetricAlarms"]
+        self.assertIn("test", [alarm["StateReason"] for alarm in raised])
+
     def delete(self, emulator):
         emulator.step("delete one stack, and keep its lease table and the other's zip")
-        leases = emulator.outputs(orders.STREAM_STACK)["LeaseTableName"]
+        [note_the_table] = manual.block_with(orders.STREAM_GUIDE, "LeaseTableName")
+        leases = emulator.run(note_the_table).strip()
         function = emulator.outputs(orders.STREAM_STACK)["FunctionName"]
         own_zip, other_zip = (self.zip_of(emulator, stack) for stack in (orders.STREAM_STACK, orders.TABLE_STACK))
         [delete] = manual.block_with(orders.STREAM_GUIDE, "sam delete")

@@ -5,15 +5,15 @@ import re
 
 from . import DistError, replace_once
 
-# The README deploys a Rust project, and a bundle the ready-made function.
+# The README deploys a Rust project, and a bundle the ready-made reader.
 GUIDE = "docs/deploy.md"
 DEPLOYMENT = re.compile(r"^## The first deployment\n(.+?)^##", re.MULTILINE | re.DOTALL)
 # In the bundle's order. The other sections need a checkout.
 STEPS = ("Steer it",)
-REFERENCE = ("Main limits", "Documentation")
+REFERENCE = ("The parts", "Limits and figures", "Documentation")
 
 PREREQUISITES = """\
-This bundle has the built function and the tool `leasehold`. You need the SAM CLI, the AWS CLI 2 and credentials that
+This bundle has the built reader and the tool `leasehold`. You need the SAM CLI, the AWS CLI 2 and credentials that
 may create IAM roles, but no compiler. Run the commands in this folder.
 """
 OTHER_ROUTES = """\
