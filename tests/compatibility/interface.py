@@ -13,7 +13,7 @@ import zlib
 from collections.abc import Iterator
 from typing import Any
 
-from account import Account, aggregate, json_lines
+from account import HERE, Account, aggregate, json_lines
 from counting import QUEUE, StreamAccount, TableAccount
 from local_aws import POISON, Run
 from stack import CHANGES, PARAMETERS, ROOT, TEMPLATE, allows, arn
@@ -250,8 +250,18 @@ def backfill(test: unittest.TestCase) -> Iterator[str]:
     yield from printed(account, "status")
 
 
+def edits(test: unittest.TestCase) -> Iterator[str]:
+    """The JSON of `redrive --edit`, and the file in which it drops a record."""
+    account = StreamAccount(test)
+    account.load_rows("v7", "edited:")
+    (account.folder / "exported").write_text((HERE / "stored/v7/exported.jsonl").read_text())
+    yield from printed(account, "redrive", "--from=exported", "--edit", "--yes", EDITOR="sed -i.old '/: b$/d'")
+    [edited] = account.folder.glob("edited-*")
+    yield from fields("json failure-document", json.loads(edited.read_text()))
+
+
 def current(test: unittest.TestCase) -> set[str]:
-    observers = function, status, modes, records, repairs, streams, table, backfill
+    observers = function, status, modes, records, repairs, streams, table, backfill, edits
     observed = (fact for observe in observers for fact in observe(test))
     return {*cargo_features(), *template(), *terraform(), *cdk(), *observed}
 

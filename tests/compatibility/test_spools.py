@@ -1,4 +1,4 @@
-"""The tool continues from the rows and spools of backfills that 0.1.2 began, and shows what their rows say."""
+"""The tool continues from the rows and spools of backfills that 0.1.2 and 0.1.3 began, and shows what their rows say."""
 
 import json
 import shutil
@@ -10,11 +10,13 @@ from account import HERE
 from counting import StreamAccount, TableAccount
 from stack import ACCOUNT, REGION
 
-STORED = HERE / "stored/v6"
-ROWS = json.loads((STORED / "rows.json").read_text())
 ITEMS = "abcdefghijklmno"
 WITHOUT_C = '{"dynamodb.Keys.id.S": [{"anything-but": "c"}]}'
 COUNTED_ONCE = dict.fromkeys(ITEMS.replace("c", ""), 1)
+
+
+def stored_row(version, name):
+    return json.loads((HERE / "stored" / version / "rows.json").read_text())[name]
 
 
 def status(account):
@@ -22,6 +24,8 @@ def status(account):
 
 
 class Killed(unittest.TestCase):
+    version = "v6"
+
     def account_with(self, situation):
         account = TableAccount(self)
         for name in ITEMS:
@@ -31,8 +35,9 @@ class Killed(unittest.TestCase):
         # All that happened before the backfill's position.
         dynamodb_backends[ACCOUNT][REGION].get_table("orders").stream_shard.items.clear()
 
-        account.load_backfill("v6", situation)
-        for file in STORED.glob(f"leasehold-backfill-{ROWS[f'{situation}: backfill']['backfill_id']['S']}.*"):
+        account.load_backfill(self.version, situation)
+        backfill = stored_row(self.version, f"{situation}: backfill")["backfill_id"]["S"]
+        for file in HERE.glob(f"stored/{self.version}/leasehold-backfill-{backfill}.*"):
             shutil.copyfile(file, account.folder / file.name)
         return account
 
@@ -75,6 +80,20 @@ class Killed(unittest.TestCase):
                 self.assertEqual(account.totals(), {})
 
 
+class KilledInVersion7(Killed):
+    """Its spools have no index of the keys, and its rows name the transaction tables."""
+
+    version = "v7"
+
+    def test_a_delivery_with_other_tables_is_refused(self):
+        account = self.account_with("delivery killed")
+        account.client("dynamodb").put_item(TableName="totals", Item={"id": {"S": "a"}, "seen": {"N": "1"}})
+        account.create_table("others", "id")
+        account.settings = account.settings | {"TRANSACTION_TABLES": "totals,others"}
+        self.assertIn("its transaction tables have changed", self.repeat(account).stderr)
+        self.assertEqual(account.totals(), {"a": 1})
+
+
 class Status(unittest.TestCase):
     def test_only_an_abandoned_backfill_leaves_the_view_incomplete(self):
         for situation, is_incomplete in ("backfill abandoned:", True), ("backfill finished:", False):
@@ -87,5 +106,5 @@ class Status(unittest.TestCase):
         account = StreamAccount(self)
         account.load_rows("v6", "blocked:")
         [shard] = status(account)["shards"]
-        self.assertEqual(shard["blocked"]["error"], ROWS["blocked: shard"]["blocked"]["M"]["error"]["S"])
+        self.assertEqual(shard["blocked"]["error"], stored_row("v6", "blocked: shard")["blocked"]["M"]["error"]["S"])
         self.assertIn(": poison", account.run_tool("status").stdout)

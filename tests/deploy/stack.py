@@ -34,7 +34,7 @@ TEMPLATE = yaml.load((ROOT / "template.yaml").read_text(), Loader)
 PARAMETERS = TEMPLATE["Parameters"]
 
 
-RELEASES = ("d731349", "68e837c", "d62953f", "0c4d13f", "2442090")
+RELEASES = ("d731349", "68e837c", "d62953f", "0c4d13f", "2442090", "b8f25c0")
 
 
 def released(path, release):
