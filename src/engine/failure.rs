@@ -74,7 +74,7 @@ impl Operation {
                 streak.age() >= run.scaled(LASTING_CONTENTION, 2).max(LASTING_FAILURE)
             }
             (_, Failures(streak)) => streak.age() >= LASTING_FAILURE,
-            (Self::FirstRead, Unanswered(waited)) => waited >= half,
+            (Self::FirstRead | Self::Batch, Unanswered(waited)) => waited >= half,
             // The shard has proved readable, so a slow call gets half of the run.
             (Self::Read, Unanswered(waited)) => {
                 let limit = run.total.map_or(LASTING_CONTENTION, |total| total / 2);

@@ -196,7 +196,7 @@ impl Caller {
 
     /// Notes in the lease row that the next records lacked time. The first note stays until the checkpoint moves.
     /// Returns its time if an earlier run made it.
-    fn note_no_time(lane: &HeldLane) -> Option<Timestamp> {
+    pub(super) fn note_no_time(lane: &HeldLane) -> Option<Timestamp> {
         let now = lane.shard.context.store.now();
         let began = lane.shard.context.run.began;
         let first = lane.shard.lease.watermark().note_no_time(now);

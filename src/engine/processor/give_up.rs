@@ -8,10 +8,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::attempts::AttemptLog;
 use super::blockage::Blockage;
 use super::call::{describe_records, warn_while_pending};
+use super::caller::Caller;
 use super::delivery::{COMMIT_BACKOFF, Failed, Work, table_problem};
 use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
@@ -19,6 +23,7 @@ use super::parked::cut_at_parked;
 use crate::destination::{
     DestinationError, DestinationErrorKind, ErasedDestination, FailedBatch, GivenUp,
 };
+use crate::engine::failure::Operation;
 use crate::engine::held_shard::HeldShard;
 use crate::engine::renewal::commit_slot::Committed;
 use crate::engine::timing::{LONGEST_RUN, REJECTION_BACKOFF};
@@ -221,24 +226,39 @@ impl GiveUp<'_> {
         let put = catch_panic(name, async {
             destination.put(failed, receipt.map(ReceiptId::as_str)).await
         });
-        let fatal = |kind, text: String| {
-            ProcessEnd::Failed(write_problem(failed, DestinationError::new(kind, text)))
-        };
-        // `lease.cancelled()` fires when the lease is lost, or when the run's shutdown cancels running calls
-        // (`Stopped`). That becomes a failure, or a destination that never answers would block the shard while every
-        // run succeeds.
+        let began = Instant::now();
         tokio::select! {
             biased;
-            () = self.lane.shard.lease.cancelled() => Err(match self.lane.cancelled() {
-                ProcessEnd::Stopped => {
-                    fatal(DestinationErrorKind::Unavailable, "it did not answer before the run's deadline".into())
-                }
-                end => end,
+            () = self.lane.shard.lease.cancelled() => Err(self.judge_cancelled(failed, began.elapsed())),
+            put = warn_while_pending(name, &failed.records, LONGEST_RUN, put) => put.map_err(|panicked| {
+                let error = DestinationError::new(DestinationErrorKind::Destination, panicked.to_string());
+                ProcessEnd::Failed(write_problem(failed, error))
             }),
-            put = warn_while_pending(name, &failed.records, LONGEST_RUN, put) => {
-                put.map_err(|panicked| fatal(DestinationErrorKind::Destination, panicked.to_string()))
-            }
         }
+    }
+
+    /// How the lane ends after a write that was cancelled when it had `lasted` this long.
+    fn judge_cancelled(&self, failed: &FailedBatch, lasted: Duration) -> ProcessEnd {
+        let end = self.lane.cancelled();
+        if end != ProcessEnd::Stopped {
+            return end;
+        }
+
+        // A destination that never answers must not block the shard while every run succeeds. A batching window can
+        // make the write late in each run, so the second lack of time for the same records fails too.
+        let had_fair_time = Operation::Batch.is_overdue(lasted, &self.lane.shard.context.run);
+        let text = "it did not answer before the run's deadline";
+        let error = DestinationError::new(DestinationErrorKind::Unavailable, text);
+        if had_fair_time || Caller::note_no_time(self.lane).is_some() {
+            return ProcessEnd::Failed(write_problem(failed, error));
+        }
+
+        let text = format!(
+            "the run ended {} ms into the write of {} to the on-failure destination; the next run repeats the write",
+            lasted.as_millis(),
+            describe_records(&failed.records)
+        );
+        ProcessEnd::CutShort(Problem::new(Cause::Destination(error), text))
     }
 
     /// Parks the keys of the first records of `work` and marks them as done, in one step. Fails if another lane has

@@ -292,3 +292,83 @@ async fn fenced_run_writes_nothing_to_the_destination() {
         "the shard was reacquired"
     );
 }
+
+#[seeded::test]
+async fn batching_window_ends_before_its_oldest_record_expires() {
+    // The first record is already `waited` seconds old when the run reads it.
+    for (window, waited, lanes) in [(300, 0, 1), (60, 0, 4), (20, 50, 1)] {
+        let scene = Scene::new(1);
+        let shard = scene.shard(0);
+        scene.put(&shard, [0]);
+        sleep(secs(waited)).await;
+        let subscription = subscription(&Letters::default())
+            .batching_window(secs(window))
+            .parallelization_factor(NonZeroUsize::new(lanes).unwrap())
+            .maximum_record_age(secs(60));
+        let calls = Arc::new(AtomicUsize::new(0));
+        let counter = calls.clone();
+        let handler = move |_: Batch| {
+            counter.fetch_add(1, Ordering::SeqCst);
+            std::future::ready(())
+        };
+        let broker = scene.broker().subscribe(subscription, handler);
+        let feed = async {
+            for number in 1..60 {
+                sleep(secs(2)).await;
+                scene.put(&shard, [number]);
+            }
+        };
+        let (summary, ()) = tokio::join!(biased; broker.run(Run::lasting(secs(400))), feed);
+        let summary = summary.unwrap();
+        assert_eq!((summary.records, summary.given_up), (60, 0), "{window} s");
+        assert!(calls.load(Ordering::SeqCst) <= 20, "the window still collects records: {calls:?}");
+    }
+}
+
+/// A destination that takes this long to accept a batch.
+struct SlowDestination(Duration);
+
+impl Destination for SlowDestination {
+    async fn put(&self, _: &FailedBatch) -> Result<(), DestinationError> {
+        sleep(self.0).await;
+        Ok(())
+    }
+}
+
+/// Rejects a record for good, 0.3 s before the shutdown would cancel the call.
+async fn reject_late(batch: Batch) -> Result<(), HandlerError> {
+    sleep(batch.time_left().unwrap() - Duration::from_millis(300)).await;
+    Err(HandlerError::too_large("too large"))
+}
+
+#[seeded::test]
+async fn write_that_the_shutdown_cuts_short_is_left_to_the_next_run() {
+    let scene = Scene::new(1);
+    let shard = scene.shard(0);
+    let subscription = Subscription::new(name()).start_at(HORIZON).maximum_retry_attempts(0);
+    let broker =
+        scene.broker().subscribe(subscription.on_failure(SlowDestination(secs(1))), reject_late);
+    for number in 1..=2 {
+        scene.put(&shard, [number]);
+        let before = scene.table.checkpoint(&shard).await;
+        let summary = broker.run(Run::lasting(secs(60))).await.unwrap();
+        assert_eq!((summary.given_up, scene.table.checkpoint(&shard).await), (0, before));
+
+        let summary = broker.run(Run::lasting(secs(60))).await.unwrap();
+        assert_eq!(summary.given_up, 1);
+        assert_eq!(scene.table.checkpoint(&shard).await, Some(number.to_string()));
+    }
+}
+
+/// §no-silent-failure. Without a limit on retries, each run calls the handler before it writes.
+#[seeded::test]
+async fn write_that_is_cut_short_again_fails_the_run() {
+    let scene = Scene::new(1);
+    scene.put(&scene.shard(0), [1]);
+    let subscription =
+        Subscription::new(name()).start_at(HORIZON).on_failure(SlowDestination(secs(3_600)));
+    let broker = scene.broker().subscribe(subscription, reject_late);
+    broker.run(Run::lasting(secs(60))).await.unwrap();
+    let error = broker.run(Run::lasting(secs(60))).await.unwrap_err().to_string();
+    assert!(error.contains("did not answer before the run's deadline"), "{error}");
+}

@@ -12,7 +12,7 @@
 //! With a batching window, a batch waits until one of these holds:
 //!
 //! - it has reached its record or byte limit;
-//! - its oldest record has waited for the whole batching window;
+//! - its oldest record has waited for the whole batching window, or has reached half of the maximum record age;
 //! - it holds memory that the next page needs;
 //! - a later handler call might not finish within this run.
 
@@ -35,6 +35,7 @@ use crate::engine::timing::BATCH_LINGER;
 use crate::esm;
 use crate::filter::{Filter, Verdict};
 use crate::handler::ErasedHandler;
+use crate::lease::LeaseStore;
 use crate::record::Record;
 use crate::report::counters::Counters;
 use crate::time::at;
@@ -56,6 +57,7 @@ pub(crate) struct Batcher {
     behind_ms: Option<u64>,
     size: usize,
     batching_window: Duration,
+    age_limit: Option<AgeLimit>,
     flush_at: Option<Instant>,
     filter: Option<Arc<Filter>>,
     handler: Arc<dyn ErasedHandler>,
@@ -73,6 +75,22 @@ struct BatchAge {
 impl BatchAge {
     fn starting_now(read_at: Instant) -> Self {
         Self { read_at, started_at: Instant::now() }
+    }
+}
+
+/// The maximum record age, and the store by whose clock records are given up.
+struct AgeLimit {
+    age: Duration,
+    store: Arc<dyn LeaseStore>,
+}
+
+impl AgeLimit {
+    /// When `batch` must stop waiting for more records. The age is checked again before each retry and each piece of a
+    /// split batch, so half of it is left for those.
+    fn due(&self, batch: &Items) -> Option<Instant> {
+        let Items::Good { records, .. } = batch else { return None };
+        let oldest = self.store.now().since(records.first()?.arrived_at?);
+        Some(Instant::now() + (self.age / 2).saturating_sub(oldest))
     }
 }
 
@@ -131,6 +149,11 @@ impl Batcher {
             behind_ms: None,
             size: context.read.batch_size,
             batching_window: context.read.batching_window,
+            age_limit: context
+                .read
+                .failure
+                .age
+                .map(|age| AgeLimit { age, store: context.store.clone() }),
             flush_at: None,
             filter: context.read.filter.clone(),
             handler: context.handler.clone(),
@@ -243,7 +266,10 @@ impl Batcher {
     fn due(&self, BatchAge { read_at, started_at }: BatchAge) -> Option<Instant> {
         let due = match self.batching_window.is_zero() {
             true => started_at.checked_add(BATCH_LINGER),
-            false => read_at.checked_add(self.batching_window),
+            false => {
+                let by_age = self.age_limit.as_ref().and_then(|limit| limit.due(&self.batch));
+                read_at.checked_add(self.batching_window).into_iter().chain(by_age).min()
+            }
         };
         due.into_iter().chain(self.flush_at).min()
     }

@@ -78,6 +78,7 @@ fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
         behind_ms: None,
         size,
         batching_window: Duration::from_secs(window),
+        age_limit: None,
         flush_at: None,
         filter: None,
         handler: Arc::new(Count),
