@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::refusal::Refusal;
 use super::request::Unfit;
 use crate::aws::{Meaning, SdkFailure, region_text};
-use crate::handler::error_type::{declared_kind, exceeds_limit};
+use crate::handler::error_type::{declared_kind, exceeds_limit, is_load_failure};
 use crate::handler::{FailureKind, HandlerError, WITHHELD, WritesFault};
 use crate::util::json;
 
@@ -124,6 +124,10 @@ pub(crate) fn failed(
     let message = error_field(payload, "errorMessage");
     let whole_type = whole_error_type(payload);
     let declared = whole_type.as_deref().and_then(declared_kind);
+    let (what, implied) = match whole_type.as_deref() {
+        Some(name) if is_load_failure(name) => ("failed to load its code", FailureKind::NotTried),
+        _ => ("failed", FailureKind::Failed),
+    };
     let is_oversized = exceeds_limit(whole_type.as_deref(), message.as_deref().unwrap_or_default());
 
     let summary = error_type.clone().unwrap_or_else(|| excerpt(kind));
@@ -133,11 +137,10 @@ pub(crate) fn failed(
         (None, None) => format!("{}, with no error message", excerpt(kind)),
     };
     let request = request_id.map(|id| format!(" (its request {id})")).unwrap_or_default();
-    let origin = format!("the function {function} failed{request}: ");
-    let error =
-        HandlerError::of(format!("{origin}{error}"), declared.unwrap_or(FailureKind::Failed))
-            .with_summary(format!("{origin}{summary} {WITHHELD}"))
-            .with_origin(&origin);
+    let origin = format!("the function {function} {what}{request}: ");
+    let error = HandlerError::of(format!("{origin}{error}"), declared.unwrap_or(implied))
+        .with_summary(format!("{origin}{summary} {WITHHELD}"))
+        .with_origin(&origin);
     if is_oversized { error.with_fault(WritesFault::Oversized) } else { error }
 }
 
@@ -275,6 +278,45 @@ mod tests {
         }
         let escaped = br#"{"errorType":"Function\u003cLeaseholdThrottled\u003e"}"#;
         assert_eq!(failed("orders", "Unhandled", None, escaped).kind(), FailureKind::Throttled);
+    }
+
+    /// §what-is-an-attempt
+    #[test]
+    fn code_that_did_not_load_is_an_outage() {
+        for name in [
+            "Runtime.ImportModuleError",
+            "Runtime.UserCodeSyntaxError",
+            "Runtime.HandlerNotFound",
+            "Runtime.MalformedHandlerName",
+            "Runtime.InvalidEntrypoint",
+            "Init<LoadError>",
+            "Init<NoMemoryError>",
+        ] {
+            let error = failed_with(&json!({ "errorType": name }));
+            assert_eq!((error.kind(), error.fault()), (FailureKind::NotTried, None), "{name}");
+            assert_eq!(
+                error.text(),
+                format!("the function orders failed to load its code: {name}")
+            );
+        }
+    }
+
+    #[test]
+    fn a_load_error_that_a_record_can_cause_is_an_attempt() {
+        for name in [
+            "ModuleNotFoundError",
+            "java.lang.ClassNotFoundException",
+            "Runtime.ExitError",
+            "Runtime.Unknown",
+            "Function<LoadError>",
+            "HandlerNotFound",
+            "app.Runtime.HandlerNotFound",
+            "InitError",
+        ] {
+            let document =
+                json!({ "errorType": name, "errorMessage": "Runtime.ImportModuleError" });
+            assert_eq!(failed_with(&document).kind(), FailureKind::Failed, "{name}");
+        }
     }
 
     #[test]

@@ -84,6 +84,11 @@ async fn a_throttled_function_blocks_its_shard_and_loses_nothing() {
     assert_outage_blocks_and_loses_nothing("Function<LeaseholdThrottled>", "throttled").await;
 }
 
+#[tokio::test]
+async fn a_function_that_does_not_load_blocks_its_shard_and_loses_nothing() {
+    assert_outage_blocks_and_loses_nothing("Runtime.ImportModuleError", "unreachable").await;
+}
+
 /// A function whose database is down at every other call, beginning with the first.
 async fn flapping(reply: Value) -> Target {
     let is_down = AtomicBool::new(true);
