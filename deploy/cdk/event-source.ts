@@ -18,6 +18,7 @@ type Settings = Partial<LeaseholdProps>;
 
 const LAMBDA_DEFAULT_TIMEOUT_SECONDS = 3;
 const READER_DEFAULT_TIMEOUT_SECONDS = 900;
+const READER_MAX_TIMEOUT_SECONDS = 1800;
 
 export interface LeaseholdEventSourceProps extends KinesisEventSourceProps {
   /** The timeout of an imported function, which the CDK cannot see. */
@@ -64,6 +65,7 @@ abstract class ReaderEventSource implements lambda.IEventSource {
     };
     this.bound = new Leasehold(target, `Leasehold:${Names.nodeUniqueId(source.node)}`, settings);
 
+    checkCallFits(this.bound, target, props);
     // The ARN of a stream that another stack of the app creates does not show its account.
     if (!settings.streamRoleArn) warnIfForeign(this.bound, naming.sourceTable ? "table" : "stream", source.env.account);
     const annotations = Annotations.of(this.bound);
@@ -207,20 +209,36 @@ function startAt({ startingPosition, startingPositionTimestamp: seconds }: Lease
 }
 
 function targetSettings(target: lambda.IFunction, props: LeaseholdEventSourceProps): Settings {
-  const seconds = props.handlerTimeout?.toSeconds() ?? timeoutSeconds(target);
-  if (seconds === undefined || Token.isUnresolved(seconds)) {
-    throw new Error(`The timeout of ${target.node.path} is not known at synthesis. Give it in handlerTimeout.`);
-  }
-  const run = props.reader?.timeout ?? READER_DEFAULT_TIMEOUT_SECONDS;
-  if (!Token.isUnresolved(run) && seconds >= run / 2) {
-    throw new Error(`The timeout of ${target.node.path} is ${seconds} s. It must be under half of the reader's ${run} s.`);
-  }
   const { account, region } = Stack.of(target);
   const isLocal = account === target.env.account && region === target.env.region;
   return {
     ...(isLocal ? { targetFunctionName: target.functionName } : { handlerSetting: `lambda:${target.functionArn}` }),
-    targetTimeoutMs: `${seconds * 1000}`,
+    targetTimeoutMs: `${handlerSeconds(target, props) * 1000}`,
   };
+}
+
+/** A run starts a call only while the function's whole timeout is left. */
+function checkCallFits(reader: Leasehold, target: lambda.IFunction, props: LeaseholdEventSourceProps): void {
+  const call = handlerSeconds(target, props);
+  const run = props.reader?.timeout ?? READER_DEFAULT_TIMEOUT_SECONDS;
+  if (Token.isUnresolved(run) || call < run / 2) return;
+
+  const fact = `The timeout of ${target.node.path} is ${call} s.`;
+  const remedy =
+    run < READER_MAX_TIMEOUT_SECONDS ? `Lower it, or raise reader.timeout, up to ${READER_MAX_TIMEOUT_SECONDS}.` : "Lower it if you can.";
+  if (call >= run * 0.75) throw new Error(`${fact} It must be under three quarters of the reader's ${run} s. ${remedy}`);
+  Annotations.of(reader).addWarningV2(
+    "leasehold:handlerTimeout",
+    `${fact} No call starts in the last ${call} s of the reader's ${run} s, so records may wait for the next run. ${remedy}`,
+  );
+}
+
+function handlerSeconds(target: lambda.IFunction, props: LeaseholdEventSourceProps): number {
+  const seconds = props.handlerTimeout?.toSeconds() ?? timeoutSeconds(target);
+  if (seconds === undefined || Token.isUnresolved(seconds)) {
+    throw new Error(`The timeout of ${target.node.path} is not known at synthesis. Give it in handlerTimeout.`);
+  }
+  return seconds;
 }
 
 /** Undefined for an imported function. An alias or a version has the timeout of its function. */

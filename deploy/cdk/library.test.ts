@@ -172,7 +172,8 @@ test("wrong props fail the synthesis by name", () => {
     [{ ...LATEST, tumblingWindow: Duration.minutes(1), parallelizationFactor: 2 }, /parallelizationFactor must be 1/],
     [{ ...LATEST, provisionedPollerConfig: { minimumPollers: 1, maximumPollers: 2 } }, /provisionedPollerConfig/],
     [{ ...LATEST, reader: { enhancedFanOut: true } }, /enhancedFanOut cannot register/],
-    [{ ...LATEST, handlerTimeout: Duration.seconds(450) }, /under half/],
+    [{ ...LATEST, handlerTimeout: Duration.seconds(675) }, /three quarters of the reader's 900 s.*reader.timeout/],
+    [{ ...LATEST, handlerTimeout: Duration.seconds(90), reader: { timeout: 120 } }, /three quarters/],
     [{ ...LATEST, reader: { parkFailingKeys: true } }, /parkFailingKeys gives records up/],
     [{ ...LATEST, reader: { environment: { LEASEHOLD_TABLE: "other" } } }, /LEASEHOLD_TABLE/],
   ];
@@ -183,6 +184,22 @@ test("wrong props fail the synthesis by name", () => {
   const stack = newStack();
   const queue = new Queue(stack, "Queue", { encryptionMasterKey: Alias.fromAliasName(stack, "Key", "alias/mine") });
   assert.throws(() => connect(stack, { ...LATEST, onFailure: new SqsDlq(queue) }), /alias\/mine/);
+});
+
+test("a function's timeout gets a warning from half of the reader's", () => {
+  const cases = [
+    { seconds: 449, expected: 0 },
+    { seconds: 450, expected: 1 },
+    { seconds: 674, expected: 1 },
+    { seconds: 899, timeout: 1800, expected: 0 },
+    { seconds: 900, timeout: 1800, expected: 1 },
+  ];
+  for (const { seconds, timeout, expected } of cases) {
+    const stack = newStack();
+    connect(stack, { ...LATEST, reader: { timeout } }, newHandler(stack, Duration.seconds(seconds)));
+    assertParameters(stack, { TargetTimeoutMs: `${seconds}000` });
+    assert.equal(warnings(stack, "handlerTimeout").length, expected, `${seconds} s`);
+  }
 });
 
 test("the table, the function and the alarms can be used in the parent stack", () => {
