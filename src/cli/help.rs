@@ -7,9 +7,9 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 use console::Term;
 
-use super::parse::shard;
-use super::text::wrap;
-use super::top::Arguments;
+use super::args::parse::shard;
+use super::commands::Arguments;
+use super::output::text::wrap;
 
 const STREAM_OPERAND: &str = "stream_operand";
 

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use tokio_util::sync::CancellationToken;
 
-use super::global::GlobalArguments;
+use super::args::global::GlobalArguments;
+use super::output::text::progress;
 use super::program::{Program, ProgramArguments, ProgramSettings};
 use super::session::Session;
-use super::text::progress;
 use crate::cli::operator::files::create_private;
 use crate::cli::operator::{Exit, ToolError};
 use crate::config::HandlerSetting;

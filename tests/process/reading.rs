@@ -1,4 +1,4 @@
-//! `leasehold tail` and `leasehold run` as processes. The details of `tail` are tested in `src/cli/tail`.
+//! `leasehold tail` and `leasehold run` as processes. The details of `tail` are tested in `src/cli/commands/tail`.
 #![cfg(all(feature = "cli", unix))]
 
 use std::os::unix::process::CommandExt;

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use super::args::{ProgramArguments, ProgramSettings};
-use crate::cli::global::GlobalArguments;
+use crate::cli::args::global::GlobalArguments;
 use crate::handler::local::{self, LocalOptions};
 
 /// A variable, and its new value or `None` to remove it.

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use crate::cli::commands::records::record_lines;
-use crate::cli::text::short_shard;
+use crate::cli::output::records::record_lines;
+use crate::cli::output::text::short_shard;
 use crate::handler::{Batch, FailureKind, Handled, HandlerError};
 use crate::util::sync::lock;
 

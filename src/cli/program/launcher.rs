@@ -18,7 +18,7 @@ use super::output::{Forwarder, ProcessOutput};
 use super::process::Process;
 use super::{Printer, Sink, language};
 use crate::cli::operator::{Exit, ToolError};
-use crate::cli::text::warn;
+use crate::cli::output::text::warn;
 use crate::handler::{HandlerError, WritesFault};
 use crate::util::sync::lock;
 

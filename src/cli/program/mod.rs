@@ -31,7 +31,7 @@ use self::launcher::Launcher;
 pub(super) use self::output::escaped;
 pub(super) use self::printer::{Printer, Sink};
 use self::runtime::RuntimePool;
-use super::global::GlobalArguments;
+use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::ToolError;
 use crate::esm::base64_len;
 use crate::handler::reply::ReplyReader;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::repeats::Repeats;
 use super::reply::KeptOutput;
 use super::{Printer, Sink};
-use crate::cli::escape::write_text_escaped;
+use crate::cli::output::escape::write_text_escaped;
 use crate::handler::HandlerError;
 
 /// The most bytes that are held back in memory. More go to a file without a name, or are printed if they are one line.

@@ -1,4 +1,4 @@
-//! `put` and `streams`. How input is divided is tested in `src/cli/put`.
+//! `put` and `streams`. How input is divided is tested in `src/cli/commands/put`.
 
 use std::process::Stdio;
 

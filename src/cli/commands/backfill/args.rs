@@ -1,0 +1,41 @@
+//! The options of `backfill`. The doc comments here are the help texts.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::args::parse::seconds;
+use crate::cli::program::ProgramArguments;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct BackfillArguments {
+    /// The most read units a second (default: a quarter of the table's capacity or maximum; on demand at most 1000)
+    #[arg(long, value_name = "UNITS", value_parser = units)]
+    pub(super) read_units: Option<f64>,
+    /// The directory that keeps the items until all are delivered (default: TMPDIR)
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(super) spool: Option<PathBuf>,
+    /// How long before and after the scan changes are read; shorten it only for tests
+    #[arg(long, default_value = "60", value_name = "SECONDS", value_parser = seconds)]
+    pub(super) margin: Duration,
+    /// Discard an unfinished backfill, and start over; the transaction tables must be empty, even with --yes
+    #[arg(long)]
+    pub(super) restart: bool,
+    /// Pause the stream, deliver the items, and resume
+    #[arg(long)]
+    pub(super) apply: bool,
+    /// Only print the plan, which is the default
+    #[arg(long, conflicts_with = "apply")]
+    dry_run: bool,
+    /// Do not ask after a warning; accept transaction tables that have items, and an outbox that is emptied
+    #[arg(long, short)]
+    pub(super) yes: bool,
+    #[command(flatten)]
+    pub(super) program: ProgramArguments,
+}
+
+fn units(text: &str) -> Result<f64, &'static str> {
+    let units = text.trim().parse().ok().filter(|units| (0.1..=1e6).contains(units));
+    units.ok_or("give a number from 0.1 to 1000000")
+}

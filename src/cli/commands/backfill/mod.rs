@@ -1,0 +1,200 @@
+//! `backfill`: plans the delivery of a table's existing items, asks if it needs care, and carries it out.
+
+mod access;
+mod args;
+mod display;
+mod plan;
+mod warnings;
+
+use std::sync::Arc;
+
+pub(super) use self::args::BackfillArguments;
+use self::display::Display;
+use self::plan::Plan;
+use crate::cli::args::global::GlobalArguments;
+use crate::cli::operator::backfill::{
+    Backfill, BackfillRow, BackfillSettings, Completed, Course, DynamoTables, Phase, Start,
+    filled_view, read_row,
+};
+use crate::cli::operator::paused::PauseState;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Exit, StreamContext, ToolError};
+use crate::cli::output::hint::Hint;
+use crate::cli::output::text::{confirm, count, dry_run, plan, report, warn, with_progress};
+use crate::cli::session::Session;
+use crate::cli::target::Target;
+use crate::config::HandlerSetting;
+use crate::time::SystemClock;
+
+pub(super) async fn run(
+    session: &Session,
+    global: &GlobalArguments,
+    arguments: BackfillArguments,
+) -> Result<(), ToolError> {
+    let context = session.context()?;
+    let key = context.stream_key();
+    if context.stream.table().is_none() {
+        let text = format!(
+            "backfill is for a DynamoDB table, and {key} is a Kinesis stream: replay it with reset"
+        );
+        return Err(ToolError::new(Exit::Usage, text));
+    }
+    let target = target(session, global, &arguments)?;
+    let survey = Survey::read_allowing_recreation(context).await?;
+    let tables = DynamoTables::new(&session.aws, &session.aws_for_streams, &context.stream);
+    let planned = Plan::make(session, &survey, &tables, &arguments).await?;
+    let display = Display::new(planned.settings.estimate, planned.settings.transactions.is_on());
+    let backfill = Backfill {
+        context,
+        tables: &tables,
+        lease_table: &session.table(&session.lease_table),
+        settings: &planned.settings,
+        clock: Arc::new(SystemClock),
+        stop: target.stop(),
+        on_progress: &|step, time_left| display.show(step, time_left),
+        on_notice: &|notice| display.show_notice(notice),
+    };
+    let start = match with_progress("Looking at the last backfill", backfill.examine()).await {
+        Err(error) if error.exit == Exit::Refused && !arguments.apply => {
+            warn(format!("--apply would be refused: {error}"));
+            return Ok(());
+        }
+        start => start?,
+    };
+    let obstacles = access::probe(session, &target, &planned.settings, &start).await?;
+    if arguments.apply {
+        if let Some(error) = obstacles.first() {
+            return Err(error.clone().and("nothing was changed"));
+        }
+        backfill.check_views_before_pause(&start).await?;
+    }
+    plan(format!("Backfill of {key} to {}", target.name()))?;
+    let warnings = describe(context, &survey, &planned, &start).await?;
+    warnings.iter().for_each(warn);
+    if !arguments.apply {
+        obstacles.iter().for_each(|error| warn(format!("--apply would fail: {error}")));
+        return dry_run(format!("pause {key}, deliver the table's items, and resume"));
+    }
+    if !(warnings.is_empty() || arguments.yes) {
+        confirm("Backfill anyway?")?;
+    }
+    if warnings::may_miss_deletions(&survey, &planned, &start.row) {
+        display.warn_of_move_past(survey.stream_time());
+    }
+    let apply = async {
+        target.stop_on_signal(backfill.stop.clone())?;
+        // Before the pause, so that a program that cannot start changes nothing.
+        target.start().await?;
+        backfill.run(start, target.handler(session)).await
+    };
+    let completed = apply.await;
+    display.clear();
+    let finished = target.finish().await;
+    let Completed { items, excluded, pause, deadline } = match completed {
+        Ok(completed) => completed,
+        Err(error) => {
+            let error = match finished {
+                Ok(()) => error,
+                Err(of_program) => error.and(of_program),
+            };
+            return Err(with_state(context, error, arguments.restart).await);
+        }
+    };
+    let excluded =
+        planned.settings.filter.as_ref().map(|_| format!("; the filter excluded {excluded}"));
+    let next = match pause {
+        PauseState::Running => "Runs now deliver the changes since.".to_owned(),
+        _ => format!("The stream is paused until {}.", Hint::new("resume")),
+    };
+    let emptied = display
+        .empty_tables()
+        .into_iter()
+        .map(|table| format!("; the table {table} was emptied meanwhile"));
+    let remarks: String = excluded.into_iter().chain(emptied).collect();
+    report(format!("Delivered {}{remarks}. {next}", count(items as usize, "item")));
+    report(format!("Runs must have caught up by {deadline}, or the view will miss changes."));
+    finished
+}
+
+/// Prints the plan, and returns the warnings that need a confirmation.
+async fn describe(
+    context: &StreamContext,
+    survey: &Survey,
+    planned: &Plan,
+    Start { row, course }: &Start,
+) -> Result<Vec<String>, ToolError> {
+    let settings = &planned.settings;
+    let discarded = match course {
+        Course::New { discarded } => discarded,
+        Course::Continue { spool, doubts } => {
+            let unchecked = describe_repeat(settings, row, spool.scanned())?;
+            return Ok(doubts.iter().cloned().chain(unchecked).collect());
+        }
+        Course::Resume => return describe_repeat(settings, row, row.items).map(Vec::from_iter),
+    };
+    if let Some(why) = discarded {
+        plan(format!("It starts afresh: the last scan cannot be continued, because {why}."))?;
+    } else if settings.restarts && row.is_unfinished() {
+        plan(format!("It starts afresh, and discards the backfill {}.", row.id))?;
+    }
+    planned.lines().iter().try_for_each(plan)?;
+    planned.require_room(&row.id)?;
+    planned.filled_views.iter().for_each(|view| warn(filled_view(view, settings.restarts)));
+    Ok(warnings::of_new_backfill(context, survey, planned, row).await)
+}
+
+/// Prints how far a backfill has come, and returns a warning if its target may have been emptied.
+fn describe_repeat(
+    settings: &BackfillSettings,
+    row: &BackfillRow,
+    scanned: u64,
+) -> Result<Option<String>, ToolError> {
+    let progress = match row.phase {
+        Some(Phase::Preparing) => format!("the scan has {}", count(scanned as usize, "item")),
+        _ => format!("{} of {} are delivered", row.delivered, count(row.items as usize, "item")),
+    };
+    plan(format!("It continues: {progress}."))?;
+    let Some(target) = warnings::unchecked(settings).filter(|_| row.delivered > 0) else {
+        return Ok(None);
+    };
+    let advice = format!("if {target} was emptied meanwhile, add --restart instead");
+    // A killed backfill continues without a question, unless its view is meant to be exact.
+    match row.heartbeat {
+        Some(_) if !settings.transactions.is_on() => plan(format!("note: {advice}")).map(|()| None),
+        _ => Ok(Some(advice)),
+    }
+}
+
+fn target(
+    session: &Session,
+    global: &GlobalArguments,
+    arguments: &BackfillArguments,
+) -> Result<Target, ToolError> {
+    if arguments.program.is_given() {
+        return Target::of_program(session, global, &arguments.program, false);
+    }
+    if matches!(session.handler, HandlerSetting::Lambda(_)) {
+        return Ok(Target::Setting(session.handler.clone(), None));
+    }
+    let text = "backfill needs the reader's handler: use --function or set LEASEHOLD_HANDLER=lambda:NAME, or add \
+                -- PROGRAM (--runtime -- cargo run for a Rust handler inside the reader)";
+    Err(ToolError::new(Exit::Usage, text))
+}
+
+/// Adds what a failed backfill has left behind, unless the error already says what to do.
+async fn with_state(context: &StreamContext, error: ToolError, restarts: bool) -> ToolError {
+    if error.is_final {
+        return error;
+    }
+    let command = if restarts { "the command without --restart" } else { "the same command" };
+    let state = match read_row(context).await {
+        Ok(row) if row.phase == Some(Phase::Delivering) => {
+            format!("{command} continues after {} of {} items", row.delivered, row.items)
+        }
+        Ok(row) if !row.is_unfinished() => return error,
+        Ok(row) if row.position.is_some() => format!("{command} continues the scan"),
+        _ => "the same command tries again; `leasehold resume --force` abandons the backfill"
+            .to_owned(),
+    };
+    error.and(format!("the stream stays paused, and {state}"))
+}

@@ -1,0 +1,193 @@
+//! `check`: a line for each call, and an error that names what is missing.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::args::parse::{account, on_failure};
+use crate::cli::operator::backfill::{self, DynamoTables};
+use crate::cli::operator::check::{self, Access, Probe};
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Exit, StreamContext, ToolError, clean, recreated};
+use crate::cli::output::text::{reserve_stdout, say, say_json, say_table, warn};
+use crate::cli::session::Session;
+use crate::config::HandlerSetting;
+use crate::destination::{OnFailure, Service};
+use crate::filter::Filter;
+use crate::source::DynamoStreamsSource;
+
+#[derive(Debug, Args)]
+pub(super) struct CheckArguments {
+    /// The handler (default: LEASEHOLD_HANDLER)
+    #[arg(long)]
+    pub(super) handler: Option<String>,
+    /// The destination of given-up batches, or discard (default: LEASEHOLD_ON_FAILURE)
+    #[arg(long, value_name = "ARN", value_parser = on_failure)]
+    pub(super) on_failure: Option<OnFailure>,
+    /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
+    #[arg(long, value_name = "ACCOUNT", value_parser = account)]
+    bucket_owner: Option<String>,
+    /// Print one line of JSON for each call
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<(), ToolError> {
+    let CheckArguments { on_failure, bucket_owner, json, .. } = arguments;
+    let has_windows = session.has_windows();
+    let mut probes = Vec::new();
+    let mut sentences = Vec::new();
+    let mut ended = None;
+    for context in &session.contexts {
+        if context.stream.table().is_some() {
+            let source = DynamoStreamsSource::new(&session.aws_for_streams);
+            let (found, sentence) = check::dynamodb::probes(&source, &context.stream).await;
+            probes.extend(found);
+            sentences.extend(sentence);
+        } else {
+            probes.extend(check::stream(context).await);
+        }
+        probes.extend(check::table(context).await);
+        ended = ended.or(recreated::why_runs_fail(context).await);
+        if has_windows {
+            probes.push(clean::check_state_deletion(context).await);
+        }
+    }
+    let Session { contexts, variables, .. } = session;
+    probes.extend(check::fan_out::probes(contexts, variables).await);
+    let tables = check::tables::describe(&session.aws, contexts, variables).await;
+    probes.extend(tables.probes);
+    probes.extend(check::transactions::probes(contexts, variables).await);
+    if let HandlerSetting::Lambda(function) = &session.handler {
+        probes.push(check::target(&session.aws, function).await);
+    }
+    let destination = match &on_failure {
+        Some(OnFailure::Destination(arn)) => Some(arn),
+        Some(OnFailure::Discard) => None,
+        None => session.destination.as_ref(),
+    };
+    if let Some(arn) = destination {
+        // Only S3 has a separate location for each stream, so any other destination is checked once.
+        let streams = if arn.service() == Service::S3 { usize::MAX } else { 1 };
+        for context in session.contexts.iter().take(streams) {
+            let owner = session.bucket_owner(bucket_owner.clone());
+            probes.push(check::destination(&session.aws, arn, owner, &context.stream_key()).await);
+        }
+    }
+    if json {
+        reserve_stdout();
+        probes.iter().map(json_line).try_for_each(|line| say_json(&line))?;
+    } else {
+        say_table(["RESULT", "ACTION", "ON", "DETAIL"], probes.iter().map(row))?;
+    }
+    sentences.into_iter().try_for_each(say)?;
+    tables.warnings.into_iter().for_each(warn);
+    check_settings(session).await;
+    let failed = probes.iter().filter_map(|probe| match &probe.access {
+        Access::Failed(error) => Some((probe, error)),
+        _ => None,
+    });
+    let denied = failed.clone().filter(|(_, error)| error.exit == Exit::Denied);
+    let denied: Vec<_> =
+        denied.map(|(probe, _)| format!("{} on {}", probe.action, probe.resource)).collect();
+    if !denied.is_empty() {
+        return Err(ToolError::new(Exit::Denied, format!("not permitted: {}", denied.join(", "))));
+    }
+    match failed.map(|(_, error)| error.clone()).next().or(ended) {
+        Some(error) => Err(error),
+        None => say("No call was denied to the credentials that this tool runs with."),
+    }
+}
+
+/// Warns about settings that are valid but harmful. The exit code stays that of the permissions.
+async fn check_settings(session: &Session) {
+    let filter = session.setting("LEASEHOLD_FILTER").filter;
+    let of_stream =
+        |context| filter.iter().flat_map(move |filter| filter_warnings(context, filter));
+    session.contexts.iter().flat_map(of_stream).collect::<BTreeSet<_>>().into_iter().for_each(warn);
+    for context in &session.contexts {
+        warn_of_existing_items(session, context).await;
+        warn_of_incomplete_view(context).await;
+    }
+    if let HandlerSetting::Lambda(function) = &session.handler {
+        match check::target_timeout(&session.aws, function).await {
+            Ok(actual) => timeout_warning(session.target_timeout, actual).iter().for_each(warn),
+            Err(error) => warn(format!(
+                "LEASEHOLD_TARGET_TIMEOUT_MS was not compared with the timeout of {function} ({error}); run \
+                 check with your own credentials for that, because the function's role must not read it"
+            )),
+        }
+    }
+}
+
+/// Before the first run. A call that fails leaves the warning out, because the function's role may not scan.
+async fn warn_of_existing_items(session: &Session, context: &StreamContext) {
+    let is_new =
+        async || Survey::read(context).await.is_ok_and(|survey| survey.opened_at.is_none());
+    let Some(table) = context.stream.table().filter(|_| context.is_transactional) else { return };
+    let tables = DynamoTables::new(&session.aws, &session.aws_for_streams, &context.stream);
+    if is_new().await && tables.source_has_items().await == Ok(true) {
+        warn(format!(
+            "the table {table} has items, which its stream does not deliver, so totals would be wrong: run \
+             `leasehold backfill --apply` before the first run"
+        ));
+    }
+}
+
+async fn warn_of_incomplete_view(context: &StreamContext) {
+    let row = match backfill::read_row(context).await {
+        Ok(row) => row,
+        Err(error) => return warn(format!("cannot see whether the view is complete: {error}")),
+    };
+    let Some(since) = row.incomplete_since() else { return };
+    let remedy = match row.is_unfinished() {
+        true => "see `leasehold status`",
+        false => "rebuild it with `leasehold backfill`",
+    };
+    warn(format!(
+        "the view of {} is INCOMPLETE since {since}, until a backfill finishes: {remedy}",
+        context.stream_key()
+    ));
+}
+
+fn filter_warnings(context: &StreamContext, filter: &Filter) -> Vec<String> {
+    let filter = match filter.for_stream(&context.stream) {
+        Ok(filter) => filter,
+        Err(why) => return vec![format!("runs refuse LEASEHOLD_FILTER, because {why}")],
+    };
+    let view_type = context.source.table_facts(&context.stream).and_then(|facts| facts.view_type);
+    [filter.warnings(), filter.view_type_warnings(&view_type.unwrap_or_default())].concat()
+}
+
+fn timeout_warning(setting: Option<Duration>, actual: Duration) -> Option<String> {
+    let problem = match setting {
+        Some(setting) if setting >= actual => return None,
+        Some(setting) => format!("only {} ms", setting.as_millis()),
+        None => "not set".to_owned(),
+    };
+    Some(format!(
+        "the target's timeout is {} s, but LEASEHOLD_TARGET_TIMEOUT_MS is {problem}, so a record can be in two calls \
+         at once after a hand-over: set it to {} (the stack's TargetTimeoutMs)",
+        actual.as_secs(),
+        actual.as_millis()
+    ))
+}
+
+fn json_line(probe: &Probe) -> serde_json::Value {
+    let [result, action, resource, detail] = row(probe);
+    let result = result.to_lowercase();
+    let detail = Some(detail).filter(|text| !text.is_empty());
+    serde_json::json!({ "result": result, "action": action, "resource": resource, "detail": detail })
+}
+
+fn row(probe: &Probe) -> [String; 4] {
+    let (result, detail) = match &probe.access {
+        Access::Allowed => ("ok", ""),
+        Access::Likely => ("likely", "an invalid request was rejected, and not denied"),
+        Access::Untried => ("untried", "it needs the call above"),
+        Access::Failed(error) if error.exit == Exit::Denied => ("DENIED", error.message.as_str()),
+        Access::Failed(error) => ("FAILED", error.message.as_str()),
+    };
+    [result, probe.action, &probe.resource, detail].map(str::to_owned)
+}

@@ -1,0 +1,65 @@
+//! `import`: takes over the checkpoints of a KCL application.
+
+use clap::Args;
+
+use crate::cli::args::parse::{position, trimmed};
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{ToolError, import};
+use crate::cli::output::text::{count, plan, with_progress};
+use crate::cli::reposition::{Consent, ConsumerSettings, finish, move_lines, owed};
+use crate::cli::session::Session;
+use crate::record::position::Position;
+
+#[derive(Debug, Args)]
+pub(super) struct ImportArguments {
+    /// The KCL's lease table, which is named after the application by default
+    #[arg(long, value_name = "TABLE", value_parser = trimmed::<String>)]
+    from: String,
+    /// Where shards without a checkpoint start: trim_horizon, latest, or a time
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = position)]
+    start_at: Option<Position>,
+    /// Replace positions that shards already have
+    #[arg(long)]
+    overwrite: bool,
+    /// Write the new positions
+    #[arg(long)]
+    apply: bool,
+    /// Only print the plan, which is the default
+    #[arg(long, conflicts_with = "apply")]
+    dry_run: bool,
+    /// Do not ask after a warning
+    #[arg(long, short)]
+    yes: bool,
+}
+
+pub(super) async fn run(session: &Session, arguments: ImportArguments) -> Result<(), ToolError> {
+    let ImportArguments { from, start_at, overwrite, apply, yes, .. } = arguments;
+    let context = session.context()?;
+    let table = session.table(&from);
+    let items = table.scan().await?;
+    let survey = Survey::read(context).await?;
+    let planning = import::plan(context, &survey, &from, &items, start_at);
+    let import = with_progress("Looking up the KCL's checkpoints", planning).await?;
+    import.notes.iter().try_for_each(plan)?;
+    import.malformed.iter().try_for_each(|row| plan(format!("cannot import {row}")))?;
+    let mut warnings = Vec::from_iter(import.latest_warning(&survey));
+    let mut moves = import.moves(&survey, overwrite)?;
+    warnings.extend(owed::prepare_moves(context, &survey, &mut moves).await);
+    moves.iter().flat_map(move_lines).try_for_each(plan)?;
+    let consumer = ConsumerSettings::of(session, context).await?;
+    if let Some(writes) = consumer.repeated_writes(&survey, &moves) {
+        let shards = count(survey.rewinds(&moves).len(), "shard");
+        plan(format!("Total: replays {shards}, {writes}."))?;
+    }
+    let watch = import::is_kcl_running(context, &survey, &items, async || table.scan().await);
+    if with_progress("Checking whether the KCL still renews its leases", watch).await? {
+        warnings.push(format!(
+            "the KCL application is RUNNING: its leases in {from} are being renewed; stop it first, or both consumers \
+             will handle the same records"
+        ));
+    } else {
+        plan("The KCL application is stopped: no lease is being renewed.")?;
+    }
+    warnings.extend(consumer.warnings(&survey, &moves));
+    finish(session, &survey, &moves, &warnings, Consent { apply, yes }).await.map(drop)
+}

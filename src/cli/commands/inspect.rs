@@ -1,0 +1,69 @@
+//! `inspect`: shows the records that block a shard.
+
+use clap::Args;
+
+use crate::cli::args::ShardArgument;
+use crate::cli::args::parse::records;
+use crate::cli::operator::ToolError;
+use crate::cli::operator::blockage::{Blockage, blocking_records, next_records};
+use crate::cli::operator::survey::Survey;
+use crate::cli::output::blockage::{BISECT, describe, how_to_find_the_cause};
+use crate::cli::output::records::{record_json, record_lines};
+use crate::cli::output::text::{progress, say, say_json, with_progress};
+use crate::cli::session::Session;
+
+#[derive(Debug, Args)]
+pub(super) struct InspectArguments {
+    #[command(flatten)]
+    shard: ShardArgument,
+    /// Print this many of the next records instead, even if the shard is not blocked
+    #[arg(long, value_name = "COUNT", value_parser = records)]
+    records: Option<usize>,
+    /// Print one line of JSON for each record, with its whole payload in base64
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(session: &Session, arguments: InspectArguments) -> Result<(), ToolError> {
+    let InspectArguments { shard, records, json } = arguments;
+    let context = session.context()?;
+    let shard = shard.id();
+    let survey = Survey::read(context).await?;
+    let blockage = survey.blockage(&shard)?;
+    let heading = match (&blockage, records) {
+        (None, Some(_)) => vec![format!("{shard} is not blocked. Its next records are:")],
+        _ => describe(&shard, blockage.as_ref()),
+    };
+    if json {
+        heading.iter().for_each(progress);
+    } else {
+        heading.iter().try_for_each(say)?;
+    }
+    let entry = session.consumption(context).await?;
+
+    let deaggregate = session.deaggregates(entry.as_ref());
+    let read = async {
+        match (records, &blockage) {
+            (None, Some(blockage)) => {
+                blocking_records(context, &survey, &shard, blockage, None, deaggregate).await
+            }
+            (Some(limit), _) => {
+                next_records(context, &survey, &shard, limit, None, deaggregate).await
+            }
+            (None, None) => Ok(Default::default()),
+        }
+    };
+    let next = with_progress(format!("Reading {shard}"), read).await?;
+    next.records.iter().try_for_each(|record| match json {
+        true => say_json(&record_json(&shard, record)),
+        false => record_lines(record).iter().try_for_each(say),
+    })?;
+    // It comes last, because a long batch scrolls the heading away.
+    if let Some(suspects) = blockage.as_ref().and_then(Blockage::suspects) {
+        let advice = how_to_find_the_cause(session.setting(BISECT).failure.bisect);
+        progress(format!(
+            "note: any of the {suspects} blocking records may be the cause; {advice}"
+        ));
+    }
+    Ok(())
+}

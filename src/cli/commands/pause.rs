@@ -1,0 +1,41 @@
+//! `pause`: makes the runs release their shards, and waits for that.
+
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::future::try_join_all;
+
+use crate::cli::args::parse::seconds;
+use crate::cli::operator::{ToolError, pause};
+use crate::cli::output::text::{report, with_progress};
+use crate::cli::session::Session;
+use crate::cli::session::survey::survey_before_edit;
+
+#[derive(Debug, Args)]
+pub(super) struct PauseArguments {
+    /// Return when no shard is held
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait
+    #[arg(long, requires = "wait", default_value = "120", value_name = "SECONDS", value_parser = seconds)]
+    timeout: Duration,
+}
+
+pub(super) async fn run(session: &Session, arguments: PauseArguments) -> Result<(), ToolError> {
+    let PauseArguments { wait, timeout } = arguments;
+    try_join_all(session.contexts.iter().map(survey_before_edit)).await?;
+    for context in &session.contexts {
+        pause::pause(context).await?;
+        report(format!("Paused {}.", context.stream_key()));
+    }
+    if !wait {
+        return Ok(());
+    }
+
+    let released = try_join_all(
+        session.contexts.iter().map(|context| pause::wait_for_release(context, timeout)),
+    );
+    with_progress("Waiting for the runs to release their shards", released).await?;
+    report("No shard is held.");
+    Ok(())
+}

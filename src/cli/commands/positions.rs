@@ -1,0 +1,42 @@
+//! `positions`: saves the positions of all shards, for `reset --restore`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::cli::operator::files::{NewFile, is_dash};
+use crate::cli::operator::snapshot::Snapshot;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Exit, ToolError};
+use crate::cli::output::hint::Hint;
+use crate::cli::output::text::{report, say, warn};
+use crate::cli::reposition::owed;
+use crate::cli::session::Session;
+use crate::cli::session::survey::unread_note;
+
+#[derive(Debug, Args)]
+pub(super) struct PositionsArguments {
+    /// Write to this new file instead of standard output (-)
+    #[arg(long, short, value_name = "FILE")]
+    output: Option<PathBuf>,
+}
+
+pub(super) async fn run(session: &Session, arguments: PositionsArguments) -> Result<(), ToolError> {
+    let context = session.context()?;
+    let survey = Survey::read(context).await?;
+    if survey.opened_at.is_none() {
+        warn(unread_note(context));
+    }
+    owed::warning_for_backup(context, &survey).await.iter().for_each(warn);
+    let json = serde_json::to_string_pretty(&Snapshot::of(&survey)?);
+    let json = json.map_err(|error| ToolError::new(Exit::Failed, error.to_string()))?;
+    let Some(path) = arguments.output.filter(|path| !is_dash(path)) else {
+        return json.lines().try_for_each(say);
+    };
+    let mut file = NewFile::create(&path)?;
+    file.write_line(&json)?;
+    file.finish()?;
+    let restore = Hint::new("reset").option("--restore", path.display());
+    report(format!("Saved the positions of {}; {restore} returns to them.", context.stream_key()));
+    Ok(())
+}

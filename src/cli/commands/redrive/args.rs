@@ -1,0 +1,117 @@
+//! The options of `redrive`. The doc comments here are the help texts.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+
+use crate::cli::args::parse::{account, records, shard, trimmed};
+use crate::cli::operator::files::is_dash;
+use crate::cli::operator::redrive::{RedriveSource, Unconfirmed};
+use crate::cli::program::ProgramArguments;
+use crate::cli::session::TableNeed;
+use crate::destination::DestinationArn;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct RedriveArguments {
+    /// The SQS queue, the S3 bucket, or a file from skip or --export; - is standard input (default: LEASEHOLD_ON_FAILURE)
+    #[arg(long, value_name = "ARN|FILE", value_parser = source)]
+    pub(in crate::cli) from: Option<RedriveSource>,
+    /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
+    #[arg(long, value_name = "ACCOUNT", value_parser = account)]
+    pub(super) bucket_owner: Option<String>,
+    /// lambda:NAME or jsonl:PATH, a regular file that is synced before each deletion (default: LEASEHOLD_HANDLER, but
+    /// never a function's jsonl:)
+    #[arg(long, conflicts_with = "command")]
+    pub(in crate::cli) handler: Option<String>,
+    /// A shard's id or number; may be repeated, or a list such as 0,1 (default: all shards)
+    #[arg(long, value_delimiter = ',', value_parser = shard)]
+    pub(super) shard: Vec<String>,
+    /// Leave the batch with this id, or on this line of a file, where it is; may be repeated; not for a FIFO queue
+    #[arg(long, value_name = "ID", value_parser = trimmed::<String>)]
+    pub(super) skip: Vec<String>,
+    /// Also take the messages that Lambda's event source mapping left, and read their records from the stream
+    #[arg(long)]
+    pub(super) include_mapping: bool,
+    /// Keep the records that fail, and deliver the others
+    #[arg(long)]
+    pub(super) keep_going: bool,
+    /// End early after this many failed records in a row
+    #[arg(long, requires = "keep_going", default_value = "20", value_name = "RECORDS", value_parser = records)]
+    pub(super) max_failures: usize,
+    /// The new file for a file's failed records and the batches that are left (default: a file in the current directory)
+    #[arg(long, requires = "keep_going", value_name = "FILE")]
+    pub(super) kept: Option<PathBuf>,
+    /// With transactions: what to do with records in doubt, which the stream's reader may have applied
+    #[arg(long, value_enum, default_value = "keep", value_name = "ACTION")]
+    pub(super) unconfirmed: UnconfirmedAction,
+    /// Unpack KPL aggregates that were stored whole (default: LEASEHOLD_DEAGGREGATE, or as the stream is read)
+    #[arg(long)]
+    pub(super) deaggregate: bool,
+    /// The most records in one call of the handler (default: LEASEHOLD_BATCH_SIZE, or 100)
+    #[arg(long, value_name = "RECORDS", value_parser = records)]
+    pub(super) batch_size: Option<usize>,
+    /// Print the records too, and delete nothing
+    #[arg(long, conflicts_with_all = ["apply", "export"])]
+    pub(super) records: bool,
+    /// Copy the batches to this new file, or with - to standard output, and delete nothing
+    #[arg(long, value_name = "FILE", conflicts_with = "apply")]
+    pub(super) export: Option<PathBuf>,
+    /// First correct or drop a file's records in $VISUAL or $EDITOR, and save them in a new file
+    #[arg(long, conflicts_with_all = ["records", "export", "unconfirmed"])]
+    pub(super) edit: bool,
+    /// Handle the batches, and delete each from its queue or bucket when it is done
+    #[arg(long)]
+    pub(in crate::cli) apply: bool,
+    /// Change nothing, which is the default
+    #[arg(long, conflicts_with_all = ["apply", "export"])]
+    dry_run: bool,
+    /// Do not ask after a warning
+    #[arg(long, short)]
+    pub(super) yes: bool,
+    /// Print the result as one line of JSON
+    #[arg(long)]
+    pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) program: ProgramArguments,
+}
+
+impl RedriveArguments {
+    /// A file that goes to a program needs a lease table only to commit writes, or to see which records are left to edit.
+    pub(in crate::cli) fn table_need(&self) -> TableNeed {
+        match matches!(self.from, Some(RedriveSource::File(_))) && self.program.is_given() {
+            false => TableNeed::Always,
+            true if self.apply || self.edit => TableNeed::ForTransactions,
+            true => TableNeed::None,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum UnconfirmedAction {
+    /// Report them, and leave them stored
+    Keep,
+    /// Apply their writes, possibly for the second time
+    Apply,
+    /// Delete them without applying them
+    Delete,
+}
+
+impl From<UnconfirmedAction> for Unconfirmed {
+    fn from(action: UnconfirmedAction) -> Self {
+        match action {
+            UnconfirmedAction::Keep => Self::Keep,
+            UnconfirmedAction::Apply => Self::Apply,
+            UnconfirmedAction::Delete => Self::Delete,
+        }
+    }
+}
+
+fn source(text: &str) -> Result<RedriveSource, String> {
+    match trimmed::<DestinationArn>(text) {
+        Ok(arn) => Ok(RedriveSource::Destination(arn)),
+        Err(_) if is_dash(Path::new(text.trim())) || Path::new(text.trim()).exists() => {
+            Ok(RedriveSource::File(text.trim().into()))
+        }
+        Err(error) => Err(format!("there is no such file, and {error}")),
+    }
+}

@@ -1,0 +1,64 @@
+//! Which handlers a redrive accepts.
+
+use std::path::Path;
+
+use super::RedriveArguments;
+use crate::cli::args::global::GlobalArguments;
+use crate::cli::operator::files::is_same_file;
+use crate::cli::operator::redrive::RedriveSource;
+use crate::cli::operator::{Exit, ToolError};
+use crate::cli::session::Session;
+use crate::cli::target::Target;
+use crate::config::HandlerSetting;
+use crate::handler::JsonlOutput;
+
+pub(super) fn choose(
+    session: &Session,
+    global: &GlobalArguments,
+    arguments: &RedriveArguments,
+    from: &RedriveSource,
+) -> Result<Target, ToolError> {
+    if arguments.program.is_given() {
+        return Target::of_program(session, global, &arguments.program, arguments.json);
+    }
+    if !arguments.apply {
+        return Ok(Target::Setting(session.handler.clone(), None));
+    }
+    let is_inherited = global.function.is_some() && arguments.handler.is_none();
+    if is_inherited && matches!(session.handler, HandlerSetting::Jsonl(_)) {
+        let text = "the function's jsonl: output is not on this machine: say with --handler where the records go";
+        return Err(ToolError::new(Exit::Usage, text));
+    }
+    if arguments.handler.is_none() && session.has_windows() {
+        let text = "the handler uses tumbling windows, and a redrive has none: say with --handler where the \
+                        records go, or save them with --export";
+        return Err(ToolError::new(Exit::Usage, text));
+    }
+    let file = output_file(&session.handler, from)?;
+    Ok(Target::Setting(session.handler.clone(), file.map(Path::to_owned)))
+}
+
+/// The file that a handler writes to, if any. A handler that may not keep the records is refused: a pipe accepts
+/// them before its reader has done anything with them.
+fn output_file<'a>(
+    handler: &'a HandlerSetting,
+    from: &RedriveSource,
+) -> Result<Option<&'a Path>, ToolError> {
+    // The handler creates a file that is missing, or says why it cannot.
+    let is_regular = |path: &Path| path.metadata().map_or(true, |found| found.is_file());
+    let is_input = |path| matches!(from, RedriveSource::File(input) if is_same_file(input, path));
+    match handler {
+        HandlerSetting::Lambda(_) => Ok(None),
+        HandlerSetting::Jsonl(JsonlOutput::File(path)) if is_input(path) => Err(ToolError::new(
+            Exit::Usage,
+            format!("{path:?} is the file to redrive: give the handler another path"),
+        )),
+        HandlerSetting::Jsonl(JsonlOutput::File(path)) if is_regular(path) => Ok(Some(path)),
+        HandlerSetting::Jsonl(_) | HandlerSetting::Count => Err(ToolError::new(
+            Exit::Usage,
+            "a redrive deletes each batch, so it needs a handler that keeps the records: use --handler \
+             lambda:NAME, or jsonl:PATH with a regular file (not standard output, a pipe or a device), or \
+             -- PROGRAM",
+        )),
+    }
+}

@@ -1,0 +1,311 @@
+//! `redrive`: finds the stored batches, and lists, exports, edits or applies them.
+
+mod apply;
+mod args;
+mod edit;
+mod handler;
+mod report;
+mod states;
+
+use std::path::{Path, PathBuf};
+
+pub(super) use self::args::RedriveArguments;
+use self::report::{Report, describe_left, totals};
+use self::states::Finding;
+use crate::cli::args::global::GlobalArguments;
+use crate::cli::operator::files::{NewFile, is_dash};
+use crate::cli::operator::receipts::has_receipts;
+use crate::cli::operator::redrive::{
+    Redrive, RedriveSource, Selection, StoreAccess, StoredBatch, Worklist,
+};
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Exit, StreamContext, ToolError};
+use crate::cli::output::hint::Hint;
+use crate::cli::output::records::{record_json, record_lines};
+use crate::cli::output::text::{
+    ProgressDisplay, count, dry_run, plan, progress, report, reserve_stdout, say, say_json,
+    say_table, unapplied, warn, with_progress,
+};
+use crate::cli::session::Session;
+
+pub(super) async fn run(
+    session: &Session,
+    global: &GlobalArguments,
+    arguments: RedriveArguments,
+) -> Result<(), ToolError> {
+    let context = session.context()?;
+    let from = arguments
+        .from
+        .clone()
+        .or_else(|| session.destination.clone().map(RedriveSource::Destination));
+    let Some(from) = from else {
+        let text = match &global.function {
+            Some(function) => format!(
+                "the stack of {function} has no OnFailure destination, so it keeps no failed records: give a file \
+                 from skip, or another queue or bucket, with --from"
+            ),
+            None => {
+                "no queue, bucket or file is given: use --from, --function or LEASEHOLD_ON_FAILURE"
+                    .to_owned()
+            }
+        };
+        return Err(ToolError::new(Exit::Usage, text));
+    };
+    if arguments.edit {
+        edit::require_file(context, &from).await?;
+    }
+    let target = handler::choose(session, global, &arguments, &from)?;
+    let export =
+        arguments.export.as_deref().map(|path| Export::create(path, arguments.json)).transpose()?;
+    if arguments.json {
+        reserve_stdout();
+    }
+    let kept = kept_file(context, &arguments, &from)?;
+    // The batches of a deleted stream must be redriven before the reset that deletes their receipts.
+    let survey = Survey::read_allowing_recreation(context).await?;
+    if arguments.apply {
+        apply::confirm_losses(&from, &arguments, &target, has_receipts(context, &survey))?;
+    }
+    let open = |from: &RedriveSource, selection| {
+        let bucket_owner = session.bucket_owner(arguments.bucket_owner.clone());
+        let access = StoreAccess { aws: &session.aws, from, bucket_owner, kept: kept.clone() };
+        Redrive::open(context, &survey, access, selection)
+    };
+
+    let mut edited = None;
+    if arguments.edit {
+        let mut original = open(&from, selection(&arguments))?;
+        collect(session, &mut original).await?;
+        edited = edit::run(context, &mut original, &arguments).await?;
+        let left = describe_left(original.list.left, original.list.left_of_mapping);
+        if edited.is_some() && !left.is_empty() {
+            progress(format!("note: the new file has only the selected batches{left}"));
+        }
+        original.close().await?;
+    }
+
+    // The edits are read back from the disk, so a repeated redrive of their file does exactly what this one does.
+    let (from, selection) = match &edited {
+        Some(path) => (RedriveSource::File(path.clone()), Selection::default()),
+        None => (from, selection(&arguments)),
+    };
+    let mut redrive = open(&from, selection)?;
+    redrive.list.stop = target.stop();
+    // Until a file is delivered there is nothing to give back, and Ctrl-C must be able to end a question.
+    let may_ask = matches!(from, RedriveSource::File(_)) && arguments.apply && export.is_none();
+    if !may_ask {
+        target.stop_on_signal(redrive.list.stop.clone())?;
+    }
+    let to = arguments.export.as_ref().map_or_else(|| target.name(), |to| format!("{to:?}"));
+    progress(format!("Redrive of {}: from {from} to {to}", context.stream_key()));
+    let mut report = Report::new(context, &from, kept, &arguments);
+    report.edited_file = edited.map(|path| path.display().to_string());
+    let work = async {
+        collect(session, &mut redrive).await?;
+        warn_of_batches(session, &redrive.list);
+        match export {
+            Some(export) => export.write(&mut redrive, &from, &mut report).await,
+            None if arguments.apply => {
+                let settings =
+                    apply::settings(session, &survey, &redrive.list, &arguments, &target).await?;
+                if may_ask {
+                    apply::confirm_trial(&redrive.list, &arguments, &target, &settings)?;
+                    target.stop_on_signal(redrive.list.stop.clone())?;
+                }
+                apply::handle(&mut redrive, &target, settings, &mut report).await
+            }
+            None => list(session, &mut redrive, &from, &arguments, &mut report).await,
+        }
+    };
+    let result = work.await;
+    report.note_left(&redrive.list);
+    let result = match (result, redrive.close().await.and(target.finish().await)) {
+        (Err(error), Err(hidden)) if !error.message.is_empty() => Err(error.and(hidden)),
+        (result, closed) => closed.and(result),
+    };
+    let printed = if arguments.json { say_json(&report) } else { Ok(()) };
+    report.conclude(result).map_err(|error| mention_edits(error, &report, &arguments)).and(printed)
+}
+
+/// Says how to continue after an edit. The same command would start again from the unedited records.
+fn mention_edits(error: ToolError, report: &Report, arguments: &RedriveArguments) -> ToolError {
+    let Some(edited) = report.edited_file.as_ref().filter(|_| !error.message.is_empty()) else {
+        return error;
+    };
+    // A file of kept records has all that is left, with the edits.
+    let hint = apply_hint(report.kept_file.as_ref().unwrap_or(edited), arguments);
+    error.and(format!(
+        "the edits are saved: continue with {hint}, and put --edit before --apply to correct a record again"
+    ))
+}
+
+fn selection(arguments: &RedriveArguments) -> Selection {
+    Selection {
+        shards: arguments.shard.clone(),
+        skip: arguments.skip.iter().cloned().collect(),
+        includes_mapping: arguments.include_mapping,
+    }
+}
+
+async fn collect(session: &Session, redrive: &mut Redrive<'_>) -> Result<(), ToolError> {
+    with_progress("Collecting the batches", redrive.collect()).await?;
+    if session.lease_table.is_empty() && redrive.list.batches.iter().any(|it| it.receipt.is_some())
+    {
+        let text = "these batches have receipts in a lease table: use --table, --function or LEASEHOLD_TABLE";
+        return Err(ToolError::new(Exit::Usage, text));
+    }
+    Ok(())
+}
+
+/// The file that receives the failed records when redriving from a file.
+fn kept_file(
+    context: &StreamContext,
+    arguments: &RedriveArguments,
+    from: &RedriveSource,
+) -> Result<Option<PathBuf>, ToolError> {
+    if let (RedriveSource::Destination(_), Some(_)) = (from, &arguments.kept) {
+        let text = format!("--kept is for a redrive from a file: records that fail stay in {from}");
+        return Err(ToolError::new(Exit::Usage, text));
+    }
+    let default = || {
+        format!("kept-{}-{}.jsonl", context.stream.name(), context.store.now().as_millis()).into()
+    };
+    let is_needed =
+        arguments.apply && arguments.keep_going && matches!(from, RedriveSource::File(_));
+    Ok(is_needed.then(|| arguments.kept.clone().unwrap_or_else(default)))
+}
+
+fn warn_of_batches(session: &Session, list: &Worklist) {
+    if list.left_of_mapping > 0 {
+        warn(format!(
+            "{} of Lambda's event source mapping left alone: --include-mapping redrives such records from the stream, \
+             while it retains them",
+            count(list.left_of_mapping, "message")
+        ));
+    }
+    let unreceipted = list.batches.iter().filter(|batch| batch.receipt.is_none()).count();
+    if unreceipted > 0 && session.transactions().is_on() {
+        warn(format!(
+            "{} without a receipt, as older releases write them: redrives apply each once, but cannot tell whether a \
+             run committed the same records after a crash (see docs/exactly-once.md)",
+            count(unreceipted, "batch")
+        ));
+    }
+}
+
+async fn list(
+    session: &Session,
+    redrive: &mut Redrive<'_>,
+    from: &RedriveSource,
+    arguments: &RedriveArguments,
+    report: &mut Report,
+) -> Result<(), ToolError> {
+    let batches = redrive.list.batches.clone();
+    let row = |batch: &StoredBatch| {
+        [batch.shard.clone(), batch.records.to_string(), batch.reason.clone(), batch.id.clone()]
+    };
+    say_table(["SHARD", "RECORDS", "REASON", "ID"], batches.iter().map(row)).map_err(unapplied)?;
+    for batch in &batches {
+        let mut states = Vec::new();
+        if batch.receipt.is_some() || session.transactions().is_on() || !batch.dropped.is_empty() {
+            match redrive.states(batch).await {
+                Ok(found) => states = Finding::of_stored(&found, &batch.reason),
+                Err(error) => warn(format!("the state of batch {} is unknown: {error}", batch.id)),
+            }
+            redrive.list.check_interrupt()?;
+        }
+        states.iter().try_for_each(|finding| plan(finding.line(&batch.shard)))?;
+        let records = if arguments.records { Some(redrive.records(batch).await?) } else { None };
+        let json =
+            |records: Vec<_>| records.iter().map(|it| record_json(&batch.shard, it)).collect();
+        if let Some(records) = records.as_ref().filter(|_| !arguments.json) {
+            plan("")?;
+            plan(format!("Batch {} of {}:", batch.id, batch.shard))?;
+            records.iter().flat_map(record_lines).try_for_each(plan)?;
+        }
+        report.listed(batch, records.filter(|_| arguments.json).map(json), states);
+    }
+    if is_fifo(from) {
+        plan("note: a FIFO queue shows only the first batches of each shard; --apply handles all")?;
+    }
+    // Adding --apply would open the editor again, on the unedited records.
+    if let Some(edited) = &report.edited_file {
+        let totals = totals_of_all(&redrive.list);
+        return plan(format!("Dry run: {} handles {totals}.", apply_hint(edited, arguments)));
+    }
+    let action =
+        if matches!(from, RedriveSource::File(_)) { "handle" } else { "handle and delete" };
+    dry_run(format!("{action} {}", totals_of_all(&redrive.list)))
+}
+
+/// The command that delivers a file to the same handler.
+fn apply_hint(file: &str, arguments: &RedriveArguments) -> Hint {
+    let hint = Hint::new("redrive").option("--from", file).word("--apply");
+    match &arguments.handler {
+        Some(handler) => hint.option("--handler", handler),
+        None if arguments.program.is_given() => hint.words(&arguments.program.words()),
+        None => hint,
+    }
+}
+
+/// Where `--export` writes: a new file, or standard output.
+struct Export(Option<NewFile>);
+
+impl Export {
+    fn create(path: &Path, prints_json: bool) -> Result<Self, ToolError> {
+        match is_dash(path) {
+            true if prints_json => {
+                Err(ToolError::new(Exit::Usage, "--export - and --json both need standard output"))
+            }
+            true => Ok(Self(None)),
+            false => NewFile::create(path).map(Some).map(Self),
+        }
+    }
+
+    async fn write(
+        self,
+        redrive: &mut Redrive<'_>,
+        from: &RedriveSource,
+        result: &mut Report,
+    ) -> Result<(), ToolError> {
+        let batches = redrive.list.batches.clone();
+        let display = ProgressDisplay::start("Exporting");
+        let Self(mut file) = self;
+        for (done, batch) in batches.iter().enumerate() {
+            display.set(format!("{done} of {} batches", batches.len()));
+            let lines = redrive.export(batch).await.map_err(|error| {
+                error.and(format!("no file was written; --skip {} leaves that batch out", batch.id))
+            });
+            for line in lines? {
+                file.as_mut().map_or_else(|| say(&line), |file| file.write_line(&line))?;
+            }
+            result.listed(batch, None, Vec::new());
+        }
+        let is_file = file.map(NewFile::finish).transpose()?.is_some();
+        if is_fifo(from) {
+            warn(
+                "a FIFO queue shows only the first batches of each shard, so the file may lack later ones",
+            );
+        }
+        let text = format!("Exported {}. Nothing was deleted.", totals_of_all(&redrive.list));
+        if is_file {
+            report(text)
+        } else {
+            progress(text)
+        }
+        Ok(())
+    }
+}
+
+fn is_fifo(from: &RedriveSource) -> bool {
+    matches!(from, RedriveSource::Destination(arn) if arn.is_fifo())
+}
+
+fn totals_of_all(list: &Worklist) -> String {
+    let records = list.batches.iter().map(|batch| batch.records).sum();
+    format!(
+        "{}{}",
+        totals(list.batches.len(), records),
+        describe_left(list.left, list.left_of_mapping)
+    )
+}

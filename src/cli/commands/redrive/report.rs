@@ -1,0 +1,211 @@
+//! What a redrive prints of each batch and at its end, as text and as JSON.
+
+use std::path::PathBuf;
+
+use serde::Serialize;
+use serde_json::Value;
+
+use super::RedriveArguments;
+use super::states::Finding;
+use crate::cli::operator::redrive::{
+    BatchOutcome, Kept, KeptBecause, RedriveSource, StoredBatch, Worklist,
+};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
+use crate::cli::output::text::{count, progress, warn};
+
+/// The result of a redrive. Its JSON is the output of `--json`.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    stream: String,
+    applied: bool,
+    batches: Vec<BatchReport>,
+    delivered: usize,
+    /// Records that were dropped: as applied before, as copies, by `--unconfirmed delete`, or by an edit.
+    repeated: usize,
+    /// Those of the repeated records that `--unconfirmed delete` or an edit dropped.
+    deleted: usize,
+    kept: usize,
+    /// Those of the kept records that the stream's reader may have applied.
+    unconfirmed: usize,
+    /// The file with the kept records of a file, if any failed.
+    pub(super) kept_file: Option<String>,
+    /// The file that `--edit` has saved, whose batches these are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) edited_file: Option<String>,
+    /// How many batches were not begun, because the redrive ended early.
+    not_reached: usize,
+    left_alone: usize,
+    left_of_mapping: usize,
+    #[serde(skip)]
+    is_file: bool,
+    #[serde(skip)]
+    kept_path: Option<PathBuf>,
+    /// Whether the details that only `--json` prints are collected.
+    #[serde(skip)]
+    has_details: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct BatchReport {
+    shard: String,
+    id: String,
+    reason: String,
+    records: usize,
+    delivered: usize,
+    kept: Vec<Finding>,
+    /// In a dry run, with transactions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    states: Vec<Finding>,
+    /// With `--records`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    contents: Option<Vec<Value>>,
+}
+
+impl Report {
+    pub(super) fn new(
+        context: &StreamContext,
+        from: &RedriveSource,
+        kept_path: Option<PathBuf>,
+        arguments: &RedriveArguments,
+    ) -> Self {
+        Self {
+            stream: context.stream_key().to_string(),
+            applied: arguments.apply,
+            is_file: matches!(from, RedriveSource::File(_)),
+            kept_path,
+            has_details: arguments.json,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a batch that was listed or exported.
+    pub(super) fn listed(
+        &mut self,
+        batch: &StoredBatch,
+        contents: Option<Vec<Value>>,
+        states: Vec<Finding>,
+    ) {
+        let StoredBatch { shard, id, reason, records, .. } = batch.clone();
+        self.batches.push(BatchReport {
+            shard,
+            id,
+            reason,
+            records,
+            delivered: 0,
+            kept: Vec::new(),
+            states,
+            contents,
+        });
+    }
+
+    /// Adds a batch that was handled, and prints what became of it.
+    pub(super) fn handled(&mut self, outcome: &BatchOutcome) {
+        let BatchOutcome { batch, delivered, repeated, .. } = outcome;
+        if outcome.is_covered {
+            let records = count(batch.records, "record");
+            progress(format!("{}  {records} dropped: a later backfill covers them", batch.shard));
+        } else if outcome.error.is_none() {
+            progress(format!(
+                "{}  {} from {}",
+                batch.shard,
+                count(*delivered, "record"),
+                batch.sequence
+            ));
+        }
+        let is_named = |kept: &&Kept| kept.because != KeptBecause::NotReached;
+        outcome
+            .kept
+            .iter()
+            .filter(is_named)
+            .for_each(|kept| warn(Finding::of_kept(kept).line(&batch.shard)));
+        outcome
+            .unreadable
+            .iter()
+            .for_each(|error| warn(format!("failed: batch {}: {error}", batch.id)));
+        let (failed, unconfirmed): (Vec<_>, Vec<_>) =
+            outcome.kept.iter().partition(|it| it.because.is_failure());
+        if !failed.is_empty() {
+            self.kept_file = self.kept_path.as_ref().map(|path| path.display().to_string());
+        }
+        self.unconfirmed += unconfirmed.iter().map(|kept| kept.records.len()).sum::<usize>();
+        self.delivered += delivered;
+        self.repeated += repeated;
+        self.deleted += outcome.deleted;
+        self.kept += outcome.kept_records();
+        self.listed(batch, None, Vec::new());
+        if let Some(last) = self.batches.last_mut().filter(|_| self.has_details) {
+            last.delivered = *delivered;
+            last.kept = outcome.kept.iter().map(Finding::of_kept).collect();
+        }
+    }
+
+    pub(super) fn note_left(&mut self, list: &Worklist) {
+        self.left_alone = list.left;
+        self.left_of_mapping = list.left_of_mapping;
+        self.not_reached = if self.applied { list.batches.len() } else { 0 };
+    }
+
+    fn counts(&self) -> String {
+        let place = self.kept_file.as_ref().map(|file| format!(" (saved in {file:?})"));
+        let others = [
+            (self.repeated - self.deleted, "dropped as repeats".to_owned()),
+            (self.deleted, "deleted unapplied".to_owned()),
+            (self.kept - self.unconfirmed, format!("failed{}", place.unwrap_or_default())),
+            (self.unconfirmed, "in doubt".to_owned()),
+        ];
+        let others = others.into_iter().filter(|(records, _)| *records > 0);
+        let others: String = others.map(|(records, what)| format!(", {records} {what}")).collect();
+        format!("{} applied{others}", count(self.delivered, "record"))
+    }
+
+    /// Ends an applied redrive with the line that counts its records. It has failed if any are kept.
+    pub(super) fn conclude(&self, result: Result<(), ToolError>) -> Result<(), ToolError> {
+        if !self.applied || (result.is_err() && self.batches.is_empty()) {
+            return result;
+        }
+        let counts = self.counts();
+        let left = describe_left(self.left_alone, self.left_of_mapping);
+        let advice = "once runs have caught up, use --unconfirmed delete if they handled those records, or --unconfirmed \
+                      apply if the rewind was undone or the records had expired";
+        match (result, self.unconfirmed) {
+            (Err(error), _) if error.message.is_empty() => Err(error),
+            (Err(error), _) if self.not_reached == 0 => Err(error.and(counts)),
+            (Err(error), _) => {
+                Err(error
+                    .and(format!("{counts}, with {} not begun", count(self.not_reached, "batch"))))
+            }
+            _ if self.kept == 0 => {
+                let records = self.batches.iter().map(|batch| batch.records).sum();
+                let totals = totals(self.batches.len(), records);
+                progress(match self.is_file {
+                    false => format!("Handled and deleted {totals}: {counts}{left}."),
+                    true if self.edited_file.is_some() => {
+                        format!("Handled {totals}: {counts}{left}.")
+                    }
+                    true => format!("Handled {totals}: {counts}{left}. The file is unchanged."),
+                });
+                Ok(())
+            }
+            (_, 0) => Err(ToolError::new(Exit::Failed, format!("{counts}{left}"))),
+            (_, unconfirmed) => {
+                let exit = if unconfirmed == self.kept { Exit::Refused } else { Exit::Failed };
+                let text = format!("{counts}: {advice}{left}");
+                Err(ToolError::new(exit, text))
+            }
+        }
+    }
+}
+
+pub(super) fn totals(batches: usize, records: usize) -> String {
+    format!("{} with {}", count(batches, "batch"), count(records, "record"))
+}
+
+/// The end of a line that counts the messages or objects which were left alone.
+pub(super) fn describe_left(left: usize, of_mapping: usize) -> String {
+    let reasons = [
+        (left, "not selected, too new, or not of this stream and namespace"),
+        (of_mapping, "of Lambda's mapping"),
+    ];
+    let parts = reasons.into_iter().filter(|(number, _)| *number > 0);
+    parts.map(|(number, why)| format!("; left alone: {number} ({why})")).collect()
+}

@@ -1,0 +1,153 @@
+//! `reset`: moves the position of shards, to replay or to skip.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args};
+
+use crate::cli::args::parse::{NamedRecord, position, record, shard};
+use crate::cli::operator::moves::Move;
+use crate::cli::operator::reset::ResetTo;
+use crate::cli::operator::snapshot::{Snapshot, UnknownField};
+use crate::cli::operator::survey::{Recreation, Survey};
+use crate::cli::operator::{Exit, StreamContext, ToolError, effect, reset};
+use crate::cli::output::text::{plan, report, reserve_stdout, say_json, warn, with_progress};
+use crate::cli::reposition::{
+    Consent, ConsumerSettings, ForwardMove, Plan, finish, owed, warnings,
+};
+use crate::cli::session::Session;
+use crate::cli::session::survey::note_if_unread;
+use crate::record::position::Position;
+
+/// clap would put all four forms on one line, which it does not wrap.
+const RESET_USAGE: &str = "leasehold reset [OPTIONS] [STREAM] --to <POSITION>
+       leasehold reset [OPTIONS] [STREAM] --at <SEQUENCE[.SUB]>
+       leasehold reset [OPTIONS] [STREAM] --after <SEQUENCE[.SUB]>
+       leasehold reset [OPTIONS] [STREAM] --restore <FILE>";
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("position").required(true)), override_usage = RESET_USAGE)]
+pub(super) struct ResetArguments {
+    /// trim_horizon, latest, or a time such as 2026-01-31T12:00:00Z or "2h ago"
+    #[arg(long, group = "position", value_name = "POSITION", allow_hyphen_values = true, value_parser = position)]
+    to: Option<Position>,
+    /// Start with this record, or with user record SUB of a KPL aggregate, counted from 0
+    #[arg(long, group = "position", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
+    at: Option<NamedRecord>,
+    /// Start after this record; without .SUB, after a whole KPL aggregate
+    #[arg(long, group = "position", value_name = "SEQUENCE[.SUB]", requires = "shard", value_parser = record)]
+    after: Option<NamedRecord>,
+    /// Return to the positions that `leasehold positions` saved; - is standard input
+    #[arg(long, group = "position", value_name = "FILE")]
+    restore: Option<PathBuf>,
+    /// Leave shards in place that would skip unhandled records
+    #[arg(long)]
+    rewind_only: bool,
+    /// A shard's id or number; may be repeated, or a list such as 0,1 (default: all shards)
+    #[arg(long, value_delimiter = ',', value_parser = shard)]
+    shard: Vec<String>,
+    /// Write the new positions
+    #[arg(long)]
+    apply: bool,
+    /// Only print the plan, which is the default
+    #[arg(long, conflicts_with = "apply")]
+    dry_run: bool,
+    /// Do not ask after a warning
+    #[arg(long, short)]
+    yes: bool,
+    /// Print the plan and the outcome as one line of JSON, and the text to standard error
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<(), ToolError> {
+    if arguments.json {
+        reserve_stdout();
+    }
+    let context = session.context()?;
+    let snapshot = arguments.restore.as_deref().map(Snapshot::load).transpose()?;
+    let (survey, moves) = find_moves(context, &arguments, snapshot.as_ref()).await?;
+    let assessment = effect::assess(context, &survey, moves);
+    let assessed = with_progress("Looking for records that would be skipped", assessment).await;
+    let (assessed, unmoved) = match arguments.rewind_only {
+        true => survey.rewind_only(assessed)?,
+        false => (assessed, Vec::new()),
+    };
+    let (mut moves, effects): (Vec<_>, _) = assessed.into_iter().unzip();
+    let owed_warning = owed::prepare_moves(context, &survey, &mut moves).await;
+    let forward = if snapshot.is_some() { ForwardMove::CancelsReplay } else { ForwardMove::Skips };
+    let changes_stream = survey.recreated.is_some() && context.stream.table().is_some();
+    let planned = Plan { moves, effects, unmoved, forward, changes_stream };
+    planned.lines().iter().try_for_each(plan)?;
+
+    let mut warnings = Vec::new();
+    let applied = if planned.moves.is_empty() {
+        report("Nothing to rewind; nothing was changed.");
+        None
+    } else {
+        let consumer = ConsumerSettings::of(session, context).await?;
+        plan(planned.total(consumer.repeated_writes(&survey, &planned.moves)))?;
+        if planned.moves.iter().any(|it| it.partial.is_some()) && !consumer.deaggregates {
+            warn(
+                "without LEASEHOLD_DEAGGREGATE=true, a partly handled aggregate is delivered whole",
+            );
+        }
+        warnings.extend(planned.forward_warning());
+        warnings.extend(snapshot.and_then(|it| warnings::unsaved(&it, &survey, &planned.moves)));
+        warnings.extend(consumer.warnings(&survey, &planned.moves));
+        warnings.extend(owed_warning);
+        warnings.extend(changes_stream.then(|| warnings::REPLACED.to_owned()));
+        warnings.extend(survey.is_disabled.then(|| warnings::disabled(&context.stream)));
+        let consent = Consent { apply: arguments.apply, yes: arguments.yes };
+        finish(session, &survey, &planned.moves, &warnings, consent).await?
+    };
+    if !arguments.json {
+        return Ok(());
+    }
+    let printed = say_json(&planned.json(context, &survey, &warnings, applied));
+    // An exit code other than 0 would make a script repeat the reset.
+    if applied.is_some() { Ok(()) } else { printed }
+}
+
+async fn find_moves(
+    context: &StreamContext,
+    arguments: &ResetArguments,
+    snapshot: Option<&Snapshot>,
+) -> Result<(Survey, Vec<Move>), ToolError> {
+    let ResetArguments { to, at, after, shard, .. } = arguments;
+    let survey = match to.is_some() && shard.is_empty() {
+        true => Survey::read_allowing_recreation(context).await?,
+        false => Survey::read(context).await?,
+    };
+    note_if_unread(context, &survey)?;
+    if let Some(Recreation { old, new, .. }) = &survey.recreated {
+        plan(format!(
+            "The stream was recreated at {new}. All positions in the stream created at {old} are replaced."
+        ))?;
+    }
+    if let Some(snapshot) = snapshot {
+        let moves = match shard.is_empty() {
+            true => snapshot.moves(&survey)?,
+            false => snapshot.moves_of(&survey, shard)?,
+        };
+        for expired in snapshot.expired(&survey).filter(|_| shard.is_empty()) {
+            warn(format!("{expired} cannot be restored: it is no longer in the stream"));
+        }
+        if let Some(UnknownField { shard, field }) = snapshot.unknown_field() {
+            warn(format!("the file's field {field:?} of {shard} is unknown, and is ignored"));
+        }
+        return Ok((survey, moves));
+    }
+    let to = match (*to, at.clone(), after.clone()) {
+        (Some(position), ..) => ResetTo::Position(position),
+        (_, Some(NamedRecord { sequence, user: None }), _) => ResetTo::At(sequence),
+        (_, Some(NamedRecord { sequence, user: Some(user) }), _) => ResetTo::AtUser(sequence, user),
+        (.., Some(NamedRecord { sequence, user: None })) => ResetTo::After(sequence),
+        (.., Some(NamedRecord { sequence, user: Some(user) })) => {
+            ResetTo::AfterUser(sequence, user)
+        }
+        _ => return Err(ToolError::new(Exit::Usage, "give --to, --at, --after or --restore")),
+    };
+    let search = reset::plan(context, &survey, shard, &to);
+    let moves = with_progress("Finding the position", search).await?;
+    Ok((survey, moves))
+}

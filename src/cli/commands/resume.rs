@@ -1,0 +1,51 @@
+//! `resume`: ends a pause, and with `--force` abandons a backfill.
+
+use clap::Args;
+use futures_util::future::try_join_all;
+
+use crate::cli::operator::backfill::spool;
+use crate::cli::operator::paused::PauseState;
+use crate::cli::operator::{StreamContext, ToolError, backfill, pause};
+use crate::cli::output::text::{progress, report, warn};
+use crate::cli::session::Session;
+use crate::cli::session::survey::survey_before_edit;
+
+#[derive(Debug, Args)]
+pub(super) struct ResumeArguments {
+    /// Even if a reset or an import was interrupted; it abandons a backfill
+    #[arg(long)]
+    pub(super) force: bool,
+}
+
+pub(super) async fn run(session: &Session, arguments: ResumeArguments) -> Result<(), ToolError> {
+    let ResumeArguments { force } = arguments;
+    // Before the survey, which fails for a replaced stream: only a reset or a new backfill can adopt that.
+    if force {
+        for context in &session.contexts {
+            abandon_backfill(context).await?;
+        }
+    }
+
+    let surveys = try_join_all(session.contexts.iter().map(survey_before_edit)).await?;
+    for (context, survey) in session.contexts.iter().zip(surveys) {
+        pause::resume(context, force).await?;
+        report(match survey.pause {
+            PauseState::Running => format!("{} was not paused.", context.stream_key()),
+            _ => format!("Resumed {}: the next run reads it.", context.stream_key()),
+        });
+    }
+    Ok(())
+}
+
+async fn abandon_backfill(context: &StreamContext) -> Result<(), ToolError> {
+    let Some(row) = backfill::abandon(context).await? else { return Ok(()) };
+    let id = &row.id;
+    match row.incomplete_since() {
+        Some(_) => {
+            warn(format!("abandoned the backfill {id}: the view is INCOMPLETE until one finishes"))
+        }
+        None => progress(format!("Abandoned the backfill {id}, which had changed nothing.")),
+    }
+    spool::remove(&std::env::temp_dir(), id);
+    Ok(())
+}

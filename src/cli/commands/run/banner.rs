@@ -1,0 +1,64 @@
+//! Says what a run reads and what it will change, and asks before it takes records or tables of production.
+
+use super::failures::FailureTarget;
+use super::settings::{Settings, setting_of};
+use crate::cli::operator::ToolError;
+use crate::cli::output::text::{confirm, progress, warn};
+use crate::config::Config;
+use crate::record::position::Position;
+
+/// The settings that the first line shows, or that the user may not want shown.
+const NOT_LISTED: [&str; 3] = ["STREAMS", "TABLE", "STREAM_ROLE_EXTERNAL_ID"];
+
+/// The most characters of a setting's value that are shown.
+const SHOWN: usize = 120;
+
+/// `function` is the value of `--function`.
+pub(super) fn announce(settings: &Settings, function: Option<&str>) -> Result<(), ToolError> {
+    let config = &settings.function.config;
+    progress(reading(config));
+    let listed = settings.inherited.iter().filter(|(name, _)| !NOT_LISTED.contains(&name.as_str()));
+    let listed: Vec<_> = listed
+        .map(|(name, value)| format!("{name}={}", console::truncate_str(value, SHOWN, "…")))
+        .collect();
+    if let Some(function) = function.filter(|_| !listed.is_empty()) {
+        progress(format!("settings from {function}: {}", listed.join(" ")));
+    }
+    if let Some(FailureTarget::File(path)) = &settings.failures {
+        progress(format!("records that are given up go to {path:?} (see --on-failure)"));
+    }
+    let mut risks = Vec::new();
+    if let Some(function) = function.filter(|_| settings.shares_rows) {
+        risks.push(format!(
+            "{function} will not get the records that this program handles, and this run may take all of its shards; \
+             --in-memory leaves them alone"
+        ));
+    }
+    let tables = config.subscriptions.first().and_then(|it| it.read.transactions.tables.as_ref());
+    match (tables.map(|tables| tables.join(", ")), &config.table) {
+        (Some(tables), Some(_)) => risks.push(format!(
+            "the program's writes are committed to {tables}, even for records that another namespace has applied; \
+             --in-memory only prints them"
+        )),
+        (Some(tables), None) => progress(format!("dry run: the writes to {tables} are printed, and not committed")),
+        (None, _) => {}
+    }
+    risks.iter().for_each(warn);
+    if function.is_some() && !risks.is_empty() { confirm("Continue?") } else { Ok(()) }
+}
+
+fn reading(config: &Config) -> String {
+    let streams: Vec<_> = config.subscriptions.iter().map(|it| it.stream().name()).collect();
+    let start = match config.subscriptions.first().map(|it| it.read.start_at) {
+        Some(Position::Latest) | None => "new records (see --since)".to_owned(),
+        Some(position) => setting_of(position),
+    };
+    let leases = match &config.table {
+        Some(table) => format!(
+            "the table {table}, so its other readers will not get these records; shards without a checkpoint start at \
+             {start}"
+        ),
+        None => format!("memory, so no checkpoint outlasts this process; starting at {start}"),
+    };
+    format!("reading {} with leases in {leases}", streams.join(", "))
+}

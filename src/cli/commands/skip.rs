@@ -1,0 +1,195 @@
+//! `skip`: saves the records that block a shard, and moves past them.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::args::ShardArgument;
+use crate::cli::args::parse::{account, records, seconds};
+use crate::cli::operator::blockage::{NextRecords, blocking_records};
+use crate::cli::operator::files::{NewFile, is_dash};
+use crate::cli::operator::skip::SkipStore;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{Exit, ToolError, skip};
+use crate::cli::output::blockage::{BISECT, describe, how_to_find_the_cause};
+use crate::cli::output::hint::Hint;
+use crate::cli::output::records::record_id;
+use crate::cli::output::text::{confirm, count, plan, report, short_shard, warn, with_progress};
+use crate::cli::session::Session;
+use crate::config::HandlerSetting;
+use crate::destination::{DestinationArn, OnFailure, Service, from_settings};
+use crate::lease::consumption::Consumption;
+use crate::record::Record;
+
+const FILTER: &str = "LEASEHOLD_FILTER";
+
+#[derive(Debug, Args)]
+pub(super) struct SkipArguments {
+    #[command(flatten)]
+    shard: ShardArgument,
+    /// Skip only this many of the first blocking records, which may be healthy ones
+    #[arg(long, value_name = "COUNT", value_parser = records)]
+    records: Option<usize>,
+    /// Save to this new file (default: LEASEHOLD_ON_FAILURE, or a file in the current directory)
+    #[arg(long, short, value_name = "FILE")]
+    pub(super) output: Option<PathBuf>,
+    /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
+    #[arg(long, value_name = "ACCOUNT", value_parser = account)]
+    bucket_owner: Option<String>,
+    /// How long to wait for the owner to finish its call
+    #[arg(long, default_value = "120", value_name = "SECONDS", value_parser = seconds)]
+    timeout: Duration,
+    /// Only print what would be skipped
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask first
+    #[arg(long, short)]
+    yes: bool,
+}
+
+pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(), ToolError> {
+    let SkipArguments { shard, records, output, bucket_owner, timeout, dry_run, yes } = arguments;
+    if output.as_deref().is_some_and(is_dash) {
+        let text = "--output needs a file: standard output may lose the only copy of the records";
+        return Err(ToolError::new(Exit::Usage, text));
+    }
+    let context = session.context()?;
+    let shard = shard.id();
+    let survey = Survey::read(context).await?;
+    let Some(blockage) = survey.blockage(&shard)? else {
+        let text =
+            format!("{shard} is not blocked, so nothing was skipped: see `leasehold status`");
+        return Err(ToolError::new(Exit::Refused, text));
+    };
+    blockage.require_bad_records(&shard)?;
+    let entry = session.consumption(context).await?;
+    require_filter(session, entry.as_ref())?;
+    let deaggregate = session.deaggregates(entry.as_ref());
+    let read = blocking_records(context, &survey, &shard, &blockage, records, deaggregate);
+    let mut next = with_progress(format!("Reading {shard}"), read).await?;
+    // A redrive must not deliver records that the function's filter excludes.
+    if let Some(filter) = session.setting(FILTER).filter {
+        let first = next.records.first().cloned();
+        next.records.retain(|record| filter.keeps(record) || Some(record) == first.as_ref());
+    }
+    describe(&shard, Some(&blockage)).iter().try_for_each(plan)?;
+
+    let (store, place) = skip_store(session, &shard, output, bucket_owner.clone())?;
+    let skipped = count(next.records.len(), "record");
+    warn(format!("this SKIPS {skipped}, after saving to {place}: {}", range(&next.records)));
+    if let Some(suspects) = blockage.suspects().filter(|all| records.is_some_and(|it| it < *all)) {
+        warn(format!(
+            "--records takes the first of {suspects} blocking records, and a later one may be the cause; {}",
+            how_to_find_the_cause(session.setting(BISECT).failure.bisect)
+        ));
+    }
+    let is_unpacked = next.records.iter().any(|record| record.sub_sequence.is_some());
+    if is_unpacked && session.assumes_aggregate_mode(entry.as_ref()) {
+        warn(
+            "assuming that the handler gets aggregates unpacked; if it gets them whole, the shard stays blocked \
+             unless you set LEASEHOLD_DEAGGREGATE=false",
+        );
+    }
+    if dry_run {
+        return plan(format!("Dry run: without --dry-run, this skips {skipped} of {shard}."));
+    }
+    let advice = replay_advice(&survey, &next, session.known_window_length(entry.as_ref()));
+    let can_edit = advice.is_none() && matches!(store, SkipStore::File(_));
+    let advice = advice.unwrap_or_else(|| redrive_advice(session, &place, bucket_owner));
+    if !yes {
+        confirm(&format!("Skip {skipped} of {shard}?"))?;
+    }
+    let skipping = skip::skip(context, &survey, &blockage, &next, store, timeout);
+    with_progress(format!("Waiting for the owner to release {shard}"), skipping).await?;
+    report(format!("Skipped {skipped} of {shard}."));
+    report(advice);
+    if can_edit {
+        report("If a record is wrong, add --edit to correct or drop it.");
+    }
+    Ok(())
+}
+
+/// Fails if the reader has a filter that the tool does not know. A redrive would deliver the records that it excludes.
+fn require_filter(session: &Session, entry: Option<&Consumption>) -> Result<(), ToolError> {
+    if !entry.is_some_and(|entry| entry.has_filter) || session.variables.contains_key(FILTER) {
+        return Ok(());
+    }
+    let problem = "the stream is read with a filter, and without it a redrive would also deliver the records that it \
+                   excludes";
+    if session.is_of_function {
+        warn(format!(
+            "{problem}; the function has no {FILTER}, so if its code sets one, set {FILTER} here instead of using --function"
+        ));
+        return Ok(());
+    }
+    let text = format!("{problem}: use --function, or set {FILTER} (empty, if there is none now)");
+    Err(ToolError::new(Exit::Refused, text))
+}
+
+/// Where skipped records are saved, and the name of that place.
+fn skip_store(
+    session: &Session,
+    shard: &str,
+    output: Option<PathBuf>,
+    bucket_owner: Option<String>,
+) -> Result<(SkipStore, String), ToolError> {
+    let context = session.context()?;
+    let stream = context.stream.name();
+    let now = context.store.now().as_millis();
+    let default = || PathBuf::from(format!("skipped-{stream}-{}-{now}.jsonl", short_shard(shard)));
+    Ok(match (&session.destination, output) {
+        (Some(arn), None) => {
+            let owner = session.bucket_owner(bucket_owner);
+            let destination = from_settings(
+                &OnFailure::Destination(arn.clone()),
+                owner.as_deref(),
+                &session.aws,
+            )?;
+            (SkipStore::Destination(destination), arn.to_string())
+        }
+        (_, output) => {
+            let path = output.unwrap_or_else(default);
+            (SkipStore::File(NewFile::create(&path)?), path.display().to_string())
+        }
+    })
+}
+
+/// How to redrive the records that were saved to `place`.
+fn redrive_advice(session: &Session, place: &str, bucket_owner: Option<String>) -> String {
+    // A topic keeps nothing, so its records are redriven from a subscribed queue.
+    let is_topic = place.parse::<DestinationArn>().is_ok_and(|arn| arn.service() == Service::Sns);
+    let mut hint = Hint::new("redrive").option("--from", if is_topic { "QUEUE" } else { place });
+    if let Some(owner) = bucket_owner {
+        hint = hint.option("--bucket-owner", owner);
+    }
+    let handler = match session.handler {
+        HandlerSetting::Lambda(_) => "",
+        _ => " with --handler lambda:NAME, or with -- PROGRAM",
+    };
+    format!("After the fix, run {}{handler}.", hint.word("--apply"))
+}
+
+/// How to count the skipped records in their tumbling window, if there is one. A redrive cannot do that.
+fn replay_advice(survey: &Survey, next: &NextRecords, window: Duration) -> Option<String> {
+    if window.is_zero() && survey.window(&next.shard).is_none() {
+        return None;
+    }
+    let arrived = next.records.first().and_then(|record| record.arrived_at);
+    let start = survey.next_window(&next.shard, arrived, window);
+    let start = start.map_or_else(|| "WINDOW_START".to_owned(), |start| start.to_string());
+    let reset = Hint::new("reset").option("--to", &start).word("--rewind-only").word("--apply");
+    Some(format!(
+        "The window keeps its state, and its result will lack what was skipped. To count that after the fix, run {}, \
+         delete the stored results from {start} on, and run {reset} and {}.",
+        Hint::new("pause").word("--wait"),
+        Hint::new("resume")
+    ))
+}
+
+fn range(records: &[Record]) -> String {
+    match records {
+        [first, .., last] => format!("{} to {}", record_id(first), record_id(last)),
+        _ => records.iter().map(record_id).collect(),
+    }
+}

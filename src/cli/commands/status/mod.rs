@@ -1,0 +1,214 @@
+//! `status` and `status --watch`: when the rows are read, and how a frame is drawn.
+
+mod render;
+
+use std::io::{IsTerminal, Write, stdin, stdout};
+use std::time::Duration;
+
+use clap::Args;
+use console::{Key, Term, style, truncate_str};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use self::render::{Screen, render};
+use crate::cli::args::parse::seconds;
+use crate::cli::operator::owed::Owed;
+use crate::cli::operator::status::{OwedStatus, StreamStatus};
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{ScanLimit, ToolError, backfill, receipts};
+use crate::cli::output::text::{printable, progress, say_json};
+use crate::cli::session::Session;
+
+/// The shards are listed only this often: the runs share the account's limit for `DescribeStreamSummary`.
+const LISTING: Duration = Duration::from_secs(10);
+
+/// The search for owed records reads this much of the lease table, which takes 512 read units, and only this often.
+const OWED_SCAN: ScanLimit = ScanLimit::Pages(4);
+const OWED_INTERVAL: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Args)]
+pub(super) struct StatusArguments {
+    /// Keep redrawing; q quits
+    #[arg(long, short)]
+    watch: bool,
+    /// The time between redraws
+    #[arg(long, requires = "watch", default_value = "1", value_name = "SECONDS", value_parser = seconds)]
+    interval: Duration,
+    /// Show finished shards too
+    #[arg(long, short)]
+    all: bool,
+    /// Print one line of JSON for each stream
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(session: &Session, arguments: &StatusArguments) -> Result<(), ToolError> {
+    let surveys = survey_all(session, &[]).await?;
+    for (context, survey) in session.contexts.iter().zip(&surveys) {
+        survey.consumption.iter().for_each(|entry| session.warn_of_disagreement(context, entry));
+    }
+    let terminal = Term::stdout();
+    let redraws = arguments.watch && !arguments.json && terminal.is_term();
+    if redraws {
+        terminal.clear_screen()?;
+    }
+    let reads_keys = redraws && stdin().is_terminal();
+    let quit = if reads_keys { quit_on_key() } else { CancellationToken::new() };
+    let frames = show(session, arguments, surveys, redraws, reads_keys);
+    quit.run_until_cancelled(frames).await.unwrap_or(Ok(()))
+}
+
+/// Cancels the token when `q` is pressed. The terminal is in raw mode while the thread waits for a key, and is restored
+/// before `q` or Ctrl-C take effect.
+fn quit_on_key() -> CancellationToken {
+    let quit = CancellationToken::new();
+    let pressed = quit.clone();
+    std::thread::spawn(move || {
+        let terminal = Term::stdout();
+        while let Ok(key) = terminal.read_key() {
+            if matches!(key, Key::Char('q' | 'Q')) {
+                return pressed.cancel();
+            }
+        }
+    });
+    quit
+}
+
+/// While keys are read, a service's error is only shown, because exiting would leave the terminal in raw mode.
+async fn show(
+    session: &Session,
+    arguments: &StatusArguments,
+    mut surveys: Vec<Survey>,
+    redraws: bool,
+    reads_keys: bool,
+) -> Result<(), ToolError> {
+    let terminal = Term::stdout();
+    let mut listed = Instant::now();
+    let mut failure: Option<ToolError> = None;
+    let mut owed = owed_of_all(session, &surveys).await;
+    let mut scanned = Instant::now();
+    loop {
+        if scanned.elapsed() >= OWED_INTERVAL {
+            owed = owed_of_all(session, &surveys).await;
+            scanned = Instant::now();
+        }
+        let streams = session.contexts.iter().zip(&surveys);
+        let streams = streams.map(|(context, survey)| StreamStatus::of(context, survey));
+        let mut streams: Vec<_> = streams
+            .zip(owed.clone())
+            .map(|(status, owed)| StreamStatus { owed, ..status })
+            .collect();
+        for (status, context) in streams.iter_mut().zip(&session.contexts) {
+            status.set_backfill(backfill::read_row(context).await);
+        }
+        let screens = screens(session, &surveys, &streams, arguments.all);
+        match failure.take() {
+            failure if redraws => redraw(&terminal, &streams, &screens, failure)?,
+            Some(error) => progress(format!("leasehold: {error}")),
+            None => print(&streams, &screens, arguments)?,
+        }
+        if !arguments.watch {
+            return Ok(());
+        }
+        sleep(arguments.interval).await;
+        let lists = listed.elapsed() >= LISTING;
+        match survey_all(session, if lists { &[] } else { &surveys }).await {
+            Ok(fresh) if lists => {
+                surveys = fresh;
+                listed = Instant::now();
+            }
+            Ok(fresh) => surveys = fresh,
+            Err(error) if error.is_transient || reads_keys => failure = Some(error),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// The owed records of each stream that has transactions.
+async fn owed_of_all(session: &Session, surveys: &[Survey]) -> Vec<Option<OwedStatus>> {
+    let mut all = Vec::new();
+    for (context, survey) in session.contexts.iter().zip(surveys) {
+        all.push(match receipts::has_receipts(context, survey) {
+            true => Some(Owed::read(context, OWED_SCAN).await.into()),
+            false => None,
+        });
+    }
+    all
+}
+
+/// Surveys all streams, reusing the listings of any `earlier` surveys.
+async fn survey_all(session: &Session, earlier: &[Survey]) -> Result<Vec<Survey>, ToolError> {
+    let mut surveys = Vec::new();
+    for (index, context) in session.contexts.iter().enumerate() {
+        surveys.push(match earlier.get(index) {
+            Some(survey) => survey.reread(context).await?,
+            None => Survey::read(context).await?,
+        });
+    }
+    Ok(surveys)
+}
+
+/// How each stream is shown, if it may take any number of lines.
+fn screens(
+    session: &Session,
+    surveys: &[Survey],
+    streams: &[StreamStatus],
+    all: bool,
+) -> Vec<Screen> {
+    let screen = |(index, stream): (usize, &StreamStatus)| Screen {
+        columns: Term::stdout().size_checked().map_or(usize::MAX, |(_, columns)| columns.into()),
+        lines: usize::MAX,
+        all,
+        is_one_of_several: surveys.len() > 1,
+        shows_aggregates: session.expects_aggregates(
+            &session.contexts[index],
+            &surveys[index],
+            &stream.shards,
+        ),
+        lacks_destination: session.is_of_function && session.destination.is_none(),
+    };
+    streams.iter().enumerate().map(screen).collect()
+}
+
+fn print(
+    streams: &[StreamStatus],
+    screens: &[Screen],
+    arguments: &StatusArguments,
+) -> Result<(), ToolError> {
+    let gap = if arguments.watch || streams.len() > 1 { "\n" } else { "" };
+    for (stream, &screen) in streams.iter().zip(screens) {
+        match arguments.json {
+            true => say_json(stream)?,
+            false => writeln!(stdout(), "{}{gap}", render(stream, screen).join("\n"))?,
+        }
+    }
+    Ok(())
+}
+
+/// Draws over the last frame in one write, without flicker.
+fn redraw(
+    terminal: &Term,
+    streams: &[StreamStatus],
+    screens: &[Screen],
+    failure: Option<ToolError>,
+) -> Result<(), ToolError> {
+    let (rows, columns) = terminal.size();
+    let rows = usize::from(rows).saturating_sub(1);
+    let columns = usize::from(columns);
+    let stale = failure
+        .map(|error| style(printable(&format!("NOT CURRENT: {error}"))).red().bold().to_string());
+    let mut lines: Vec<_> = stale.into_iter().collect();
+    for (index, (stream, screen)) in streams.iter().zip(screens).enumerate() {
+        lines.extend((index > 0).then(String::new));
+        let share = rows.saturating_sub(lines.len()) / (streams.len() - index);
+        lines.extend(render(stream, Screen { columns, lines: share, ..*screen }));
+    }
+    let frame = Term::buffered_stdout();
+    frame.move_cursor_to(0, 0)?;
+    for line in lines.iter().take(rows) {
+        frame.clear_line()?;
+        frame.write_line(&truncate_str(line, columns, "…"))?;
+    }
+    frame.clear_to_end_of_screen()?;
+    Ok(frame.flush()?)
+}

@@ -1,0 +1,530 @@
+//! A stream's status as lines for a terminal. Pure.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use console::{Style, measure_text_width, style, truncate_str};
+
+use crate::cli::operator::backfill::HEARTBEAT_TIMEOUT;
+use crate::cli::operator::status::{
+    BackfillStatus, BlockedStatus, LeaseState, OwedStatus, ShardStatus, StreamStatus,
+};
+use crate::cli::output::hint::Hint;
+use crate::cli::output::text::{count, duration, printable, short_shard, span, table};
+use crate::cli::session::consumption;
+use crate::lease::blocked::BlockedBy;
+use crate::lease::{LEASE_DURATION, LeaseKey};
+use crate::time::Timestamp;
+
+const HEADER: [&str; 8] = ["SHARD", "STATE", "OWNER", "LEASE", "CHECKPOINT", "AGE", "LAG", "NOTE"];
+const CHECKPOINT_COLUMN: usize = 4;
+const LAG_COLUMN: usize = 6;
+
+/// The columns that show a blocked shard's note up to its number of records.
+const BLOCKED_NOTE: usize = 25;
+
+/// The order in which a narrow screen loses columns: CHECKPOINT, AGE, OWNER, LEASE.
+const DROPPED_FIRST: [usize; 4] = [CHECKPOINT_COLUMN, 5, 2, 3];
+
+/// From this many columns on, the bars are twice as long.
+const WIDE: usize = 110;
+
+/// How many characters are shown of an owner and of a checkpoint.
+const SHOWN: usize = 8;
+
+/// The lag at which its bar turns yellow, turns red, and is full, in milliseconds.
+const LAG_YELLOW: i64 = 60_000;
+const LAG_RED: i64 = 900_000;
+const LAG_FULL: f64 = 86_400_000.0;
+
+/// From this share of its CPU quota on, in percent, a run is shown in red.
+const CPU_RED: u64 = 85;
+
+/// With less than this left of a lease, in milliseconds, a renewal is overdue.
+const RENEWAL_OVERDUE: i64 = 5_000;
+
+/// The room for one stream.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Screen {
+    pub(super) columns: usize,
+    pub(super) lines: usize,
+    /// Whether finished shards are shown.
+    pub(super) all: bool,
+    /// Whether suggested commands must name the stream.
+    pub(super) is_one_of_several: bool,
+    /// Whether it matters if the stream's KPL aggregates are unpacked.
+    pub(super) shows_aggregates: bool,
+    /// Whether the reader is known to have no on-failure destination, so that owed records are in a file from `skip`.
+    pub(super) lacks_destination: bool,
+}
+
+pub(super) fn render(stream: &StreamStatus, screen: Screen) -> Vec<String> {
+    let mut lines = heading(stream);
+    let consumed = stream.consumption.as_ref();
+    let consumed = consumed.and_then(|entry| consumption::describe(entry, screen.shows_aggregates));
+    lines.extend(consumed.map(|line| style(printable(&line)).dim().to_string()));
+    lines.extend(alerts(stream, screen));
+    lines.push(String::new());
+    let is_shown = |shard: &&ShardStatus| screen.all || shard.state != LeaseState::Finished;
+    let mut shards: Vec<_> = stream.shards.iter().filter(is_shown).collect();
+    let room = screen.lines.saturating_sub(lines.len() + 1);
+    let mut hidden = 0;
+    if shards.len() > room {
+        // Compare lags in whole minutes, so that healthy shards do not change places with every frame.
+        shards.sort_by_key(|shard| {
+            let lag = Reverse(shard.lag_ms.map(|ms| ms / LAG_YELLOW));
+            (shard.blocked.is_none(), shard.state, shard.attempts == 0, lag)
+        });
+        hidden = shards.split_off(room.saturating_sub(1)).len();
+    }
+    let bars = if screen.columns >= WIDE { 10 } else { 5 };
+    let alerted = stream.shards.iter().find(|shard| shard.blocked.is_some()).and_then(error_of);
+    let own_error = |shard| error_of(shard).filter(|error| Some(*error) != alerted);
+    let mut rows: Vec<_> =
+        shards.iter().map(|shard| row(shard, own_error(shard), bars, stream.at)).collect();
+    if alerted.is_some() {
+        make_room(&mut rows, &[CHECKPOINT_COLUMN], screen.columns.saturating_sub(BLOCKED_NOTE));
+    }
+    make_room(&mut rows, &DROPPED_FIRST, screen.columns);
+    let table = table(HEADER, &rows);
+    lines.extend(table.iter().map(|line| truncate_str(line, screen.columns, "…").into_owned()));
+    lines.extend((hidden > 0).then(|| style(format!("… and {hidden} more")).dim().to_string()));
+
+    // Each error that was cut off follows in full, once.
+    let is_cut = table.iter().skip(1).map(|line| measure_text_width(line) > screen.columns);
+    let mut shown = BTreeSet::new();
+    let errors = shards.iter().zip(is_cut).filter_map(|(shard, is_cut)| {
+        let error = own_error(shard).filter(|error| is_cut && shown.insert(*error))?;
+        Some(style(error_line(&shard.shard, error)).red().to_string())
+    });
+    lines.extend(errors.take(screen.lines.saturating_sub(lines.len())));
+    lines
+}
+
+/// Why a shard is blocked, has failed or is invalid.
+fn error_of(shard: &ShardStatus) -> Option<&str> {
+    shard.blocked.as_ref().map(|blocked| &*blocked.root_error).or(shard.error.as_deref())
+}
+
+fn error_line(shard: &str, error: &str) -> String {
+    printable(&format!("Shard {}: {error}", short_shard(shard)))
+}
+
+/// Empties the `expendable` columns, which [`table`] then leaves out, until those up to LAG fit in `columns`.
+fn make_room(rows: &mut [[String; 8]], expendable: &[usize], columns: usize) {
+    for &dropped in expendable {
+        let width = |column: usize| {
+            let content = rows.iter().map(|row| measure_text_width(&row[column])).max();
+            content.filter(|width| *width > 0).map_or(0, |it| it.max(HEADER[column].len()) + 2)
+        };
+        if (0..=LAG_COLUMN).map(width).sum::<usize>() <= columns {
+            return;
+        }
+        rows.iter_mut().for_each(|row| row[dropped].clear());
+    }
+}
+
+fn heading(stream: &StreamStatus) -> Vec<String> {
+    let mut states = BTreeMap::<_, usize>::new();
+    for shard in &stream.shards {
+        *states.entry(shard.state).or_default() += 1;
+    }
+    let held = stream.shards.iter().filter(|shard| shard.state == LeaseState::Held);
+    let runs = held.map(|shard| &shard.owner).collect::<BTreeSet<_>>().len();
+    let states = states.into_iter().map(|(state, shards)| match state {
+        LeaseState::Held => format!("{shards} {} by {}", word(state), count(runs, "run")),
+        _ => format!("{shards} {}", word(state)),
+    });
+    let name = LeaseKey::stream(stream.namespace.as_deref(), &stream.stream);
+    let lag = stream.shards.iter().filter_map(|shard| shard.lag_ms).max();
+    let lag = lag
+        .map(|lag| format!("  max lag {}", lag_style(lag).apply_to(span(lag))))
+        .unwrap_or_default();
+    let cpu = stream.shards.iter().filter_map(|shard| shard.owner_cpu_percent).max();
+    let cpu = cpu.map(|percent| {
+        let colour = if percent < CPU_RED { Style::new().green() } else { Style::new().red() };
+        format!("  max CPU {}", colour.apply_to(format!("{percent}%")))
+    });
+    let at = Timestamp::from_secs(stream.at.as_millis() / 1_000);
+    vec![
+        format!("{}{lag}{}  {}", style(name).bold(), cpu.unwrap_or_default(), style(at).dim()),
+        format!(
+            "{}: {}",
+            count(stream.shards.len(), "shard"),
+            states.collect::<Vec<_>>().join(", ")
+        ),
+    ]
+}
+
+/// Lines about a pause, a disabled stream, owed records and blocked shards, with the commands that help.
+fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
+    let hint = |command| match screen.is_one_of_several {
+        true => Hint::new(command).on_stream(&stream.stream),
+        false => Hint::new(command),
+    };
+    let warning = match stream {
+        StreamStatus { backfill: Some(backfill), .. } => Some(backfill_line(backfill, stream.at)),
+        StreamStatus { editing: true, .. } => {
+            Some("PAUSED by a reset or an import; if that was interrupted, run it again".to_owned())
+        }
+        StreamStatus { paused: true, .. } => Some(format!("PAUSED until {}", hint("resume"))),
+        StreamStatus { opened_at: None, .. } => {
+            Some("No run has read this stream with this table and namespace yet".to_owned())
+        }
+        _ => None,
+    };
+    let mut lines = Vec::from_iter(warning.map(|it| style(printable(&it)).yellow().bold()));
+    // The remedy has a line of its own, because a narrow screen cuts lines off.
+    let disabled = stream.disabled.iter().flat_map(|text| text.splitn(2, ": "));
+    lines.extend(disabled.map(|line| style(printable(line)).red().bold()));
+    let incomplete = stream.incomplete_since.filter(|_| stream.backfill.is_none()).map(|since| {
+        format!("The view is INCOMPLETE since {since}: rebuild it with {}", hint("backfill"))
+    });
+    let unknown = stream.backfill_error.as_ref();
+    let unknown = unknown.map(|error| format!("Cannot see whether the view is complete: {error}"));
+    lines.extend(incomplete.or(unknown).map(|line| style(printable(&line)).red().bold()));
+    let advice = redrive_advice(hint("redrive"), screen);
+    let owed = stream.owed.as_ref().and_then(|owed| owed_line(owed, &advice));
+    lines.extend(owed.map(|line| style(printable(&line)).yellow().bold()));
+    let mut blocked = stream.shards.iter().filter_map(|it| Some((&it.shard, it.blocked.as_ref()?)));
+    if let Some((shard, first)) = blocked.next() {
+        let shards = count(1 + blocked.count(), "shard");
+        let advice = format!("{shards} BLOCKED: see {}", hint("inspect").word(&short_shard(shard)));
+        lines.push(style(printable(&advice)).red().bold());
+        lines.push(style(error_line(shard, &first.root_error)).red());
+    }
+    lines.iter().map(ToString::to_string).collect()
+}
+
+fn backfill_line(backfill: &BackfillStatus, now: Timestamp) -> String {
+    let BackfillStatus { items, delivered, heartbeat, .. } = backfill;
+    let progress = match delivered {
+        Some(delivered) => format!("{delivered} of {items} items delivered"),
+        None => format!("{} scanned", count(*items as usize, "item")),
+    };
+    let state = match heartbeat.map(|last| now.since(last)) {
+        Some(age) if age < HEARTBEAT_TIMEOUT => format!("running, heartbeat {} ago", duration(age)),
+        Some(age) => format!("no heartbeat for {}, so run it again", duration(age)),
+        None => "if it was interrupted, run it again".to_owned(),
+    };
+    format!("PAUSED by a backfill: {progress}; {state}")
+}
+
+/// Where to look for owed records. A receipt does not say where its records were saved.
+fn redrive_advice(redrive: Hint, screen: Screen) -> String {
+    match screen.lacks_destination {
+        true => format!("give the skipped file in {}", redrive.option("--from", "FILE")),
+        false => format!("see {redrive}, and give a skipped file in --from"),
+    }
+}
+
+fn owed_line(owed: &OwedStatus, advice: &str) -> Option<String> {
+    if let Some(error) = &owed.error {
+        return Some(format!("Cannot see whether records await a redrive: {error}"));
+    }
+    let Some(since) = owed.since else {
+        let unseen =
+            "Records may await a redrive: the lease table is too large to search all of it";
+        return (!owed.exact).then(|| format!("{unseen}; {advice}"));
+    };
+    let at_least = if owed.exact { "" } else { "At least " };
+    let verb = if owed.records == 1 { "AWAITS" } else { "AWAIT" };
+    let in_doubt = match owed.in_doubt {
+        0 => String::new(),
+        records => format!(", up to {records} in doubt"),
+    };
+    let since = Timestamp::from_secs(since.as_millis() / 1_000);
+    let records = count(owed.records, "record");
+    Some(format!("{at_least}{records} {verb} A REDRIVE since {since}{in_doubt}: {advice}"))
+}
+
+fn row(shard: &ShardStatus, error: Option<&str>, bars: usize, now: Timestamp) -> [String; 8] {
+    let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| style("-").dim().to_string());
+    let lease = |ms: i64| match ms {
+        ..0 => style(format!("{} ago", span(ms))).red().to_string(),
+        _ => {
+            let colour =
+                if ms < RENEWAL_OVERDUE { Style::new().yellow() } else { Style::new().green() };
+            format!(
+                "{} {:<3}",
+                bar(ms as f64 / LEASE_DURATION.as_millis() as f64, bars, &colour),
+                span(ms)
+            )
+        }
+    };
+    let lag = |ms: i64| {
+        let part = (ms as f64 / 1_000.0).ln_1p() / (LAG_FULL / 1_000.0).ln_1p();
+        format!("{} {:<3}", bar(part, bars, &lag_style(ms)), span(ms))
+    };
+    [
+        short_shard(&shard.shard),
+        shard.blocked.as_ref().map_or_else(|| word(shard.state), |it| blocked_word(it.cause)),
+        or_dash(shard.owner.as_deref().map(owner)),
+        or_dash(shard.expires_in_ms.map(lease)),
+        or_dash(shard.checkpoint.as_deref().map(tail)),
+        or_dash(shard.age_ms.map(span)),
+        or_dash(shard.lag_ms.map(lag)),
+        printable(&notes(shard, error, now).join("; ")),
+    ]
+}
+
+/// The last digits of a sequence number.
+fn tail(text: &str) -> String {
+    match text.len() {
+        length if length > SHOWN + 1 => format!("…{}", &text[length - SHOWN..]),
+        _ => text.to_owned(),
+    }
+}
+
+fn blocked_word(cause: BlockedBy) -> String {
+    let word = match cause {
+        BlockedBy::Records | BlockedBy::Destination | BlockedBy::Table | BlockedBy::FinalCall => {
+            "blocked"
+        }
+        BlockedBy::Throttled => "throttled",
+        BlockedBy::Unreachable => "unreachable",
+    };
+    style(word).red().bold().to_string()
+}
+
+fn blocked_note(blocked: &BlockedStatus, now: Timestamp) -> String {
+    let BlockedStatus { since, cause, first, last, records, .. } = blocked;
+    let range = match first == last {
+        true => tail(first.as_str()),
+        false => format!("{} to {}", tail(first.as_str()), tail(last.as_str())),
+    };
+    let by = match cause {
+        BlockedBy::Records => format!(" by {} ({range})", count(*records as usize, "record")),
+        BlockedBy::Destination => " by the on-failure destination".to_owned(),
+        BlockedBy::Table => " by a table".to_owned(),
+        BlockedBy::FinalCall => " by a window's final call".to_owned(),
+        BlockedBy::Throttled | BlockedBy::Unreachable => String::new(),
+    };
+    let duration = span(now.as_millis().saturating_sub(since.as_millis()).max(0));
+    format!("for {duration}{by}")
+}
+
+fn notes(shard: &ShardStatus, error: Option<&str>, now: Timestamp) -> Vec<String> {
+    let parents: Vec<_> = shard.waits_for.iter().map(|id| short_shard(id)).collect();
+    let start = |time: Timestamp| match time.as_millis() {
+        0 => "starts at the oldest record".to_owned(),
+        _ => format!("starts at {time}"),
+    };
+    let is_overdue = shard.expires_in_ms.is_some_and(|ms| (0..RENEWAL_OVERDUE).contains(&ms));
+    let notes = [
+        shard.blocked.as_ref().map(|blocked| blocked_note(blocked, now)),
+        is_overdue.then(|| "renewal overdue".to_owned()),
+        (!parents.is_empty()).then(|| format!("waits for {}", parents.join(", "))),
+        (shard.attempts > 0).then(|| count(shard.attempts as usize, "failed attempt")),
+        (!shard.parked.is_empty()).then(|| count(shard.parked.len(), "parked key")),
+        (shard.closed && shard.state != LeaseState::Finished).then(|| "closed".to_owned()),
+        shard.claimed_by.as_deref().map(|by| format!("claimed by {}", owner(by))),
+        shard.start_at.map(start),
+        error.map(str::to_owned),
+    ];
+    notes.into_iter().flatten().collect()
+}
+
+/// The name of the run; of a long one, such as a request id, the beginning.
+fn owner(id: &str) -> String {
+    let name = id.rsplit_once('/').map_or(id, |(name, _)| name);
+    let shown = if name.len() > 2 * SHOWN { SHOWN } else { name.len() };
+    printable(&name.chars().take(shown).collect::<String>())
+}
+
+fn word(state: LeaseState) -> String {
+    let word = style(<&str>::from(state));
+    match state {
+        LeaseState::Invalid | LeaseState::Failed | LeaseState::Expired => word.red(),
+        LeaseState::Free => word.yellow(),
+        LeaseState::Held => word.green(),
+        LeaseState::Waiting | LeaseState::Finished => word.dim(),
+    }
+    .to_string()
+}
+
+fn lag_style(ms: i64) -> Style {
+    match ms {
+        ..LAG_YELLOW => Style::new().green(),
+        LAG_YELLOW..LAG_RED => Style::new().yellow(),
+        _ => Style::new().red(),
+    }
+}
+
+fn bar(part: f64, width: usize, colour: &Style) -> String {
+    let full = ((part * width as f64).round() as usize).clamp(1, width);
+    format!("{}{}", colour.apply_to("■".repeat(full)), style("·".repeat(width - full)).dim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn held(number: u32) -> ShardStatus {
+        ShardStatus {
+            shard: format!("shardId-{number:012}"),
+            state: LeaseState::Held,
+            closed: false,
+            owner: Some("8f14e45f-ceea-467f-a0e6-1c2b3d4e5f60/0123".to_owned()),
+            owner_cpu_percent: Some(42),
+            expires_in_ms: Some(8_200),
+            releases_at: None,
+            claimed_by: None,
+            checkpoint: Some("49590338271490256608559692538361571095921575989136588898".to_owned()),
+            start_at: None,
+            age_ms: Some(3_700_000),
+            lag_ms: Some(2_400),
+            waits_for: Vec::new(),
+            attempts: 0,
+            parked: Vec::new(),
+            error: None,
+            blocked: None,
+        }
+    }
+
+    fn blocked(number: u32, cause: BlockedBy, root_error: &str) -> ShardStatus {
+        let blocked = BlockedStatus {
+            since: Timestamp::from_secs(86_275),
+            cause,
+            error: format!("the handler failed on many records: {root_error}"),
+            root_error: root_error.to_owned(),
+            first: "4".repeat(56).parse().unwrap(),
+            last: "5".repeat(56).parse().unwrap(),
+            records: 100,
+        };
+        ShardStatus { blocked: Some(blocked), ..held(number) }
+    }
+
+    #[test]
+    fn a_blocked_shard_shows_its_cause_and_a_throttled_one_blames_no_record() {
+        let cells = |cause| {
+            let now = Timestamp::from_secs(86_400);
+            let [_, state, .., note] = row(&blocked(0, cause, ""), Some("bad\x1b"), 5, now);
+            format!("{} {note}", console::strip_ansi_codes(&state))
+        };
+        assert_eq!(
+            cells(BlockedBy::Records),
+            r"blocked for 2m05s by 100 records (…44444444 to …55555555); bad\u{1b}"
+        );
+        assert_eq!(cells(BlockedBy::Throttled), r"throttled for 2m05s; bad\u{1b}");
+        assert_eq!(cells(BlockedBy::Unreachable), r"unreachable for 2m05s; bad\u{1b}");
+    }
+
+    #[test]
+    fn the_table_fits_and_each_error_is_shown_once() {
+        let long = "invalid attribute ".repeat(8);
+        let stream = orders(vec![
+            blocked(0, BlockedBy::Records, "KeyError: 'amount'"),
+            blocked(1, BlockedBy::Records, "KeyError: 'amount'"),
+            blocked(2, BlockedBy::Records, "TypeError: no number"),
+            ShardStatus { state: LeaseState::Invalid, error: Some(long.clone()), ..held(3) },
+        ]);
+        for columns in [80, 120, usize::MAX] {
+            let text = render(&stream, screen(columns, usize::MAX)).join("\n");
+            let text = console::strip_ansi_codes(&text);
+            let table = text.lines().skip_while(|line| !line.starts_with("SHARD")).take(5);
+            assert!(table.map(measure_text_width).max().unwrap() <= columns, "{text}");
+            assert_eq!(text.matches("for 2m05s by 100 ").count(), 3, "{text}");
+            for error in ["KeyError: 'amount'", "TypeError: no number", long.trim()] {
+                assert_eq!(text.matches(error).count(), 1, "{text}");
+            }
+        }
+    }
+
+    fn screen(columns: usize, lines: usize) -> Screen {
+        Screen {
+            columns,
+            lines,
+            all: false,
+            is_one_of_several: false,
+            shows_aggregates: false,
+            lacks_destination: false,
+        }
+    }
+
+    fn orders(shards: Vec<ShardStatus>) -> StreamStatus {
+        let stream = "orders".to_owned();
+        let at = Timestamp::from_secs(86_400);
+        StreamStatus {
+            stream,
+            namespace: None,
+            at,
+            opened_at: Some(at),
+            paused: false,
+            editing: false,
+            consumption: None,
+            disabled: None,
+            backfill: None,
+            incomplete_since: None,
+            backfill_error: None,
+            owed: None,
+            shards,
+        }
+    }
+
+    #[test]
+    fn a_partial_search_for_owed_records_never_looks_clean() {
+        let line = |owed: OwedStatus| owed_line(&owed, "").unwrap_or_default();
+        let some =
+            OwedStatus { records: 3, since: Some(Timestamp::default()), ..Default::default() };
+        assert_eq!(line(OwedStatus { exact: true, ..Default::default() }), "");
+        assert!(line(OwedStatus::default()).starts_with("Records may await a redrive"));
+        assert!(line(some).starts_with("At least 3 records AWAIT A REDRIVE since 1970"));
+    }
+
+    #[test]
+    fn without_a_destination_the_redrive_is_given_the_skipped_file() {
+        let since = Some(Timestamp::default());
+        let owed = Some(OwedStatus { records: 1, since, exact: true, ..Default::default() });
+        let stream = StreamStatus { owed, ..orders(vec![held(0)]) };
+        let alert = |lacks_destination| {
+            let lines = alerts(&stream, Screen { lacks_destination, ..screen(80, 24) });
+            console::strip_ansi_codes(&lines.concat()).into_owned()
+        };
+        assert!(alert(true).ends_with("give the skipped file in `leasehold redrive --from FILE`"));
+        assert!(alert(false).ends_with("`leasehold redrive`, and give a skipped file in --from"));
+    }
+
+    #[test]
+    fn handler_error_is_visible_on_a_narrow_screen() {
+        let stream = orders(vec![blocked(3, BlockedBy::Records, "KeyError: 'amount'")]);
+        let lines = render(&stream, Screen { is_one_of_several: true, ..screen(80, 24) });
+        assert_eq!(
+            console::strip_ansi_codes(&lines[2..4].join("\n")),
+            "1 shard BLOCKED: see `leasehold --stream orders inspect 3`\nShard 3: KeyError: 'amount'"
+        );
+    }
+
+    #[test]
+    fn a_small_screen_shows_trouble_first_and_no_control_characters() {
+        let mut shards: Vec<_> = (0..1_000).map(held).collect();
+        let error = Some("bad\x1b[2J".to_owned());
+        shards[700] = ShardStatus {
+            state: LeaseState::Failed,
+            owner: None,
+            expires_in_ms: None,
+            error,
+            ..held(700)
+        };
+        shards[900].lag_ms = Some(7_200_000);
+        let stream = orders(shards);
+        let drawn = |lines| render(&stream, screen(80, lines)).join("\n");
+        let expected = "\
+orders  max lag 2h00m  max CPU 42%  1970-01-02T00:00:00Z
+1000 shards: 1 failed, 999 held by 1 run
+
+SHARD  STATE   OWNER     LEASE      CHECKPOINT  AGE    LAG          NOTE
+700    failed  -         -          …36588898   1h01m  ■···· 2s     bad\\u{1b}[2J
+900    held    8f14e45f  ■■■■· 8s   …36588898   1h01m  ■■■■· 2h00m
+0      held    8f14e45f  ■■■■· 8s   …36588898   1h01m  ■···· 2s
+… and 997 more";
+        assert_eq!(console::strip_ansi_codes(&drawn(8)), expected);
+        assert!(drawn(0).contains("and 1000 more"));
+
+        for columns in [30, 40, 60] {
+            let lines = render(&stream, screen(columns, 8));
+            let visible = console::truncate_str(&lines[5], columns, "…");
+            assert!(visible.contains("2h00m"), "{columns}: {visible}");
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Reads all selected shards at once, each after its parents.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::time::{Instant, sleep};
+
+use super::printer::Printer;
+use super::shard::{ShardSource, TailEnd};
+use super::waiting;
+use crate::cli::operator::{Exit, ToolError};
+use crate::cli::output::text::short_shard;
+use crate::lease::{Checkpoint, Row};
+use crate::lineage::{ExpiryEvidence, Lineage, Marks, Rows};
+use crate::source::view::RetryLimits;
+use crate::source::{Shard, SourceProfile};
+
+/// How often, a second apart, the shards are listed until a closed shard's children appear.
+const LISTINGS: usize = 30;
+
+/// The same, if only some of its children are missing.
+const SIBLING_LISTINGS: usize = 6;
+
+enum TailEvent {
+    Read(Arc<str>, TailEnd),
+    Listed(Vec<Shard>),
+}
+
+/// A read that `starts_now` leaves out the shards that ended long ago.
+pub(super) async fn follow(
+    source: ShardSource<'_>,
+    printer: Printer<'_, impl Write>,
+    starts_now: bool,
+) -> Result<(), ToolError> {
+    let source = &source;
+    let printer = &RefCell::new(printer);
+    let mut order = ReadingOrder::new(source.kinesis.profile(source.stream), &source.options.shard);
+    order.add(list(source, waiting::AT_START).await?);
+    if let Some(missing) = source.options.shard.iter().find(|id| !order.lineage.is_listed(id)) {
+        let stream = source.stream;
+        let missing = short_shard(missing);
+        let text = format!("the stream {stream} has no shard {missing}: check --shard");
+        return Err(ToolError::new(Exit::NotFound, text));
+    }
+    if starts_now {
+        order.pass_grandparents();
+    }
+    let mut tasks = FuturesUnordered::new();
+    let mut is_listing = false;
+    loop {
+        for shard in order.start_ready() {
+            let read = async move {
+                source.read(&shard, printer).await.map(|end| TailEvent::Read(shard, end))
+            };
+            tasks.push(read.left_future());
+        }
+        if let Some(wait) = order.next_listing().filter(|_| !is_listing) {
+            let listing = async move {
+                sleep(wait).await;
+                list(source, waiting::while_reading(source.options)).await.map(TailEvent::Listed)
+            };
+            tasks.push(listing.right_future());
+            is_listing = true;
+        }
+        match tasks.next().await.transpose()? {
+            None | Some(TailEvent::Read(_, TailEnd::OutputDone)) => return Ok(()),
+            Some(TailEvent::Read(shard, end)) => order.finish(shard, end == TailEnd::Closed),
+            Some(TailEvent::Listed(listing)) => {
+                order.add(listing);
+                is_listing = false;
+            }
+        }
+        if let Some(shard) = order.abandoned() {
+            let text = format!(
+                "{shard} of the stream {} has ended, but no shard succeeds it: see whether the stream is being deleted",
+                source.stream
+            );
+            return Err(ToolError::new(Exit::Failed, text));
+        }
+    }
+}
+
+async fn list(source: &ShardSource<'_>, limits: RetryLimits) -> Result<Vec<Shard>, ToolError> {
+    let list = || source.kinesis.list_shards(source.stream);
+    Ok(limits.retry(list, |error, lasted| source.waits.retrying(error, lasted)).await?)
+}
+
+/// Presents `tail`'s progress to the lineage as lease rows. A shard that is not selected counts as finished.
+struct TailRows {
+    /// The shards that were asked for, and their descendants. `None` selects all.
+    selected: Option<BTreeSet<String>>,
+    finished: BTreeSet<Arc<str>>,
+    finished_row: Row,
+}
+
+impl Rows for TailRows {
+    fn row(&self, shard: &str) -> Option<&Row> {
+        let is_selected = self.selected.as_ref().is_none_or(|selected| selected.contains(shard));
+        (!is_selected || self.finished.contains(shard)).then_some(&self.finished_row)
+    }
+}
+
+/// Decides which shards can be read, by the same lineage as a run (§parents-first).
+struct ReadingOrder {
+    /// Every shard that was ever listed. A later listing may omit one that still has records.
+    listed: BTreeMap<String, Shard>,
+    lineage: Lineage,
+    marks: Marks,
+    rows: TailRows,
+    started: BTreeSet<Arc<str>>,
+    /// Shards that have ended and whose children are not all listed, with the number of listings since.
+    childless: BTreeMap<Arc<str>, usize>,
+}
+
+impl ReadingOrder {
+    fn new(profile: SourceProfile, wanted: &[String]) -> Self {
+        let rows = TailRows {
+            selected: (!wanted.is_empty()).then(|| wanted.iter().cloned().collect()),
+            finished: BTreeSet::new(),
+            finished_row: Row { checkpoint: Some(Checkpoint::ShardEnd), ..Row::default() },
+        };
+        let lineage = Lineage::new(profile, ExpiryEvidence::NONE);
+        let (listed, marks, started, childless) = Default::default();
+        Self { listed, lineage, marks, rows, started, childless }
+    }
+
+    fn add(&mut self, listing: Vec<Shard>) {
+        self.listed.extend(listing.into_iter().map(|shard| (shard.id.clone(), shard)));
+        let listing = self.listed.values().cloned().collect();
+        let now = Instant::now();
+        self.lineage =
+            std::mem::take(&mut self.lineage).with_listing(listing, now, now, &self.rows);
+        if let Some(selected) = &mut self.rows.selected {
+            let mut next: Vec<_> = selected.iter().cloned().collect();
+            while let Some(parent) = next.pop() {
+                let children = self.lineage.children(&parent).map(str::to_owned);
+                next.extend(children.filter(|child| selected.insert(child.clone())));
+            }
+        }
+        self.marks = Marks::new(&self.lineage, &self.rows, None);
+        self.childless.retain(|shard, listings| {
+            *listings += 1;
+            let has_child = self.lineage.children(shard).next().is_some();
+            !(self.lineage.has_all_its_children(shard)
+                || has_child && *listings >= SIBLING_LISTINGS)
+        });
+    }
+
+    /// Counts each shard with a grandchild as finished. A parent may have ended just now, and have wanted records.
+    fn pass_grandparents(&mut self) {
+        let lineage = &self.lineage;
+        let has_child = |shard| lineage.children(shard).next().is_some();
+        let grandparents = lineage.listed().filter(|shard| lineage.children(shard).any(has_child));
+        self.rows.finished.extend(grandparents.cloned());
+        self.marks = Marks::new(lineage, &self.rows, None);
+    }
+
+    /// Notes that nothing more is wanted of a shard. If it `has_ended`, it must have children.
+    fn finish(&mut self, shard: Arc<str>, has_ended: bool) {
+        if has_ended && !self.lineage.has_all_its_children(&shard) {
+            self.childless.insert(shard.clone(), 0);
+        }
+        self.rows.finished.insert(shard.clone());
+        self.marks.update(&self.lineage, &self.rows, None, [&shard].into_iter());
+    }
+
+    /// Returns the shards that can be read now, and marks them as started.
+    fn start_ready(&mut self) -> Vec<Arc<str>> {
+        let ready: Vec<_> = self.marks.readable().difference(&self.started).cloned().collect();
+        self.started.extend(ready.iter().cloned());
+        ready
+    }
+
+    /// The wait before the next listing, if children are missing.
+    fn next_listing(&self) -> Option<Duration> {
+        self.childless.values().min().map(|listings| Duration::from_secs((*listings > 0).into()))
+    }
+
+    /// A shard that has ended and still has no child after many listings.
+    fn abandoned(&self) -> Option<&str> {
+        self.childless
+            .iter()
+            .find(|(_, listings)| **listings >= LISTINGS)
+            .map(|(shard, _)| &**shard)
+    }
+}

@@ -1,0 +1,131 @@
+//! `leasehold tail`: prints a stream's records without a lease table (docs/reading.md).
+//!
+//! It uses a run's cursor and lineage, without the leases and the read-ahead of a broker.
+
+mod args;
+mod follow;
+mod last;
+mod newest;
+mod printer;
+mod reader;
+mod shard;
+mod start;
+#[cfg(test)]
+mod tests;
+mod waiting;
+
+use std::io::{BufWriter, IsTerminal, Write, stdout};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) use self::args::TailArguments;
+use self::last::Search;
+use self::newest::Last;
+use self::printer::Printer;
+use self::reader::StreamReader;
+use self::start::SkippedPrefixes;
+use crate::cli::args::global::GlobalArguments;
+use crate::cli::operator::{Exit, ToolError};
+use crate::cli::output::text::{count, progress, warn, with_progress};
+use crate::cli::session::Account;
+use crate::environment;
+use crate::filter::Filter;
+use crate::record::position::Position;
+use crate::source::{KinesisApi, SourceProfile, StreamName, TableFacts, Tip};
+use crate::time::{Clock, SystemClock, Timestamp};
+
+/// A record can appear after its arrival time, so following begins this long before the search for `--last` did.
+const OVERLAP: Duration = Duration::from_secs(5);
+
+pub(super) async fn run(global: &GlobalArguments, options: TailArguments) -> Result<(), ToolError> {
+    let options = TailArguments { is_terminal: stdout().is_terminal(), ..options };
+    let account = Account::open(global).await?;
+    let stream = account.only_stream(options.name.as_ref().or(global.stream.as_ref()))?;
+    let kinesis = environment::source(&account.aws_for_streams().await?);
+    tail(Arc::new(kinesis), &stream, &options, &SystemClock, BufWriter::new(stdout())).await
+}
+
+async fn tail(
+    kinesis: Arc<dyn KinesisApi>,
+    stream: &StreamName,
+    options: &TailArguments,
+    clock: &dyn Clock,
+    output: impl Write,
+) -> Result<(), ToolError> {
+    let options = &for_stream(options, stream, kinesis.profile(stream))?;
+    options.filter.iter().flat_map(Filter::warnings).for_each(warn);
+    let mut skipped = SkippedPrefixes::default();
+    for shard in &options.shard {
+        let Some(first) = options.first_place(shard) else { continue };
+        if options.shard.len() > 1 {
+            let text = "a sequence number belongs to one shard: give --shard exactly once";
+            return Err(ToolError::new(Exit::Usage, text));
+        }
+        skipped.skip_before(shard.clone(), first);
+    }
+    let waits = waiting::WaitNotes::default();
+    let on_retry = |error: &_, lasted| waits.retrying(error, lasted);
+    let description = waiting::AT_START.retry(|| kinesis.describe(stream), on_retry).await?;
+    let now = description.server_time.unwrap_or_else(|| clock.wall());
+    options.start_note().iter().for_each(|note| progress(format!("note: {note}")));
+
+    let mut options = options.clone();
+    if let Some(TableFacts { view_type, partition_key }) = kinesis.table_facts(stream) {
+        let filter = options.filter.as_ref().zip(view_type);
+        filter.iter().flat_map(|(filter, view)| filter.view_type_warnings(view)).for_each(warn);
+        options.key_name = partition_key;
+    }
+    let reader = StreamReader { kinesis, stream, now };
+    if let Some(wanted) = options.last {
+        let horizon = description.retention.map(|retention| now - retention);
+        let oldest = horizon.max(description.created_at).unwrap_or_default();
+        return print_last(Search { reader: &reader, options: &options, wanted }, oldest, output)
+            .await;
+    }
+    if options.at.is_some() || options.after.is_some() {
+        // The shard's descendants are read in full.
+        options.since = Position::TrimHorizon;
+    }
+    let printer = Printer::new(stream, &options, output).skipping(skipped);
+    reader.read_to(Tip::Confirmed, &options, printer).await
+}
+
+/// Prints the last records, and then the new ones. None arrived before `oldest`.
+async fn print_last(
+    search: Search<'_>,
+    oldest: Timestamp,
+    output: impl Write,
+) -> Result<(), ToolError> {
+    let Search { reader, options, wanted } = search;
+    let message = format!("Looking for the last {}", count(wanted, "record"));
+    let since = |time| TailArguments { since: Position::AtTimestamp(time), ..options.clone() };
+    let mut printer = Printer::new(reader.stream, options, output);
+    match with_progress(message, search.run(oldest)).await? {
+        (Last::From { start, older }, _) => {
+            reader.read_to(Tip::Confirmed, &since(start), printer.skipping(older)).await
+        }
+        (Last::Kept { records, seen }, read_from) => {
+            let is_over =
+                options.no_follow || options.until.is_some_and(|until| until <= reader.now);
+            if printer.print_again(&records)?.is_break() || is_over {
+                return Ok(());
+            }
+            reader.go_on(&since(read_from.max(reader.now - OVERLAP)), printer.skipping(seen)).await
+        }
+    }
+}
+
+/// The options as they apply to this kind of stream.
+fn for_stream(
+    options: &TailArguments,
+    stream: &StreamName,
+    profile: SourceProfile,
+) -> Result<TailArguments, ToolError> {
+    let filter = options.filter.as_ref().map(|filter| filter.for_stream(stream)).transpose();
+    let filter = filter.map_err(|why| ToolError::new(Exit::Usage, format!("--filter: {why}")))?;
+    let since = match options.since {
+        Position::AtTimestamp(time) => Position::AtTimestamp(profile.arrival_at(time)),
+        since => since,
+    };
+    Ok(TailArguments { filter, since, ..options.clone() })
+}

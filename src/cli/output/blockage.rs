@@ -1,0 +1,38 @@
+//! Why a shard is blocked, in words.
+
+use super::text::count;
+use crate::cli::operator::blockage::Blockage;
+use crate::lease::blocked::{Blocked, BlockedBy};
+
+pub(in crate::cli) const BISECT: &str = "LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR";
+
+pub(in crate::cli) fn describe(shard: &str, blockage: Option<&Blockage>) -> Vec<String> {
+    match blockage {
+        None => vec![format!("{shard} is not blocked; --records N shows its next records.")],
+        Some(Blockage::Attempted { attempts, .. }) => vec![format!(
+            "{shard} has {}; its row has no details, so see the function's log for the error.",
+            count(*attempts as usize, "failed attempt")
+        )],
+        Some(Blockage::Reported(Blocked { since, cause, error, records, .. })) => {
+            let cause = match cause {
+                BlockedBy::Records => {
+                    format!("the handler fails on {}", count(*records as usize, "record"))
+                }
+                BlockedBy::Throttled => "the target is throttled".to_owned(),
+                BlockedBy::Unreachable => "the target or its dependency is unavailable".to_owned(),
+                BlockedBy::Destination => "the on-failure destination cannot be written".to_owned(),
+                BlockedBy::Table => "a table does not accept the transaction".to_owned(),
+                BlockedBy::FinalCall => "the final call of a window fails".to_owned(),
+            };
+            vec![format!("{shard} is blocked since {since}: {cause}."), format!("Error: {error}")]
+        }
+    }
+}
+
+/// A reader that bisects is blocked on several records until it is down to one, which takes long if its calls time out.
+pub(in crate::cli) fn how_to_find_the_cause(reader_bisects: bool) -> String {
+    match reader_bisects {
+        true => "the reader bisects them, so wait until one is left".to_owned(),
+        false => format!("to find it, deploy with BisectBatchOnFunctionError=true ({BISECT})"),
+    }
+}

@@ -1,0 +1,156 @@
+//! The commands that the tool suggests. They repeat the global options that were typed, so that they can be pasted.
+
+use std::fmt;
+use std::sync::OnceLock;
+
+use crate::cli::args::global::GlobalArguments;
+
+/// How a suggested command begins in a message.
+const OPENING: &str = "`leasehold ";
+
+/// The global options of this process, as pairs of flag and value.
+static TYPED: OnceLock<Vec<(&'static str, String)>> = OnceLock::new();
+
+/// Stores the options that every suggested command repeats.
+pub(in crate::cli) fn remember(global: &GlobalArguments) {
+    let GlobalArguments { stream, table, namespace, function, profile, region, endpoint_url } =
+        global;
+    let options = [
+        ("--profile", profile),
+        ("--region", region),
+        ("--endpoint-url", endpoint_url),
+        ("--function", function),
+        ("--stream", stream),
+        ("--table", table),
+        ("--namespace", namespace),
+    ];
+    let typed = options.into_iter().filter_map(|(flag, value)| Some((flag, value.clone()?)));
+    let _ = TYPED.set(typed.collect());
+}
+
+/// A command line, displayed in backticks and quoted for a POSIX shell.
+pub(in crate::cli) struct Hint {
+    global: Vec<(&'static str, String)>,
+    words: Vec<String>,
+}
+
+impl Hint {
+    pub(in crate::cli) fn new(command: &str) -> Self {
+        Self { global: TYPED.get().cloned().unwrap_or_default(), words: vec![command.to_owned()] }
+    }
+
+    /// Selects one of several streams. An ARN that was typed for it is kept.
+    pub(in crate::cli) fn on_stream(mut self, name: &str) -> Self {
+        let typed = self.global.iter().position(|(flag, _)| *flag == "--stream");
+        let list = typed.map(|index| self.global.remove(index).1).unwrap_or_default();
+        let is_its_arn = |entry: &&str| entry.rsplit('/').next() == Some(name);
+        let stream = list.split(',').map(str::trim).find(is_its_arn).unwrap_or(name);
+        self.global.push(("--stream", stream.to_owned()));
+        self
+    }
+
+    /// Appends a positional argument, or a flag without a value.
+    pub(in crate::cli) fn word(mut self, word: &str) -> Self {
+        self.words.push(quoted(word));
+        self
+    }
+
+    pub(in crate::cli) fn option(mut self, flag: &str, value: impl fmt::Display) -> Self {
+        self.words.push(option(flag, &value.to_string()));
+        self
+    }
+
+    /// Appends several words, each quoted by itself.
+    pub(in crate::cli) fn words(mut self, words: &[String]) -> Self {
+        self.words.extend(words.iter().map(|word| quoted(word)));
+        self
+    }
+
+    fn opening(&self) -> String {
+        let options = self.global.iter().map(|(flag, value)| option(flag, value) + " ");
+        OPENING.to_owned() + &options.collect::<String>()
+    }
+
+    /// Replaces the opening of each command in `message` that has no global options yet.
+    fn complete(&self, message: &str) -> String {
+        let mut parts = message.split(OPENING);
+        let first = parts.next().unwrap_or_default().to_owned();
+        parts.fold(first, |text, command| match command.starts_with('-') {
+            true => text + OPENING + command,
+            false => text + &self.opening() + command,
+        })
+    }
+}
+
+impl fmt::Display for Hint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}`", self.opening(), self.words.join(" "))
+    }
+}
+
+/// Inserts the typed options into the commands that a message names, for code that does not know the command line.
+pub(in crate::cli) fn with_typed_options(message: &str) -> String {
+    Hint::new("").complete(message)
+}
+
+fn option(flag: &str, value: &str) -> String {
+    // As a word of its own, such a value would be taken for a flag.
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    format!("{flag}{separator}{}", quoted(value))
+}
+
+fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@+".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        // A terminal is shown an escape in place of such a character, which only these quotes turn back.
+        false if word.contains(|c: char| c.is_ascii_control()) => {
+            let escape = |c: char| match c {
+                '\\' | '\'' => format!("\\{c}"),
+                _ if c.is_ascii_control() => format!("\\x{:02x}", c as u8),
+                _ => c.to_string(),
+            };
+            format!("$'{}'", word.chars().map(escape).collect::<String>())
+        }
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn typed(options: &[(&'static str, &str)], command: &str) -> Hint {
+        let global = options.iter().map(|(flag, value)| (*flag, (*value).to_owned())).collect();
+        Hint { global, ..Hint::new(command) }
+    }
+
+    #[test]
+    fn values_are_quoted_for_a_shell() {
+        let hint = typed(&[("--profile", "Jo's ops"), ("--namespace", "-a")], "redrive");
+        assert_eq!(
+            hint.option("--from", "$(date);.jsonl").word("--apply").to_string(),
+            r"`leasehold --profile 'Jo'\''s ops' --namespace=-a redrive --from '$(date);.jsonl' --apply`"
+        );
+    }
+
+    #[test]
+    fn a_word_of_several_lines_can_be_pasted() {
+        assert_eq!(quoted("print('\\')\nexit(1)"), r"$'print(\'\\\')\x0aexit(1)'");
+    }
+
+    #[test]
+    fn one_of_several_streams_keeps_its_arn() {
+        let hint = typed(&[("--stream", "a, arn:aws:kinesis:r:1:stream/b")], "status");
+        let expected = "`leasehold --stream arn:aws:kinesis:r:1:stream/b status`";
+        assert_eq!(hint.on_stream("b").to_string(), expected);
+    }
+
+    #[test]
+    fn options_are_inserted_into_a_message_once() {
+        let hint = typed(&[("--table", "t")], "");
+        let message = hint.complete("run `leasehold pause`, then `leasehold resume`");
+        assert_eq!(message, "run `leasehold --table t pause`, then `leasehold --table t resume`");
+        assert_eq!(hint.complete(&message), message);
+    }
+}

@@ -1,0 +1,106 @@
+//! What new or saved positions mean for the records that await a redrive.
+
+use crate::cli::operator::moves::Move;
+use crate::cli::operator::owed::{Owed, OwedBatch, exclude_expired};
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{ScanLimit, StreamContext, ToolError, receipts};
+use crate::cli::output::text::{count, short_shard, with_progress};
+use crate::lease::receipt::rewinds::Coverage;
+
+/// How many batches a warning names.
+const BATCHES_NAMED: usize = 3;
+
+const REDRIVE_FIRST: &str =
+    "run `leasehold redrive --apply` first (with --from for a skipped file)";
+
+/// `None` without transactions.
+async fn read(context: &StreamContext, survey: &Survey) -> Option<Result<Owed, ToolError>> {
+    if !receipts::has_receipts(context, survey) {
+        return None;
+    }
+    let reading = Owed::read(context, ScanLimit::Whole);
+    Some(with_progress("Looking for records that await a redrive", reading).await)
+}
+
+fn unseen(error: &ToolError) -> String {
+    format!("cannot see whether records await a redrive ({error}); if any do, {REDRIVE_FIRST}")
+}
+
+/// Completes the moves with what their shards still retain, and warns of the owed records that they affect.
+pub(in crate::cli) async fn prepare_moves(
+    context: &StreamContext,
+    survey: &Survey,
+    moves: &mut [Move],
+) -> Vec<String> {
+    let Some(owed) = read(context, survey).await else { return Vec::new() };
+    let mut warnings = Vec::new();
+    if survey.recreated.is_none() {
+        let narrowing = exclude_expired(context, survey, owed.as_ref().ok(), moves);
+        if let Err(error) = with_progress("Looking for records that have expired", narrowing).await
+        {
+            warnings.push(format!(
+                "cannot see which records have expired ({error}), so stored ones will be in doubt although no \
+                 run can replay them"
+            ));
+        }
+    }
+    let rewinds = survey.rewinds(moves);
+    let deletes_receipts = survey.recreated.is_some() && context.stream.table().is_none();
+    warnings.extend(match owed {
+        Err(error) => (deletes_receipts || !rewinds.is_empty()).then(|| unseen(&error)),
+        Ok(owed) if deletes_receipts => (owed.records() > 0).then(|| {
+            format!(
+                "this DELETES the receipts of {} that await a redrive, because the new stream reuses shard ids: \
+                 {REDRIVE_FIRST}, or they will be in doubt",
+                count(owed.records(), "record")
+            )
+        }),
+        Ok(owed) => covered(&owed.covered_by(&rewinds)),
+    });
+    warnings
+}
+
+fn covered(batches: &[(&OwedBatch, Coverage)]) -> Option<String> {
+    let records: usize = batches.iter().map(|(batch, _)| batch.records).sum();
+    let is_certain = batches.iter().all(|(_, coverage)| *coverage == Coverage::All);
+    let mut names: Vec<_> = batches.iter().take(BATCHES_NAMED).map(|(it, _)| name(it)).collect();
+    if batches.len() > BATCHES_NAMED {
+        names.push(format!("and {} more", batches.len() - BATCHES_NAMED));
+    }
+    (records > 0).then(|| {
+        format!(
+            "the replay {} {} awaiting a redrive ({}): {REDRIVE_FIRST}, before you restore the tables. Otherwise \
+             leave them to the replay, and then redrive with --unconfirmed delete",
+            if is_certain { "covers" } else { "may cover up to" },
+            count(records, "record"),
+            names.join("; ")
+        )
+    })
+}
+
+fn name(batch: &OwedBatch) -> String {
+    let shard = short_shard(&batch.shard);
+    match &batch.range {
+        Some(range) => {
+            format!("shard {shard}: {} to {}", range.first.sequence, range.last.sequence)
+        }
+        None => format!("shard {shard}: a batch of an older release"),
+    }
+}
+
+/// Warns that a backup which is taken with these positions would lack records for good.
+pub(in crate::cli) async fn warning_for_backup(
+    context: &StreamContext,
+    survey: &Survey,
+) -> Option<String> {
+    match read(context, survey).await? {
+        Err(error) => Some(unseen(&error)),
+        Ok(owed) => (owed.records() > 0).then(|| {
+            format!(
+                "these positions are past {} awaiting a redrive, which a backup taken now would lack for good: \
+                 {REDRIVE_FIRST}",
+                count(owed.records(), "record")
+            )
+        }),
+    }
+}

@@ -1,0 +1,143 @@
+//! What new positions do to a consumer's transactions, windows and age limit.
+
+use std::time::Duration;
+
+use crate::cli::operator::edits::Place;
+use crate::cli::operator::moves::Move;
+use crate::cli::operator::snapshot::Snapshot;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{StreamContext, ToolError};
+use crate::cli::output::text::{count, short_shard, span};
+use crate::cli::session::Session;
+use crate::destination::DestinationArn;
+use crate::source::StreamName;
+use crate::subscription::transactions::TransactionSettings;
+
+const MAXIMUM_AGE: &str = "LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS";
+
+/// Warns of a reset to a table's new stream.
+pub(in crate::cli) const REPLACED: &str = "writes that were made while the table had no stream are in neither, so a view will \
+                                   LACK them: if there were any, rebuild it with `leasehold backfill --apply` instead";
+
+/// How the stream is consumed: by the variables, or else by the stream's row.
+pub(in crate::cli) struct ConsumerSettings {
+    pub(in crate::cli) deaggregates: bool,
+    transaction_tables: Vec<String>,
+    /// Zero without tumbling windows.
+    window: Duration,
+    maximum_age: Option<Duration>,
+    destination: Option<DestinationArn>,
+}
+
+impl ConsumerSettings {
+    pub(in crate::cli) async fn of(
+        session: &Session,
+        context: &StreamContext,
+    ) -> Result<Self, ToolError> {
+        let entry = session.consumption(context).await?;
+        let tables = TransactionSettings::of_variables(&session.variables).tables;
+        let stored_tables = || Some(entry.as_ref()?.transaction_tables.iter().cloned().collect());
+        Ok(Self {
+            deaggregates: session.deaggregates(entry.as_ref()),
+            transaction_tables: tables.or_else(stored_tables).unwrap_or_default(),
+            window: session.known_window_length(entry.as_ref()),
+            maximum_age: session.setting(MAXIMUM_AGE).failure.age,
+            destination: session.destination.clone(),
+        })
+    }
+
+    /// The clause of a plan's total that names the tables, if the moves replay committed records.
+    pub(in crate::cli) fn repeated_writes(
+        &self,
+        survey: &Survey,
+        moves: &[Move],
+    ) -> Option<String> {
+        let repeats = !self.transaction_tables.is_empty() && !survey.rewinds(moves).is_empty();
+        repeats.then(|| format!("applies writes AGAIN to {}", self.transaction_tables.join(", ")))
+    }
+
+    pub(in crate::cli) fn warnings(&self, survey: &Survey, moves: &[Move]) -> Vec<String> {
+        let transactions = self.repeated_writes(survey, moves).map(|clause| {
+            format!(
+                "the replay {clause}, so its records count twice, unless those tables are restored to that \
+                 position first or the handler's writes are idempotent"
+            )
+        });
+        let lost_window = survey.lost_window(moves).map(|start| {
+            format!(
+                "this DISCARDS the state of open tumbling windows, whose results will lack their earlier records; \
+                 `leasehold reset --to {start}` replays them in full"
+            )
+        });
+        let warnings = [
+            transactions,
+            self.too_old(survey, moves),
+            lost_window,
+            survey.split_window_warning(moves, self.window),
+            self.stored_results(survey, moves),
+        ];
+        warnings.into_iter().flatten().collect()
+    }
+
+    /// Warns that the function would give up the replayed records because of their age.
+    fn too_old(&self, survey: &Survey, moves: &[Move]) -> Option<String> {
+        let limit = self.maximum_age?;
+        let age = survey.stream_time().since(survey.oldest_replayed(moves)?);
+        let outcome =
+            self.destination.as_ref().map_or("DISCARDED".into(), |to| format!("sent to {to}"));
+        (age > limit).then(|| {
+            format!(
+                "the replay reaches back {}, but {MAXIMUM_AGE} is {}: older records will be {outcome} unhandled; raise \
+                 that setting first (the stack's MaximumRecordAgeInSeconds)",
+                span(age.as_millis().try_into().unwrap_or(i64::MAX)),
+                limit.as_secs()
+            )
+        })
+    }
+
+    /// A replayed window need not overwrite its earlier result: the key changes if its first record does.
+    fn stored_results(&self, survey: &Survey, moves: &[Move]) -> Option<String> {
+        let rewinds = survey.rewinds(moves);
+        let first = rewinds.first().filter(|_| !self.window.is_zero())?;
+        let start = match first.to {
+            _ if rewinds.iter().any(|other| other.to != first.to) => "their new positions".into(),
+            _ if first.to == Place::HORIZON => "their oldest retained records".to_owned(),
+            Place::From(time) | Place::After(_, Some(time)) => time.to_string(),
+            _ => "their new positions".to_owned(),
+        };
+        Some(format!(
+            "the replay stores window results again, possibly under other keys: before reading resumes, DELETE the \
+             stored results of the replayed shards from {start} on"
+        ))
+    }
+}
+
+/// Warns that a reset does not lead to a table's new stream.
+pub(in crate::cli) fn disabled(stream: &StreamName) -> String {
+    let remedy = match stream.is_pinned() {
+        true => "let runs read it to its end, and deploy that one's ARN (the stack's SourceTable)",
+        false => "enable it",
+    };
+    format!(
+        "the stream {stream:?} is DISABLED, and this reset only moves within it: to go on with a new stream, first \
+         {remedy}"
+    )
+}
+
+/// Warns that a restore replays shards for which the file has no position.
+pub(in crate::cli) fn unsaved(
+    snapshot: &Snapshot,
+    survey: &Survey,
+    moves: &[Move],
+) -> Option<String> {
+    let rewinds = survey.rewinds(moves);
+    let lacking = rewinds.iter().filter(|planned| !snapshot.has(&planned.shard));
+    let shards: Vec<_> = lacking.map(|planned| short_shard(&planned.shard)).collect();
+    (!shards.is_empty()).then(|| {
+        format!(
+            "this REPLAYS {} that the file lacks from the oldest record ({}); --shard restores only the named shards",
+            count(shards.len(), "shard"),
+            shards.join(", ")
+        )
+    })
+}

@@ -1,0 +1,74 @@
+//! What a command has in place of a session, if it needs no lease table.
+
+use std::collections::HashMap;
+
+use aws_config::SdkConfig;
+
+use super::connect::{connect, with_stream_role};
+use super::deployed::{self, Deployed, StackFunction};
+use super::variables::Lookup;
+use super::{EXTERNAL_ID, ROLE, STREAMS, as_configured, missing, undeployed, usage_error};
+use crate::cli::args::global::GlobalArguments;
+use crate::cli::operator::{Exit, ToolError};
+use crate::config;
+use crate::source::StreamName;
+
+/// The AWS configuration and the `LEASEHOLD_` variables, for the commands that need no lease table.
+pub(in crate::cli) struct Account {
+    pub(in crate::cli) aws: SdkConfig,
+    /// The variables of the deployed function, or else of this process.
+    pub(in crate::cli) variables: HashMap<String, String>,
+    pub(in crate::cli) stack: StackFunction,
+    /// The value of `--function`.
+    function: Option<String>,
+}
+
+impl Account {
+    pub(in crate::cli) async fn open(global: &GlobalArguments) -> Result<Self, ToolError> {
+        let aws = connect(global).await?;
+        let Deployed { mut variables, stack } = match &global.function {
+            Some(function) => deployed::find(&aws, function).await?,
+            None => undeployed(),
+        };
+        variables.retain(|name, _| name.to_ascii_uppercase().starts_with("LEASEHOLD_"));
+        Ok(Self { aws, variables, stack, function: global.function.clone() })
+    }
+
+    /// The chosen streams, or else the configured ones, in the form of `LEASEHOLD_STREAMS`.
+    pub(in crate::cli) fn streams(&self, chosen: Option<&String>) -> Result<String, ToolError> {
+        match (chosen, self.variables.get(STREAMS)) {
+            (Some(chosen), Some(configured)) => Ok(as_configured(chosen, configured)),
+            (Some(streams), None) | (None, Some(streams)) => Ok(streams.clone()),
+            (None, None) => {
+                let is_reader = !self.variables.is_empty();
+                Err(missing("stream", STREAMS, self.function.as_deref(), is_reader))
+            }
+        }
+    }
+
+    /// For a command that works on one stream.
+    pub(in crate::cli) fn only_stream(
+        &self,
+        chosen: Option<&String>,
+    ) -> Result<StreamName, ToolError> {
+        let streams = self.streams(chosen)?;
+        let names: Vec<_> = streams.split(',').map(str::trim).filter(|it| !it.is_empty()).collect();
+        let origin = if chosen.is_some() { "" } else { "LEASEHOLD_STREAMS: " };
+        let stream = match names[..] {
+            [only] => StreamName::parse(only).map_err(|error| format!("{origin}{error}")),
+            _ => Err(format!("this command works on one stream, not on {streams:?}: name one")),
+        };
+        stream.map_err(|text| ToolError::new(Exit::Usage, text))
+    }
+
+    pub(in crate::cli) async fn kinesis(&self) -> Result<aws_sdk_kinesis::Client, ToolError> {
+        Ok(aws_sdk_kinesis::Client::new(&self.aws_for_streams().await?))
+    }
+
+    /// The configuration with the credentials of the stream role, if one is set.
+    pub(in crate::cli) async fn aws_for_streams(&self) -> Result<SdkConfig, ToolError> {
+        let lookup = Lookup::new(&self.variables).with_variable(ROLE).with_variable(EXTERNAL_ID);
+        let role = lookup.read(config::stream_role).map_err(usage_error)?;
+        with_stream_role(role.as_ref(), &self.aws).await
+    }
+}

@@ -1,0 +1,275 @@
+//! Builds the settings and AWS clients from options, the environment or a deployed function.
+
+mod account;
+mod connect;
+pub(super) mod consumption;
+mod deployed;
+mod settings;
+pub(super) mod survey;
+pub(super) mod variables;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aws_config::SdkConfig;
+
+pub(super) use self::account::Account;
+use self::connect::{connect, with_stream_role};
+use self::deployed::{Deployed, StackFunction};
+use self::variables::{HANDLER, Lookup, ON_FAILURE, TARGET_TIMEOUT, drop_unused_invalid};
+use crate::cli::args::global::GlobalArguments;
+use crate::cli::operator::table::RawTable;
+use crate::cli::operator::{Exit, StreamContext, ToolError};
+use crate::cli::output::text::progress;
+use crate::config::{ConfigError, FunctionConfig, HandlerSetting};
+use crate::destination::{DestinationArn, OnFailure};
+use crate::environment;
+use crate::lease::{DynamoLeaseStore, LeaseStore, MemoryLeaseStore};
+use crate::source::StreamName;
+use crate::subscription::transactions::TransactionSettings;
+
+const STREAMS: &str = "LEASEHOLD_STREAMS";
+const TABLE: &str = "LEASEHOLD_TABLE";
+const ROLE: &str = "LEASEHOLD_STREAM_ROLE_ARN";
+const EXTERNAL_ID: &str = "LEASEHOLD_STREAM_ROLE_EXTERNAL_ID";
+
+/// The settings and clients that the commands use.
+pub(super) struct Session {
+    pub(super) aws: SdkConfig,
+    /// The AWS configuration with the credentials of the stream role, if one is set.
+    pub(super) aws_for_streams: SdkConfig,
+    /// One for each stream.
+    pub(super) contexts: Vec<StreamContext>,
+    /// Empty if the command works without one.
+    pub(super) lease_table: String,
+    /// `Count` if none is set.
+    pub(super) handler: HandlerSetting,
+    pub(super) target_timeout: Option<Duration>,
+    pub(super) destination: Option<DestinationArn>,
+    /// The variables of the function, or else of this process.
+    pub(super) variables: HashMap<String, String>,
+    /// Whether the variables are those of a deployed function.
+    pub(super) is_of_function: bool,
+    pub(super) stack: StackFunction,
+}
+
+/// When a command needs a lease table.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TableNeed {
+    Always,
+    ForTransactions,
+    None,
+}
+
+impl Session {
+    /// `used` names the handler's and the destination's settings that must be valid for the command.
+    pub(super) async fn open(
+        global: &GlobalArguments,
+        handler: &Option<String>,
+        used: &[&str],
+        table_need: TableNeed,
+    ) -> Result<Self, ToolError> {
+        let (aws, Deployed { mut variables, stack }) = match &global.function {
+            Some(function) => {
+                let aws = connect(global).await?;
+                let deployed = deployed::find(&aws, function).await?;
+                (Some(aws), deployed)
+            }
+            None => (None, undeployed()),
+        };
+        drop_unused_invalid(&mut variables, used);
+        let needs_table = match table_need {
+            TableNeed::Always => true,
+            TableNeed::ForTransactions => TransactionSettings::of_variables(&variables).is_on(),
+            TableNeed::None => false,
+        };
+        let (settings, lease_table) = settings(global, handler, needs_table, &variables)?;
+        let aws = match aws {
+            Some(aws) => aws,
+            None => connect(global).await?,
+        };
+        let FunctionConfig { config, handler, target_timeout } = settings;
+        let client = aws_sdk_dynamodb::Client::new(&aws);
+        let store: Arc<dyn LeaseStore> = match lease_table.is_empty() {
+            true => Arc::new(MemoryLeaseStore::new()),
+            false => Arc::new(DynamoLeaseStore::new(client.clone(), &lease_table)),
+        };
+        let scan = Arc::new(RawTable { client, name: lease_table.clone() });
+        let aws_for_streams = with_stream_role(config.stream_role.as_ref(), &aws).await?;
+        let source = Arc::new(environment::source(&aws_for_streams));
+        let contexts = config.subscriptions.iter().map(|subscription| StreamContext {
+            store: store.clone(),
+            scan: scan.clone(),
+            source: source.clone(),
+            stream: subscription.stream.clone(),
+            namespace: subscription.read.namespace.clone(),
+            is_previous: false,
+            is_transactional: TransactionSettings::of_variables(&variables).is_on(),
+        });
+        let destination = match config.on_failure {
+            Some(OnFailure::Destination(arn)) => Some(arn),
+            Some(OnFailure::Discard) | None => None,
+        };
+        Ok(Self {
+            aws,
+            aws_for_streams,
+            contexts: contexts.collect(),
+            lease_table,
+            handler,
+            target_timeout,
+            destination,
+            variables,
+            is_of_function: global.function.is_some(),
+            stack,
+        })
+    }
+
+    /// For a command that works on one stream.
+    pub(super) fn context(&self) -> Result<&StreamContext, ToolError> {
+        if let [only] = &self.contexts[..] {
+            return Ok(only);
+        }
+        let names: Vec<_> = self.contexts.iter().map(|context| context.stream.name()).collect();
+        let text = format!(
+            "this command works on one stream: choose one of {} with --stream",
+            names.join(", ")
+        );
+        Err(ToolError::new(Exit::Usage, text))
+    }
+
+    pub(super) fn table(&self, name: &str) -> RawTable {
+        RawTable { client: aws_sdk_dynamodb::Client::new(&self.aws), name: name.to_owned() }
+    }
+}
+
+/// The variables of this process, in place of a function's.
+fn undeployed() -> Deployed {
+    let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
+    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
+    Deployed { variables, stack: StackFunction::default() }
+}
+
+/// The settings that matter to the tool, checked as the function checks them, and the table. Others are not looked
+/// at: the function may be of a later release.
+fn settings(
+    global: &GlobalArguments,
+    handler: &Option<String>,
+    needs_table: bool,
+    variables: &HashMap<String, String>,
+) -> Result<(FunctionConfig, String), ToolError> {
+    let streams = match (&global.stream, variables.get(STREAMS)) {
+        (Some(chosen), Some(configured)) => Some(as_configured(chosen, configured)),
+        (chosen, _) => chosen.clone(),
+    };
+    let mut lookup = Lookup::new(variables)
+        .with_flag("--stream", streams.as_deref(), STREAMS)
+        .with_flag("--table", global.table.as_deref(), TABLE)
+        .with_flag("--namespace", global.namespace.as_deref(), "LEASEHOLD_NAMESPACE")
+        .with_default(HANDLER, "count")
+        .with_flag("--handler", handler.as_deref(), HANDLER)
+        .with_variable(ON_FAILURE)
+        .with_variable(ROLE)
+        .with_variable(EXTERNAL_ID);
+
+    // The timeout is refused for any handler but a function, and `--handler` may have replaced the function.
+    let handler = lookup.text(HANDLER).unwrap_or_default().trim();
+    if handler.starts_with("lambda:") || handler.starts_with("arn:") {
+        lookup = lookup.with_variable(TARGET_TIMEOUT);
+    }
+
+    let function = global.function.as_deref();
+    let is_reader = variables.contains_key(STREAMS) || variables.contains_key(TABLE);
+    if lookup.text(STREAMS).is_none() {
+        return Err(missing("stream", STREAMS, function, is_reader));
+    }
+    if needs_table && lookup.text(TABLE).is_none() {
+        return Err(naming_function(missing("table", TABLE, function, is_reader), global));
+    }
+
+    let table = lookup.text(TABLE).unwrap_or_default().trim().to_owned();
+    let config = lookup.read_required(FunctionConfig::read).map_err(usage_error)?;
+    Ok((config, table))
+}
+
+fn usage_error(error: ConfigError) -> ToolError {
+    ToolError::new(Exit::Usage, error.to_string())
+}
+
+/// The error for a stream or a table that neither its option nor its `variable` gives. A `function` with no reader's
+/// variables is usually the handler that a reader invokes.
+fn missing(what: &str, variable: &str, function: Option<&str>, is_reader: bool) -> ToolError {
+    let text = match function {
+        None => format!("no {what} is given: use --{what}, --function or {variable}"),
+        Some(function) if is_reader => {
+            format!("function {function} has no {variable}: add --{what}")
+        }
+        Some(function) => format!(
+            "function {function} is not a leasehold reader, since it has no {variable}: name the reader's stack or \
+             function, not the handler that it invokes; a reader that is configured in code needs --stream and --table"
+        ),
+    };
+    ToolError::new(Exit::Usage, text)
+}
+
+/// Extends the error for a missing table. A name without one is often that of a stack, given as the stream.
+fn naming_function(error: ToolError, global: &GlobalArguments) -> ToolError {
+    let may_be_function = |name: &&str| !name.contains([':', ',']) && global.function.is_none();
+    let Some(name) = global.stream.as_deref().filter(may_be_function) else { return error };
+    let text = format!(
+        "no table is given: if {name} is a stack or a function, write --function {name}; if it is a stream, add \
+         --table or set LEASEHOLD_TABLE"
+    );
+    ToolError::new(Exit::Usage, text)
+}
+
+/// Replaces each name by the ARN that it is configured with: alone, it would mean this account's and region's stream.
+fn as_configured(chosen: &str, configured: &str) -> String {
+    let streams = chosen.split(',').map(str::trim).map(|name| {
+        let bare = StreamName::parse(name).ok().filter(|it| it.arn().is_none());
+        let is_named = |text: &&str| {
+            let arn = StreamName::parse(text).ok().filter(|it| it.arn().is_some());
+            arn.zip(bare.as_ref()).is_some_and(|(arn, bare)| arn.may_be(bare))
+        };
+        let stream = configured.split(',').map(str::trim).find(is_named).unwrap_or(name);
+        if stream != name {
+            progress(format!("note: by LEASEHOLD_STREAMS, {name} is {stream}"));
+        }
+        stream
+    });
+    streams.collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+
+    const ORDERS: &str = "arn:aws:kinesis:eu-west-1:111111111111:stream/orders";
+
+    fn chosen(option: &str, configured: &str) -> Vec<String> {
+        let command = GlobalArguments::augment_args(Command::new("tool"));
+        let matches = command.get_matches_from(["tool", "--table", "leases", "--stream", option]);
+        let global = GlobalArguments::from_arg_matches(&matches).unwrap();
+        let variables = HashMap::from([(STREAMS.to_owned(), configured.to_owned())]);
+        let subscriptions =
+            settings(&global, &None, true, &variables).unwrap().0.config.subscriptions;
+        let streams = subscriptions.iter().map(|subscription| &subscription.stream);
+        streams.map(|stream| stream.arn().unwrap_or(stream.name()).to_owned()).collect()
+    }
+
+    #[test]
+    fn a_name_chooses_the_configured_stream_even_in_another_account() {
+        let configured = format!("clicks, {ORDERS}");
+        assert_eq!(chosen("orders", &configured), [ORDERS]);
+        assert_eq!(chosen("clicks, orders,order", &configured), ["clicks", ORDERS, "order"]);
+    }
+
+    #[test]
+    fn an_arn_is_taken_as_given_and_a_malformed_variable_is_no_obstacle() {
+        let other = ORDERS.replace("eu-west-1", "us-east-1");
+        assert_eq!(chosen(&other, ORDERS), [other]);
+        assert_eq!(chosen("orders", "a/b,,"), ["orders"]);
+    }
+}
