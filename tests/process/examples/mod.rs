@@ -181,6 +181,23 @@ async fn service_releases_on_sigterm_and_its_successor_repeats_nothing() {
 }
 
 #[tokio::test]
+async fn service_checkpoints_with_the_settings_of_its_readme() {
+    let readme = include_str!("../../../examples/service/README.md");
+    let path = readme.split_once("$(cat ").unwrap().1.split_once(')').unwrap().0;
+    let file = std::fs::read_to_string(Path::new(ROOT).join(path)).unwrap();
+    let variables = file.lines().filter_map(|line| line.split_once('='));
+    let settings = variables.filter(|(name, _)| name.starts_with("LEASEHOLD_"));
+
+    let world = world(1).await;
+    let sequence = put(&world, b"one").await;
+    let service = service(&world).envs(settings).envs([LONG_MARGIN]).spawn().await;
+    assert_eq!(handled(&service, "one").await, ["one"]);
+    service.terminate();
+    assert!(within("its end", service.wait()).await.success(), "{}", service.output());
+    assert_released_at(&world, &sequence).await;
+}
+
+#[tokio::test]
 async fn service_outlasts_a_pause() {
     let world = world(1).await;
     put(&world, b"one").await;
