@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::progress::ProgressReporter;
 use crate::engine::processor::item::Disposition;
 use crate::engine::unpack;
 use crate::esm::records_of;
@@ -107,6 +108,7 @@ async fn answer(
     {
         return Err(HandlerError::too_many("the handler commits fewer records at a time"));
     }
+    let _reporter = ProgressReporter::start(&batch);
     let handled = catch_panic("the handler", handler.handle(batch.clone())).await;
     reply_to(&batch, handled.map_err(HandlerError::from).flatten(), options)
 }

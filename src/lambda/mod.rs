@@ -12,6 +12,7 @@ mod executable;
 mod init;
 mod logs;
 mod outcome;
+mod progress;
 mod signal;
 #[cfg_attr(not(feature = "otel"), path = "no_telemetry.rs")]
 mod telemetry;

@@ -16,6 +16,7 @@ mod redrive;
 mod rewinds;
 mod safeguards;
 mod stack_name;
+mod timeouts;
 mod transaction_tables;
 mod tumbling;
 mod typed;

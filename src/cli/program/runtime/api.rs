@@ -1,7 +1,7 @@
 //! The HTTP server of the Lambda Runtime API, for one process.
 //!
 //! Source of the paths, headers and statuses: "Using the Lambda runtime API for custom runtimes" in the Lambda developer
-//! guide.
+//! guide. Only the path `progress` is leasehold's own, and only Rust handlers use it.
 
 use std::convert::Infallible;
 use std::io;
@@ -19,10 +19,11 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::record::SequenceNumber;
 use crate::time::{Clock, SystemClock, Timestamp};
 use crate::util::sync::lock;
 
@@ -41,6 +42,16 @@ pub(super) struct Invocation {
     pub(super) deadline: Timestamp,
     pub(super) function_arn: String,
     pub(super) event: Vec<u8>,
+    pub(super) progress: Progress,
+}
+
+/// Receives an invocation's first unfinished record, each time that the process reports progress.
+type Progress = watch::Sender<Option<SequenceNumber>>;
+
+/// The invocation that awaits its reply.
+struct Current {
+    id: String,
+    progress: Progress,
 }
 
 /// A request of the process.
@@ -109,8 +120,7 @@ async fn serve(listener: TcpListener, routes: Arc<Routes>) -> Infallible {
 
 struct Routes {
     messages: mpsc::Sender<Message>,
-    /// The id of the invocation that awaits its reply.
-    current: Mutex<Option<String>>,
+    current: Mutex<Option<Current>>,
 }
 
 type Answer = http::Result<Response<Full<Bytes>>>;
@@ -127,6 +137,7 @@ impl Routes {
             (Method::POST, ["invocation", id, "error"]) => {
                 self.reply(id, body, RuntimeReply::Error).await
             }
+            (Method::POST, ["invocation", id, "progress", next]) => self.progress(id, next),
             (Method::POST, ["init", "error"]) => {
                 let document = Limited::new(body, REPLY_LIMIT).collect().await;
                 let document = document.map(|it| it.to_bytes().into()).unwrap_or_default();
@@ -143,10 +154,11 @@ impl Routes {
         let (request, invocation) = oneshot::channel();
         let _ = self.messages.send(Message::Next(request)).await;
         // Without an invocation, the process is about to be killed.
-        let Ok(Invocation { id, deadline, function_arn, event }) = invocation.await else {
+        let Ok(Invocation { id, deadline, function_arn, event, progress }) = invocation.await
+        else {
             return std::future::pending().await;
         };
-        *lock(&self.current) = Some(id.clone());
+        *lock(&self.current) = Some(Current { id: id.clone(), progress });
         // X-Ray's clients warn if there is no trace, and send nothing for one that is not sampled.
         let digits = id.replace('-', "");
         let second = SystemClock.wall().as_millis() / 1_000;
@@ -158,6 +170,19 @@ impl Routes {
             .header("lambda-runtime-deadline-ms", deadline.as_millis())
             .header("lambda-runtime-invoked-function-arn", function_arn)
             .body(event.into())
+    }
+
+    /// A report may arrive after its invocation's reply, and is then ignored.
+    fn progress(&self, id: &str, next: &str) -> Answer {
+        let Ok(next) = next.parse() else {
+            return refused(StatusCode::BAD_REQUEST, "InvalidProgress", "give a sequence number");
+        };
+        if let Some(current) = &*lock(&self.current)
+            && current.id == id
+        {
+            current.progress.send_replace(Some(next));
+        }
+        Response::builder().status(StatusCode::NO_CONTENT).body(Full::default())
     }
 
     async fn reply(&self, id: &str, body: Incoming, kind: fn(Vec<u8>) -> RuntimeReply) -> Answer {
@@ -187,7 +212,7 @@ impl Routes {
                 );
             }
         };
-        if lock(&self.current).take_if(|current| current == id).is_none() {
+        if lock(&self.current).take_if(|current| current.id == id).is_none() {
             return refused(
                 StatusCode::BAD_REQUEST,
                 "InvalidRequestID",

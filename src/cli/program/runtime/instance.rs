@@ -4,7 +4,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::api::{Invocation, Message, RuntimeApi, RuntimeReply};
 use crate::cli::program::environment::function_arn;
@@ -14,6 +14,7 @@ use crate::cli::program::process::Process;
 use crate::destination::FunctionReply;
 use crate::handler::delivery::function_error;
 use crate::handler::{Batch, HandlerError, WritesFault};
+use crate::record::SequenceNumber;
 use crate::time::{Clock, SystemClock};
 
 /// The time that an invocation's context shows if there is no timeout: Lambda's usual maximum.
@@ -97,13 +98,14 @@ impl Instance {
         let id = uuid::Uuid::new_v4().to_string();
         let deadline = SystemClock.wall() + launcher.timeout.unwrap_or(NOMINAL_TIMEOUT);
         let function_arn = function_arn(batch.stream_arn());
-        let invocation = Invocation { id: id.clone(), deadline, function_arn, event };
+        let (progress, reports) = watch::channel(None);
+        let invocation = Invocation { id: id.clone(), deadline, function_arn, event, progress };
         batch.replied(None);
         if self.waiting.take().is_none_or(|request| request.send(invocation).is_err()) {
             let text = format!("the program {} stopped waiting for an event", launcher.name);
             return (Err(HandlerError::unavailable(text).payload_free()), None);
         }
-        let step = self.step(launcher, launcher.timeout, "finished a batch").await;
+        let step = self.wait_for_reply(launcher, batch, reports).await;
         let is_usable = matches!(step, Ok(InstanceStep::Sent(Message::Reply(_))));
         let reply = step.and_then(|step| {
             let reply = read_reply(launcher, &id, step);
@@ -117,6 +119,32 @@ impl Instance {
         let Self { process, mut output, .. } = self;
         drop(process);
         (output.flush(reply.is_err()).await.and(reply), None)
+    }
+
+    /// Waits for the step that ends an invocation. Each report of progress starts the timeout again (§hanging-calls).
+    async fn wait_for_reply(
+        &mut self,
+        launcher: &Launcher,
+        batch: &Batch,
+        mut reports: watch::Receiver<Option<SequenceNumber>>,
+    ) -> Result<InstanceStep, HandlerError> {
+        let step = loop {
+            tokio::select! {
+                biased;
+                Ok(()) = reports.changed() => batch.begins(),
+                step = self.step(launcher, launcher.timeout, "finished a batch") => break step?,
+            }
+        };
+
+        // A reply says itself which records are done. If they were marked already, its failed record would be the
+        // batch's first, and get an attempt whatever its error was.
+        if !matches!(step, InstanceStep::Sent(Message::Reply(_)))
+            && let Some(next) = &*reports.borrow()
+            && let Some(done) = batch.iter().position(|record| record.sequence == *next)
+        {
+            batch.done_to(done);
+        }
+        Ok(step)
     }
 
     /// Passes the process's output on until it calls the API, exits or has run for `limit`.

@@ -358,3 +358,13 @@ async fn closing_the_terminal_stops_a_backfill_after_its_batch() {
         (&json!(orders.target.calls()), &Value::Null)
     );
 }
+
+#[tokio::test]
+async fn backfill_kills_a_call_only_without_progress() {
+    timeouts::serve_if_program().await;
+    let mut orders =
+        Orders::start(StreamViewType::NewAndOldImages, |event| count_items(&event)).await;
+    orders.tool.0.retain(|(name, _)| name != "LEASEHOLD_TRANSACTION_TABLES");
+    orders.fill(vec![AttributeValue::Bool(true); timeouts::RECORDS]).await;
+    timeouts::assert_only_the_hang_is_retried(&orders.tool, APPLY).await;
+}
