@@ -44,7 +44,6 @@ use crate::util::variables::{EnvReader, batch_item_failures, boolean, environmen
 
 const RUN: Limit = Limit::millis("RUN_MS", "", 1..=DAY_MS);
 
-#[cfg(feature = "lambda-target")]
 const TARGET_TIMEOUT: Limit = Limit::millis("TARGET_TIMEOUT_MS", "", 1..=DAY_MS);
 
 const MEMORY: Limit = Limit::count("MEMORY_MB", "", "MiB", 128..=1024 * 1024);
@@ -169,8 +168,8 @@ pub struct FunctionConfig {
 impl Config {
     /// Reads the settings from the environment.
     ///
-    /// `LEASEHOLD_HANDLER` and `LEASEHOLD_TARGET_TIMEOUT_MS` must not be set, because they have no effect on a
-    /// program's own handler.
+    /// `LEASEHOLD_HANDLER` must not be set, because the program has its own handler. `LEASEHOLD_TARGET_TIMEOUT_MS`
+    /// applies to that handler: see [`Handler`](crate::Handler).
     ///
     /// # Errors
     /// If any setting is missing, invalid or unknown. The error lists all of them.
@@ -186,10 +185,9 @@ impl Config {
         vars: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
         let mut reader = EnvReader::new(vars);
-        let config = Self::read(&mut reader);
-        for name in ["HANDLER", "TARGET_TIMEOUT_MS"] {
-            reader.refused(name, "this program has its own handler; remove the setting");
-        }
+        let call_timeout = target_timeout(&mut reader);
+        let config = Self::read(&mut reader, call_timeout);
+        reader.refused("HANDLER", "this program has its own handler; remove the setting");
         reader.finish(config)
     }
 
@@ -200,10 +198,10 @@ impl Config {
 
     /// Reads the settings common to all programs; `None` if a required one is missing or invalid.
     #[allow(deprecated, reason = "it fills in the deprecated fields")]
-    fn read(vars: &mut EnvReader) -> Option<Self> {
+    fn read(vars: &mut EnvReader, call_timeout: Option<Duration>) -> Option<Self> {
         let streams = vars.required("STREAMS", streams);
         let table = vars.optional("TABLE", table);
-        let read = read_settings(vars);
+        let read = ReadSettings { call_timeout, ..read_settings(vars) };
         let on_failure = on_failure(vars);
         let run = run_settings(vars);
         let bucket_owner = vars.optional("ON_FAILURE_BUCKET_OWNER", account);
@@ -302,7 +300,6 @@ pub(crate) fn handler(vars: &mut EnvReader) -> Option<HandlerSetting> {
     vars.required("HANDLER", handler::parse)
 }
 
-#[cfg(feature = "lambda-target")]
 pub(crate) fn target_timeout(vars: &mut EnvReader) -> Option<Duration> {
     let timeout = vars.optional(TARGET_TIMEOUT.name, |text| TARGET_TIMEOUT.time(text))?;
     if let Some(invalid) = TARGET_TIMEOUT.check_time(timeout) {
@@ -400,12 +397,13 @@ impl FunctionConfig {
     pub(crate) fn read(reader: &mut EnvReader) -> Option<Self> {
         let handler = handler(reader);
         let target_timeout = target_timeout(reader);
-        let config = Config::read(reader);
+        // The run drops no call: Lambda ends a function's, and the tool ends a program's.
+        let config = Config::read(reader, None);
         match handler {
             Some(HandlerSetting::Lambda(_)) | None => {}
             Some(_) => reader.refused(
                 "TARGET_TIMEOUT_MS",
-                "it applies only with LEASEHOLD_HANDLER=lambda:NAME; remove the setting",
+                "it applies only with LEASEHOLD_HANDLER=lambda:NAME or a Rust handler; remove the setting",
             ),
         }
         let both = config.zip(handler);

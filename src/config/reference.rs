@@ -249,7 +249,8 @@ const SETTINGS: &[SettingDoc] = &[
         Unset,
         "The timeout of the function that `lambda:` invokes. When a run has less time left than this, it \
          starts no call and releases its shards; a batch that is waiting for more records is delivered \
-         before then. After a lost reply, the retry waits for this timeout. Rejected with other handlers.",
+         before then. After a lost reply, the retry waits for this timeout. A Rust handler's call is \
+         dropped, and fails, after this long without progress. Rejected with `count` and `jsonl`.",
     ),
     number(
         &MEMORY,

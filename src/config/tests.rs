@@ -207,7 +207,7 @@ fn whole_numbers_have_bounds() {
 }
 
 #[test]
-fn only_a_function_that_is_invoked_has_a_time_out() {
+fn lambda_is_the_only_built_in_handler_with_a_timeout() {
     let lambda = |timeout| read(&[("HANDLER", "lambda:orders"), ("TARGET_TIMEOUT_MS", timeout)]);
     assert_eq!(lambda("30000").unwrap().target_timeout.map(millis_of), Some(30_000));
     for invalid in ["0", "never"] {
@@ -433,10 +433,11 @@ fn unrelated_variables_are_ignored() {
 fn custom_handler_excludes_the_handler_setting() {
     let config = Config::from_vars(vars(&[("STREAMS", "orders")])).unwrap();
     assert_eq!(config.subscriptions[0].stream.name(), "orders");
-    let invalid = [("STREAMS", "orders"), ("HANDLER", "count"), ("TARGET_TIMEOUT_MS", "1")];
+    let invalid = [("STREAMS", "orders"), ("HANDLER", "count"), ("TARGET_TIMEOUT_MS", "0")];
     let error = Config::from_vars(vars(&invalid)).unwrap_err();
     assert_eq!(error.problems().count(), 2, "{error}");
     assert!(error.to_string().contains("its own handler"), "{error}");
+    assert!(error.to_string().contains("milliseconds from 1 to"), "{error}");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use super::context::Context;
 use super::open_stream::OpenStream;
+use super::pending_calls::CallWatch;
 use super::renewal::held::HeldLease;
 use super::tumbling::keeper::WindowKeeper;
 use crate::handler::TumblingWindow;
@@ -31,6 +32,7 @@ pub(super) struct HeldShard {
     /// Whether an earlier owner has failed on, or crashed during, the first records.
     pub(super) has_failed_before: bool,
     pub(super) activity: Mutex<ShardActivity>,
+    pub(super) call_watch: CallWatch,
 }
 
 /// What the reader has seen, for the idle exit.

@@ -14,6 +14,7 @@ pub(crate) mod gap;
 mod held_shard;
 pub(crate) mod item_turns;
 mod open_stream;
+mod pending_calls;
 pub(crate) mod processor;
 mod reader;
 pub(crate) mod recovery;

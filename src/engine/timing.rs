@@ -44,6 +44,8 @@ pub(crate) const LASTING_FAILURE: Duration = secs(5);
 pub(crate) const LASTING_CONTENTION: Duration = secs(60);
 /// How often a reader that waits for memory checks whether other shards are starving it.
 pub(crate) const MEMORY_WAIT_CHECK: Duration = LASTING_FAILURE;
+/// A handler call is reported as pending after this long without progress, unless the handler declares a longer time.
+pub(crate) const PENDING_CALL: Duration = secs(60);
 /// A failure or a wait that continues is logged again after this long.
 pub(crate) const LOG_INTERVAL: Duration = secs(60);
 /// The delay before an acquisition is retried after a transient error.

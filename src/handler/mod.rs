@@ -242,8 +242,9 @@ impl HandlerError {
 ///   [`Subscription::maximum_retry_attempts`](crate::Subscription::maximum_retry_attempts)).
 /// - The future may be dropped at any await point: when the lease is lost, and shortly before the run's deadline.
 ///   Another run may then handle a record again (delivery is at-least-once).
-/// - A run without a deadline waits for a call indefinitely, and logs this every 15 minutes. Put a timeout on anything
-///   that the handler awaits.
+/// - A call that hangs holds up its shard, and is logged after a minute. Put a timeout on anything that the handler
+///   awaits. If the subscription comes from the environment, `LEASEHOLD_TARGET_TIMEOUT_MS` drops and fails a call that
+///   has marked no record with [`Batch::done_to`] for that long.
 /// - A handler that blocks its thread delays its shard. If all handler threads are blocked, other handlers are delayed
 ///   too. Lease renewals and shutdown are not, unless the run's own runtime is single-threaded: see
 ///   [`Broker::handlers_on`](crate::Broker::handlers_on).

@@ -8,12 +8,14 @@ use std::time::Duration;
 use super::attribute::{Attribute, Positioned, RowPosition};
 use super::blocked::Blocked;
 use super::load::OwnerLoad;
+use super::pending::{PendingCall, PendingReport};
 use super::tumbling::{RowWindow, StoredWindow};
 use super::value::{Stored, map, member};
 use super::{Annotation, Attributes, Checkpoint, Edit, Row, Value};
 use crate::time::Timestamp;
 
 const BLOCKED: Attribute<Positioned<Blocked>> = Attribute::named("blocked");
+const PENDING_CALL: Attribute<PendingReport> = Attribute::named("pending_call");
 const OWNER_LOAD: Attribute<OwnerLoad> = Attribute::named("owner_load");
 const WINDOW: Attribute<Positioned<StoredWindow>> = Attribute::named("window");
 const HORIZON_RESET: Attribute<HorizonReset> = Attribute::named("horizon_reset");
@@ -60,6 +62,8 @@ impl Stored for HorizonReset {
 pub(crate) struct Extras {
     /// What blocks the shard at the row's position.
     pub(crate) blocked: Option<Blocked>,
+    /// The call that was pending at the row's last write. Its owner may have crashed since.
+    pub(crate) pending: Option<PendingCall>,
     /// The load that the current or last owner reported.
     pub(crate) load: Option<OwnerLoad>,
     /// When the shard was reset to the trim horizon, if no run has started it since.
@@ -72,10 +76,12 @@ impl Extras {
     pub(crate) fn read(attributes: &Attributes, row: &Row) -> Self {
         let is_current = |position: &RowPosition| *position == RowPosition::of(row);
         let blocked = BLOCKED.read(attributes).ok().flatten();
+        let pending = PENDING_CALL.read(attributes).ok().flatten();
         let reset = HORIZON_RESET.read(attributes).ok().flatten();
         Self {
             reset_at: reset.filter(|reset| reset.is_current(row)).map(|reset| reset.at),
             blocked: blocked.filter(|found| is_current(&found.position)).map(|found| found.value),
+            pending: pending.and_then(|report| report.current_in(row)),
             load: OWNER_LOAD.read(attributes).ok().flatten(),
             window: match WINDOW.read(attributes) {
                 Ok(None) => RowWindow::Absent,
@@ -91,6 +97,7 @@ impl Extras {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExtraChange {
     pub(crate) blocked: Edit<Positioned<Blocked>>,
+    pub(crate) pending: Edit<PendingReport>,
     pub(crate) load: Edit<OwnerLoad>,
     pub(crate) window: Edit<Positioned<StoredWindow>>,
     pub(crate) reset: Edit<HorizonReset>,
@@ -116,9 +123,10 @@ pub(crate) fn row_expiry(
 impl ExtraChange {
     /// The edits in the form that a store takes.
     pub(crate) fn annotations(&self) -> Vec<Annotation> {
-        let Self { blocked, load, window, reset, expires } = self;
+        let Self { blocked, pending, load, window, reset, expires } = self;
         let all = [
             BLOCKED.edit(blocked),
+            PENDING_CALL.edit(pending),
             OWNER_LOAD.edit(load),
             WINDOW.edit(window),
             HORIZON_RESET.edit(reset),
@@ -182,10 +190,27 @@ mod tests {
             let blocked = Some(blocked.clone());
             let load = Some(load.clone());
             let current = RowWindow::Current(window.clone());
-            let current = Extras { blocked, load, reset_at: None, window: current };
+            let current = Extras { blocked, load, window: current, ..Extras::default() };
             assert_eq!(Extras::read(&attributes, &row(2)), current);
             let moved = Extras { blocked: None, window: RowWindow::Void(window), ..current };
             assert_eq!(Extras::read(&attributes, &row(3)), moved);
+        }
+    }
+
+    /// §hanging-calls, §readable-by-others
+    #[test]
+    fn a_pending_call_is_void_after_any_later_write() {
+        let of_records =
+            PendingCall { since: NOW, first: Some(8.into()), sub_sequence: Some(2), records: 3 };
+        let final_call = PendingCall { since: NOW, first: None, sub_sequence: None, records: 0 };
+        let with_counter = |counter| Row { counter: Some(counter), ..row(2) };
+        for call in [of_records, final_call] {
+            let pending = Edit::Set(PendingReport { call: call.clone(), counter: 5 });
+            let change = ExtraChange { pending, ..ExtraChange::default() };
+            let attributes = written(&with_counter(5), &change);
+            assert_eq!(Row::read(&attributes), Ok((with_counter(5), None)));
+            assert_eq!(Extras::read(&attributes, &with_counter(5)).pending, Some(call));
+            assert_eq!(Extras::read(&attributes, &with_counter(6)).pending, None);
         }
     }
 

@@ -25,6 +25,7 @@ mod ids;
 mod items;
 pub(crate) mod load;
 mod memory;
+pub(crate) mod pending;
 mod progress;
 pub mod protocol;
 pub(crate) mod receipt;
@@ -172,8 +173,9 @@ pub trait LeaseStore: Send + Sync + 'static {
     ) -> Result<Update, StoreError>;
 
     /// Like [`update`](Self::update), but also applies `annotations` in the same write. They hold why a shard is
-    /// blocked, its owner's load, and the state of its tumbling window. By default they are dropped: leases and
-    /// checkpoints then work, but the tool sees no blocked shards, a relay does not scale out, and windows are refused.
+    /// blocked, its pending call, its owner's load, and the state of its tumbling window. By default they are dropped:
+    /// leases and checkpoints then work, but the tool sees no blocked shards or pending calls, a relay does not scale
+    /// out, and windows are refused.
     ///
     /// # Errors
     /// See [`update`](Self::update).

@@ -43,3 +43,14 @@ impl Record {
         self.data.len() + self.partition_key.as_ref().map_or(0, String::len) + 160
     }
 }
+
+/// Describes records by their sequence numbers, never by their content.
+pub(crate) fn describe_records(records: &[Record]) -> String {
+    match records {
+        [] => "no record".to_owned(),
+        [one] => format!("the record {}", one.sequence),
+        [first, .., last] => {
+            format!("{} records from {} to {}", records.len(), first.sequence, last.sequence)
+        }
+    }
+}

@@ -86,6 +86,8 @@ pub(crate) struct ReadSettings {
     /// How many batches of one shard are handled at once.
     pub(crate) lanes: NonZeroUsize,
     pub(crate) failure: FailurePolicy,
+    /// How long a call in this process may work without progress.
+    pub(crate) call_timeout: Option<Duration>,
     /// Whether only the type of a handler's error is logged and stored.
     pub(crate) redacts_errors: bool,
     pub(crate) transactions: transactions::TransactionSettings,
@@ -106,6 +108,7 @@ impl Default for ReadSettings {
             deaggregate: None,
             lanes: NonZeroUsize::MIN,
             failure: FailurePolicy::default(),
+            call_timeout: None,
             redacts_errors: false,
             transactions: Default::default(),
             tumbling: Default::default(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::warnings::Warnings;
 use crate::support::{Scene, is_acquisition, name};
-use leasehold::{Batch, Position, Run, Subscription};
+use leasehold::{Batch, Handled, Handler, HandlerError, Position, Run, Subscription};
 use tokio::time::sleep;
 
 fn secs(secs: u64) -> Duration {
@@ -36,25 +36,41 @@ async fn handler_cancelling_its_token_does_not_stop_the_shard() {
     assert_eq!((takes, summary.lost), (1, 0), "{summary:?}");
 }
 
-/// §log-obstacles: a service has no deadline that would end the call.
+/// Finishes one record in 30 s, and then hangs. It holds the time that it declares.
+struct Hanging(Option<Duration>);
+
+impl Handler for Hanging {
+    async fn handle(&self, batch: Batch) -> Result<Handled, HandlerError> {
+        sleep(secs(30)).await;
+        batch.done_to(1);
+        std::future::pending().await
+    }
+
+    fn time(&self) -> Option<Duration> {
+        self.0
+    }
+}
+
+/// §log-obstacles, §hanging-calls: a service has no deadline that would end the call.
 #[seeded::test]
-async fn hanging_call_in_a_service_is_logged_every_15_minutes() {
-    let warnings = Warnings::listen();
-    let scene = Scene::new(1);
-    scene.put(&scene.shard(0), 0..3);
-    let handler = |_: Batch| std::future::pending::<()>();
-    let broker = scene.broker().subscribe(subscription(), handler);
-    tokio::select! {
-        biased;
-        ended = broker.run(Run::until_stopped()) => panic!("{ended:?}"),
-        () = sleep(secs(890)) => warnings.assert_none(),
+async fn hanging_call_is_logged_once_pending_and_every_15_minutes() {
+    for (declared, pending_at) in [(None, 90), (Some(secs(10)), 90), (Some(secs(200)), 230)] {
+        let warnings = Warnings::listen();
+        let scene = Scene::new(1);
+        scene.put(&scene.shard(0), 0..3);
+        let broker = scene.broker().subscribe(subscription(), Hanging(declared));
+        let watch = async {
+            for (wait, lines) in [(pending_at - 1, 0), (6, 1), (890, 1), (15, 2)] {
+                sleep(secs(wait)).await;
+                let log = warnings.text();
+                assert_eq!(log.lines().count(), lines, "{declared:?}: {log}");
+                assert_eq!(log.matches("2 records from 2 to 3").count(), lines, "{log}");
+            }
+        };
+        tokio::select! {
+            biased;
+            ended = broker.run(Run::until_stopped()) => panic!("{ended:?}"),
+            () = watch => {}
+        }
     }
-    sleep(secs(11)).await;
-    tokio::select! {
-        biased;
-        ended = broker.run(Run::until_stopped()) => panic!("{ended:?}"),
-        () = sleep(secs(3_000)) => {}
-    }
-    let log = warnings.text();
-    assert_eq!(log.matches("3 records from 1 to 3").count(), 3, "{log}");
 }

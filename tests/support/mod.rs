@@ -370,6 +370,17 @@ impl LeaseStore for Table {
 
 pub const STREAM: &str = "orders";
 
+/// A subscription from the oldest record, whose calls are dropped after `timeout` without progress.
+#[cfg(feature = "environment")]
+pub fn with_timeout(timeout: Duration) -> Subscription {
+    let variables = [
+        ("LEASEHOLD_STREAMS".to_owned(), STREAM.to_owned()),
+        ("LEASEHOLD_TARGET_TIMEOUT_MS".to_owned(), timeout.as_millis().to_string()),
+    ];
+    let mut config = leasehold::config::Config::from_vars(variables).unwrap();
+    config.subscriptions.remove(0).start_at(Position::TrimHorizon)
+}
+
 pub fn name() -> StreamName {
     StreamName::parse(STREAM).unwrap()
 }

@@ -13,7 +13,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::destination::{FunctionReply, GivenUp};
+use crate::engine::pending_calls::log_pending;
 use crate::handler::{Batch, ErasedHandler, FailureKind, Handled, HandlerError, Writes};
+pub(crate) use crate::record::describe_records;
 use crate::record::{Record, SequenceNumber};
 use crate::report::spans::{self, SpanOutcome};
 use crate::time::with_reminders;
@@ -99,7 +101,7 @@ pub(crate) async fn call(
     called
 }
 
-/// [`call`] without its span. A panic becomes a failure, and `cancel` drops the handler's future.
+/// [`call`] without its span. A panic or a timeout becomes a failure, and `cancel` drops the handler's future.
 async fn call_handler(
     handler: &dyn ErasedHandler,
     batch: &Batch,
@@ -113,6 +115,11 @@ async fn call_handler(
         biased;
         () = cancel.cancelled() => return (Called::Cancelled, batch.done()),
         result = call => result,
+        error = batch.timed_out() => {
+            // Work that the handler has spawned must not run beside the retry.
+            batch.cancelled().cancel();
+            Ok(Err(error))
+        }
     };
 
     if let Ok(Ok(Handled::Failed(_))) = &result
@@ -177,35 +184,14 @@ fn partial_failure(left: &[Record], named: &[SequenceNumber]) -> (BatchFailure, 
 }
 
 /// Awaits `work` on `records`, and logs a warning after every `long`, because in a long-lived service no deadline ends
-/// it (§log-obstacles). `whose` names the callee in the warning, such as "the handler".
+/// it (§log-obstacles). `whose` names the callee in the warning.
 pub(crate) async fn warn_while_pending<T>(
     whose: &str,
     records: &[Record],
     long: Duration,
     work: impl Future<Output = T>,
 ) -> T {
-    let remind = |lasted: Duration| {
-        let which = describe_records(records);
-        let for_secs = lasted.as_secs();
-        tracing::warn!(
-            event = "call_pending",
-            which,
-            for_secs,
-            "{whose} has not returned yet, and its shard is waiting"
-        );
-    };
-    with_reminders(work, repeat(long), remind).await
-}
-
-/// Describes records by their sequence numbers, never by their content.
-pub(crate) fn describe_records(records: &[Record]) -> String {
-    match records {
-        [] => "no record".to_owned(),
-        [one] => format!("the record {}", one.sequence),
-        [first, .., last] => {
-            format!("{} records from {} to {}", records.len(), first.sequence, last.sequence)
-        }
-    }
+    with_reminders(work, repeat(long), |lasted| log_pending(whose, records, lasted)).await
 }
 
 #[cfg(test)]

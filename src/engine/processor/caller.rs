@@ -14,13 +14,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::call::{Called, call, describe_records, handled_together, warn_while_pending};
+use super::call::{Called, call, describe_records, handled_together};
 use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::call_time::CallTime;
 use crate::engine::held_shard::HeldShard;
 use crate::engine::target::CallTurn;
-use crate::engine::timing::{CLOCK_RESOLUTION, LIMIT_LIFETIME, LONGEST_RUN};
+use crate::engine::timing::{CLOCK_RESOLUTION, LIMIT_LIFETIME};
 use crate::handler::{Batch, FailureKind, HandlerError};
 use crate::lease::Attempts;
 use crate::report::problem::{Cause, Problem};
@@ -85,7 +85,7 @@ impl Caller {
         batch: &Batch,
         beside: impl Future<Output = ()>,
     ) -> (Called, usize) {
-        let HeldShard { context, lease, .. } = &*lane.shard;
+        let HeldShard { context, lease, call_watch, .. } = &*lane.shard;
         // A remote call cannot be cancelled, and would overlap the next owner's if it outlasted the run.
         if self.is_remote
             && !self.time.remote_call_fits(context.target.longest_call(), batch.time_left())
@@ -97,12 +97,16 @@ impl Caller {
             return (Called::NotStarted, 0);
         }
 
+        // A remote call would go on after it was dropped, and overlap its retry. Its function has a timeout of its own.
+        if !self.is_remote
+            && let Some(timeout) = context.read.call_timeout
+        {
+            batch.set_timeout(timeout);
+        }
+
         let began = Instant::now();
-        // A warning is logged if the call outlasts both a scheduled run (15 min) and the time that the handler
-        // declares.
-        let long = LONGEST_RUN.max(context.declared_call_time.unwrap_or_default());
-        let calling = call(&*context.handler, batch, lease.token());
-        let mut calling = pin!(warn_while_pending("the handler", batch, long, calling));
+        let _watched = call_watch.watch(batch);
+        let mut calling = pin!(call(&*context.handler, batch, lease.token()));
         let called = tokio::select! {
             biased;
             called = &mut calling => called,

@@ -114,12 +114,13 @@ impl FinalCalls<'_> {
         let shard = self.lane.shard.clone();
         let mut backoff = Backoff::between(HANDLER_BACKOFF);
         let Some(keeper) = &shard.window else { return Ok(()) };
-        let batch = self.lane.batch_of(Vec::new()).with_window(window.clone());
-        while let Some(error) = self
-            .final_call(&batch)
-            .await
-            .map_err(|end| self.blockage.attach_failure(self.lane, end))?
-        {
+        loop {
+            // Each attempt gets a new batch, because a timeout cancels the batch's token.
+            let batch = self.lane.batch_of(Vec::new()).with_window(window.clone());
+            let called = self.final_call(&batch).await;
+            let error = called.map_err(|end| self.blockage.attach_failure(self.lane, end))?;
+            let Some(error) = error else { break };
+
             let error = if shard.context.read.redacts_errors { error.type_only() } else { error };
             let what = format!("the handler failed on {}", self.describe(&batch));
             let problem = Problem::of_handler(&what, "", error);

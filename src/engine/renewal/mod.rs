@@ -29,6 +29,7 @@ use super::timing::{CLAIM_POLL, FENCE_CHECK, RENEWAL_TICK, WRITE_BACKOFF, WRITE_
 use super::tumbling::keeper::WindowSnapshot;
 use crate::lease::attribute::RowPosition;
 use crate::lease::extras::{ExtraChange, row_expiry};
+use crate::lease::pending::PendingReport;
 use crate::lease::{
     CLAIM_DURATION, Checkpoint, Claim, Edit, FENCE_AFTER, Hold, Lease, OPERATOR_PREFIX,
     RENEWAL_INTERVAL, Row, Standing, StoreError, StoreErrorKind,
@@ -351,6 +352,7 @@ impl Renewer {
         let profile = context.source.catalog.profile(&context.stream);
         self.lease.extras = ExtraChange {
             blocked: position.bind(blocked),
+            pending: self.report_pending_call(kind).map_or(Edit::Remove, Edit::Set),
             // Other runs read this run's CPU use here.
             load: context.load().into(),
             // When the shard was last reset to the trim horizon.
@@ -364,6 +366,15 @@ impl Renewer {
             window: window.map_or(Edit::Leave, |window| window.edit_at(&position)),
         };
         WriteValues { standing, flushes }
+    }
+
+    /// The pending call to store with the next write. A released shard has none.
+    fn report_pending_call(&self, kind: WriteKind) -> Option<PendingReport> {
+        if kind != WriteKind::Renew {
+            return None;
+        }
+        let call = self.shard.call_watch.report_pending(&self.shard.context)?;
+        Some(PendingReport { call, counter: self.lease.next_counter() })
     }
 
     /// Records that a write, first `sent` at that moment, was applied and left this `row`.

@@ -158,6 +158,7 @@ impl Worker {
             records: Counter::default(),
             has_failed_before,
             activity: ShardActivity { last_arrival, tip: None, confirmed_to: None }.into(),
+            call_watch: Default::default(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "json")]
 mod event;
+mod timeout;
 
 use std::fmt;
 use std::ops::Deref;
@@ -49,6 +50,7 @@ struct HandlerProgress {
     at_work: Mutex<Option<Instant>>,
     reply: Mutex<Option<FunctionReply>>,
     trace: Mutex<Option<TraceContext>>,
+    timeout: OnceLock<Duration>,
 }
 
 /// The contents of a [`Batch`]. To make a batch for a test, prefer [`Batch::of`], which has defaults for all but the
@@ -182,8 +184,9 @@ impl Batch {
         cancel_at.map(|at| at.saturating_duration_since(Instant::now()))
     }
 
-    /// A token that is cancelled when the lease is lost or the run is about to end. The handler's future is dropped at
-    /// that point; pass the token to any work that it has spawned. Cancelling the token yourself stops nothing else.
+    /// A token that is cancelled when the lease is lost, the run is about to end, or the call times out. The handler's
+    /// future is dropped at that point; pass the token to any work that it has spawned. Cancelling the token yourself
+    /// stops nothing else.
     pub fn cancelled(&self) -> &CancellationToken {
         &self.parts.cancelled
     }

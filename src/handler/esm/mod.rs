@@ -111,8 +111,8 @@ impl<F> Esm<F> {
 /// `LeaseholdThrottled` acts as [`HandlerError::unavailable`] or [`HandlerError::throttled`].
 ///
 /// **The context** is the invocation's, or empty outside Lambda, except for two fields. `request_id` is unique to each
-/// call, because handlers use it to name their output. `deadline` is when the call will be cancelled, or 15 minutes
-/// ahead if the run has no deadline.
+/// call, because handlers use it to name their output. `deadline` is when the call will be cancelled or time out, or
+/// 15 minutes ahead if nothing limits it.
 ///
 /// **Unlike with the ESM**, calls for different shards run concurrently in one process, and a call may be dropped at
 /// any await point: see [`Handler`].
@@ -212,7 +212,8 @@ fn context(batch: &Batch, now: Timestamp) -> Context {
     let invocation = lock(&LAMBDA_CONTEXT).clone();
     let mut context = invocation.unwrap_or_default();
     context.request_id = Uuid::new_v4().to_string();
-    context.deadline = epoch_ms(now + batch.time_left().unwrap_or(NOMINAL_TIMEOUT));
+    let left = batch.time_left().into_iter().chain(batch.until_timeout()).min();
+    context.deadline = epoch_ms(now + left.unwrap_or(NOMINAL_TIMEOUT));
     context
 }
 

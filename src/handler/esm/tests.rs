@@ -119,6 +119,13 @@ async fn the_deadline_is_when_the_call_is_cancelled() {
     assert_eq!(context(&batch.time_left(Duration::from_secs(7)).build(), now).deadline, 1_007_000);
 }
 
+#[seeded::test]
+async fn a_timeout_brings_the_deadline_forward() {
+    let batch = Batch::of(["one"]).time_left(Duration::from_secs(7)).build();
+    batch.set_timeout(Duration::from_secs(2));
+    assert_eq!(context(&batch, Timestamp::from_secs(1_000)).deadline, 1_002_000);
+}
+
 /// §aggregates-opened, however the handler is wrapped.
 #[seeded::test]
 async fn aggregates_come_whole_unless_the_subscription_says_otherwise() {

@@ -76,6 +76,11 @@ impl Lease {
         self.answer = answer;
     }
 
+    /// The counter that the owner's next write stores, unless another write comes first.
+    pub(crate) fn next_counter(&self) -> u64 {
+        next(self.row.counter)
+    }
+
     fn saw(&mut self, row: &Row) {
         self.row.clone_from(row);
         // Writes still in flight are conditional on an older counter, and can no longer apply.

@@ -10,6 +10,7 @@ mod parked;
 mod partial_batches;
 mod rejections;
 mod suspects;
+mod timeouts;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -167,6 +167,25 @@ async fn more_than_99_actions_are_split_and_the_size_is_remembered() {
     assert_eq!((stage.service.counts(), summary.failed_records), (once_each(0..300), 0));
 }
 
+/// §hanging-calls, §size-is-no-fault: bisecting is off.
+#[seeded::test]
+async fn a_timeout_splits_the_batch_and_gives_up_only_the_hanging_record() {
+    let stage = Stage::with(["a", "b", "hang", "c"]);
+    let handler = |batch: Batch| async move {
+        if batch.iter().any(|record| record.data == "hang") {
+            std::future::pending::<()>().await;
+        }
+        increments(&batch)
+    };
+    let subscription = crate::support::with_timeout(Duration::from_secs(5))
+        .transaction_tables([COUNTS])
+        .maximum_retry_attempts(0)
+        .on_failure(stage.given_up.clone());
+    stage.broker(subscription, handler).run(stage.scene.once()).await.unwrap();
+    assert_eq!(stage.service.counts(), once_each(["a", "b", "c"]));
+    assert_eq!(stage.given_up(), [("hang".to_owned(), GivenUp::RetryAttemptsExhausted)]);
+}
+
 #[seeded::test]
 async fn writes_that_name_an_item_twice_are_split() {
     let stage = Stage::with(["a", "b", "a", "c"]);

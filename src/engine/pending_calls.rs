@@ -1,0 +1,91 @@
+//! Finds the handler calls of a shard that have long made no progress (§hanging-calls).
+//!
+//! The renewal task looks for them. A timer beside the call would not fire while the handler blocks its thread.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::context::Context;
+use super::timing::{LONGEST_RUN, PENDING_CALL};
+use crate::handler::Batch;
+use crate::lease::pending::PendingCall;
+use crate::record::{Record, describe_records};
+use crate::util::sync::lock;
+
+/// The running calls of one shard: at most one for each lane.
+#[derive(Default)]
+pub(super) struct CallWatch(Mutex<BTreeMap<u64, RunningCall>>);
+
+struct RunningCall {
+    batch: Batch,
+    began: Instant,
+    logged_at: Option<Instant>,
+}
+
+impl RunningCall {
+    fn without_progress(&self) -> Duration {
+        match self.batch.at_work() {
+            // A wait for the handler's output is no work, but it holds up the shard all the same.
+            Duration::ZERO if self.batch.done() == 0 => self.began.elapsed(),
+            at_work => at_work,
+        }
+    }
+}
+
+impl CallWatch {
+    /// Watches the call of `batch` until the result is dropped.
+    pub(super) fn watch(&self, batch: &Batch) -> WatchedCall<'_> {
+        let mut calls = lock(&self.0);
+        let id = calls.last_key_value().map_or(0, |(last, _)| last + 1);
+        let call = RunningCall { batch: batch.clone(), began: Instant::now(), logged_at: None };
+        calls.insert(id, call);
+        WatchedCall { watch: self, id }
+    }
+
+    /// Returns the call that has been pending longest, if any is. Logs it at first, and then once per scheduled run.
+    pub(super) fn report_pending(&self, context: &Context) -> Option<PendingCall> {
+        let mut calls = lock(&self.0);
+        let call = calls.values_mut().max_by_key(|call| call.without_progress())?;
+        let lasted = call.without_progress();
+        if lasted < PENDING_CALL.max(context.declared_call_time.unwrap_or_default()) {
+            return None;
+        }
+
+        let unfinished = &call.batch[call.batch.done()..];
+        if call.logged_at.is_none_or(|at| at.elapsed() >= LONGEST_RUN) {
+            call.logged_at = Some(Instant::now());
+            log_pending("the handler", unfinished, lasted);
+        }
+        let first = unfinished.first();
+        Some(PendingCall {
+            since: context.store.now() - lasted,
+            first: first.map(|record| record.sequence.clone()),
+            sub_sequence: first.and_then(|record| record.sub_sequence),
+            records: u32::try_from(unfinished.len()).unwrap_or(u32::MAX),
+        })
+    }
+}
+
+pub(super) struct WatchedCall<'a> {
+    watch: &'a CallWatch,
+    id: u64,
+}
+
+impl Drop for WatchedCall<'_> {
+    fn drop(&mut self) {
+        lock(&self.watch.0).remove(&self.id);
+    }
+}
+
+/// `callee` is the warning's subject, such as "the handler".
+pub(super) fn log_pending(callee: &str, records: &[Record], lasted: Duration) {
+    tracing::warn!(
+        event = "call_pending",
+        which = describe_records(records),
+        for_secs = lasted.as_secs(),
+        "{callee} has not returned yet, and its shard is waiting"
+    );
+}
