@@ -77,7 +77,9 @@ Parameters:
     Description: >-
       The timeout of your function in milliseconds. A call is started only if this run has that much time left, since
       your function goes on even if this one ends. Keep it under half of Timeout (under 450000 by default); if it does
-      not fit into Timeout, no record is handled.
+      not fit into Timeout, no record is handled. With HandlerSetting=own, it is instead how long a call of your Rust
+      handler may make no progress before it is dropped and retried. A program built on leasehold 0.1.3 or earlier
+      refuses it, so clear it before you roll back to one.
     AllowedPattern: ^$|^[1-9][0-9]{0,6}$
     ConstraintDescription: milliseconds
   StartAt:
@@ -542,10 +544,10 @@ Rules:
       - Assert: !Or [!Equals [!Ref HandlerSetting, ""], !Equals [!Ref TargetFunctionName, ""]]
         AssertDescription: Give TargetFunctionName or HandlerSetting, not both.
   ATimeoutNeedsAFunction:
-    RuleCondition: !Or [!Equals [!Ref HandlerSetting, count], !Equals [!Ref HandlerSetting, "jsonl:-"], !Equals [!Ref HandlerSetting, own]]
+    RuleCondition: !Or [!Equals [!Ref HandlerSetting, count], !Equals [!Ref HandlerSetting, "jsonl:-"]]
     Assertions:
       - Assert: !Equals [!Ref TargetTimeoutMs, ""]
-        AssertDescription: TargetTimeoutMs is the timeout of the function in TargetFunctionName.
+        AssertDescription: TargetTimeoutMs is the timeout of the function in TargetFunctionName, or of your own Rust handler.
   TransactionsNeedOneLaneAndWrites:
     RuleCondition: !Not [!Equals [!Ref TransactionTables, ""]]
     Assertions:

@@ -217,9 +217,9 @@ test("an own handler gets variables, grants and a VPC", () => {
   const stack = newStack();
   const [bucket, vpc] = [new Bucket(stack, "Bucket"), new Vpc(stack, "Vpc")];
   const environment = { BUCKET: bucket.bucketName };
-  const reader = new Leasehold(stack, "Reader", { ...files, streamName: "orders", handlerSetting: "own", environment, vpc });
+  const reader = new Leasehold(stack, "Reader", { ...files, streamName: "orders", handlerSetting: "own", targetTimeoutMs: "60000", environment, vpc });
   bucket.grantPut(reader);
-  assertParameters(stack, { HandlerSetting: "own", SubnetIds: vpc.selectSubnets().subnetIds.join(",") });
+  assertParameters(stack, { HandlerSetting: "own", TargetTimeoutMs: "60000", SubnetIds: vpc.selectSubnets().subnetIds.join(",") });
   const nested = Template.fromStack(Stack.of(reader.template)).toJSON();
   assert.deepEqual(parameters(stack)[nested.Resources.Function.Properties.Environment.Variables.BUCKET.Ref], stack.resolve(bucket.bucketName));
   assert.match(JSON.stringify(Template.fromStack(stack).findResources("AWS::IAM::Policy")), /s3:PutObject.*Outputs\.FunctionRoleArn/);

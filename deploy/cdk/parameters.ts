@@ -24,7 +24,9 @@ export interface LeaseholdParameters {
   /**
    * The timeout of your function in milliseconds. A call is started only if this run has that much time left,
    * since your function goes on even if this one ends. Keep it under half of timeout (under 450000 by default); if
-   * it does not fit into timeout, no record is handled.
+   * it does not fit into timeout, no record is handled. With handlerSetting=own, it is instead how long a call of
+   * your Rust handler may make no progress before it is dropped and retried. A program built on leasehold 0.1.3 or
+   * earlier refuses it, so clear it before you roll back to one.
    */
   readonly targetTimeoutMs?: string;
   /**
@@ -427,8 +429,8 @@ export const RULES: [(p: Record<string, string>) => boolean, string][] = [
     "Give targetFunctionName or handlerSetting, not both.",
   ],
   [
-    (p) => (!((p.HandlerSetting === "count" || p.HandlerSetting === "jsonl:-" || p.HandlerSetting === "own")) || p.TargetTimeoutMs === ""),
-    "targetTimeoutMs is the timeout of the function in targetFunctionName.",
+    (p) => (!((p.HandlerSetting === "count" || p.HandlerSetting === "jsonl:-")) || p.TargetTimeoutMs === ""),
+    "targetTimeoutMs is the timeout of the function in targetFunctionName, or of your own Rust handler.",
   ],
   [
     (p) => (!(!(p.TransactionTables === "")) || p.ParallelizationFactor === "1"),

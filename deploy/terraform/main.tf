@@ -175,8 +175,8 @@ resource "aws_lambda_function" "function" {
     }
 
     precondition {
-      condition     = !(var.handler_setting == "count" || var.handler_setting == "jsonl:-" || var.handler_setting == "own") || var.target_timeout_ms == ""
-      error_message = "target_timeout_ms is the timeout of the function in target_function_name."
+      condition     = !(var.handler_setting == "count" || var.handler_setting == "jsonl:-") || var.target_timeout_ms == ""
+      error_message = "target_timeout_ms is the timeout of the function in target_function_name, or of your own Rust handler."
     }
 
     precondition {

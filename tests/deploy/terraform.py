@@ -112,6 +112,7 @@ module "orders" {
   stream_name          = ["orders", "refunds"]
   existing_lease_table = "leases"
   handler_setting      = "own"
+  target_timeout_ms    = 60000
   environment          = { BUCKET = "archive" }
   relay_ms             = 140000
   batch_size           = null
@@ -422,7 +423,7 @@ class Module(unittest.TestCase):
         self.as_child_module(OWN_HANDLER)
         [environment] = self.planned()["module.orders.aws_lambda_function.function"]["after"]["environment"]
         expected = {"LEASEHOLD_STREAMS": "orders,refunds", "LEASEHOLD_BATCH_SIZE": "100", "LEASEHOLD_RELAY_MS": "140000",
-                    "LEASEHOLD_HANDLER": None, "BUCKET": "archive"}
+                    "LEASEHOLD_HANDLER": None, "LEASEHOLD_TARGET_TIMEOUT_MS": "60000", "BUCKET": "archive"}
         self.assertEqual({name: environment["variables"].get(name) for name in expected}, expected)
 
     def test_the_readmes_example_can_be_planned_before_its_arns_are_known(self):

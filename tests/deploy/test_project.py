@@ -3,10 +3,11 @@
 import re
 import sys
 import unittest
+from operator import methodcaller
 
 import yaml
 
-from stack import ROOT, Loader, Stack, arn, grants
+from stack import ROOT, Loader, Refused, Stack, arn, grants
 
 sys.path.append(str(ROOT / "tools"))
 from iac import project
@@ -19,6 +20,7 @@ PAGE = (ROOT / "docs/production.md").read_text("utf-8")
 PARAMETERS = {
     "TargetFunctionName": "",
     "HandlerSetting": "own",
+    "TargetTimeoutMs": 60000,
     "TransactionTables": "counts",
     "MaximumBatchingWindowInSeconds": 5,
     "BatchSize": 1000,
@@ -58,11 +60,35 @@ class Project(unittest.TestCase):
         manifest = (FOLDER / "Cargo.toml{{nil}}").read_text("utf-8")
         self.assertRegex(manifest, rf'(?m)^leasehold = .*features = \[.*"{service}"')
 
+    def test_only_its_own_template_has_a_default_timeout(self):
+        variable = "LEASEHOLD_TARGET_TIMEOUT_MS"
+        self.assertEqual(project_stack().environment[variable], "60000")
+        self.assertNotIn(variable, Stack(HandlerSetting="own", TargetFunctionName="").environment)
+        # A rollback to a crate that refuses the variable needs this.
+        self.assertNotIn(variable, project_stack(TargetTimeoutMs="").environment)
+
+    def test_a_topic_or_a_bucket_is_refused_until_it_is_allowed(self):
+        topic = arn("sns", "failed")
+        bucket = "arn:aws:s3:::failed"
+        for destination, remaining in (topic, "(|s3)"), (bucket, "(sns)"), (bucket, "()"):
+            with self.assertRaisesRegex(Refused, "OnFailure"):
+                project_stack(OnFailure=destination)
+            stack = project_stack(edit=methodcaller("replace", "(sns|s3)", remaining), OnFailure=destination)
+            self.assertEqual(stack.environment["LEASEHOLD_ON_FAILURE"], destination)
+        for destination in "discard", arn("sqs", "s3"):
+            self.assertEqual(project_stack(OnFailure=destination).environment["LEASEHOLD_ON_FAILURE"], destination)
+
+    def test_a_parameter_without_its_feature_is_refused(self):
+        with self.assertRaisesRegex(Refused, "feature dynamodb-streams"):
+            project_stack(StreamName="", SourceTable="orders")
+        with self.assertRaisesRegex(Refused, "feature otel"):
+            project_stack(OtelEndpoint="https://collector.example.com")
+
     def test_its_readme_deploys_as_leaseholds_does(self):
         own, ours = (
             re.findall(r"sam deploy .*\\\n.*", (folder / "README.md").read_text("utf-8")) for folder in (FOLDER, ROOT)
         )
-        self.assertEqual([command.replace("{{project_name}}", "order-counts") for command in own], ours)
+        self.assertEqual([re.sub(r"\{\{project_name.*?\}\}", "order-counts", command) for command in own], ours)
 
     def test_a_template_that_no_longer_fits_is_reported(self):
         for old in "  Monitoring:\n", "Binary: shard-processor", "CodeUri: .", "Sid: CheckTheHandlersConditions":

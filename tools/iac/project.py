@@ -11,6 +11,8 @@ from collections.abc import Callable
 # They suit examples/rust-handler, and are written as YAML.
 DEFAULTS = {
     "HandlerSetting": "own",
+    # leasehold's own template has no default, because a stack's program may be too old to accept the setting.
+    "TargetTimeoutMs": '"60000"',
     "TransactionTables": "counts",
     # Live traffic would make tiny batches, and each is a billed transaction.
     "MaximumBatchingWindowInSeconds": "5",
@@ -23,6 +25,8 @@ INTRODUCTION = """\
 # defaults here before the first deployment: a stack keeps its values. The pages in docs/ are leasehold's.
 """
 STATEMENT_INDENT = " " * 14
+# The parameters that need a Cargo feature which the project's manifest lacks.
+NEEDED_FEATURES = {"SourceTable": "dynamodb-streams", "OtelEndpoint": "otel"}
 
 
 def replace_once(text: str, pattern: str, replacement: str | Callable[[re.Match[str]], str]) -> str:
@@ -46,6 +50,27 @@ def with_updates_only(text: str) -> str:
     return replace_once(text, checks, lambda found: textwrap.indent(advice + textwrap.dedent(found[0]), comment) + "\n")
 
 
+def with_built_features_only(text: str) -> str:
+    """Refuses the values that the project's binary cannot serve. Otherwise the stack deploys, and then does not work."""
+    rules = "".join(
+        f"  {parameter}NeedsItsFeature:\n"
+        "    Assertions:\n"
+        f'      - Assert: !Equals [!Ref {parameter}, ""]\n'
+        f"        AssertDescription: For {parameter}, add leasehold's feature {feature} in Cargo.toml, and delete the"
+        f" rule {parameter}NeedsItsFeature in template.yaml.\n"
+        for parameter, feature in NEEDED_FEATURES.items()
+    )
+    text = replace_once(text, r"^Rules:\n", rf"\g<0>{rules}")
+
+    # A rule cannot look inside an ARN, so the parameter's pattern excludes the services.
+    return replace_once(
+        text,
+        r"^( +)AllowedPattern: \^(.+\n +ConstraintDescription: discard, or the ARN of a queue), a topic or a bucket$",
+        r"\1AllowedPattern: ^(?!arn:[^:]*:(sns|s3):)\2. For a topic or a bucket, add leasehold's\n"
+        r"\1  feature sns or s3 in Cargo.toml, and remove it from (sns|s3) in OnFailure's pattern in template.yaml",
+    )
+
+
 def stack(template: str, name: str) -> str:
     """The template.yaml of the project `name`, from the text of leasehold's."""
     text = template
@@ -55,7 +80,7 @@ def stack(template: str, name: str) -> str:
     reason = "# `cargo lambda deploy` looks for a function with the name of the package."
     text = replace_once(text, r"^( +)CodeUri: \.$", rf'\1{reason}\n\1FunctionName: "{name}"\n\g<0>')
     text = replace_once(text, r"^# `sam deploy --guided`.*\n", "")
-    return INTRODUCTION + with_updates_only(text)
+    return INTRODUCTION + with_built_features_only(with_updates_only(text))
 
 
 def liquid(template: str, notice: str) -> str:

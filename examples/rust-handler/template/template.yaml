@@ -75,11 +75,13 @@ Parameters:
 
   TargetTimeoutMs:
     Type: String
-    Default: ""
+    Default: "60000"
     Description: >-
       The timeout of your function in milliseconds. A call is started only if this run has that much time left, since
       your function goes on even if this one ends. Keep it under half of Timeout (under 450000 by default); if it does
-      not fit into Timeout, no record is handled.
+      not fit into Timeout, no record is handled. With HandlerSetting=own, it is instead how long a call of your Rust
+      handler may make no progress before it is dropped and retried. A program built on leasehold 0.1.3 or earlier
+      refuses it, so clear it before you roll back to one.
     AllowedPattern: ^$|^[1-9][0-9]{0,6}$
     ConstraintDescription: milliseconds
   StartAt:
@@ -150,8 +152,9 @@ Parameters:
     Description: >-
       Where records go that are given up: the ARN of an SQS queue, an SNS topic or (in this region) an S3 bucket, or
       discard. The role may then write to it. Without it nothing is given up, and a failing record blocks its shard.
-    AllowedPattern: ^(|discard|arn:aws[a-z-]*:((sqs|sns):[a-z0-9-]+:[0-9]{12}:[\w-]{1,256}(\.fifo)?|s3:::[a-z0-9.-]{3,63}))$
-    ConstraintDescription: discard, or the ARN of a queue, a topic or a bucket
+    AllowedPattern: ^(?!arn:[^:]*:(sns|s3):)(|discard|arn:aws[a-z-]*:((sqs|sns):[a-z0-9-]+:[0-9]{12}:[\w-]{1,256}(\.fifo)?|s3:::[a-z0-9.-]{3,63}))$
+    ConstraintDescription: discard, or the ARN of a queue. For a topic or a bucket, add leasehold's
+      feature sns or s3 in Cargo.toml, and remove it from (sns|s3) in OnFailure's pattern in template.yaml
   OnFailureKmsKeyArn:
     Type: String
     Default: ""
@@ -517,6 +520,14 @@ Parameters:
     ConstraintDescription: the ARN of a queue
 
 Rules:
+  SourceTableNeedsItsFeature:
+    Assertions:
+      - Assert: !Equals [!Ref SourceTable, ""]
+        AssertDescription: For SourceTable, add leasehold's feature dynamodb-streams in Cargo.toml, and delete the rule SourceTableNeedsItsFeature in template.yaml.
+  OtelEndpointNeedsItsFeature:
+    Assertions:
+      - Assert: !Equals [!Ref OtelEndpoint, ""]
+        AssertDescription: For OtelEndpoint, add leasehold's feature otel in Cargo.toml, and delete the rule OtelEndpointNeedsItsFeature in template.yaml.
   OneSource:
     Assertions:
       - Assert: !Not [!And [!Equals [!Ref StreamName, ""], !Equals [!Ref SourceTable, ""]]]
@@ -544,10 +555,10 @@ Rules:
       - Assert: !Or [!Equals [!Ref HandlerSetting, ""], !Equals [!Ref TargetFunctionName, ""]]
         AssertDescription: Give TargetFunctionName or HandlerSetting, not both.
   ATimeoutNeedsAFunction:
-    RuleCondition: !Or [!Equals [!Ref HandlerSetting, count], !Equals [!Ref HandlerSetting, "jsonl:-"], !Equals [!Ref HandlerSetting, own]]
+    RuleCondition: !Or [!Equals [!Ref HandlerSetting, count], !Equals [!Ref HandlerSetting, "jsonl:-"]]
     Assertions:
       - Assert: !Equals [!Ref TargetTimeoutMs, ""]
-        AssertDescription: TargetTimeoutMs is the timeout of the function in TargetFunctionName.
+        AssertDescription: TargetTimeoutMs is the timeout of the function in TargetFunctionName, or of your own Rust handler.
   TransactionsNeedOneLaneAndWrites:
     RuleCondition: !Not [!Equals [!Ref TransactionTables, ""]]
     Assertions:
