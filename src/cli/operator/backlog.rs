@@ -28,6 +28,7 @@ impl Survey {
     pub(super) fn idle_until(&self, shard: &str) -> Option<Timestamp> {
         let row = self.row(shard)?;
         let progress = row.progress();
+        // A record can become readable long after it arrived, so the latest silence proves nothing yet.
         let time = progress.resume?.empty_at?.min(self.stream_time()) - LATE_VISIBILITY;
         let position = row.passed_at().unwrap_or_else(|| self.start_of(shard));
         (progress.partial.is_none() && time > position).then_some(time)
@@ -45,18 +46,24 @@ pub(super) async fn visit_backlog(
     shard: &str,
     mut visit: impl FnMut(Record) -> bool,
 ) -> Result<(), ToolError> {
+    if survey.is_finished(shard) {
+        return Ok(());
+    }
     let after = match survey.row(shard) {
-        _ if survey.is_finished(shard) => return Ok(()),
         Some(Row { checkpoint: Some(Checkpoint::At(sequence)), .. }) => Some(sequence),
         _ => None,
     };
     let since = context.profile().arrival_at(survey.start_of(shard));
     let start = match (survey.idle_until(shard), after) {
+        // From the checkpoint, days of silence could take hundreds of empty pages.
         (Some(time), _) => Start::AtTimestamp(time),
         (None, Some(sequence)) => Start::AfterSequenceNumber(sequence.clone()),
         (None, None) if since <= survey.horizon() => Start::TrimHorizon,
+        // The service rejects a time in the future.
         (None, None) => Start::AtTimestamp(since.min(survey.stream_time())),
     };
+
+    // A read that starts at a time may return records from before the position.
     let is_waiting = |record: &Record| match after {
         Some(sequence) => record.sequence > *sequence,
         None => record.arrived_at.is_none_or(|time| time >= since),

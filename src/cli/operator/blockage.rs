@@ -68,7 +68,10 @@ impl Blockage {
 
 impl Survey {
     pub(super) fn blocked(&self, shard: &str) -> Option<Blocked> {
-        self.extras.get(shard)?.blocked.clone().filter(|_| !self.is_finished(shard))
+        if self.is_finished(shard) {
+            return None;
+        }
+        self.extras.get(shard)?.blocked.clone()
     }
 
     /// `None` if nothing has failed at the shard's position.
@@ -96,12 +99,14 @@ pub(crate) async fn blocking_records(
 ) -> Result<NextRecords, ToolError> {
     let (limit, range) = match blockage {
         Blockage::Reported(Blocked { cause: BlockedBy::FinalCall, .. }) => {
+            // A window's final call has no records.
             return Ok(NextRecords { shard: shard.to_owned(), ..NextRecords::default() });
         }
         Blockage::Reported(blocked) => (limit.unwrap_or(usize::MAX), Some(blocked)),
         Blockage::Attempted { records, .. } => (limit.unwrap_or(*records), None),
     };
     let next = next_records(context, survey, shard, limit, range, deaggregate).await?;
+    // If the blocking records have expired, the read returns later ones, which must not be skipped in their place.
     match next.records.first() {
         Some(first) if range.is_none_or(|range| first.sequence == range.first) => Ok(next),
         _ => {
@@ -125,6 +130,7 @@ pub(crate) async fn next_records(
     deaggregate: bool,
 ) -> Result<NextRecords, ToolError> {
     let is_complete = |records: &[Record]| {
+        // The user records of an aggregate share a sequence number, so only the count shows where the batch ends.
         let ends = |range: &Blocked| {
             records.len() >= range.records as usize
                 && records.last().is_some_and(|last| last.sequence == range.last)
@@ -138,12 +144,14 @@ pub(crate) async fn next_records(
             return false;
         }
         let checkpoint = (record.sequence.clone(), record.arrived_at);
-        let (users, whole) = match deaggregate {
-            true => (Some(user_records(record, done.as_ref())), None),
-            false => (None, Some(record)),
+        let (users, whole) = if deaggregate {
+            (Some(user_records(record, done.as_ref())), None)
+        } else {
+            (None, Some(record))
         };
         for user in users.into_iter().flatten().chain(whole) {
             if is_complete(&next.records) {
+                // This user record is the first that is left, so its index is the number of those that are passed.
                 let sequence = user.sequence;
                 next.partial = user.sub_sequence.map(|done| Partial { sequence, done });
                 return false;

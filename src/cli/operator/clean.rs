@@ -43,6 +43,8 @@ pub(crate) async fn plan(
     if unlisted.peek().is_none() {
         return Ok(Vec::new());
     }
+
+    // One listing may omit a shard that exists, and deleting its row could make a run read it again.
     sleep(BETWEEN_LISTINGS).await;
     let second = Survey::read(context).await?;
     let rows =
@@ -88,7 +90,10 @@ pub(crate) async fn delete_row(context: &StreamContext, key: &LeaseKey) -> Resul
 /// Tries the call with which runs delete replaced states, on a key that no state has.
 pub(crate) async fn check_state_deletion(context: &StreamContext) -> Probe {
     let key = context.shard_key(&format!("{STATE_ROW_PREFIX}check"));
-    let access = delete_row(context, &key).await.err().map_or(Access::Allowed, Access::Failed);
+    let access = match delete_row(context, &key).await {
+        Ok(()) => Access::Allowed,
+        Err(error) => Access::Failed(error),
+    };
     Probe { action: "dynamodb:DeleteItem", resource: context.store.name(), access }
 }
 

@@ -75,13 +75,8 @@ impl StreamContext {
 
     /// The keys of all rows of this stream but its own.
     pub(crate) async fn all_keys(&self) -> Result<Vec<String>, ToolError> {
-        Ok(self
-            .scan
-            .rows_with(self.shard_key("").as_str(), ScanLimit::Whole)
-            .await?
-            .rows
-            .into_keys()
-            .collect())
+        let found = self.scan.rows_with(self.shard_key("").as_str(), ScanLimit::Whole).await?;
+        Ok(found.rows.into_keys().collect())
     }
 
     /// Reads the stream's own row, which is empty if it does not exist.
@@ -89,9 +84,9 @@ impl StreamContext {
         let keys = [self.stream_key()];
         let read = || async { self.store.read(&keys).await?.pop().transpose() };
         let stored = retry(read).await?.flatten();
-        let row = StreamRow::read(stored.as_ref()).map_err(|odd| {
+        let row = StreamRow::read(stored.as_ref()).map_err(|malformed| {
             let text = format!(
-                "row {} of {} is invalid: {odd}; correct that attribute",
+                "row {} of {} is invalid: {malformed}; correct that attribute",
                 keys[0],
                 self.store.name()
             );
@@ -136,7 +131,10 @@ impl StreamContext {
                         extras.insert(shard.to_owned(), full.extras);
                     }
                     Err(error) if error.kind() != StoreErrorKind::Row => return Err(error),
-                    Err(error) => drop(rows.insert(shard.to_owned(), Err(error))),
+                    // A malformed row fails only the commands that need it.
+                    Err(malformed) => {
+                        rows.insert(shard.to_owned(), Err(malformed));
+                    }
                 }
             }
             Ok((rows, extras))

@@ -65,7 +65,9 @@ impl Survey {
             }
             (Some(Place::From(old)), Place::From(new)) => new < old || is_less_done,
             (Some(Place::From(old)), Place::After(_, at)) => at.is_some_and(|at| at < *old),
+            // The shard was never read, so nothing can come again.
             (None, _) if !self.is_finished(shard) => false,
+            // Without the checkpoint's time, a replay is assumed, so that its warnings are shown.
             (_, Place::From(time)) => passed_at.is_none_or(|at| *time <= at),
             (_, Place::After(..)) => true,
         }
@@ -76,6 +78,7 @@ impl Survey {
         let is_safe = match (&planned.from, &planned.to) {
             (_, to) if *to == Place::HORIZON => true,
             (Some(Place::After(old, _)), Place::After(new, _)) => new <= old,
+            // Arrival times step back, so a record after the checkpoint may be older than the checkpointed one.
             (Some(Place::After(_, at)), Place::From(time)) => Some(*time + ARRIVAL_SKEW) <= *at,
             (_, Place::From(time)) => *time <= self.start_of(&planned.shard),
             _ => false,
@@ -142,11 +145,13 @@ pub(crate) async fn assess(
 
 async fn effect_of(context: &StreamContext, survey: &Survey, planned: &Move) -> MoveEffect {
     let is_back = survey.moves_back(planned);
-    let counted = match survey.cannot_skip(planned) {
-        true => Ok(0),
-        false => count_skipped(context, survey, planned).await,
+    let counted = if survey.cannot_skip(planned) {
+        Ok(0)
+    } else {
+        count_skipped(context, survey, planned).await
     };
     match counted {
+        // The rows show a rewind, which must also work for an operator who may not read the stream.
         Ok(0) | Err(_) if is_back => MoveEffect::Replays,
         Ok(0) => MoveEffect::Keeps,
         Ok(records) => MoveEffect::Skips { records, is_exact: records < MAX_COUNTED },
@@ -162,13 +167,13 @@ async fn count_skipped(
     let partial = survey.partial(&planned.shard);
     let mut skipped = 0;
     let count = |record| {
-        let mut users = user_records(record, partial.as_ref());
-        let passes_all = users.all(|user| {
-            let passes = planned.passes(&user);
-            skipped += usize::from(passes);
-            passes
-        });
-        passes_all && skipped < MAX_COUNTED
+        for user in user_records(record, partial.as_ref()) {
+            if !planned.passes(&user) {
+                return false;
+            }
+            skipped += 1;
+        }
+        skipped < MAX_COUNTED
     };
     visit_backlog(context, survey, &planned.shard, count).await?;
     Ok(skipped)

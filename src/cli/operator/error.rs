@@ -121,8 +121,9 @@ impl From<DestinationError> for ToolError {
 impl From<io::Error> for ToolError {
     fn from(error: io::Error) -> Self {
         // A reader that closes the pipe, as `head` does, needs no error message.
-        let is_silent = error.kind() == io::ErrorKind::BrokenPipe;
-        let message = (!is_silent).then(|| format!("cannot write the output: {error}"));
-        Self::new(Exit::Failed, message.unwrap_or_default())
+        if error.kind() == io::ErrorKind::BrokenPipe {
+            return Self::new(Exit::Failed, "");
+        }
+        Self::new(Exit::Failed, format!("cannot write the output: {error}"))
     }
 }

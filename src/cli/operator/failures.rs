@@ -38,6 +38,7 @@ pub(super) fn documents<'a>(
     batch: &'a FailedBatch,
     receipt: Option<&'a ReceiptId>,
 ) -> impl Iterator<Item = Result<String, ToolError>> {
+    // There is no hard limit, because a record above it would be saved without its payload.
     let documents = batch.documents(Fit { aim: LARGEST_DOCUMENT / 2, most: usize::MAX });
     documents.with_receipt(receipt.map(ReceiptId::as_str)).map(|document| {
         document.map(|it| it.json).map_err(|error| ToolError::new(Exit::Failed, error.to_string()))

@@ -36,6 +36,7 @@ impl NewFile {
         let persist = || {
             let mut contents = temporary.into_inner()?;
             contents.rewind()?;
+            // A file without a name cannot be given one portably, so it is copied to one that can be renamed.
             let mut file = NamedTempFile::new_in(directory_of(&path))?;
             io::copy(&mut contents, file.as_file_mut())?;
             Ok(file.persist_noclobber(&path)?)
@@ -105,7 +106,11 @@ pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
 pub(crate) fn sync(path: &Path) -> Result<(), ToolError> {
     let synced = path.canonicalize().and_then(|file| {
         File::options().append(true).open(&file)?.sync_all()?;
-        let Some(directory) = file.parent().filter(|_| cfg!(unix)) else { return Ok(()) };
+        // Only Unix opens a directory as a file.
+        if !cfg!(unix) {
+            return Ok(());
+        }
+        let Some(directory) = file.parent() else { return Ok(()) };
         File::open(directory)?.sync_all().or_else(|error| match error.kind() {
             // Some file systems cannot sync a directory.
             ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),

@@ -74,6 +74,8 @@ impl ImportPlan {
                 planned.replay = planned.to.replay_start();
             }
         }
+
+        // An equal position needs no --overwrite, so that an interrupted import can be repeated.
         let differs =
             |planned: &&Move| planned.from.as_ref().is_some_and(|from| *from != planned.to);
         match self.moves.iter().find(differs) {
@@ -110,7 +112,7 @@ pub(crate) async fn plan(
     let leased =
         survey.shards.values().filter_map(|shard| Some((shard, table.leases.get(&shard.id)?)));
     let lookups = stream::iter(leased).map(|(shard, lease)| async move {
-        let imported = of_lease(context, survey, shard, lease, start).await;
+        let imported = move_for_lease(context, survey, shard, lease, start).await;
         imported.map(|imported| (shard.id.as_str(), imported))
     });
     let mut all: BTreeMap<_, _> = lookups.buffered(SHARDS_AT_ONCE).try_collect().await?;
@@ -150,7 +152,7 @@ async fn confirm_unlisted(
     Err(ToolError::new(Exit::Failed, text))
 }
 
-async fn of_lease(
+async fn move_for_lease(
     context: &StreamContext,
     survey: &Survey,
     shard: &Shard,
@@ -167,7 +169,7 @@ async fn of_lease(
         )));
     }
     let imported = match (&lease.checkpoint, start) {
-        (KclCheckpoint::Record(sequence, user), _) => of_record(context, survey, &shard.id, sequence, *user).await?,
+        (KclCheckpoint::Record(sequence, user), _) => move_after_record(context, survey, &shard.id, sequence, *user).await?,
         (KclCheckpoint::ShardEnd, _) if shard.closed => Ok(to(Place::End { since: None })),
         (KclCheckpoint::ShardEnd, _) => Err("checkpoint is SHARD_END, but the shard is open in this stream".to_owned()),
         (KclCheckpoint::TrimHorizon, _) => Ok(to(Place::HORIZON)),
@@ -184,7 +186,7 @@ async fn of_lease(
 }
 
 /// The row does not say whether the record is an aggregate with more user records: only the stream does.
-async fn of_record(
+async fn move_after_record(
     context: &StreamContext,
     survey: &Survey,
     shard: &str,
@@ -201,6 +203,7 @@ async fn of_record(
             return Ok(Err(format!("checkpoint is not of this shard: {error}")));
         }
     };
+    // The KCL stores the index of the last handled user record, and a move takes their number.
     seek::move_into(context, survey, shard, &record, user.saturating_add(1)).await.map(Ok)
 }
 
@@ -245,8 +248,11 @@ fn add_unleased<'a>(
             |parent| place_of(parent).is_some_and(|place| !matches!(place, Place::End { .. }));
         let inherited = |parent: &str| match place_of(parent) {
             Some(Place::From(time)) => Some(*time),
-            _ => (all.contains_key(parent) || table.leases.contains_key(parent))
-                .then(Timestamp::default),
+            // The child continues a parent that was read, so all of its records are wanted.
+            _ if all.contains_key(parent) || table.leases.contains_key(parent) => {
+                Some(Timestamp::default())
+            }
+            _ => None,
         };
         let is_passed = above_leases.contains(id.as_str()) && !shard.parents().any(is_unfinished);
         let imported = match (shard.parents().filter_map(inherited).min(), start) {

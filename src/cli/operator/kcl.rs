@@ -57,6 +57,7 @@ impl KclTable {
         };
         let epochs: BTreeSet<_> = kinds.iter().flatten().filter_map(epoch_of).collect();
         let created = survey.description.created_at.map(|at| at.as_millis());
+        // Applications give the epoch in seconds or in milliseconds.
         let current = created
             .into_iter()
             .flat_map(|ms| [ms / 1_000, ms])
@@ -67,6 +68,7 @@ impl KclTable {
                 (Some(epoch), Some(current)) if epoch != current => {
                     Ok(KclItem::Skipped("of an earlier stream of this name".to_owned()))
                 }
+                // A single epoch is accepted whatever its value, but of several, any could be a deleted stream's.
                 (Some(_), None) if epochs.len() > 1 => {
                     Err("the stream has leases of several epochs, and none is its creation time"
                         .to_owned())

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::retry::TRIES;
+use super::retry::MAX_ATTEMPTS;
 use super::survey::Survey;
 use super::write::write_row;
 use super::{Exit, StreamContext, ToolError, edits};
@@ -52,9 +52,11 @@ pub(crate) async fn seize(
     let wait = force.map_or(Duration::ZERO, |grace| LEASE_DURATION + grace);
     let tool = OwnerId::unique("operator");
     let seize = |row: &Row| {
+        // The tool's lease outlasts its wait, so that it still holds the shard when it frees it.
         let until = context.store.now() + wait + RENEWAL_INTERVAL;
-        let may = row.is_owned_by(&from) && (force.is_some() || !row.is_live(survey.now));
-        may.then(|| edits::seize(row, tool.clone(), until))
+        // The row may have changed since the survey. A new owner keeps it, and without `force` so does a renewed lease.
+        let may_seize = row.is_owned_by(&from) && (force.is_some() || !row.is_live(survey.now));
+        may_seize.then(|| edits::seize(row, tool.clone(), until))
     };
     let row = edit_row(context, shard, seen, seize).await?;
     match &row.owner {
@@ -121,7 +123,7 @@ async fn edit_row(
     mut row: Row,
     edit: impl Fn(&Row) -> Option<Change>,
 ) -> Result<Row, ToolError> {
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let Some(change) = edit(&row) else { return Ok(row) };
         match write_row(context, shard, &row, &change).await? {
             Update::Applied(row) => return Ok(row),
@@ -129,7 +131,7 @@ async fn edit_row(
         }
     }
     let text = format!(
-        "row {} changed before each of {TRIES} writes: try again",
+        "row {} changed before each of {MAX_ATTEMPTS} writes: try again",
         context.shard_key(shard)
     );
     Err(ToolError::new(Exit::Failed, text))

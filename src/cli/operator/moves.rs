@@ -64,14 +64,20 @@ impl Survey {
 
     /// The parked keys that a shard has yet to inherit from its ancestors (§parked-keys).
     fn keys_to_inherit(&self, shard: &str) -> BTreeSet<String> {
-        let mut from = BTreeSet::new();
+        let mut ancestors = BTreeSet::new();
         let mut next = vec![shard];
         while let Some(id) = next.pop() {
-            let child =
-                self.shards.get(id).filter(|_| self.row(id).is_none_or(Row::inherits_parked));
-            next.extend(child.into_iter().flat_map(Shard::parents).filter(|id| from.insert(*id)));
+            // A started shard has stored what it inherited, so the search ends there.
+            if !self.row(id).is_none_or(Row::inherits_parked) {
+                continue;
+            }
+            for parent in self.shards.get(id).into_iter().flat_map(Shard::parents) {
+                if ancestors.insert(parent) {
+                    next.push(parent);
+                }
+            }
         }
-        from.iter().filter_map(|id| self.row(id)?.parked.clone()).flatten().collect()
+        ancestors.iter().filter_map(|id| self.row(id)?.parked.clone()).flatten().collect()
     }
 
     /// Whether one conditional write is not enough. A run remembers for minutes that a shard is finished, and would
@@ -114,6 +120,7 @@ pub(crate) async fn apply(
     })?;
     match fresh {
         Ok(fresh) => write_all(context, &fresh, moves).await.map_err(unfinished)?,
+        // The earlier edit has left only some rows written, so its pause must stay.
         Err(error) if was_interrupted => return Err(unfinished(error)),
         Err(error) => {
             editor.end(|state| state.editing(false)).await.map_err(unfinished)?;
@@ -150,18 +157,20 @@ async fn write_move(
 ) -> Result<(), ToolError> {
     let Move { shard, to, partial, replay, .. } = planned;
     let seen = survey.editable(shard)?;
-    if let Some(start) = replay.clone().filter(|_| receipts::has_receipts(context, survey)) {
-        receipts::log_rewind(context, shard, start, partial.clone(), &seen).await?;
+    if let Some(start) = replay
+        && receipts::has_receipts(context, survey)
+    {
+        receipts::log_rewind(context, shard, start.clone(), partial.clone(), &seen).await?;
     }
     let change = reposition(&seen, to, partial.clone(), survey.keys_to_inherit(shard));
     let Update::Refused(row) = write_row(context, shard, &seen, &change).await? else {
         return Ok(());
     };
     // Not written again: if a reply was lost and a run has begun at the new position, it would replay twice.
-    let owner = row.and_then(|row| row.owner);
-    let what = owner.map_or("was changed by another command".to_owned(), |owner| {
-        format!("was acquired by {owner}")
-    });
+    let what = match row.and_then(|row| row.owner) {
+        Some(owner) => format!("was acquired by {owner}"),
+        None => "was changed by another command".to_owned(),
+    };
     let text = format!(
         "{shard} of stream {} {what} just now, and may not be at the new position: see `leasehold status`",
         survey.key

@@ -47,11 +47,10 @@ impl Owed {
         let mut batches = Vec::new();
         for (shard, key) in receipts::keys_in(context, &keys) {
             let receipt = Receipt::read(&found.rows[key.as_str()]).unwrap_or_default();
-            let Some(issue) =
-                receipt.issue().filter(|issue| receipt.owed() > 0 && !backfill.covers(issue.at))
-            else {
+            let Some(issue) = receipt.issue() else { continue };
+            if receipt.owed() == 0 || backfill.covers(issue.at) {
                 continue;
-            };
+            }
             if !rewinds.contains_key(shard) {
                 rewinds.insert(shard, receipts::read_rewinds(context, shard).await?);
             }
@@ -133,9 +132,13 @@ fn narrowed(start: ReplayStart, oldest: &Oldest) -> Option<ReplayStart> {
         Oldest::NoneYet => return Some(start),
         Oldest::NoneLeft => return None,
     };
-    let is_later = match &start {
+    let starts_before_oldest = match &start {
+        // Within the skew, a later record may be older than `time`. It is not replayed, which only a time can express.
         ReplayStart::Since(time) => oldest.arrived_at.is_some_and(|at| at >= *time + ARRIVAL_SKEW),
         ReplayStart::After(sequence) => oldest.sequence > *sequence,
     };
-    Some(oldest.sequence.preceding().filter(|_| is_later).map_or(start, ReplayStart::After))
+    match oldest.sequence.preceding() {
+        Some(preceding) if starts_before_oldest => Some(ReplayStart::After(preceding)),
+        _ => Some(start),
+    }
 }

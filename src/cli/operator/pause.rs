@@ -5,14 +5,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::paused::{Pause, PauseState};
-use super::retry::{TRIES, retry};
+use super::retry::{MAX_ATTEMPTS, retry};
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError};
 use crate::lease::protocol::next;
 use crate::lease::{Attributes, Change, Condition, Edit, OwnerId, PAUSED, Test, Update, Value};
 
 /// Every run notices a pause within 5 s; an acquisition that it sent before then is applied within a second.
-const NOTICED: Duration = Duration::from_secs(6);
+const NOTICED_WITHIN: Duration = Duration::from_secs(6);
 
 /// How often the rows are read while owners finish.
 const POLL: Duration = Duration::from_millis(500);
@@ -91,7 +91,7 @@ pub(super) async fn quiesce(
 pub(super) async fn until_noticed(context: &StreamContext) -> Result<(), ToolError> {
     // A run writes `opened_at` before it first reads the pause: without it, no run can have missed this one.
     if context.own_row().await?.row.opened_at.is_some() {
-        sleep(NOTICED).await;
+        sleep(NOTICED_WITHIN).await;
     }
     Ok(())
 }
@@ -125,7 +125,7 @@ async fn change_pause(
     mut next: impl FnMut(Pause) -> Pause,
 ) -> Result<PauseState, ToolError> {
     let key = context.stream_key();
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let own = context.own_row().await?;
         let before = Pause::of(&own);
         let after = next(before.clone());
@@ -169,7 +169,10 @@ impl<'a> Editor<'a> {
     pub(super) async fn begin(&self) -> Result<bool, ToolError> {
         let mut was_editing = false;
         change_pause(self.context, |pause| {
-            was_editing |= pause.state.is_editing() && !pause.is_by(&self.id);
+            // After a lost reply this runs again, and finds the pause that it has set itself.
+            if pause.state.is_editing() && !pause.is_by(&self.id) {
+                was_editing = true;
+            }
             Pause { state: pause.state.editing(true), editor: Some(self.id.clone()) }
         })
         .await?;

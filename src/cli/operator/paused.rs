@@ -44,8 +44,10 @@ impl Pause {
 
 fn split(paused: Option<&Value>) -> (Option<&str>, Option<OwnerId>) {
     let Some(Value::Text(text)) = paused else { return (None, None) };
-    text.split_once(BY)
-        .map_or((Some(text.as_str()), None), |(state, by)| (Some(state), Some(by.into())))
+    match text.split_once(BY) {
+        Some((state, editor)) => (Some(state), Some(editor.into())),
+        None => (Some(text), None),
+    }
 }
 
 /// The state of a pause. A run treats all but `Running` alike.

@@ -51,6 +51,7 @@ impl PutBatch {
         let repeats_key = || self.records.iter().any(|other| other.key == record.key);
         let has_room =
             self.records.len() < REQUEST_RECORDS && self.bytes + record.size() <= REQUEST_BYTES;
+        // A record above `REQUEST_BYTES` is sent alone.
         self.records.is_empty() || (has_room && !(ordered && repeats_key()))
     }
 
@@ -157,6 +158,7 @@ impl Producer {
             None => request.stream_name(self.stream.name()),
         };
         let reply = request.send().await.map_err(|error| ToolError {
+            // Only a throttled request is known to have written nothing. Repeating another could duplicate records.
             is_transient: matches!(
                 error.as_service_error(),
                 Some(

@@ -1,9 +1,7 @@
 //! The tool's reads and writes of receipts and of the log of rewinds (§redrive-once).
 //!
-//! With transactions, a batch that is given up or skipped is stored as a *document*. Its *receipt*, a row in the lease
-//! table, is *issued* when the checkpoint passes the batch, and lists the records that a *redrive* has applied since.
-//! A *rewind* moves a shard back, so that runs may apply those records themselves. Each shard has a log of its rewinds.
-//! A *backfill* delivers a DynamoDB table's existing items to the handler, and has one row per stream.
+//! A receipt is issued when the checkpoint passes its batch, and lists the records that a redrive has applied since.
+//! After a rewind, runs may apply those records themselves, so each shard has a log of its rewinds.
 
 use std::time::Duration;
 

@@ -28,10 +28,12 @@ pub(crate) async fn predecessor(context: &StreamContext) -> Result<Option<Stream
     };
     let previous = match retry(describe).await? {
         Some(found) => context.stream.predecessor(&stored, &found.arn),
+        // The table's stream was disabled, and none has been enabled since.
         None => context.stream.pinned(&stored),
     };
     let Some(previous) = previous else { return Ok(None) };
     match retry(|| context.source.describe(&previous)).await {
+        // A disabled stream disappears after a day.
         Err(error) if error.exit == Exit::NotFound => Ok(None),
         described => described.map(|_| Some(previous)),
     }
@@ -54,7 +56,9 @@ pub(crate) async fn why_runs_fail(context: &StreamContext) -> Option<ToolError> 
         _ => context.clone(),
     };
     match Survey::read(context).await {
-        Ok(survey) => survey.ending(context).map(|text| ToolError::new(Exit::Refused, text)),
+        Ok(survey) => {
+            survey.disabled_warning(context).map(|text| ToolError::new(Exit::Refused, text))
+        }
         Err(error) => (error.exit == Exit::Refused).then_some(error),
     }
 }
@@ -63,7 +67,7 @@ pub(crate) async fn why_runs_fail(context: &StreamContext) -> Option<ToolError> 
 ///
 /// Rows of shards that the new stream lacks are deleted too, because a later split would reuse their ids. A table's
 /// shard ids are never reused, so its receipts and rewind logs stay, and its stored batches can still be redriven.
-pub(crate) async fn adopt(
+pub(crate) async fn switch_to_new_stream(
     context: &StreamContext,
     survey: &Survey,
     table: &RawTable,
@@ -75,8 +79,10 @@ pub(crate) async fn adopt(
     let editor = Editor::new(context);
     let replace = async {
         editor.begin().await?;
-        // Runs that opened the old stream may still be alive.
+        // Runs that opened the old stream may still be alive, and must notice the pause. No shard is waited for, because
+        // the survey has none of the old rows. Deleting a row fails instead if it is still held.
         pause::quiesce(context, survey, &[], std::time::Duration::ZERO).await?;
+        // Another command may have resumed the stream, or begun its own edit, during that wait.
         editor.require_pause().await?;
         replace_rows(context, survey, table, &keys, moves, recreation).await?;
         editor.end(|state| state.editing(false)).await
@@ -96,7 +102,7 @@ pub(crate) async fn obsolete_keys(context: &StreamContext) -> Result<Vec<String>
     Ok(keys)
 }
 
-/// The writes of [`adopt`], for a stream that is paused already.
+/// The writes of [`switch_to_new_stream`], for a stream that is paused already.
 pub(super) async fn replace_rows(
     context: &StreamContext,
     survey: &Survey,
@@ -105,9 +111,11 @@ pub(super) async fn replace_rows(
     moves: &[Move],
     recreation: &Recreation,
 ) -> Result<(), ToolError> {
+    // The deletions come first, because the moves are conditional on their rows being absent.
     let deletions = stream::iter(keys).map(|key| table.delete_free(key, context.store.now()));
     deletions.buffered(SHARDS_AT_ONCE).try_collect::<()>().await?;
     moves::write_all(context, survey, moves).await?;
+    // Last, because runs accept the new stream from this write on.
     table.replace_stream(&survey.key, recreation, &survey.description.arn).await?;
     Ok(())
 }

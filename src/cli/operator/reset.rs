@@ -89,6 +89,7 @@ pub(crate) async fn plan(
     };
     let record = seek::record(context, shard, sequence).await?;
     let users = user_count(&record).unwrap_or(1);
+    // How many of its user records lie before the new position.
     let done = match user {
         Some(user) if user >= users => {
             let text = format!(
@@ -96,7 +97,8 @@ pub(crate) async fn plan(
             );
             return Err(ToolError::new(Exit::NotFound, text));
         }
-        Some(user) => user + u64::from(is_after),
+        Some(user) if is_after => user + 1,
+        Some(user) => user,
         None if is_after => u64::MAX,
         None => 0,
     };
@@ -122,11 +124,14 @@ fn to_position(
         return Ok(survey.shards.keys().map(|id| Move::new(survey, id, place.clone())).collect());
     }
     let shards: BTreeSet<_> = shards.iter().collect();
-    restrict(survey, shards.into_iter().map(|id| Move::new(survey, id, place.clone())).collect())
+    confine_to_named(
+        survey,
+        shards.into_iter().map(|id| Move::new(survey, id, place.clone())).collect(),
+    )
 }
 
 /// Completes the moves of some shards so that they affect no other shard, or refuses them.
-pub(super) fn restrict(survey: &Survey, moves: Vec<Move>) -> Result<Vec<Move>, ToolError> {
+pub(super) fn confine_to_named(survey: &Survey, moves: Vec<Move>) -> Result<Vec<Move>, ToolError> {
     refuse_inheritance(survey, &moves)?;
     refuse_left_out_generation(survey, &shards_of(&moves))?;
     with_ancestors(survey, moves)

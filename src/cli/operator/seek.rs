@@ -78,7 +78,7 @@ pub(super) async fn oldest(context: &StreamContext, shard: &str) -> Result<Oldes
         Ok(Visited::Rejected(error)) => ToolError::from(error),
         Err(error) => error,
     };
-    // A listing alone may omit a shard by mistake.
+    // The shard counts as gone only if the read was rejected and a listing omits it. Either alone may be a mistake.
     if error.is_transient || error.exit == Exit::Denied {
         return Err(error);
     }
@@ -103,7 +103,8 @@ pub(crate) async fn records_between(
         if record.sequence < *first {
             return Continue(());
         }
-        let is_over = record.sequence >= *last || (records.is_empty() && record.sequence != *first);
+        let lacks_first = records.is_empty() && record.sequence != *first;
+        let is_over = lacks_first || record.sequence >= *last;
         bytes += record.size();
         records.push(record);
         if is_over || bytes > LARGEST_RANGE { Break(()) } else { Continue(()) }
@@ -182,6 +183,7 @@ async fn place_before(
 ) -> Result<Place, ToolError> {
     let not_found = || search_failed(context, shard, &record.sequence);
     let arrived_at = record.arrived_at.ok_or_else(not_found)?;
+    // A busy shard has the previous record within a second, and a minute of it would take long to read.
     for back in [CLOCK_RESOLUTION, ARRIVAL_SKEW] {
         let start = Start::AtTimestamp(arrived_at - back);
         let mut before = None;

@@ -78,7 +78,7 @@ pub(crate) async fn skip(
         tokio::select! {
             biased;
             saved = store.save(&batch, receipt.as_ref()) => saved.map(|()| row),
-            never = claim.keep() => match never {},
+            never = claim.keep_renewing() => match never {},
         }
     };
     let result = match save.await {
@@ -205,9 +205,13 @@ impl OperatorClaim<'_> {
             if position(&row) != position(planned) {
                 return refused(format!("{shard} has moved on meanwhile: see `leasehold status`"));
             }
-            denials += u32::from(was_placed && row.live_claim(now).is_none());
+            // An owner denies a claim by removing it.
+            if was_placed && row.live_claim(now).is_none() {
+                denials += 1;
+            }
             match row.owner.as_ref().filter(|_| row.is_live(now)) {
-                None if self.is_in(&row) => return Ok(FullRow { row, extras }),
+                // A free shard needs the claim too, or a run would acquire it while the records are saved.
+                None if self.is_live_in(&row) => return Ok(FullRow { row, extras }),
                 Some(owner) if denials >= DENIALS => {
                     return refused(format!(
                         "{owner} refuses to release {shard}, as older releases do: {PAUSE_INSTEAD}"
@@ -226,7 +230,7 @@ impl OperatorClaim<'_> {
     }
 
     /// Renews the claim for ever. A failure is harmless, because the final write is conditional.
-    async fn keep(&self) -> Infallible {
+    async fn keep_renewing(&self) -> Infallible {
         loop {
             sleep(POLL).await;
             if let Ok(found) = self.read().await {
@@ -239,6 +243,7 @@ impl OperatorClaim<'_> {
     async fn place(&self, row: &Row) -> Result<bool, ToolError> {
         let until = self.context.store.now() + CLAIM_DURATION;
         match row.live_claim(self.context.store.now()) {
+            // The row is read more often than the claim needs renewing.
             Some(claim) if claim.by == self.id && claim.until > until - RENEWAL_INTERVAL => {
                 return Ok(true);
             }
@@ -255,12 +260,13 @@ impl OperatorClaim<'_> {
         }
         let change =
             Change { claim: Edit::Set(Claim { by: self.id.clone(), until }), ..Change::default() };
+        // A claim does not raise the counter, so it is compared by itself. Otherwise two skips could both succeed.
         let previous = Claim::is_unchanged(row.claim.as_ref());
         let tests = Condition::unchanged(row).tests().into_iter().flatten().chain([previous]);
         let key = self.context.shard_key(self.shard);
         let condition = Condition::All(tests.collect());
         Ok(match retry(|| self.context.store.write(&key, &condition, &change)).await? {
-            Update::Applied(row) | Update::Refused(Some(row)) => self.is_in(&row),
+            Update::Applied(row) | Update::Refused(Some(row)) => self.is_live_in(&row),
             Update::Refused(None) => false,
         })
     }
@@ -273,7 +279,7 @@ impl OperatorClaim<'_> {
         let _ = self.context.store.update(&key, &is_ours, &change).await;
     }
 
-    fn is_in(&self, row: &Row) -> bool {
+    fn is_live_in(&self, row: &Row) -> bool {
         row.live_claim(self.context.store.now()).is_some_and(|claim| claim.by == self.id)
     }
 

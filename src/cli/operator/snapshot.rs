@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::edits::Place;
 use super::files::{open_text, unreadable};
 use super::moves::Move;
-use super::reset::restrict;
+use super::reset::confine_to_named;
 use super::survey::Survey;
 use super::{Exit, ToolError};
 use crate::lease::{Checkpoint, Partial};
@@ -61,6 +61,7 @@ impl Snapshot {
     pub(crate) fn of(survey: &Survey) -> Result<Self, ToolError> {
         let position = |shard: &String| {
             let row = survey.editable(shard)?;
+            // A shard can be finished without a row, and a restore must not reopen it.
             let end = survey.is_finished(shard).then_some(Checkpoint::ShardEnd);
             let position = SavedPosition {
                 checkpoint_at: row.passed_at(),
@@ -89,6 +90,7 @@ impl Snapshot {
         };
         let mut json = Vec::new();
         let limit = LARGEST_MIB << 20;
+        // One byte more tells a file that is too large from one that just fits.
         let read = open_text(path)?.take(limit + 1).read_to_end(&mut json);
         if read.map_err(|error| unreadable(path, &error))? as u64 > limit {
             return Err(invalid(format!("it is larger than {LARGEST_MIB} MiB")));
@@ -159,7 +161,7 @@ impl Snapshot {
         shards.iter().try_for_each(|shard| survey.shard(shard).map(drop))?;
         let mut moves = self.moves(survey)?;
         moves.retain(|planned| shards.contains(&planned.shard));
-        restrict(survey, moves)
+        confine_to_named(survey, moves)
     }
 }
 

@@ -79,7 +79,10 @@ pub(crate) struct BackfillStatus {
 
 impl BackfillStatus {
     fn of(row: BackfillRow) -> Option<Self> {
-        let phase = row.phase.filter(|_| row.is_unfinished())?;
+        if !row.is_unfinished() {
+            return None;
+        }
+        let phase = row.phase?;
         let delivered = (phase == Phase::Delivering).then_some(row.delivered);
         Some(Self {
             id: row.id,
@@ -213,7 +216,7 @@ impl StreamStatus {
             opened_at: survey.opened_at,
             paused: survey.pause != PauseState::Running,
             editing: survey.pause.is_editing(),
-            disabled: survey.ending(context),
+            disabled: survey.disabled_warning(context),
             consumption: survey.consumption.clone(),
             owed: None,
             backfill: None,
@@ -242,11 +245,14 @@ fn of_shard(survey: &Survey, shard: &Shard) -> ShardStatus {
         row if row.failed_with().is_some() => LeaseState::Failed,
         _ => LeaseState::Free,
     };
-    let start_at = row.start_at.filter(|_| row.checkpoint.is_none());
+    // The time of a reset stays in the row after a checkpoint has replaced it.
+    let start_at = if row.checkpoint.is_none() { row.start_at } else { None };
+    // A start at 0 stands for the oldest record, and would show a lag of decades.
     let done_to = row.done_to().or(start_at.filter(|time| *time > Timestamp::default()));
     let age = |time: Timestamp| now.as_millis().saturating_sub(time.as_millis()).max(0);
-    let expiry = row.expiry.filter(|_| row.owner.is_some());
+    let expiry = if row.owner.is_some() { row.expiry } else { None };
     let load = survey.extras.get(&shard.id).and_then(|extras| extras.load.as_ref());
+    // An earlier owner's load may still be in the row.
     let load = load.filter(|load| row.is_live(now) && row.is_owned_by(&load.owner));
     ShardStatus {
         shard: shard.id.clone(),
@@ -260,7 +266,7 @@ fn of_shard(survey: &Survey, shard: &Shard) -> ShardStatus {
         checkpoint: row.checkpoint.as_ref().map(ToString::to_string),
         start_at,
         age_ms: row.passed_at().map(age),
-        lag_ms: done_to.filter(|_| !is_finished).map(age),
+        lag_ms: if is_finished { None } else { done_to.map(age) },
         waits_for,
         attempts: row.progress().attempts.map_or(0, |attempts| attempts.tries),
         parked: row.parked.iter().flatten().cloned().collect(),

@@ -14,6 +14,7 @@ pub(crate) async fn list(kinesis: &Client) -> Result<Vec<StreamName>, ToolError>
         let request = kinesis.list_streams().set_exclusive_start_stream_name(names.last().cloned());
         let page = request.send().await;
         let page = page.map_err(|error| ToolError::of_call("kinesis:ListStreams", "*", &error))?;
+        // A page that does not advance also ends the listing, which would otherwise never end.
         let is_last = !page.has_more_streams || page.stream_names.last() <= names.last();
         names.extend(page.stream_names);
         if is_last {

@@ -77,6 +77,7 @@ impl Survey {
     pub(crate) async fn reread(&self, context: &StreamContext) -> Result<Self, ToolError> {
         let listed = self.shards.values().cloned().collect();
         let fresh = survey_of(context, self.description.clone(), listed).await?;
+        // The caller has accepted the recreation that it knows of, but no other.
         if fresh.recreated == self.recreated {
             Ok(fresh)
         } else {
@@ -99,31 +100,13 @@ async fn survey_of(
 ) -> Result<Survey, ToolError> {
     let key = context.stream_key();
     let own = context.own_row().await?;
-    let arn = Some(description.arn.clone());
-    let stored = without_placeholders(own.row.clone());
-    let found = without_placeholders(StreamRow {
-        arn,
-        created_at: description.created_at,
-        ..StreamRow::default()
-    });
     let now = context.store.now();
-    let is_replaced = |old: &String| context.stream.predecessor(old, &description.arn).is_some();
-    let old_arn = stored.arn.clone().filter(is_replaced);
-    if let (Some(stored), Some(found)) = (&stored.arn, &found.arn)
-        && stored != found
-        && old_arn.is_none()
-    {
-        return Err(ToolError::new(Exit::Refused, foreign_rows(&context.stream, stored, found)));
-    }
-    let is_newer = stored.created_at.zip(found.created_at).is_some_and(|(old, new)| old != new);
-    let recreated = (is_newer || old_arn.is_some()).then(|| Recreation {
-        old: stored.created_at.unwrap_or_default(),
-        new: found.created_at.unwrap_or_default(),
-        old_arn,
-    });
+    let recreated = find_recreation(context, &own.row, &description)?;
+
     let pinned = context.stream.pinned(&description.arn);
     let ids = || listed.iter().flat_map(|shard| shard.parents().chain([shard.id.as_str()]));
     let (rows, extras) = match recreated {
+        // A new Kinesis stream reuses the shard ids, so the old rows would pass for its positions.
         Some(_) => Default::default(),
         None => context.rows_and_extras(&ids().collect()).await?,
     };
@@ -142,10 +125,53 @@ async fn survey_of(
         pause: Pause::of(&own).state,
         now,
     };
+
+    // The runs' own lineage decides this, so that the tool and the runs agree on which shards are finished.
     let lineage = Lineage::default().with_listing(listed, Instant::now(), Instant::now(), &survey);
     let marks = Marks::new(&lineage, &survey, None);
     survey.presumed_done = marks.presumed_done().map(ToString::to_string).collect();
     Ok(survey)
+}
+
+/// Compares the stream that the rows were written for with the one that has its name now (§same-stream).
+///
+/// # Errors
+/// If the rows belong to an unrelated stream, such as one in another region.
+fn find_recreation(
+    context: &StreamContext,
+    stored: &StreamRow,
+    description: &StreamDescription,
+) -> Result<Option<Recreation>, ToolError> {
+    // If a service omits the ARN or the creation time, the SDK fills in "" or 0, and older releases stored those.
+    // Compared with a real value, they would make the same stream look like another, so they count as unknown.
+    let stored = without_placeholders(stored.clone());
+    let current = without_placeholders(StreamRow {
+        arn: Some(description.arn.clone()),
+        created_at: description.created_at,
+        ..StreamRow::default()
+    });
+
+    // Each stream of a table has its own ARN. A recreated Kinesis stream keeps its ARN, and only its time differs.
+    let is_of_same_table =
+        |old: &String| context.stream.predecessor(old, &description.arn).is_some();
+    let old_arn = stored.arn.clone().filter(is_of_same_table);
+    if let (Some(stored), Some(current)) = (&stored.arn, &current.arn)
+        && stored != current
+        && old_arn.is_none()
+    {
+        return Err(ToolError::new(Exit::Refused, foreign_rows(&context.stream, stored, current)));
+    }
+
+    let times_differ =
+        stored.created_at.zip(current.created_at).is_some_and(|(old, new)| old != new);
+    if !times_differ && old_arn.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(Recreation {
+        old: stored.created_at.unwrap_or_default(),
+        new: current.created_at.unwrap_or_default(),
+        old_arn,
+    }))
 }
 
 /// The error of every command but the recovery.
@@ -174,17 +200,20 @@ impl Rows for Survey {
 
 impl Survey {
     /// Explains a stream that is disabled, with the remedy.
-    pub(crate) fn ending(&self, context: &StreamContext) -> Option<String> {
-        let remedy = match context.is_previous {
-            true => TO_NEW_STREAM.to_owned(),
-            false => disabled_remedy(&context.stream),
+    pub(crate) fn disabled_warning(&self, context: &StreamContext) -> Option<String> {
+        if !self.is_disabled {
+            return None;
+        }
+        let remedy = if context.is_previous {
+            TO_NEW_STREAM.to_owned()
+        } else {
+            disabled_remedy(&context.stream)
         };
-        // Until then, a reset would replay this stream.
+        // Until this stream is drained, a reset would replay it instead of moving to the new one.
         let first =
             if self.is_drained() { "" } else { "wait until they have read it all, and only then " };
         let key = &self.key;
-        self.is_disabled
-            .then(|| format!("stream {key} is DISABLED, and runs fail at its end: {first}{remedy}"))
+        Some(format!("stream {key} is DISABLED, and runs fail at its end: {first}{remedy}"))
     }
 
     pub(super) fn is_drained(&self) -> bool {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::edits::Place;
 use super::moves::Move;
-use super::retry::{TRIES, retry};
+use super::retry::{MAX_ATTEMPTS, retry};
 use super::survey::Survey;
 use super::{StreamContext, ToolError};
 use crate::lease::extras::{ExtraChange, FullRow};
@@ -72,11 +72,14 @@ impl Survey {
     /// it; then only the rows show that windows are on.
     pub(crate) fn split_window_warning(&self, moves: &[Move], length: Duration) -> Option<String> {
         let is_on = !length.is_zero() || self.shards.keys().any(|id| self.window(id).is_some());
-        let splitting = moves.iter().filter(|planned| is_on && planned.splits_window(length));
-        let remedy = match splitting
-            .map(|planned| window_start(planned.to.time()?, length))
-            .min()?
-        {
+        if !is_on {
+            return None;
+        }
+        let splitting = moves.iter().filter(|planned| planned.splits_window(length));
+        // An unknown start sorts first, so a time is advised only if it suits every shard.
+        let earliest_start =
+            splitting.map(|planned| window_start(planned.to.time()?, length)).min()?;
+        let remedy = match earliest_start {
             Some(start) => format!("`leasehold reset --to {start}` computes it in full"),
             None => {
                 "reset to a multiple of LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS to compute it in full"
@@ -105,7 +108,7 @@ pub(crate) async fn remove_void_window(
     let key = context.shard_key(shard);
     let change = Change::default();
     let removal = ExtraChange { window: Edit::Remove, ..ExtraChange::default() };
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let is_void = |full: &FullRow| matches!(full.extras.window, RowWindow::Void(_));
         let Some(FullRow { row, .. }) = context.full_row(shard).await?.ok().filter(is_void) else {
             return Ok(true);

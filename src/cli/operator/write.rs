@@ -29,29 +29,41 @@ pub(super) async fn write_row_and_window(
 ) -> Result<Update<Row>, ToolError> {
     let key = context.shard_key(shard);
     let condition = Condition::unchanged(seen);
-    // An edit that ends the attempts sets a position. That also ends a block, and replaces the window.
-    let extras = match change.attempts {
-        Edit::Remove => {
-            let life = context.profile().finished_row_life;
-            let checkpoint = match &change.checkpoint {
-                Edit::Set(checkpoint) => Some(checkpoint),
-                _ => None,
-            };
-            let now = context.store.now();
-            let expires = row_expiry(life, checkpoint, now);
-            let reset = match (&change.start_at, &change.counter) {
-                (Edit::Set(start), &Edit::Set(counter)) if *start == Timestamp::default() => {
-                    Edit::Set(HorizonReset { at: now, counter })
-                }
-                _ => Edit::Remove,
-            };
-            ExtraChange { blocked: Edit::Remove, window, reset, expires, ..ExtraChange::default() }
-        }
-        _ => ExtraChange::default(),
+    // Every edit that sets a position removes the attempts, and no other does. The checkpoint would not tell, because
+    // a move within an aggregate leaves it.
+    let sets_position = matches!(change.attempts, Edit::Remove);
+    let extras = if sets_position {
+        extras_of_new_position(context, change, window)
+    } else {
+        ExtraChange::default()
     };
     let write = || rows::write(&*context.store, &key, &condition, change, &extras);
     Ok(match retry(write).await? {
         Update::Refused(Some(row)) if change.shown_by(&row) => Update::Applied(row),
         update => update,
     })
+}
+
+/// Ends a block, replaces the window, and lets the row expire only if the shard is now finished.
+fn extras_of_new_position(
+    context: &StreamContext,
+    change: &Change,
+    window: Edit<Positioned<StoredWindow>>,
+) -> ExtraChange {
+    let now = context.store.now();
+    let checkpoint = match &change.checkpoint {
+        Edit::Set(checkpoint) => Some(checkpoint),
+        _ => None,
+    };
+    let expires = row_expiry(context.profile().finished_row_life, checkpoint, now);
+
+    // A start at the oldest record has no time. Runs need that of the reset to tell whether wanted records have
+    // expired since (§gap-is-wanted).
+    let reset = match (&change.start_at, &change.counter) {
+        (Edit::Set(start), &Edit::Set(counter)) if *start == Timestamp::default() => {
+            Edit::Set(HorizonReset { at: now, counter })
+        }
+        _ => Edit::Remove,
+    };
+    ExtraChange { blocked: Edit::Remove, window, reset, expires, ..ExtraChange::default() }
 }

@@ -46,7 +46,9 @@ pub(in crate::cli) async fn finish(
     let table = session.table(&session.lease_table);
     let write = async {
         match &survey.recreated {
-            Some(recreation) => recreated::adopt(context, survey, &table, moves, recreation).await,
+            Some(recreation) => {
+                recreated::switch_to_new_stream(context, survey, &table, moves, recreation).await
+            }
             None => moves::apply(context, survey, moves).await,
         }
     };

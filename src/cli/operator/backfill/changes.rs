@@ -51,7 +51,7 @@ struct Images<'a> {
 }
 
 /// The keys of a change's item, and its value before the change.
-fn before(record: &Record) -> Result<(String, Option<&str>), ToolError> {
+fn keys_and_old_image(record: &Record) -> Result<(String, Option<&str>), ToolError> {
     let unusable = |why: &dyn std::fmt::Display| {
         ToolError::new(Exit::Failed, format!("cannot use the change {}: {why}", record.sequence))
     };
@@ -66,7 +66,7 @@ fn before(record: &Record) -> Result<(String, Option<&str>), ToolError> {
 }
 
 fn add(spool: &Spool, records: &[Record]) -> Result<(), ToolError> {
-    let changes = records.iter().map(before).collect::<Result<Vec<_>, _>>()?;
+    let changes = records.iter().map(keys_and_old_image).collect::<Result<Vec<_>, _>>()?;
     spool.add_changes(changes.iter().map(|(keys, image)| (keys.as_str(), *image)))
 }
 
@@ -86,6 +86,7 @@ pub(super) async fn undo(
         let spool = spool.clone();
         move |batch: Batch| {
             if let Err(error) = add(&lock(&spool), &batch) {
+                // The engine would retry a returned error, and neither a full disk nor a missing image passes.
                 lock(&failure).get_or_insert(error);
                 stop.cancel();
             }
@@ -106,7 +107,9 @@ pub(super) async fn undo(
     let unreadable = |why| ToolError::new(Exit::Failed, format!("cannot read the stream: {why}"));
     loop {
         let summary = broker.run(Run::lasting(RUN).stopped_by(stop.clone())).await;
-        lock(&failure).take().map_or(Ok(()), Err)?;
+        if let Some(error) = lock(&failure).take() {
+            return Err(error);
+        }
         match summary.map_err(|error| unreadable(error.to_string()))? {
             summary if summary.gaps > 0 => {
                 return Err(unreadable("changes have expired".to_owned()));

@@ -26,13 +26,13 @@ pub(crate) const RETRY_TIME: Duration = Duration::from_secs(300);
 
 /// Advances the count in each transaction, on the condition that it is as expected. A request whose reply was lost is
 /// therefore either seen in the count, or can no longer be applied.
-struct Count<'a> {
+struct CountJournal<'a> {
     context: &'a StreamContext,
     settings: &'a BackfillSettings,
     row: &'a mut BackfillRow,
 }
 
-impl Journal for Count<'_> {
+impl Journal for CountJournal<'_> {
     async fn commit(&mut self, records: &[Record], writes: &Writes) -> Result<Entered, ToolError> {
         let delivered = self.row.delivered + records.len() as u64;
         let mut new = self.row.with_delivered(delivered, self.settings.transaction_tables());
@@ -123,7 +123,7 @@ impl Backfill<'_> {
                 on_retry: &on_retry,
             };
             let mut count =
-                settings.transactions.is_on().then_some(Count { context, settings, row });
+                settings.transactions.is_on().then_some(CountJournal { context, settings, row });
             let Delivered { outcomes, halt } =
                 deliverer.deliver(origin, records, count.as_mut()).await;
             // Without transactions, nothing has counted them yet.

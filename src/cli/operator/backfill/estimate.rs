@@ -9,15 +9,17 @@ use super::table::TableDescription;
 /// The bytes that one unit of a consistent read covers.
 pub(super) const UNIT_BYTES: u64 = 4_096;
 
-/// The default rate for an on-demand table, and the default part of a table's capacity or maximum.
+/// The default rate for an on-demand table, and the default share of a table's capacity or maximum.
 const ON_DEMAND_UNITS: f64 = 1_000.0;
-const CAPACITY_PART: f64 = 0.25;
+const CAPACITY_SHARE: f64 = 0.25;
 
 /// The assumed time of one call of the handler with its commit.
 const BATCH_TIME: Duration = Duration::from_millis(100);
 
-/// The most that a call's records take in the spool, and the most that a transaction is assumed to cover.
+/// The most that a call's records take in the spool.
 pub(super) const BATCH_BYTES: u64 = 4 * 1024 * 1024;
+
+/// A transaction has up to 100 actions. The backfill's row takes one, and each item is assumed to take one.
 const TRANSACTION_ITEMS: usize = 99;
 
 /// The pause, and the confirmation that the stream has no further changes.
@@ -45,28 +47,37 @@ pub(crate) struct Estimate {
 }
 
 impl Estimate {
+    /// `units_per_second` is the operator's rate, if one is given. `margin` is that of the backfill's settings.
     pub(crate) fn of(
         table: &TableDescription,
         units_per_second: Option<f64>,
         batch_size: usize,
         margin: Duration,
     ) -> Self {
-        let part = |units: u64| units as f64 * CAPACITY_PART;
-        let on_demand = table.max_read_units.map_or(f64::MAX, part).min(ON_DEMAND_UNITS);
-        let default = table.read_capacity.map_or(on_demand, part);
-        let units_per_second = units_per_second.unwrap_or(default);
+        // The application needs the rest of the table's capacity.
+        let share_of = |units: u64| units as f64 * CAPACITY_SHARE;
+        let default_rate = match (table.read_capacity, table.max_read_units) {
+            (Some(provisioned), _) => share_of(provisioned),
+            (None, Some(maximum)) => share_of(maximum).min(ON_DEMAND_UNITS),
+            (None, None) => ON_DEMAND_UNITS,
+        };
+        let units_per_second = units_per_second.unwrap_or(default_rate);
         let read_units = table.bytes.div_ceil(UNIT_BYTES);
         let scan = Duration::try_from_secs_f64(read_units as f64 / units_per_second)
             .unwrap_or(Duration::MAX);
         let items_per_call = batch_size.clamp(1, TRANSACTION_ITEMS) as u64;
         let batches = table.items.div_ceil(items_per_call).max(table.bytes.div_ceil(BATCH_BYTES));
-        let delivery = time_of(batches);
+        let delivery = delivery_time(batches);
+
+        // The margin counts twice: the position lies that long before the scan, and the stream is read for that long
+        // after it. Changes age during both.
+        let overhead = 2 * margin + FIXED_TIME;
         Self {
             read_units,
             units_per_second,
             scan,
             delivery,
-            total: scan.saturating_add(delivery).saturating_add(2 * margin + FIXED_TIME),
+            total: scan.saturating_add(delivery).saturating_add(overhead),
             disk_bytes: table.bytes * SPOOL_FACTOR + table.items * SPOOL_ITEM_BYTES + DISK_RESERVE,
             items: table.items,
             items_per_call,
@@ -75,7 +86,7 @@ impl Estimate {
 
     /// The time of the delivery, if the table has at least so many `items`.
     pub(crate) fn delivery_of(&self, items: u64) -> Duration {
-        self.delivery.max(time_of(items.div_ceil(self.items_per_call)))
+        self.delivery.max(delivery_time(items.div_ceil(self.items_per_call)))
     }
 
     /// The time that is left once so many `items` are scanned.
@@ -92,7 +103,7 @@ impl Estimate {
     }
 }
 
-fn time_of(batches: u64) -> Duration {
+fn delivery_time(batches: u64) -> Duration {
     BATCH_TIME.saturating_mul(u32::try_from(batches).unwrap_or(u32::MAX))
 }
 
@@ -106,6 +117,7 @@ fn value_bytes(typed: &Value) -> u64 {
     const CONTAINER: u64 = 3;
     let Some((kind, value)) = typed.as_object().and_then(|it| it.iter().next()) else { return 0 };
     let scalar = |value: &Value| match (kind.as_str(), value.as_str().map(|it| it.len() as u64)) {
+        // DynamoDB stores two digits in a byte, and binary values without their base64.
         ("N" | "NS", Some(digits)) => digits.div_ceil(2) + 1,
         ("B" | "BS", Some(base64)) => base64 * 3 / 4,
         (_, length) => length.unwrap_or(1),

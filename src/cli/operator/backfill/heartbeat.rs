@@ -45,6 +45,7 @@ impl Backfill<'_> {
             result = &mut work => return result,
             error = checks => error,
         };
+        // The work is not dropped, so that a call in progress ends and its items are counted.
         job.stop.cancel();
         let _ = work.await;
         Err(error)
@@ -68,8 +69,11 @@ impl Backfill<'_> {
         }
         store::annotate(self.context, &row, &edits).await;
         self.require_pause(&row).await?;
+
+        let is_stalled = *delivered == Some(row.delivered);
+        *delivered = Some(row.delivered);
         // An operator who repairs the handler during its retries may empty the view too. A failed read proves nothing.
-        if delivered.replace(row.delivered) == Some(row.delivered)
+        if is_stalled
             && let Ok(Err(error)) = timeout(INTERVAL, self.require_written(&row)).await
             && error.exit == Exit::Refused
         {

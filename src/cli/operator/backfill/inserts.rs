@@ -25,6 +25,7 @@ impl Inserts {
             id: id.to_owned(),
             region: Value::from(stream_arn.split(':').nth(3).unwrap_or_default()).to_string(),
             view_type: Value::from(view_type).to_string(),
+            // Before the position, so that every change that follows is newer than its item's insert.
             second: (position - Duration::from_secs(1)).as_millis().div_euclid(1_000),
         }
     }

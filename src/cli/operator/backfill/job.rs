@@ -82,7 +82,7 @@ pub(crate) enum Step {
 pub(crate) struct Backfill<'a> {
     pub(crate) context: &'a StreamContext,
     pub(crate) tables: &'a dyn Tables,
-    /// For adopting a stream that was replaced.
+    /// For switching to the new stream of a table.
     pub(crate) lease_table: &'a RawTable,
     pub(crate) settings: &'a BackfillSettings,
     pub(crate) clock: SharedClock,
@@ -172,12 +172,12 @@ impl Backfill<'_> {
 
     /// Fails if runs could no longer deliver every change since the position.
     pub(super) fn require_time(&self, row: &BackfillRow) -> Result<(), ToolError> {
-        match row.position.filter(|_| self.time_left(row).is_zero()) {
-            None => Ok(()),
-            Some(position) => Err(start_over(&format!(
+        match row.position {
+            Some(position) if self.time_left(row).is_zero() => Err(start_over(&format!(
                 "the changes since {position} are about to expire, or to exceed the maximum record age, so the view \
                  could not become exact"
             ))),
+            _ => Ok(()),
         }
     }
 

@@ -100,7 +100,8 @@ impl Backfill<'_> {
         let id = format!("{:016x}", random::uuid().as_u64_pair().1);
         let spool = Spool::create(directory, &id, self.settings.filter_text.as_deref())?;
         let replaced = self.advance(row, row.successor(id.clone())).await;
-        spool::remove(directory, if replaced.is_ok() { &previous } else { &id });
+        let unused = if replaced.is_ok() { &previous } else { &id };
+        spool::remove(directory, unused);
         replaced.map(|()| spool)
     }
 

@@ -61,6 +61,7 @@ impl Backfill<'_> {
         let survey = self.release_shards(row).await?;
         // Before the move, so that a refused backfill can be abandoned without harm.
         self.require_empty_views().await?;
+        // A change's time is approximate. The margin keeps one that the scan misses from lying before the position.
         let position = survey.profile.arrival_at(survey.stream_time() - self.settings.margin);
         (self.on_notice)(Notice::Moving(position));
         let paused_at = Some(self.context.store.now());
@@ -132,6 +133,8 @@ impl Backfill<'_> {
             on_page: &on_page,
         };
         scan.run().await?;
+
+        // Without old images, the changes since the position cannot be undone.
         if settings.view_type != "NEW_AND_OLD_IMAGES" {
             return Ok(());
         }
@@ -141,6 +144,7 @@ impl Backfill<'_> {
             .pinned(&survey.description.arn)
             .unwrap_or_else(|| context.stream.clone());
         let now = retry(|| context.source.describe(&stream)).await?.server_time;
+        // A change that the scan has seen may carry a later time, and must be undone too.
         let end = now.unwrap_or_else(|| context.store.now()) + settings.margin + CLOCK_RESOLUTION;
         let times = row.position.unwrap_or_default()..end;
         changes::undo(context, stream, self.clock.clone(), times, spool.clone()).await
@@ -161,6 +165,7 @@ impl Backfill<'_> {
         for chunk in chunks {
             lock(spool).drop_superseded(&chunk)?;
             if let Some(filter) = &self.settings.filter {
+                // The ordinals depend on what the filter keeps, so it sees the same one for all items.
                 let keeps = |item: &Item| Ok(filter.keeps(&inserts.record(1, item)?));
                 lock(spool).retain(&chunk, keeps)?;
             }

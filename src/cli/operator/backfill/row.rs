@@ -120,9 +120,12 @@ impl BackfillRow {
 
     /// Since when the view lacks items or changes, which only a backfill that finishes supplies (§incomplete-is-shown).
     pub(crate) fn incomplete_since(&self) -> Option<Timestamp> {
+        if self.phase == Some(Phase::Finished) {
+            return None;
+        }
         // An older release neither sets the attribute nor removes it.
         let stored = self.incomplete.filter(|since| self.covered_to < Some(*since));
-        stored.or(self.paused_at).filter(|_| self.phase != Some(Phase::Finished))
+        stored.or(self.paused_at)
     }
 
     /// The row of a new backfill that takes this one's place.
@@ -201,6 +204,7 @@ impl BackfillRow {
             DELIVERED.edit(&Edit::Set(self.delivered)),
             COVERED_TO.edit(&exactly(self.covered_to)),
             Self::heartbeat_annotation(self.heartbeat),
+            // DynamoDB rejects an empty set.
             WRITTEN.edit(&exactly(Some(self.written.clone()).filter(|it| !it.is_empty()))),
             WRITTEN_TO.edit(&exactly(Some(self.written_to).filter(|count| *count > 0))),
             TABLES.edit(&exactly(self.tables.clone().filter(|it| !it.is_empty()))),

@@ -64,6 +64,7 @@ impl Scan<'_> {
             let sent = Instant::now();
             let ScanPage { items, next, units } = self.page(&request).await?;
             let bytes: u64 = items.iter().map(item_bytes).sum();
+            // An emulator may report no consumed capacity, which must not lift the rate.
             let units = units.filter(|units| *units > 0.0);
             let units = units.unwrap_or(bytes.div_ceil(UNIT_BYTES).max(1) as f64);
             due.set(due.get().max(sent) + Duration::from_secs_f64(units / self.units_per_second));

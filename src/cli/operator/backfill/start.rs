@@ -37,6 +37,7 @@ impl Backfill<'_> {
         let restarts = self.settings.restarts;
         let new = Course::New { discarded: None };
         if !row.is_unfinished() {
+            // A backfill that is finished and still has its pause was interrupted just before it resumed the stream.
             let is_finished = row.phase == Some(Phase::Finished);
             if restarts || !is_finished || !self.editor(row).owns_pause().await? {
                 return Ok(new);
@@ -54,6 +55,7 @@ impl Backfill<'_> {
         match (row.phase, spool) {
             _ if restarts || row.position.is_none() => Ok(new),
             (Some(Phase::Preparing), Ok(spool)) => self.continue_scan(row, spool).await,
+            // Nothing is delivered yet, so starting afresh counts no item twice.
             (Some(Phase::Preparing), Err(why)) => Ok(Course::New { discarded: Some(why) }),
             (_, Ok(spool)) => self.continue_delivery(row, spool).await,
             (_, Err(why)) => Err(refusal(format!(
@@ -112,6 +114,7 @@ impl Backfill<'_> {
     }
 
     fn require_same_filter(&self, spool: &Spool) -> Result<(), ToolError> {
+        // Parsed, so that other spacing is no change.
         let parsed = |text: &Option<String>| text.as_deref().map(|it| Filter::parse(it).ok());
         match spool.origin() {
             Some(origin) if parsed(&origin.filter) != parsed(&self.settings.filter_text) => {

@@ -1,7 +1,7 @@
 //! The tool's reads and writes of a stream's backfill row, which other commands respect (§backfill-once).
 
 use super::row::{BACKFILL_ROW, BackfillRow, Phase};
-use crate::cli::operator::retry::{TRIES, retry};
+use crate::cli::operator::retry::{MAX_ATTEMPTS, retry};
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::lease::{Annotation, Change, LeaseKey, Update, rows};
 
@@ -62,7 +62,7 @@ pub(crate) async fn require_no_backfill(context: &StreamContext) -> Result<Backf
 
 /// Ends an unfinished backfill, so that none of its transactions commits any more. Returns its row, if there was one.
 pub(crate) async fn abandon(context: &StreamContext) -> Result<Option<BackfillRow>, ToolError> {
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let row = read_row(context).await?;
         if !row.is_unfinished() {
             return Ok(None);

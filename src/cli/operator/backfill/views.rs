@@ -36,7 +36,10 @@ impl Backfill<'_> {
 
     pub(super) async fn require_empty_views(&self) -> Result<(), ToolError> {
         let settings = self.settings;
-        for view in settings.views.iter().filter(|_| !settings.accepts_filled_views) {
+        if settings.accepts_filled_views {
+            return Ok(());
+        }
+        for view in &settings.views {
             if self.tables.view_has_items(view).await? {
                 return Err(refusal(filled_view(view, settings.restarts)));
             }
@@ -72,6 +75,7 @@ impl Backfill<'_> {
 
         let views = &self.settings.views;
         if !row.knows_written() {
+            // The handler may never write to some of the views, so only the emptiness of all shows a loss.
             let empty = self.empty_among(views).await?;
             return match empty.first() {
                 Some(table) if empty.len() == views.len() => Err(emptied(table)),
@@ -122,8 +126,8 @@ fn emptied(table: &str) -> ToolError {
 }
 
 fn list(tables: &BTreeSet<String>) -> String {
-    match tables.is_empty() {
-        true => "none".to_owned(),
-        false => Vec::from_iter(tables.iter().map(String::as_str)).join(","),
+    if tables.is_empty() {
+        return "none".to_owned();
     }
+    Vec::from_iter(tables.iter().map(String::as_str)).join(",")
 }

@@ -215,9 +215,10 @@ impl<J: Journal> Host for ToolHost<'_, J> {
     }
 
     async fn abandon(&mut self, _: &mut Work, (): (), _: Unfinished<'_>) -> Halt {
-        match self.origin.stop.is_cancelled() {
-            true => Halt::Interrupted,
-            false => failed("the handler did not start"),
+        if self.origin.stop.is_cancelled() {
+            Halt::Interrupted
+        } else {
+            failed("the handler did not start")
         }
     }
 
@@ -257,8 +258,10 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         let OnFailure::KeepGoing(keep_going) = self.settings.on_failure else {
             return Err(Halt::Failed(problem));
         };
-        let keys = work.records().iter().filter_map(|record| record.partition_key.clone());
-        self.failures.held_keys.extend(keys.filter(|_| keep_going.holds_keys));
+        if keep_going.holds_keys {
+            let keys = work.records().iter().filter_map(|record| record.partition_key.clone());
+            self.failures.held_keys.extend(keys);
+        }
         self.failures.in_a_row += work.records().len();
         self.decide(work, work.records().len(), Outcome::Failed(problem.text().into()));
         if self.failures.in_a_row < keep_going.max_failures {

@@ -43,7 +43,7 @@ impl FailureStore for FailureBucket {
         for key in objects.filter_map(|object| object.key).collect::<Vec<_>>() {
             list.check_interrupt()?;
             // An archived object cannot be read, and must not block all others for good.
-            if !list.skips(&key) {
+            if !list.take_skip(&key) {
                 let body = self
                     .body(&key)
                     .await
@@ -77,6 +77,7 @@ impl FailureStore for FailureBucket {
 
     async fn keep(&mut self, remainder: &Remainder) -> Result<bool, ToolError> {
         let Remainder { batch, receipt, has_failed, is_whole, .. } = remainder;
+        // The object stays as it is if a copy would be the same, or if its receipt already shows what is left.
         if *is_whole || !has_failed {
             return Ok(false);
         }

@@ -163,8 +163,9 @@ impl FailureDocument {
     pub(super) fn into_line(mut self, complete: Option<Self>) -> String {
         if let Some(mut complete) = complete {
             self.json["payload"] = complete.json["payload"].take();
-            let extension = self.json["leasehold"].as_object_mut();
-            extension.and_then(|extension| extension.remove("payloadOmitted"));
+            if let Some(fields) = self.json["leasehold"].as_object_mut() {
+                fields.remove("payloadOmitted");
+            }
         }
         self.json.to_string()
     }
@@ -187,15 +188,19 @@ impl FailureDocument {
         Ok(())
     }
 
-    /// Turns a document of the mapping into one of this namespace, which has room for marks.
-    pub(super) fn adopt(&mut self, namespace: Option<&str>) {
+    /// Adds the `leasehold` object, which lists dropped records, to a document of Lambda's event source mapping. With
+    /// that object a document belongs to one namespace only, so it must name this one.
+    pub(super) fn ensure_leasehold_fields(&mut self, namespace: Option<&str>) {
         if !self.json["leasehold"].is_object() {
-            self.json["leasehold"] = namespace.map_or(json!({}), |it| json!({ "namespace": it }));
+            self.json["leasehold"] = match namespace {
+                Some(namespace) => json!({ "namespace": namespace }),
+                None => json!({}),
+            };
             self.batch.is_of_mapping = false;
         }
     }
 
-    /// The document must be [adopted](Self::adopt).
+    /// Call [`Self::ensure_leasehold_fields`] first.
     pub(super) fn mark_dropped(&mut self, record: &Record) {
         self.batch.dropped.insert(stored_id(record));
         self.json["leasehold"]["dropped"] = json!(self.batch.dropped);

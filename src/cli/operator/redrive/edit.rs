@@ -158,7 +158,7 @@ impl Redrive<'_> {
 
     /// `None` if the document's records cannot be read or written.
     fn edited(&self, mut document: FailureDocument, edits: &[Edit<'_>]) -> Option<FailureDocument> {
-        document.adopt(self.list.namespace.as_deref());
+        document.ensure_leasehold_fields(self.list.namespace.as_deref());
         let stored = document.records()?;
         let mut records = stored.clone();
         for record in &mut records {

@@ -21,14 +21,21 @@ pub(super) struct FailureFile {
     spool: Spool,
     /// The batches that are not handled yet, by id, which is the line number.
     lines: HashMap<String, Spooled>,
-    /// The file for the records that fail, and whether it has any.
-    kept: Option<(NewFile, bool)>,
+    /// The file for the records that fail.
+    kept: Option<NewFile>,
+    has_kept_records: bool,
 }
 
 impl FailureFile {
     pub(super) fn new(path: PathBuf, kept: Option<PathBuf>) -> Result<Self, ToolError> {
-        let kept = kept.as_deref().map(NewFile::create).transpose()?.map(|file| (file, false));
-        Ok(Self { path, spool: Spool::new()?, lines: HashMap::new(), kept })
+        let kept = kept.as_deref().map(NewFile::create).transpose()?;
+        Ok(Self {
+            path,
+            spool: Spool::new()?,
+            lines: HashMap::new(),
+            kept,
+            has_kept_records: false,
+        })
     }
 }
 
@@ -47,10 +54,11 @@ impl FailureStore for FailureFile {
                 length if length > LARGEST_DOCUMENT => {
                     return Err(too_large(&format!("line {id} of {path:?}")));
                 }
-                _ if line.trim_ascii().is_empty() || list.skips(&id) => {}
+                _ if line.trim_ascii().is_empty() || list.take_skip(&id) => {}
                 _ if list.offer(&id, &line) => {
                     self.lines.insert(id, self.spool.push(&line)?);
                 }
+                // A valid document that is not selected.
                 _ if FailureDocument::parse(&line).is_some() => {}
                 _ => {
                     let text = format!(
@@ -78,10 +86,11 @@ impl FailureStore for FailureFile {
     }
 
     async fn keep(&mut self, remainder: &Remainder) -> Result<bool, ToolError> {
-        let Some((file, is_used)) = self.kept.as_mut().filter(|_| remainder.has_failed) else {
+        let Some(file) = &mut self.kept else { return Ok(false) };
+        if !remainder.has_failed {
             return Ok(false);
-        };
-        *is_used = true;
+        }
+        self.has_kept_records = true;
         let mut lines = documents(&remainder.batch, remainder.receipt.as_ref());
         lines.try_for_each(|line| file.write_line(&line?)).map(|()| true)
     }
@@ -93,7 +102,10 @@ impl FailureStore for FailureFile {
 
     /// If records were kept, their file also gets every batch that was not handled, so that it has all that is left.
     async fn close(&mut self) -> Result<(), ToolError> {
-        let Some((mut file, true)) = self.kept.take() else { return Ok(()) };
+        let Some(mut file) = self.kept.take() else { return Ok(()) };
+        if !self.has_kept_records {
+            return Ok(());
+        }
         let mut left: Vec<_> = self.lines.drain().collect();
         left.sort_by_key(|(id, _)| id.parse::<u64>().ok());
         for (_, line) in left {

@@ -93,6 +93,8 @@ impl Handling {
             stop: &list.stop,
             on_retry: &|_| {},
         };
+
+        // Another redrive or a rewind may change the ledger meanwhile. The open records are then chosen again.
         let halt = loop {
             entries = choose(entries, ledger.as_mut(), choice);
             let is_open = |entry: &&mut StoredRecord| entry.outcome == RecordOutcome::Open;
@@ -111,10 +113,15 @@ impl Handling {
             ledger.write_off_dropped(&Vec::from_iter(dropped.cloned())).await?;
         }
         let has_delivered = entries.iter().any(|entry| entry.outcome == RecordOutcome::Delivered);
-        settings.output.as_deref().filter(|_| has_delivered).map_or(Ok(()), sync)?;
+        if has_delivered && let Some(output) = &settings.output {
+            // The caller deletes the batch next.
+            sync(output)?;
+        }
+
         let all = entries.len();
         let mut batch = BatchOutcome::of(stored);
         for StoredRecord { item, outcome } in entries {
+            // A record that was never tried says nothing about its copies, which may have receipts of their own.
             let decides_copies = match outcome {
                 RecordOutcome::Delivered => true,
                 RecordOutcome::Open
@@ -177,8 +184,12 @@ fn choose(
         entries.iter_mut().filter(|it| it.outcome == RecordOutcome::Open)
     {
         let is_in_doubt = ledger.as_ref().is_some_and(|it| it.is_in_doubt(&item.record));
-        let earlier = seen.get(&RecordIdentity::of(&item.record));
-        let earlier = earlier.filter(|_| drops_copies || is_in_doubt);
+        // A record that its receipt shows as owed is delivered even if this redrive has had a copy of it.
+        let earlier = if drops_copies || is_in_doubt {
+            seen.get(&RecordIdentity::of(&item.record))
+        } else {
+            None
+        };
         *outcome = match (ledger.as_ref().map(|ledger| ledger.verdict(&item.record)), earlier) {
             (Some(Verdict::Applied | Verdict::Superseded), _)
             | (_, Some(RecordOutcome::Delivered | RecordOutcome::Repeated)) => {

@@ -1,12 +1,10 @@
 //! Applies each record of one stored batch at most once, by its receipt (§redrive-once).
 //!
-//! A *run* of the stream's reader stores a batch that it gives up as a *document*. The batch's *receipt*, a row in the
-//! lease table, is *issued* when the checkpoint passes the batch. A redrive *marks* each record in the receipt, in the
-//! transaction that applies its writes. The unmarked records of an issued receipt are *owed*.
+//! A redrive marks each record in the receipt, in the transaction that applies its writes. The unmarked records of an
+//! issued receipt are owed.
 //!
-//! A record is *in doubt* if a run may have applied it: its receipt was never issued, or a later *rewind* (a move of
-//! the shard to an earlier position) replays it. If a run gave it up again, it has a later *copy* with another receipt.
-//! A *redrive* passes stored batches to the handler again, and a *backfill* passes it a DynamoDB table's current items.
+//! A record is in doubt if a run may have applied it: its receipt was never issued, or a later rewind replays it. If a
+//! run gave it up again, it has a later copy with another receipt.
 
 use std::collections::BTreeMap;
 

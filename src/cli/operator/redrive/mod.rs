@@ -97,6 +97,7 @@ impl<'a> Redrive<'a> {
         &mut self,
         handling: &mut Handling,
     ) -> Result<Option<BatchOutcome>, ToolError> {
+        // A FIFO queue shows a shard's later batches only now, and they must come before those of its children.
         if let Some(shard) = self.shard.as_ref().filter(|shard| !self.list.has(shard)) {
             self.store.collect_more(&mut self.list, shard).await?;
         }
@@ -123,6 +124,7 @@ impl<'a> Redrive<'a> {
         let (document, records) = match loaded {
             Ok(loaded) => loaded,
             Err(error) if error.exit == Exit::NotFound && handling.keeps_going() => {
+                // This batch stays, so the handled ones that it overlaps must stay too.
                 self.overlapped.clear();
                 return Ok(Some(BatchOutcome::unreadable(batch, error)));
             }
@@ -166,6 +168,7 @@ impl<'a> Redrive<'a> {
             self.overlapped = handled;
             return Ok(());
         }
+        // Newest first: after an interruption, no batch is left without the earlier ones whose marks it depends on.
         for id in handled.iter().rev() {
             self.store.delete(id).await.map_err(repeats)?;
         }
@@ -173,7 +176,9 @@ impl<'a> Redrive<'a> {
     }
 
     fn remainder(&self, document: &FailureDocument, outcome: &BatchOutcome) -> Option<Remainder> {
-        let first = outcome.kept.iter().min_by_key(|kept| !kept.because.is_failure())?;
+        // A failure takes precedence over a doubt, because its error goes into the new document.
+        let first_failure = outcome.kept.iter().find(|kept| kept.because.is_failure());
+        let first = first_failure.or(outcome.kept.first())?;
         let records = outcome.kept.iter().flat_map(|kept| kept.records.iter().cloned()).collect();
         let mut batch = self.copy(document, records);
         if let KeptBecause::Failed(error) = &first.because {

@@ -74,21 +74,24 @@ impl BatchOutcome {
     }
 
     pub(crate) fn kept_records(&self) -> usize {
-        let unreadable = self.unreadable.as_ref().map_or(0, |_| self.batch.records);
+        let unreadable = if self.unreadable.is_some() { self.batch.records } else { 0 };
         unreadable + self.kept.iter().map(|kept| kept.records.len()).sum::<usize>()
     }
 
     pub(super) fn add(&mut self, record: Record, outcome: RecordOutcome) {
-        let because = match outcome {
-            RecordOutcome::Delivered => return self.delivered += 1,
-            RecordOutcome::Repeated => return self.repeated += 1,
+        match outcome {
+            RecordOutcome::Delivered => self.delivered += 1,
+            RecordOutcome::Repeated => self.repeated += 1,
             RecordOutcome::Deleted => {
                 self.deleted += 1;
-                return self.repeated += 1;
+                self.repeated += 1;
             }
-            RecordOutcome::Open => KeptBecause::NotReached,
-            RecordOutcome::Kept(because) => because,
-        };
+            RecordOutcome::Open => self.keep(record, KeptBecause::NotReached),
+            RecordOutcome::Kept(because) => self.keep(record, because),
+        }
+    }
+
+    fn keep(&mut self, record: Record, because: KeptBecause) {
         match self.kept.last_mut().filter(|last| last.because == because) {
             Some(last) => last.records.push(record),
             None => self.kept.push(Kept { records: vec![record], because }),

@@ -41,7 +41,7 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(2);
 
 /// A message that was received and not deleted.
 struct InFlight {
-    receipt: String,
+    receipt_handle: String,
     /// Empty unless it is to be handled.
     body: Spooled,
 }
@@ -115,22 +115,26 @@ impl FailureQueue {
         for message in answer.messages() {
             let is_new = self.hold(message, list)?;
             let batch = || FailureDocument::parse(message.body()?.as_bytes());
-            new += usize::from(is_new || (self.arn.is_fifo() && batch().is_some()));
+            if is_new || (self.arn.is_fifo() && batch().is_some()) {
+                new += 1;
+            }
         }
         Ok(new)
     }
 
+    /// Notes a received message, and offers it to `list`. Returns whether it is new, and from before this redrive.
     fn hold(&mut self, message: &Message, list: &mut Worklist) -> Result<bool, ToolError> {
-        let Some((id, receipt)) = message.message_id().zip(message.receipt_handle.clone()) else {
+        let Some((id, receipt_handle)) = message.message_id().zip(message.receipt_handle.clone())
+        else {
             return Ok(false);
         };
         if let Some(known) = self.in_flight.get_mut(id) {
-            // Only the newest receipt deletes it.
-            known.receipt = receipt;
+            // Only the newest handle deletes it.
+            known.receipt_handle = receipt_handle;
             return Ok(false);
         }
         let bytes = message.body().unwrap_or_default().as_bytes();
-        let known = InFlight { receipt, body: Spooled::default() };
+        let known = InFlight { receipt_handle, body: Spooled::default() };
         let known = self.in_flight.entry(id.to_owned()).or_insert(known);
         let sent = message
             .attributes()
@@ -142,7 +146,7 @@ impl FailureQueue {
             list.left += 1;
             return Ok(false);
         }
-        if !list.skips(id) && list.offer(id, bytes) {
+        if !list.take_skip(id) && list.offer(id, bytes) {
             known.body = self.bodies.push(bytes)?;
         }
         Ok(true)
@@ -160,7 +164,8 @@ impl FailureQueue {
         let mut request = self.client.change_message_visibility_batch().queue_url(&self.url);
         for (index, message) in messages.iter().enumerate() {
             let entry = ChangeMessageVisibilityBatchRequestEntry::builder().id(index.to_string());
-            let entry = entry.receipt_handle(&message.receipt).visibility_timeout(seconds).build();
+            let entry =
+                entry.receipt_handle(&message.receipt_handle).visibility_timeout(seconds).build();
             request = request
                 .entries(entry.map_err(|error| ToolError::new(Exit::Failed, error.to_string()))?);
         }
@@ -210,7 +215,7 @@ impl FailureStore for FailureQueue {
 
     async fn body(&mut self, id: &str) -> Result<Vec<u8>, ToolError> {
         let message = self.message(id)?;
-        // Once it is visible again, somebody else may have it, and this receipt may not delete it.
+        // Once it is visible again, somebody else may have it, and this handle may not delete it.
         if self.hide(&[message], HIDDEN_FOR).await? > 0 {
             let text = format!(
                 "the messages of {} have become visible again: run the command again to go on",
@@ -234,6 +239,7 @@ impl FailureStore for FailureQueue {
         let queue = SqsDestination::of(&self.client, self.arn.clone());
         for document in queue.documents(batch, receipt.as_ref().map(ReceiptId::as_str)) {
             let document = document?;
+            // The new message would lose a payload that the old one has, and that the stream may no longer have.
             if document.payload_omitted && *has_payload {
                 return Ok(false);
             }
@@ -244,7 +250,7 @@ impl FailureStore for FailureQueue {
 
     async fn delete(&mut self, id: &str) -> Result<(), ToolError> {
         let request = self.client.delete_message().queue_url(&self.url);
-        let deleted = request.receipt_handle(&self.message(id)?.receipt).send().await;
+        let deleted = request.receipt_handle(&self.message(id)?.receipt_handle).send().await;
         deleted.map_err(|error| ToolError::of_call("sqs:DeleteMessage", &self.arn, &error))?;
         self.in_flight.remove(id);
         Ok(())

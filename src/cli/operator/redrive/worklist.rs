@@ -57,9 +57,11 @@ pub(crate) struct Worklist {
 
 impl Worklist {
     /// Whether a message or an object is to be skipped. Asked once for each, before it is read.
-    pub(super) fn skips(&mut self, id: &str) -> bool {
+    pub(super) fn take_skip(&mut self, id: &str) -> bool {
         let skips = self.selection.skip.remove(id);
-        self.left += usize::from(skips);
+        if skips {
+            self.left += 1;
+        }
         skips
     }
 

@@ -312,7 +312,9 @@ impl Spool {
         let mut excluded = Vec::new();
         for found in self.checked(statement.query_map([chunk.start(), chunk.end()], read_item))? {
             let (row, item) = self.checked(found)?;
-            excluded.extend((!keeps(&item)?).then_some(row));
+            if !keeps(&item)? {
+                excluded.push(row);
+            }
         }
         self.write(|database| {
             let sql = "UPDATE items SET is_changed = 2, image = NULL WHERE rowid = ?";
@@ -348,6 +350,7 @@ impl Spool {
         max_bytes: u64,
     ) -> Result<Vec<Item>, ToolError> {
         let after = match self.cursor {
+            // An OFFSET passes all earlier rows, so it is used only when a read does not continue the last one.
             (passed, row) if passed == skipped => row,
             _ if skipped == 0 => 0,
             _ => {
