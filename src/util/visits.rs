@@ -8,6 +8,12 @@ pub(crate) fn visit() {
     tests::VISITS.set(tests::VISITS.get() + 1);
 }
 
+/// The visits on this thread since the last call.
+#[cfg(all(test, feature = "cli"))]
+pub(crate) fn take_visits() -> usize {
+    tests::VISITS.take()
+}
+
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;

@@ -61,5 +61,5 @@ pub(super) async fn run(session: &Session, arguments: ImportArguments) -> Result
         plan("The KCL application is stopped: no lease is being renewed.")?;
     }
     warnings.extend(consumer.warnings(&survey, &moves));
-    finish(session, &survey, &moves, &warnings, Consent { apply, yes }).await.map(drop)
+    finish(session, &survey, &moves, &[], &warnings, Consent { apply, yes }).await.map(drop)
 }

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args};
 
 use crate::cli::args::parse::{NamedRecord, position, record, shard};
-use crate::cli::operator::moves::Move;
-use crate::cli::operator::reset::ResetTo;
+use crate::cli::operator::reset::{ResetPlan, ResetTo};
 use crate::cli::operator::snapshot::{Snapshot, UnknownField};
 use crate::cli::operator::survey::{Recreation, Survey};
 use crate::cli::operator::{Exit, StreamContext, ToolError, effect, reset};
@@ -65,7 +64,8 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
     }
     let context = session.context()?;
     let snapshot = arguments.restore.as_deref().map(Snapshot::load).transpose()?;
-    let (survey, moves) = find_moves(context, &arguments, snapshot.as_ref()).await?;
+    let (survey, ResetPlan { moves, left_finished }) =
+        find_moves(context, &arguments, snapshot.as_ref()).await?;
     let assessment = effect::assess(context, &survey, moves);
     let assessed = with_progress("Looking for records that would be skipped", assessment).await;
     let (assessed, unmoved) = match arguments.rewind_only {
@@ -76,11 +76,16 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
     let owed_warning = owed::prepare_moves(context, &survey, &mut moves).await;
     let forward = if snapshot.is_some() { ForwardMove::CancelsReplay } else { ForwardMove::Skips };
     let changes_stream = survey.recreated.is_some() && context.stream.table().is_some();
-    let planned = Plan { moves, effects, unmoved, forward, changes_stream };
+    let planned = Plan { moves, effects, unmoved, left_finished, forward, changes_stream };
     planned.lines().iter().try_for_each(plan)?;
 
     let mut warnings = Vec::new();
-    let applied = if planned.moves.is_empty() {
+    let disabled_warning = survey.is_disabled.then(|| warnings::disabled(&context.stream));
+    // An interrupted reset of all shards may have written every row, and its repeat must still end the edit.
+    let ends_edit = survey.pause.is_editing() && arguments.shard.is_empty();
+    let applied = if planned.moves.is_empty() && !ends_edit {
+        warnings.extend(disabled_warning);
+        warnings.iter().for_each(warn);
         report("Nothing to rewind; nothing was changed.");
         None
     } else {
@@ -96,9 +101,9 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
         warnings.extend(consumer.warnings(&survey, &planned.moves));
         warnings.extend(owed_warning);
         warnings.extend(changes_stream.then(|| warnings::REPLACED.to_owned()));
-        warnings.extend(survey.is_disabled.then(|| warnings::disabled(&context.stream)));
+        warnings.extend(disabled_warning);
         let consent = Consent { apply: arguments.apply, yes: arguments.yes };
-        finish(session, &survey, &planned.moves, &warnings, consent).await?
+        finish(session, &survey, &planned.moves, &planned.left_finished, &warnings, consent).await?
     };
     if !arguments.json {
         return Ok(());
@@ -112,7 +117,7 @@ async fn find_moves(
     context: &StreamContext,
     arguments: &ResetArguments,
     snapshot: Option<&Snapshot>,
-) -> Result<(Survey, Vec<Move>), ToolError> {
+) -> Result<(Survey, ResetPlan), ToolError> {
     let ResetArguments { to, at, after, shard, .. } = arguments;
     let survey = match to.is_some() && shard.is_empty() {
         true => Survey::read_allowing_recreation(context).await?,
@@ -125,9 +130,10 @@ async fn find_moves(
         ))?;
     }
     if let Some(snapshot) = snapshot {
-        let moves = match shard.is_empty() {
-            true => snapshot.moves(&survey)?,
-            false => snapshot.moves_of(&survey, shard)?,
+        let moves = if shard.is_empty() {
+            snapshot.plan(&survey)?
+        } else {
+            snapshot.moves_of(&survey, shard)?.into()
         };
         for expired in snapshot.expired(&survey).filter(|_| shard.is_empty()) {
             warn(format!("{expired} cannot be restored: it is no longer in the stream"));

@@ -1,5 +1,7 @@
 //! Whether a planned move replays records or skips them, and the plan that only rewinds.
 
+use std::collections::BTreeSet;
+
 use futures_util::{StreamExt, stream};
 
 use super::backlog::{user_records, visit_backlog};
@@ -77,6 +79,8 @@ impl Survey {
     fn cannot_skip(&self, planned: &Move) -> bool {
         let is_safe = match (&planned.from, &planned.to) {
             (_, to) if *to == Place::HORIZON => true,
+            // A read of the backlog would begin at that time too, and so find nothing before the target.
+            (_, Place::From(time)) if Some(*time) <= self.idle_until(&planned.shard) => true,
             (Some(Place::After(old, _)), Place::After(new, _)) => new <= old,
             // Arrival times step back, so a record after the checkpoint may be older than the checkpointed one.
             (Some(Place::After(_, at)), Place::From(time)) => Some(*time + ARRIVAL_SKEW) <= *at,
@@ -102,6 +106,7 @@ impl Survey {
         &self,
         planned: AssessedMoves,
     ) -> Result<(AssessedMoves, Vec<String>), ToolError> {
+        let heirs = self.heirs(&planned);
         let mut moves = AssessedMoves::new();
         let mut unmoved = Vec::new();
         for (planned, effect) in planned {
@@ -110,7 +115,7 @@ impl Survey {
                 MoveEffect::Unknown(error) => {
                     return Err(error.and(format!("--rewind-only needs to read {shard}")));
                 }
-                MoveEffect::Skips { .. } if self.would_inherit(&shard, &moves) => {
+                MoveEffect::Skips { .. } if heirs.contains(&shard) => {
                     let stay = Move::new(self, &shard, Place::From(self.start_of(&shard)));
                     let stay = Move { partial: self.partial(&shard), ..stay };
                     let note = "keeps its start, instead of inheriting its parent's new one";
@@ -123,10 +128,21 @@ impl Survey {
         Ok((moves, unmoved))
     }
 
-    /// Whether a shard would start at the new time of a parent, and skip its records before that (§children-inherit).
-    fn would_inherit(&self, shard: &str, moves: &[(Move, MoveEffect)]) -> bool {
-        let is_parent = |planned: &Move| self.children(&planned.shard).any(|child| child == shard);
-        !self.has_own_position(shard) && moves.iter().any(|(planned, _)| is_parent(planned))
+    /// The shards that would start at the new time of an ancestor if they got no move, and skip their records before
+    /// that (§children-inherit).
+    fn heirs(&self, planned: &[(Move, MoveEffect)]) -> BTreeSet<String> {
+        let moved =
+            planned.iter().filter(|(_, effect)| !matches!(effect, MoveEffect::Skips { .. }));
+        let mut next: Vec<_> = moved.map(|(planned, _)| planned.shard.as_str()).collect();
+        let mut heirs = BTreeSet::new();
+        while let Some(parent) = next.pop() {
+            for child in self.children(parent) {
+                if !self.has_own_position(child) && heirs.insert(child.to_owned()) {
+                    next.push(child);
+                }
+            }
+        }
+        heirs
     }
 }
 

@@ -80,6 +80,18 @@ impl Survey {
         ancestors.iter().filter_map(|id| self.row(id)?.parked.clone()).flatten().collect()
     }
 
+    /// Fails if another command has reopened a shard that a plan leaves finished, and would so leave at that position.
+    fn require_finished(&self, shards: &[String]) -> Result<(), ToolError> {
+        let Some(shard) = shards.iter().find(|shard| !self.is_finished(shard)) else {
+            return Ok(());
+        };
+        let text = format!(
+            "{shard} of stream {} was reopened after this plan was made: try again",
+            self.key
+        );
+        Err(ToolError::new(Exit::Refused, text))
+    }
+
     /// Whether one conditional write is not enough. A run remembers for minutes that a shard is finished, and would
     /// read its children meanwhile; a pause makes it forget. An interrupted edit is completed during its pause.
     pub(crate) fn needs_pause(&self, moves: &[Move]) -> bool {
@@ -89,10 +101,12 @@ impl Survey {
 }
 
 /// Writes the new positions that were planned by this survey, and returns the state of the pause.
+/// `left_finished` are the shards that the plan covers without a move.
 pub(crate) async fn apply(
     context: &StreamContext,
     survey: &Survey,
     moves: &[Move],
+    left_finished: &[String],
 ) -> Result<PauseState, ToolError> {
     survey.allows(moves)?;
     if moves.iter().any(|planned| planned.to == Place::From(survey.latest())) {
@@ -113,6 +127,7 @@ pub(crate) async fn apply(
         }
     })?;
     let fresh = pause::quiesce(context, survey, &shards(moves), RELEASED_WITHIN).await;
+    let fresh = fresh.and_then(|fresh| fresh.require_finished(left_finished).map(|()| fresh));
     // Checked after the rows were read, so that any write of a later command fails this one's conditions.
     editor.require_pause().await.map_err(|error| match error.exit {
         Exit::Refused => error,
@@ -128,7 +143,8 @@ pub(crate) async fn apply(
         }
     }
     // The interrupted edit may have been of other shards too: only the operator knows.
-    let may_be_incomplete = was_interrupted && moves.len() < survey.shards.len();
+    let covers_all_shards = moves.len() + left_finished.len() >= survey.shards.len();
+    let may_be_incomplete = was_interrupted && !covers_all_shards;
     let end = |state: PauseState| {
         if may_be_incomplete { PauseState::Paused } else { state.editing(false) }
     };
@@ -140,10 +156,13 @@ pub(super) async fn write_all(
     survey: &Survey,
     moves: &[Move],
 ) -> Result<(), ToolError> {
-    // Finished shards first: a child's old row may be the only evidence that its parent is finished.
+    // Finished shards first, and of those the ones without a row: a descendant's old row is the only evidence that they
+    // are finished, and an interruption must not leave them without any.
     let (finished, others): (Vec<_>, Vec<_>) =
         moves.iter().partition(|planned| survey.is_finished(&planned.shard));
-    for moves in [finished, others] {
+    let (without_row, with_row): (Vec<_>, Vec<_>) =
+        finished.into_iter().partition(|planned| survey.row(&planned.shard).is_none());
+    for moves in [without_row, with_row, others] {
         let writes = stream::iter(moves).map(|planned| write_move(context, survey, planned));
         writes.buffered(SHARDS_AT_ONCE).try_collect::<()>().await?;
     }
@@ -162,7 +181,12 @@ async fn write_move(
     {
         receipts::log_rewind(context, shard, start.clone(), partial.clone(), &seen).await?;
     }
-    let change = reposition(&seen, to, partial.clone(), survey.keys_to_inherit(shard));
+    let inherited = match to {
+        // A run passes the keys on when it starts the shard, so its ancestors need not be searched.
+        Place::From(_) => BTreeSet::new(),
+        Place::After(..) | Place::End { .. } => survey.keys_to_inherit(shard),
+    };
+    let change = reposition(&seen, to, partial.clone(), inherited);
     let Update::Refused(row) = write_row(context, shard, &seen, &change).await? else {
         return Ok(());
     };

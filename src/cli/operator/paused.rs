@@ -75,7 +75,7 @@ impl PauseState {
         }
     }
 
-    pub(super) fn is_editing(self) -> bool {
+    pub(crate) fn is_editing(self) -> bool {
         matches!(self, Self::Editing | Self::EditingPaused)
     }
 

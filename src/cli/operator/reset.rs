@@ -7,10 +7,11 @@ use super::moves::Move;
 use super::seek::user_count;
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError, seek};
+use crate::lease::Row;
 use crate::lineage::Rows;
 use crate::record::SequenceNumber;
 use crate::record::position::Position;
-use crate::source::timing::CLOCK_RESOLUTION;
+use crate::source::timing::{ARRIVAL_SKEW, CLOCK_RESOLUTION};
 use crate::time::Timestamp;
 
 /// Where the operator wants reading to begin.
@@ -24,6 +25,22 @@ pub(crate) enum ResetTo {
     AfterUser(SequenceNumber, u64),
 }
 
+const STAYS_FINISHED: &str = "an ancestor that counts as finished, and stays so";
+
+/// The rows that a reset writes, and those that it need not write.
+#[derive(Debug)]
+pub(crate) struct ResetPlan {
+    pub(crate) moves: Vec<Move>,
+    /// The finished shards that a reset of all shards leaves alone, because they have nothing to replay.
+    pub(crate) left_finished: Vec<String>,
+}
+
+impl From<Vec<Move>> for ResetPlan {
+    fn from(moves: Vec<Move>) -> Self {
+        Self { moves, left_finished: Vec::new() }
+    }
+}
+
 impl Survey {
     /// A time after every record that had arrived when the stream was described. Kinesis reports whole seconds.
     pub(super) fn latest(&self) -> Timestamp {
@@ -33,6 +50,23 @@ impl Survey {
     /// Whether a shard starts at its own position, and not at one that it inherits from its parents.
     pub(super) fn has_own_position(&self, shard: &str) -> bool {
         self.row(shard).is_some_and(|row| row.checkpoint.is_some() || row.start_at.is_some())
+    }
+
+    /// The finished shards whose rows, or whose descendants' rows, prove that they have no record from `time` on.
+    fn finished_before(&self, time: Timestamp) -> BTreeSet<&str> {
+        // A finished shard's checkpointed record is its last, and any record of a descendant follows that one. Arrival
+        // times step back, so earlier records may be newer by up to the skew. A start time or a silence is no evidence,
+        // because it may lie before the shard was created.
+        let has_older_checkpoint = |shard: &&str| {
+            self.row(shard).and_then(Row::passed_at).is_some_and(|at| at + ARRIVAL_SKEW < time)
+        };
+        let witnesses = self.shards.keys().map(String::as_str).filter(has_older_checkpoint);
+        let mut shards = self.ancestors(witnesses.clone());
+        shards.extend(witnesses);
+
+        // A malformed row blocks its children, so the reset must still report it.
+        shards.retain(|shard| self.is_finished(shard) && self.editable(shard).is_ok());
+        shards
     }
 
     /// Fails if the listing lacks a shard that must still exist, which a move of all shards would miss.
@@ -74,7 +108,7 @@ pub(crate) async fn plan(
     survey: &Survey,
     shards: &[String],
     to: &ResetTo,
-) -> Result<Vec<Move>, ToolError> {
+) -> Result<ResetPlan, ToolError> {
     shards.iter().try_for_each(|shard| survey.shard(shard).map(drop))?;
     let (sequence, user, is_after) = match to {
         ResetTo::Position(position) => return to_position(survey, shards, *position),
@@ -109,25 +143,48 @@ pub(crate) async fn plan(
              user record N, counted from 0"
         ));
     }
-    with_ancestors(survey, vec![planned])
+    with_ancestors(survey, vec![planned]).map(ResetPlan::from)
 }
 
 fn to_position(
     survey: &Survey,
     shards: &[String],
     position: Position,
-) -> Result<Vec<Move>, ToolError> {
-    let place = Place::From(survey.time_of(position)?);
+) -> Result<ResetPlan, ToolError> {
+    let time = survey.time_of(position)?;
     if shards.is_empty() {
         let advice = "or name the shards with --shard";
         survey.require_complete_listing().map_err(|error| error.and(advice))?;
-        return Ok(survey.shards.keys().map(|id| Move::new(survey, id, place.clone())).collect());
+        return Ok(all_shards_to(survey, time));
     }
     let shards: BTreeSet<_> = shards.iter().collect();
-    confine_to_named(
-        survey,
-        shards.into_iter().map(|id| Move::new(survey, id, place.clone())).collect(),
-    )
+    let moves = shards.into_iter().map(|id| Move::new(survey, id, Place::From(time))).collect();
+    confine_to_named(survey, moves).map(ResetPlan::from)
+}
+
+/// Moves every shard to `time`, except those that were finished before it (§reset-spares-history).
+fn all_shards_to(survey: &Survey, time: Timestamp) -> ResetPlan {
+    let finished = survey.finished_before(time);
+
+    // A shard without a row is finished only while a descendant's row shows a start (§done-by-its-own-row), and a move
+    // erases that. So the youngest such shards get rows, which then vouch for their ancestors.
+    let vouches = |shard: &&str| survey.row(shard).is_none_or(Row::is_begun_by_us);
+    let vouched_for = survey.ancestors(finished.iter().copied().filter(vouches));
+
+    let mut moves = Vec::new();
+    let mut left_finished = Vec::new();
+    for shard in survey.shards.keys().map(String::as_str) {
+        if !finished.contains(shard) {
+            moves.push(Move::new(survey, shard, Place::From(time)));
+        } else if survey.row(shard).is_some() || vouched_for.contains(shard) {
+            left_finished.push(shard.to_owned());
+        } else {
+            // Any `since` shows a start, and with this one a child that inherits it skips nothing.
+            let end = Place::End { since: Some(Timestamp::default()) };
+            moves.push(Move::new(survey, shard, end).note(STAYS_FINISHED));
+        }
+    }
+    ResetPlan { moves, left_finished }
 }
 
 /// Completes the moves of some shards so that they affect no other shard, or refuses them.
@@ -189,7 +246,7 @@ fn with_ancestors(survey: &Survey, named: Vec<Move>) -> Result<Vec<Move>, ToolEr
     for ancestor in ancestors.difference(&shards).filter(|id| !survey.rows.contains_key(**id)) {
         if survey.is_finished(ancestor) {
             let end = Move::new(survey, ancestor, Place::End { since });
-            moves.push(end.note("an ancestor that counts as finished, and stays so"));
+            moves.push(end.note(STAYS_FINISHED));
         } else if above_checkpoints.contains(ancestor) {
             let text = format!(
                 "the ancestor {ancestor} in stream {} was never read, and a checkpoint below it would make it \

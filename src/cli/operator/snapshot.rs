@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::edits::Place;
 use super::files::{open_text, unreadable};
 use super::moves::Move;
-use super::reset::confine_to_named;
+use super::reset::{ResetPlan, confine_to_named};
 use super::survey::Survey;
 use super::{Exit, ToolError};
 use crate::lease::{Checkpoint, Partial};
@@ -150,6 +150,17 @@ impl Snapshot {
             None => Ok(Move::new(survey, shard, Place::HORIZON).note("not in the file")),
         };
         survey.shards.keys().map(restore).collect()
+    }
+
+    /// Restores all shards, except those that are finished just as they were (§reset-spares-history).
+    pub(crate) fn plan(&self, survey: &Survey) -> Result<ResetPlan, ToolError> {
+        let is_still_finished = |planned: &Move| {
+            matches!(planned.to, Place::End { .. }) && planned.from.as_ref() == Some(&planned.to)
+        };
+        let (finished, moves): (Vec<_>, _) =
+            self.moves(survey)?.into_iter().partition(is_still_finished);
+        let left_finished = finished.into_iter().map(|planned| planned.shard).collect();
+        Ok(ResetPlan { moves, left_finished })
     }
 
     /// The moves that restore only these shards.

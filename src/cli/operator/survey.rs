@@ -1,6 +1,7 @@
 //! A stream's shards and their rows at one moment, on which every command bases its decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tokio::time::Instant;
 
@@ -15,6 +16,7 @@ use crate::lease::{LeaseKey, Row, StreamRow};
 use crate::lineage::{Lineage, MIN_RETENTION, Marks, Rows};
 use crate::source::{Shard, SourceProfile, StreamDescription};
 use crate::time::Timestamp;
+use crate::util::visits::visit;
 
 /// How many holders an error names.
 const HOLDERS_NAMED: usize = 3;
@@ -42,6 +44,8 @@ pub(crate) struct Survey {
     pub(crate) is_disabled: bool,
     /// The listed shards by id. Kinesis numbers them as it creates them, so parents come before their children.
     pub(super) shards: BTreeMap<String, Shard>,
+    /// The same shards, with an index of their children.
+    lineage: Arc<Lineage>,
     /// The rows of these shards, and of their parents that are no longer listed.
     pub(super) rows: RowsByShard,
     /// The attributes of the valid rows that [`Row`] lacks.
@@ -119,6 +123,7 @@ async fn survey_of(
         extras,
         recreated,
         shards: listed.iter().map(|shard| (shard.id.clone(), shard.clone())).collect(),
+        lineage: Arc::default(),
         presumed_done: BTreeSet::new(),
         opened_at: own.row.opened_at,
         consumption: Consumption::of(&own.attributes),
@@ -130,6 +135,7 @@ async fn survey_of(
     let lineage = Lineage::default().with_listing(listed, Instant::now(), Instant::now(), &survey);
     let marks = Marks::new(&lineage, &survey, None);
     survey.presumed_done = marks.presumed_done().map(ToString::to_string).collect();
+    survey.lineage = Arc::new(lineage);
     Ok(survey)
 }
 
@@ -259,9 +265,9 @@ impl Survey {
         Ok(self.rows.get(shard).cloned().transpose()?.unwrap_or_default())
     }
 
-    pub(super) fn children<'a>(&'a self, id: &'a str) -> impl Iterator<Item = &'a str> {
-        let is_child = move |shard: &&Shard| shard.parents().any(|parent| parent == id);
-        self.shards.values().filter(is_child).map(|shard| shard.id.as_str())
+    pub(super) fn children(&self, id: &str) -> impl Iterator<Item = &str> {
+        visit();
+        self.lineage.children(id)
     }
 
     /// The listed shards that these descend from.

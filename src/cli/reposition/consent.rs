@@ -22,6 +22,7 @@ pub(in crate::cli) async fn finish(
     session: &Session,
     survey: &Survey,
     moves: &[Move],
+    left_finished: &[String],
     warnings: &[String],
     consent: Consent,
 ) -> Result<Option<PauseState>, ToolError> {
@@ -49,7 +50,7 @@ pub(in crate::cli) async fn finish(
             Some(recreation) => {
                 recreated::switch_to_new_stream(context, survey, &table, moves, recreation).await
             }
-            None => moves::apply(context, survey, moves).await,
+            None => moves::apply(context, survey, moves, left_finished).await,
         }
     };
     let state = with_progress(format!("Moving {shards}"), write).await?;

@@ -59,6 +59,8 @@ pub(in crate::cli) struct Plan {
     pub(in crate::cli) effects: Vec<MoveEffect>,
     /// The shards that `--rewind-only` leaves in place.
     pub(in crate::cli) unmoved: Vec<String>,
+    /// The finished shards that have nothing to replay.
+    pub(in crate::cli) left_finished: Vec<String>,
     pub(in crate::cli) forward: ForwardMove,
     /// Whether the moves lead to a table's new stream, past the time in which it had none.
     pub(in crate::cli) changes_stream: bool,
@@ -85,6 +87,10 @@ impl Plan {
         let stays =
             |shard| format!("{shard}  stays: it has unhandled records before that position");
         lines.extend(self.unmoved.iter().map(stays));
+        if !self.left_finished.is_empty() {
+            let shards = count(self.left_finished.len(), "shard");
+            lines.push(format!("Left finished: {shards} with nothing to replay."));
+        }
         lines
     }
 
@@ -136,6 +142,7 @@ impl Plan {
             "paused": !matches!(applied.unwrap_or(survey.pause), PauseState::Running),
             "shards": Vec::from_iter(shards),
             "unmoved": self.unmoved,
+            "left_finished": self.left_finished,
             "warnings": Vec::from_iter(warnings.iter().map(|text| with_typed_options(text))),
         })
     }

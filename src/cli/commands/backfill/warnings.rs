@@ -104,8 +104,8 @@ async fn omissions(
     // The position is chosen only after the question and the pause, so it may pass even the newest change.
     let effects =
         match reset::plan(context, survey, &[], &ResetTo::Position(Position::Latest)).await {
-            Ok(moves) => {
-                let assessed = effect::assess(context, survey, moves).await;
+            Ok(plan) => {
+                let assessed = effect::assess(context, survey, plan.moves).await;
                 assessed.into_iter().map(|(_, effect)| effect).collect()
             }
             Err(error) => vec![MoveEffect::Unknown(error)],

@@ -9,7 +9,7 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{effect, moves, reset};
 use crate::record::Aggregate;
 
-fn at(time: Timestamp) -> ResetTo {
+pub(super) fn at(time: Timestamp) -> ResetTo {
     ResetTo::Position(Position::AtTimestamp(time))
 }
 
@@ -18,13 +18,17 @@ fn skips(records: usize) -> MoveEffect {
 }
 
 impl Site {
-    async fn assessed(&self, shards: &[String], to: &ResetTo) -> Vec<(Move, MoveEffect)> {
+    pub(super) async fn assessed(
+        &self,
+        shards: &[String],
+        to: &ResetTo,
+    ) -> Vec<(Move, MoveEffect)> {
         let survey = self.survey().await;
-        let moves = reset::plan(&self.context, &survey, shards, to).await.unwrap();
+        let moves = reset::plan(&self.context, &survey, shards, to).await.unwrap().moves;
         effect::assess(&self.context, &survey, moves).await
     }
 
-    async fn effects(&self, shards: &[String], to: ResetTo) -> Vec<MoveEffect> {
+    pub(super) async fn effects(&self, shards: &[String], to: ResetTo) -> Vec<MoveEffect> {
         self.assessed(shards, &to).await.into_iter().map(|(_, effect)| effect).collect()
     }
 
@@ -33,7 +37,7 @@ impl Site {
         let survey = self.survey().await;
         let (planned, unmoved) = survey.rewind_only(self.assessed(&[], &to).await).unwrap();
         let moves: Vec<_> = planned.into_iter().map(|(planned, _)| planned).collect();
-        moves::apply(&self.context, &survey, &moves).await.unwrap();
+        moves::apply(&self.context, &survey, &moves, &[]).await.unwrap();
         unmoved
     }
 }
@@ -67,15 +71,23 @@ async fn a_long_backlog_is_counted_only_in_part() {
 
 #[seeded::test]
 async fn with_rewind_only_an_unread_child_does_not_inherit_the_time() {
-    let site = Site::new(1);
-    site.put(0, "a");
-    site.stream.split(&id(0));
-    site.run(Position::TrimHorizon).await;
-    site.table.delete(&site.key(1));
-    site.put(1, "b");
-    sleep(secs(30)).await;
-    assert!(site.rewind(at(site.clock.wall() - secs(10))).await.is_empty());
-    assert_eq!(site.run(Position::Latest).await, "b");
+    for reopens_parent in [true, false] {
+        let site = Site::new(1);
+        site.put(0, "a");
+        site.stream.split(&id(0));
+        site.run(Position::TrimHorizon).await;
+        site.table.delete(&site.key(1));
+        site.put(1, "b");
+        sleep(secs(30)).await;
+        if reopens_parent {
+            // Nothing then shows when it ended.
+            let change = Change { checkpoint_at: Edit::Remove, ..Change::default() };
+            site.table.update(&site.key(0), &Condition::Always, &change).await.unwrap();
+        }
+        let unmoved = site.rewind(at(site.clock.wall() - secs(10))).await;
+        assert_eq!(unmoved, if reopens_parent { vec![] } else { vec![id(1)] });
+        assert_eq!(site.run(Position::Latest).await, "b");
+    }
 }
 
 #[seeded::test]
@@ -131,7 +143,7 @@ async fn saved_positions_undo_a_reset_even_after_a_split() {
     assert_eq!(site.run(Position::Latest).await, "");
     let snapshot = Snapshot::load(&path).unwrap();
     let survey = site.survey().await;
-    moves::apply(&site.context, &survey, &snapshot.moves(&survey).unwrap()).await.unwrap();
+    moves::apply(&site.context, &survey, &snapshot.moves(&survey).unwrap(), &[]).await.unwrap();
     assert_eq!(sorted(site.run(Position::Latest).await), "cde");
 
     let other = StreamContext { namespace: Some("other".into()), ..site.context };

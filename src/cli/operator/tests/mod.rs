@@ -4,6 +4,7 @@ mod backfill;
 mod bank;
 mod edit;
 mod effects;
+mod history;
 mod import;
 mod outages;
 mod owed;
@@ -29,7 +30,7 @@ use tokio::time::sleep;
 use super::context::{RowScan, ScannedRows};
 use super::moves;
 use super::owed::{Owed, exclude_expired};
-use super::reset::ResetTo;
+use super::reset::{ResetPlan, ResetTo};
 use super::survey::Survey;
 use super::*;
 use crate::broker::Broker;
@@ -233,11 +234,12 @@ impl Site {
     async fn reset(&self, shards: &[usize], to: ResetTo) -> Result<(), ToolError> {
         let survey = self.survey().await;
         let shards = shards.iter().copied().map(id).collect::<Vec<_>>();
-        let mut moves = super::reset::plan(&self.context, &survey, &shards, &to).await?;
+        let ResetPlan { mut moves, left_finished } =
+            super::reset::plan(&self.context, &survey, &shards, &to).await?;
         exclude_expired(&self.context, &survey, Some(&self.owed().await), &mut moves)
             .await
             .unwrap();
-        moves::apply(&self.context, &survey, &moves).await.map(drop)
+        moves::apply(&self.context, &survey, &moves, &left_finished).await.map(drop)
     }
 
     async fn owed(&self) -> Owed {

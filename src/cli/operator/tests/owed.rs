@@ -194,7 +194,7 @@ async fn a_plan_finds_the_owed_batches_that_it_covers() {
         let moves =
             super::super::reset::plan(&site.context, &site.survey().await, &[id(0)], &to).await;
         let owed = site.owed().await;
-        Vec::from_iter(owed.covered_by(&moves.unwrap()).iter().map(|(_, coverage)| *coverage))
+        Vec::from_iter(owed.covered_by(&moves.unwrap().moves).iter().map(|(_, coverage)| *coverage))
     };
     assert_eq!((coverage(4).await, coverage(10).await), (vec![Coverage::Some], vec![]));
 
@@ -246,7 +246,9 @@ async fn a_backup_taken_during_a_pause_is_restored_exactly() {
         payments.redrive(Unconfirmed::Keep).await;
         bank.forget((10..30).map(|payment| payment.to_string()));
         let survey = site.survey().await;
-        moves::apply(&site.context, &survey, &positions.moves(&survey).unwrap()).await.unwrap();
+        moves::apply(&site.context, &survey, &positions.moves(&survey).unwrap(), &[])
+            .await
+            .unwrap();
         pause::resume(&site.context, false).await.unwrap();
         payments.run(fixed()).await;
         assert_eq!(payments.redrive(Unconfirmed::Keep).await, [0, 20, 0]);

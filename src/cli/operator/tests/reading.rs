@@ -55,7 +55,7 @@ async fn empty_pages_hide_no_record_from_any_command() {
         visit_backlog(&context, &survey, &shard, keep).await.unwrap();
         assert_eq!(letters(&backlog), "abc", "inspect and skip, lag {lag:?}");
 
-        let moves = reset::plan(&context, &survey, &[id(0)], &LATEST).await.unwrap();
+        let moves = reset::plan(&context, &survey, &[id(0)], &LATEST).await.unwrap().moves;
         let effect = effect::assess(&context, &survey, moves).await.remove(0).1;
         assert!(matches!(effect, MoveEffect::Skips { records: 3, .. }), "{effect:?}");
         let before = seek::move_into(&context, &survey, &shard, &backlog[2], 0).await.unwrap();

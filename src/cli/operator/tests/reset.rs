@@ -103,10 +103,10 @@ async fn replay_survives_a_run_between_plan_and_write() {
     let site = split();
     site.run(Position::TrimHorizon).await;
     let survey = site.survey().await;
-    let moves = reset::plan(&site.context, &survey, &[], &HORIZON).await.unwrap();
+    let moves = reset::plan(&site.context, &survey, &[], &HORIZON).await.unwrap().moves;
     let apply = async {
         sleep(secs(1)).await;
-        moves::apply(&site.context, &survey, &moves).await.unwrap();
+        moves::apply(&site.context, &survey, &moves, &[]).await.unwrap();
     };
     assert_eq!(tokio::join!(site.run(Position::Latest), apply).0, "");
     let replay = site.run(Position::Latest).await;
@@ -117,11 +117,11 @@ async fn replay_survives_a_run_between_plan_and_write() {
 async fn reset_refuses_a_live_lease_but_not_an_expired_one() {
     let site = Site::new(2);
     let survey = site.survey().await;
-    let moves = reset::plan(&site.context, &survey, &[id(1)], &HORIZON).await.unwrap();
+    let moves = reset::plan(&site.context, &survey, &[id(1)], &HORIZON).await.unwrap().moves;
     site.take(1, "run-7").await;
     let before = site.survey().await.rows;
     assert_fails(
-        moves::apply(&site.context, &survey, &moves).await,
+        moves::apply(&site.context, &survey, &moves, &[]).await,
         Exit::Refused,
         "acquired by run-7",
     );
@@ -245,9 +245,12 @@ async fn waiting_command_notices_a_resume() {
 async fn an_edit_that_was_interrupted_after_this_plan_keeps_the_stream_paused() {
     let site = split();
     let survey = site.survey().await;
-    let moves = reset::plan(&site.context, &survey, &[id(1), id(2)], &HORIZON).await.unwrap();
+    let moves = reset::plan(&site.context, &survey, &[id(1), id(2)], &HORIZON).await.unwrap().moves;
     pause::set_pause(&site.context, |state| state.editing(true)).await.unwrap();
-    assert_eq!(moves::apply(&site.context, &survey, &moves).await, Ok(paused::PauseState::Paused));
+    assert_eq!(
+        moves::apply(&site.context, &survey, &moves, &[]).await,
+        Ok(paused::PauseState::Paused)
+    );
 }
 
 #[seeded::test]

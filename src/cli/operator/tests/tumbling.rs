@@ -54,7 +54,7 @@ impl Site {
     /// The warning that a reset of the first shard begins a window of this length in its middle.
     async fn split_warning(&self, to: ResetTo, length: Duration) -> Option<String> {
         let survey = self.survey().await;
-        let moves = reset::plan(&self.context, &survey, &[id(0)], &to).await.unwrap();
+        let moves = reset::plan(&self.context, &survey, &[id(0)], &to).await.unwrap().moves;
         survey.split_window_warning(&moves, length)
     }
 
