@@ -49,6 +49,7 @@ pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tumbling;
+pub(crate) mod watch;
 mod write;
 
 use aws_config::{Region, SdkConfig};

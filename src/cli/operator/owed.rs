@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
 
+use super::context::ScannedRows;
 use super::moves::Move;
 use super::seek::{self, Oldest};
 use super::survey::Survey;
@@ -41,26 +42,51 @@ impl Owed {
     pub(crate) async fn read(context: &StreamContext, limit: ScanLimit) -> Result<Self, ToolError> {
         let prefix = context.shard_key(RECEIPT_PREFIX);
         let found = context.scan.rows_with(prefix.as_str(), limit).await?;
+        Self::among(context, &found).await
+    }
+
+    /// Like [`Self::read`] for streams that share a lease table, with one scan for all.
+    pub(crate) async fn read_each(
+        contexts: &[&StreamContext],
+        limit: ScanLimit,
+    ) -> Vec<Result<Self, ToolError>> {
+        let prefixes: Vec<_> = contexts.iter().map(|it| it.shard_key(RECEIPT_PREFIX)).collect();
+        let Some(prefix) = prefixes.iter().map(LeaseKey::as_str).reduce(common_prefix) else {
+            return Vec::new();
+        };
+        // A scan is billed for the rows that it passes, so a shorter prefix costs no more.
+        let found = match contexts[0].scan.rows_with(prefix, limit).await {
+            Ok(found) => found,
+            Err(error) => return vec![Err(error); contexts.len()],
+        };
+        stream::iter(contexts).then(|context| Self::among(context, &found)).collect().await
+    }
+
+    async fn among(context: &StreamContext, found: &ScannedRows) -> Result<Self, ToolError> {
         let keys: Vec<_> = found.rows.keys().cloned().collect();
         let backfill = backfill::read_row(context).await?;
-        let mut rewinds = BTreeMap::new();
-        let mut batches = Vec::new();
+        let mut owing = Vec::new();
         for (shard, key) in receipts::keys_in(context, &keys) {
             let receipt = Receipt::read(&found.rows[key.as_str()]).unwrap_or_default();
+            if receipt.owed() > 0 && receipt.issue().is_some_and(|issue| !backfill.covers(issue.at))
+            {
+                owing.push((shard, key, receipt));
+            }
+        }
+
+        let shards = owing.iter().map(|(shard, ..)| *shard).collect();
+        let logs = receipts::read_rewinds_by_shard(context, &shards).await?;
+        let mut batches = Vec::new();
+        for (shard, key, receipt) in owing {
             let Some(issue) = receipt.issue() else { continue };
-            if receipt.owed() == 0 || backfill.covers(issue.at) {
-                continue;
-            }
-            if !rewinds.contains_key(shard) {
-                rewinds.insert(shard, receipts::read_rewinds(context, shard).await?);
-            }
+            let rewinds = logs[shard].clone()?;
             batches.push(OwedBatch {
                 receipt: key,
                 shard: shard.to_owned(),
                 records: receipt.owed() as usize,
                 range: receipt.range.clone(),
                 given_up_at: issue.at,
-                is_in_doubt: rewinds[shard].may_cover(issue, receipt.range.as_ref()),
+                is_in_doubt: rewinds.may_cover(issue, receipt.range.as_ref()),
             });
         }
         batches.sort_by(|one, other| {
@@ -97,6 +123,11 @@ impl Owed {
         });
         covered.filter(|(_, coverage)| *coverage != Coverage::None).collect()
     }
+}
+
+fn common_prefix<'a>(one: &'a str, other: &'a str) -> &'a str {
+    let shared = one.chars().zip(other.chars()).take_while(|(one, other)| one == other);
+    &one[..shared.map(|(letter, _)| letter.len_utf8()).sum()]
 }
 
 /// Narrows each replay that reaches past the retention to the records that its shard still has, so that the expired ones

@@ -3,6 +3,7 @@
 //! A receipt is issued when the checkpoint passes its batch, and lists the records that a redrive has applied since.
 //! After a rewind, runs may apply those records themselves, so each shard has a log of its rewinds.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::backfill::BACKFILL_ROW;
@@ -13,6 +14,9 @@ use super::{Exit, StreamContext, ToolError, backfill};
 use crate::lease::receipt::rewinds::{REWINDS_PREFIX, ReplayStart, Rewind, Rewinds};
 use crate::lease::receipt::{RECEIPT_PREFIX, Receipt};
 use crate::lease::{Attributes, Change, Condition, LeaseKey, Odd, Partial, Row, Update, rows};
+
+/// The most rows that DynamoDB reads in one call, so that a retry repeats no other call.
+const KEYS_PER_READ: usize = 100;
 
 /// A complete receipt is kept for as long as a queue can keep a second copy of its document.
 const RECEIPT_LIFETIME: Duration = Duration::from_secs(14 * 86_400);
@@ -35,20 +39,6 @@ pub(super) async fn read_receipt(
     key: &LeaseKey,
 ) -> Result<Receipt, ToolError> {
     read_as(context, key, Receipt::read).await
-}
-
-/// Reads receipts in the order of their keys. A malformed one reads as missing.
-pub(super) async fn read_all(
-    context: &StreamContext,
-    keys: &[LeaseKey],
-) -> Result<Vec<Receipt>, ToolError> {
-    let mut receipts = Vec::new();
-    for keys in keys.chunks(100) {
-        for row in retry(|| context.store.read(keys)).await? {
-            receipts.push(Receipt::read(&row?.unwrap_or_default()).unwrap_or_default());
-        }
-    }
-    Ok(receipts)
 }
 
 /// Those of the table's `keys` that belong to this stream's receipts, each with its shard.
@@ -80,10 +70,62 @@ async fn read_as<T>(
     decode: impl Fn(&Attributes) -> Result<T, Odd>,
 ) -> Result<T, ToolError> {
     let row = retry(|| rows::read_one(&*context.store, key)).await?;
-    decode(&row.unwrap_or_default()).map_err(|malformed| {
-        let text = format!("the row {key} of {} is malformed: {malformed}", context.store.name());
-        ToolError::new(Exit::Refused, text)
-    })
+    decode(&row.unwrap_or_default()).map_err(|why| malformed(context, key, &why))
+}
+
+fn malformed(context: &StreamContext, key: &LeaseKey, why: &Odd) -> ToolError {
+    let text = format!("the row {key} of {} is malformed: {why}", context.store.name());
+    ToolError::new(Exit::Refused, text)
+}
+
+/// Decoded rows, in which an error stands for a malformed one.
+pub(super) type Decoded<K, T> = BTreeMap<K, Result<T, ToolError>>;
+
+pub(super) fn decode_receipt(
+    context: &StreamContext,
+    key: &LeaseKey,
+    row: &Attributes,
+) -> Result<Receipt, ToolError> {
+    Receipt::read(row).map_err(|why| malformed(context, key, &why))
+}
+
+/// Like [`read_receipt`], in bulk.
+pub(super) async fn read_receipts(
+    context: &StreamContext,
+    keys: &[LeaseKey],
+) -> Result<Decoded<LeaseKey, Receipt>, ToolError> {
+    let rows = keys.iter().zip(read_rows(context, keys).await?);
+    Ok(rows.map(|(key, row)| (key.clone(), decode_receipt(context, key, &row))).collect())
+}
+
+/// Like [`read_rewinds`], in bulk.
+pub(super) async fn read_rewinds_by_shard(
+    context: &StreamContext,
+    shards: &BTreeSet<&str>,
+) -> Result<Decoded<String, Rewinds>, ToolError> {
+    let stream = context.stream_key();
+    let keys: Vec<_> = shards.iter().map(|shard| Rewinds::key(&stream, shard)).collect();
+    let mut logs = Decoded::new();
+    for ((&shard, key), row) in shards.iter().zip(&keys).zip(read_rows(context, &keys).await?) {
+        let log = Rewinds::read(&row).map_err(|why| malformed(context, key, &why));
+        logs.insert(shard.to_owned(), log.map(|log| log.rounded(&context.profile())));
+    }
+    Ok(logs)
+}
+
+/// Reads rows in the order of their keys. A missing one is empty.
+async fn read_rows(
+    context: &StreamContext,
+    keys: &[LeaseKey],
+) -> Result<Vec<Attributes>, ToolError> {
+    let mut rows = Vec::new();
+    for keys in keys.chunks(KEYS_PER_READ) {
+        // A throttled table may answer only some of the keys, which is retried like a failed call.
+        let read =
+            || async { context.store.read(keys).await?.into_iter().collect::<Result<Vec<_>, _>>() };
+        rows.extend(retry(read).await?.into_iter().map(Option::unwrap_or_default));
+    }
+    Ok(rows)
 }
 
 /// The records that runs have yet to read of a shard with this row, as a rewind to its position. `None` if the shard is
@@ -140,11 +182,12 @@ pub(crate) async fn spent(
 ) -> Result<Vec<LeaseKey>, ToolError> {
     let now = context.store.now();
     let keys: Vec<_> = keys_in(context, keys).into_iter().map(|(_, key)| key).collect();
-    let receipts = read_all(context, &keys).await?;
+    let receipts = read_receipts(context, &keys).await?;
     let backfill = backfill::read_row(context).await?;
 
     let mut spent = Vec::new();
-    for (key, receipt) in keys.into_iter().zip(receipts) {
+    for (key, receipt) in receipts {
+        let Ok(receipt) = receipt else { continue };
         let Some(issued_at) = receipt.issue().map(|issue| issue.at) else { continue };
         // A receipt is complete once a redrive has applied or deleted each of its records. A finished backfill already
         // includes the records that were given up before it (§backfill-covers).

@@ -72,21 +72,54 @@ impl Survey {
     pub(crate) async fn read_allowing_recreation(
         context: &StreamContext,
     ) -> Result<Self, ToolError> {
-        let description = retry(|| context.source.describe(&context.stream)).await?;
-        let shards = retry(|| context.source.list_shards(&context.stream)).await?;
-        survey_of(context, description, shards).await
+        survey_of(context, Listing::read(context).await?, None).await
     }
 
     /// Reads the rows again, without a call to Kinesis.
     pub(crate) async fn reread(&self, context: &StreamContext) -> Result<Self, ToolError> {
-        let listed = self.shards.values().cloned().collect();
-        let fresh = survey_of(context, self.description.clone(), listed).await?;
+        let fresh = survey_of(context, self.listing(), None).await?;
         // The caller has accepted the recreation that it knows of, but no other.
         if fresh.recreated == self.recreated {
             Ok(fresh)
         } else {
             require_same_stream(context, fresh)
         }
+    }
+
+    /// Like [`Self::reread`], but keeps the rows of finished shards. They may be stale, so no edit may be based on it.
+    pub(super) async fn reread_unfinished(
+        &self,
+        context: &StreamContext,
+        listing: Listing,
+    ) -> Result<Self, ToolError> {
+        require_same_stream(context, survey_of(context, listing, Some(self)).await?)
+    }
+
+    pub(super) fn listing(&self) -> Listing {
+        Listing {
+            description: self.description.clone(),
+            shards: self.shards.values().cloned().collect(),
+        }
+    }
+
+    /// Whether only a reset would change what the shard's row says. A release or an `unpark` needs no pause.
+    fn is_at_rest(&self, shard: &str) -> bool {
+        self.is_finished(shard)
+            && self.editable(shard).is_ok_and(|row| row.owner.is_none() && row.parked.is_none())
+    }
+}
+
+/// A stream as its service shows it.
+pub(super) struct Listing {
+    description: StreamDescription,
+    shards: Vec<Shard>,
+}
+
+impl Listing {
+    pub(super) async fn read(context: &StreamContext) -> Result<Self, ToolError> {
+        let description = retry(|| context.source.describe(&context.stream)).await?;
+        let shards = retry(|| context.source.list_shards(&context.stream)).await?;
+        Ok(Self { description, shards })
     }
 }
 
@@ -97,22 +130,43 @@ fn require_same_stream(context: &StreamContext, survey: Survey) -> Result<Survey
     }
 }
 
+/// Reads the rows of the listed shards and their parents, except those that are at rest in an `earlier` survey.
+async fn read_rows(
+    context: &StreamContext,
+    listed: &[Shard],
+    earlier: Option<&Survey>,
+) -> Result<(RowsByShard, BTreeMap<String, Extras>), ToolError> {
+    let ids = listed.iter().flat_map(|shard| shard.parents().chain([shard.id.as_str()]));
+    let Some(earlier) = earlier else { return context.rows_and_extras(&ids.collect()).await };
+
+    let (at_rest, changing): (BTreeSet<_>, _) = ids.partition(|id| earlier.is_at_rest(id));
+    let (mut rows, mut extras) = context.rows_and_extras(&changing).await?;
+    for id in at_rest {
+        rows.extend(earlier.rows.get(id).map(|row| (id.to_owned(), row.clone())));
+        extras.extend(earlier.extras.get(id).map(|extras| (id.to_owned(), extras.clone())));
+    }
+    Ok((rows, extras))
+}
+
 async fn survey_of(
     context: &StreamContext,
-    description: StreamDescription,
-    listed: Vec<Shard>,
+    listing: Listing,
+    earlier: Option<&Survey>,
 ) -> Result<Survey, ToolError> {
+    let Listing { description, shards: listed } = listing;
     let key = context.stream_key();
     let own = context.own_row().await?;
     let now = context.store.now();
     let recreated = find_recreation(context, &own.row, &description)?;
 
     let pinned = context.stream.pinned(&description.arn);
-    let ids = || listed.iter().flat_map(|shard| shard.parents().chain([shard.id.as_str()]));
+    let pause = Pause::of(&own).state;
+    // A finished shard is reopened only during an edit's pause (§edit-while-paused). A new stream reuses its id.
+    let earlier = earlier.filter(|it| it.pause == pause && it.opened_at == own.row.opened_at);
     let (rows, extras) = match recreated {
         // A new Kinesis stream reuses the shard ids, so the old rows would pass for its positions.
         Some(_) => Default::default(),
-        None => context.rows_and_extras(&ids().collect()).await?,
+        None => read_rows(context, &listed, earlier).await?,
     };
     let mut survey = Survey {
         key,
@@ -127,7 +181,7 @@ async fn survey_of(
         presumed_done: BTreeSet::new(),
         opened_at: own.row.opened_at,
         consumption: Consumption::of(&own.attributes),
-        pause: Pause::of(&own).state,
+        pause,
         now,
     };
 

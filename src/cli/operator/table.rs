@@ -107,13 +107,14 @@ impl RawTable {
 #[async_trait]
 impl RowScan for RawTable {
     async fn rows_with(&self, prefix: &str, limit: ScanLimit) -> Result<ScannedRows, ToolError> {
-        let request = self
-            .client
-            .scan()
-            .table_name(&self.name)
-            .consistent_read(limit == ScanLimit::Whole)
-            .filter_expression("begins_with(lease_key, :prefix)")
-            .expression_attribute_values(":prefix", AttributeValue::S(prefix.to_owned()));
+        let mut request =
+            self.client.scan().table_name(&self.name).consistent_read(limit == ScanLimit::Whole);
+        // DynamoDB allows no empty value for a key.
+        if !prefix.is_empty() {
+            request = request
+                .filter_expression("begins_with(lease_key, :prefix)")
+                .expression_attribute_values(":prefix", AttributeValue::S(prefix.to_owned()));
+        }
         let failed =
             |error| ToolError::of_call("dynamodb:Scan", format!("table {}", self.name), &error);
         let mut pages = request.into_paginator().send();

@@ -1,4 +1,4 @@
-//! `status` and `status --watch`: when the rows are read, and how a frame is drawn.
+//! `status` and `status --watch`: prints or redraws the frames.
 
 mod render;
 
@@ -7,24 +7,17 @@ use std::time::Duration;
 
 use clap::Args;
 use console::{Key, Term, style, truncate_str};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use self::render::{Screen, render};
 use crate::cli::args::parse::seconds;
-use crate::cli::operator::owed::Owed;
-use crate::cli::operator::status::{OwedStatus, StreamStatus};
+use crate::cli::operator::ToolError;
+use crate::cli::operator::status::StreamStatus;
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{ScanLimit, ToolError, backfill, receipts};
+use crate::cli::operator::watch::Watch;
 use crate::cli::output::text::{printable, progress, say_json};
 use crate::cli::session::Session;
-
-/// The shards are listed only this often: the runs share the account's limit for `DescribeStreamSummary`.
-const LISTING: Duration = Duration::from_secs(10);
-
-/// The search for owed records reads this much of the lease table, which takes 512 read units, and only this often.
-const OWED_SCAN: ScanLimit = ScanLimit::Pages(4);
-const OWED_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct StatusArguments {
@@ -43,8 +36,8 @@ pub(super) struct StatusArguments {
 }
 
 pub(super) async fn run(session: &Session, arguments: &StatusArguments) -> Result<(), ToolError> {
-    let surveys = survey_all(session, &[]).await?;
-    for (context, survey) in session.contexts.iter().zip(&surveys) {
+    let watch = Watch::start(&session.contexts).await?;
+    for (context, survey) in session.contexts.iter().zip(watch.surveys()) {
         survey.consumption.iter().for_each(|entry| session.warn_of_disagreement(context, entry));
     }
     let terminal = Term::stdout();
@@ -54,7 +47,7 @@ pub(super) async fn run(session: &Session, arguments: &StatusArguments) -> Resul
     }
     let reads_keys = redraws && stdin().is_terminal();
     let quit = if reads_keys { quit_on_key() } else { CancellationToken::new() };
-    let frames = show(session, arguments, surveys, redraws, reads_keys);
+    let frames = show(session, arguments, watch, redraws, reads_keys);
     quit.run_until_cancelled(frames).await.unwrap_or(Ok(()))
 }
 
@@ -78,30 +71,15 @@ fn quit_on_key() -> CancellationToken {
 async fn show(
     session: &Session,
     arguments: &StatusArguments,
-    mut surveys: Vec<Survey>,
+    mut watch: Watch<'_>,
     redraws: bool,
     reads_keys: bool,
 ) -> Result<(), ToolError> {
     let terminal = Term::stdout();
-    let mut listed = Instant::now();
     let mut failure: Option<ToolError> = None;
-    let mut owed = owed_of_all(session, &surveys).await;
-    let mut scanned = Instant::now();
     loop {
-        if scanned.elapsed() >= OWED_INTERVAL {
-            owed = owed_of_all(session, &surveys).await;
-            scanned = Instant::now();
-        }
-        let streams = session.contexts.iter().zip(&surveys);
-        let streams = streams.map(|(context, survey)| StreamStatus::of(context, survey));
-        let mut streams: Vec<_> = streams
-            .zip(owed.clone())
-            .map(|(status, owed)| StreamStatus { owed, ..status })
-            .collect();
-        for (status, context) in streams.iter_mut().zip(&session.contexts) {
-            status.set_backfill(backfill::read_row(context).await);
-        }
-        let screens = screens(session, &surveys, &streams, arguments.all);
+        let streams = watch.statuses().await;
+        let screens = screens(session, watch.surveys(), &streams, arguments.all);
         match failure.take() {
             failure if redraws => redraw(&terminal, &streams, &screens, failure)?,
             Some(error) => progress(format!("leasehold: {error}")),
@@ -111,41 +89,12 @@ async fn show(
             return Ok(());
         }
         sleep(arguments.interval).await;
-        let lists = listed.elapsed() >= LISTING;
-        match survey_all(session, if lists { &[] } else { &surveys }).await {
-            Ok(fresh) if lists => {
-                surveys = fresh;
-                listed = Instant::now();
-            }
-            Ok(fresh) => surveys = fresh,
+        match watch.refresh().await {
+            Ok(()) => {}
             Err(error) if error.is_transient || reads_keys => failure = Some(error),
             Err(error) => return Err(error),
         }
     }
-}
-
-/// The owed records of each stream that has transactions.
-async fn owed_of_all(session: &Session, surveys: &[Survey]) -> Vec<Option<OwedStatus>> {
-    let mut all = Vec::new();
-    for (context, survey) in session.contexts.iter().zip(surveys) {
-        all.push(match receipts::has_receipts(context, survey) {
-            true => Some(Owed::read(context, OWED_SCAN).await.into()),
-            false => None,
-        });
-    }
-    all
-}
-
-/// Surveys all streams, reusing the listings of any `earlier` surveys.
-async fn survey_all(session: &Session, earlier: &[Survey]) -> Result<Vec<Survey>, ToolError> {
-    let mut surveys = Vec::new();
-    for (index, context) in session.contexts.iter().enumerate() {
-        surveys.push(match earlier.get(index) {
-            Some(survey) => survey.reread(context).await?,
-            None => Survey::read(context).await?,
-        });
-    }
-    Ok(surveys)
 }
 
 /// How each stream is shown, if it may take any number of lines.

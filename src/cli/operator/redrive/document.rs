@@ -118,6 +118,13 @@ impl FailureDocument {
         self.batch.receipt.as_ref()
     }
 
+    /// The receipt in which redrives mark its records. If it names none, the id is derived from the run that gave it up,
+    /// and when. That id is the same in every redrive of the document, so each sees the marks of the others.
+    pub(super) fn receipt_for_marks(&self) -> ReceiptId {
+        let (invocation, at) = self.given_up();
+        self.receipt().cloned().unwrap_or_else(|| ReceiptId::derived(invocation, at))
+    }
+
     /// Its first and its last record.
     pub(super) fn range(&self) -> Option<RecordRange> {
         let StoredBatch { sequence, sub_sequence, .. } = &self.batch;

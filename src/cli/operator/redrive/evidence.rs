@@ -1,13 +1,15 @@
 //! What settles a doubt beyond a batch's own receipt: later copies of its records, and whether its shard still has them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::worklist::Worklist;
+use crate::cli::operator::receipts::Decoded;
 use crate::cli::operator::seek::{self, Oldest};
 use crate::cli::operator::{Exit, ScanLimit, StreamContext, ToolError, receipts};
 use crate::lease::receipt::range::RecordRange;
 use crate::lease::receipt::rewinds::{GivenUpAt, Rewind};
-use crate::lease::receipt::{Issue, RECEIPT_PREFIX};
+use crate::lease::receipt::{Issue, RECEIPT_PREFIX, Receipt};
+use crate::lease::{Attributes, LeaseKey};
 use crate::record::Record;
 
 /// The evidence about one shard. Each part is read once, when a record first needs it.
@@ -25,6 +27,22 @@ struct Copies {
     issued: Vec<(Issue, RecordRange)>,
 }
 
+/// Scans for the receipts whose keys begin with `prefix`. Finds none if the table may not be scanned.
+pub(super) async fn scan_receipts(
+    context: &StreamContext,
+    prefix: &LeaseKey,
+) -> Result<BTreeMap<String, Attributes>, ToolError> {
+    match context.scan.rows_with(prefix.as_str(), ScanLimit::Whole).await {
+        Err(error) if error.exit == Exit::Denied => Ok(BTreeMap::new()),
+        scanned => Ok(scanned?.rows),
+    }
+}
+
+/// How the keys of a shard's receipts begin.
+fn receipt_prefix(context: &StreamContext, shard: &str) -> LeaseKey {
+    context.shard_key(&format!("{RECEIPT_PREFIX}{shard}:"))
+}
+
 impl Evidence {
     /// Finds the shard's receipts: in the table if it may be scanned, and by the documents of this redrive.
     pub(super) async fn read_copies(
@@ -37,29 +55,45 @@ impl Evidence {
         if self.copies.is_some() {
             return Ok(());
         }
-        let prefix = context.shard_key(&format!("{RECEIPT_PREFIX}{shard}:"));
-        let scanned = match context.scan.rows_with(prefix.as_str(), ScanLimit::Whole).await {
-            Err(error) if error.exit == Exit::Denied => Vec::new(),
-            scanned => scanned?.rows.into_keys().collect(),
-        };
-        let mut ranges = BTreeMap::<_, Vec<_>>::new();
-        ranges
-            .extend(receipts::keys_in(context, &scanned).into_iter().map(|(_, key)| (key, vec![])));
-        for named in list.receipts.iter().filter(|named| named.shard == shard) {
-            let key = named.id.key(&context.stream_key(), shard);
-            ranges.entry(key).or_default().push(named.range.clone());
-        }
-        let keys: Vec<_> = ranges.keys().cloned().collect();
-        let mut issued = Vec::new();
-        for (receipt, named) in
-            receipts::read_all(context, &keys).await?.iter().zip(ranges.values())
-        {
-            let Some(issue) = receipt.issue() else { continue };
-            let known = receipt.range.iter().chain(named);
-            issued.extend(known.map(|range| (issue.clone(), range.clone())));
-        }
-        self.copies = Some(Copies { unread: unread.cloned(), issued });
+        let scanned = scan_receipts(context, &receipt_prefix(context, shard)).await?;
+        let scanned: Vec<_> = scanned.into_keys().collect();
+        let mut keys: BTreeSet<_> =
+            receipts::keys_in(context, &scanned).into_iter().map(|(_, key)| key).collect();
+        keys.extend(
+            list.receipts_of(shard).iter().map(|it| it.id.key(&context.stream_key(), shard)),
+        );
+        let receipts = receipts::read_receipts(context, &Vec::from_iter(keys)).await?;
+        self.find_copies(context, list, shard, unread, &receipts);
         Ok(())
+    }
+
+    /// Like [`Self::read_copies`], among `receipts` that were read after the row that `unread` comes from.
+    pub(super) fn find_copies(
+        &mut self,
+        context: &StreamContext,
+        list: &Worklist,
+        shard: &str,
+        unread: Option<&Rewind>,
+        receipts: &Decoded<LeaseKey, Receipt>,
+    ) {
+        if self.copies.is_some() {
+            return;
+        }
+        let prefix = receipt_prefix(context, shard);
+        let of_shard = receipts
+            .range(prefix.clone()..)
+            .take_while(|(key, _)| key.as_str().starts_with(prefix.as_str()));
+        let by_own_range = of_shard.filter_map(|(_, receipt)| {
+            let receipt = receipt.as_ref().ok()?;
+            Some((receipt.issue()?.clone(), receipt.range.clone()?))
+        });
+        let by_document = list.receipts_of(shard).iter().filter_map(|found| {
+            let receipt =
+                receipts.get(&found.id.key(&context.stream_key(), shard))?.as_ref().ok()?;
+            Some((receipt.issue()?.clone(), found.range.clone()?))
+        });
+        let issued = by_own_range.chain(by_document).collect();
+        self.copies = Some(Copies { unread: unread.cloned(), issued });
     }
 
     pub(super) async fn read_oldest(&mut self, context: &StreamContext, shard: &str) {

@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 
 use super::document::FailureDocument;
 use super::evidence::Evidence;
+use super::preview::Preview;
 use super::worklist::Worklist;
 use crate::cli::operator::delivery::{Entered, Journal};
 use crate::cli::operator::retry::retry;
 use crate::cli::operator::{Exit, StreamContext, ToolError, backfill, receipts};
 use crate::handler::Writes;
 use crate::lease::receipt::rewinds::{GivenUpAt, Rewind, Rewinds};
-use crate::lease::receipt::{Receipt, ReceiptId, RecordStatus};
-use crate::lease::{CancelReason, Cancellation, LeaseKey, Transacted};
+use crate::lease::receipt::{Receipt, RecordStatus};
+use crate::lease::{CancelReason, Cancellation, LeaseKey, Row, Transacted};
 use crate::record::{Record, SequenceNumber};
 use crate::time::Timestamp;
 
@@ -87,29 +88,12 @@ impl<'a> Ledger<'a> {
         evidence: &'a mut Evidence,
     ) -> Result<Self, ToolError> {
         let shard = document.shard();
-        let (invocation, at) = document.given_up();
-        // A document that names no receipt gets an id derived from the run that gave it up, and when. That id is the
-        // same in every redrive of the document, so each sees the marks of the others.
-        let id = document.receipt().cloned().unwrap_or_else(|| ReceiptId::derived(invocation, at));
-
         // The shard's row is read before the receipt. In the other order, a run could issue the receipt and pass its
         // records in between, and they would look passed without a receipt. The inner error is a malformed row.
         let now = context.store.now();
         let row = context.full_row(shard).await??.row;
-        let mut ledger = Self {
-            context,
-            shard: shard.to_owned(),
-            key: id.key(&context.stream_key(), shard),
-            unreceipted_at: document.receipt().is_none().then_some(at),
-            applies_unconfirmed: unconfirmed == Unconfirmed::Apply,
-            receipt: Receipt::default(),
-            rewinds: Rewinds::default(),
-            unread: receipts::unread_records(context, &row),
-            held_from: row.is_live(now).then(|| row.done_to().unwrap_or_default()),
-            evidence,
-            backfill_id: list.backfill.id.clone(),
-            unpacked: BTreeMap::new(),
-        };
+        let mut ledger = Self::new(context, list, document, &row, now, evidence);
+        ledger.applies_unconfirmed = unconfirmed == Unconfirmed::Apply;
         ledger.refresh().await?;
 
         if records.iter().any(|record| ledger.is_in_doubt(record)) {
@@ -117,11 +101,68 @@ impl<'a> Ledger<'a> {
             // A receipt that was issued meanwhile is among the copies, and must not supersede itself.
             ledger.refresh().await?;
         }
-        if records.iter().any(|record| ledger.is_in_doubt(record) && ledger.run_can_reach(record)) {
-            // If the record has expired from the shard, no run will read it after all.
-            ledger.evidence.read_oldest(context, shard).await;
-        }
+        ledger.check_expiry(records).await;
         Ok(ledger)
+    }
+
+    /// Like [`Self::open`], from rows that were read for all batches at once. They may be minutes old, so this ledger is
+    /// only for showing verdicts.
+    pub(super) async fn preview(
+        context: &'a StreamContext,
+        list: &Worklist,
+        document: &FailureDocument,
+        records: &[Record],
+        preview: &mut Preview,
+        evidence: &'a mut Evidence,
+    ) -> Result<Self, ToolError> {
+        let shard = document.shard();
+        let row = preview.row(shard)?;
+        let mut ledger = Self::new(context, list, document, &row, preview.read_at, evidence);
+        ledger.receipt = preview.receipt(&ledger.key)?;
+        ledger.rewinds = preview.rewinds(shard)?;
+
+        if records.iter().any(|record| ledger.is_in_doubt(record)) {
+            let receipts = preview.all_receipts(context).await?;
+            ledger.evidence.find_copies(context, list, shard, ledger.unread.as_ref(), receipts);
+            // As in `open`, the scan may have found this receipt newly issued.
+            ledger.receipt = preview.receipt(&ledger.key)?;
+        }
+        ledger.check_expiry(records).await;
+        Ok(ledger)
+    }
+
+    /// A ledger that still lacks its receipt and rewinds. The shard's `row` was read no earlier than `now`.
+    fn new(
+        context: &'a StreamContext,
+        list: &Worklist,
+        document: &FailureDocument,
+        row: &Row,
+        now: Timestamp,
+        evidence: &'a mut Evidence,
+    ) -> Self {
+        let shard = document.shard();
+        let (_, given_up_at) = document.given_up();
+        Self {
+            context,
+            shard: shard.to_owned(),
+            key: document.receipt_for_marks().key(&context.stream_key(), shard),
+            unreceipted_at: document.receipt().is_none().then_some(given_up_at),
+            applies_unconfirmed: false,
+            receipt: Receipt::default(),
+            rewinds: Rewinds::default(),
+            unread: receipts::unread_records(context, row),
+            held_from: row.is_live(now).then(|| row.done_to().unwrap_or_default()),
+            evidence,
+            backfill_id: list.backfill.id.clone(),
+            unpacked: BTreeMap::new(),
+        }
+    }
+
+    /// Reads the shard's oldest record if a doubt waits for a run, which will never read a record that has expired.
+    async fn check_expiry(&mut self, records: &[Record]) {
+        if records.iter().any(|record| self.is_in_doubt(record) && self.run_can_reach(record)) {
+            self.evidence.read_oldest(self.context, &self.shard).await;
+        }
     }
 
     async fn refresh(&mut self) -> Result<(), ToolError> {

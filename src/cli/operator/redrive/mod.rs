@@ -14,6 +14,7 @@ mod ledger;
 #[cfg(test)]
 mod model;
 mod outcome;
+mod preview;
 mod queue;
 mod settings;
 mod spool;
@@ -31,6 +32,7 @@ pub(crate) use self::handling::Handling;
 use self::ledger::{Ledger, Verdict};
 pub(crate) use self::ledger::{Uncertainty, Unconfirmed};
 pub(crate) use self::outcome::{BatchOutcome, Kept, KeptBecause, RecordState};
+use self::preview::Preview;
 pub(crate) use self::settings::HandlingSettings;
 use self::store::{FailureStore, Remainder};
 pub(crate) use self::worklist::{Selection, Worklist};
@@ -52,6 +54,8 @@ pub(crate) struct Redrive<'a> {
     /// Handled batches without receipts that the next one overlaps. Only their own marks show which of its records
     /// are applied, so they are deleted after it.
     overlapped: Vec<String>,
+    /// The rows that [`Self::states`] has read. A failure is kept too, or each batch would repeat the whole read.
+    preview: Option<Result<Preview, ToolError>>,
     /// The evidence that [`Self::states`] has read, by shard.
     evidence: HashMap<String, Evidence>,
 }
@@ -73,6 +77,7 @@ impl<'a> Redrive<'a> {
             list,
             shard: None,
             overlapped: Vec::new(),
+            preview: None,
             evidence: HashMap::new(),
         })
     }
@@ -208,7 +213,7 @@ impl<'a> Redrive<'a> {
         Ok(self.load(stored).await?.1)
     }
 
-    /// The records of a batch, each with what its receipt says. Changes nothing.
+    /// The records of a batch, each with what its receipt said at the first such call. Changes nothing.
     pub(crate) async fn states(
         &mut self,
         stored: &StoredBatch,
@@ -224,9 +229,14 @@ impl<'a> Redrive<'a> {
             return Ok(records.iter().map(|record| (record.clone(), unsettled(record))).collect());
         }
         let evidence = self.evidence.entry(stored.shard.clone()).or_default();
-        let keep = Unconfirmed::Keep;
+        let preview = match &mut self.preview {
+            Some(preview) => preview,
+            unread => unread.insert(Preview::read(self.context, &self.list).await),
+        };
+        let preview = preview.as_mut().map_err(|error| error.clone())?;
         let ledger =
-            Ledger::open(self.context, &self.list, &document, &records, keep, evidence).await?;
+            Ledger::preview(self.context, &self.list, &document, &records, preview, evidence)
+                .await?;
         let with_state = |record| {
             let state = match ledger.verdict(&record) {
                 Verdict::Applied => RecordState::Applied,

@@ -1,6 +1,6 @@
 //! The stored batches that a redrive has found and selected.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio_util::sync::CancellationToken;
 
@@ -21,19 +21,12 @@ pub(crate) struct Selection {
     pub(crate) includes_mapping: bool,
 }
 
-/// A receipt that a document names, and that document's records.
+/// The receipt of a document that was found.
 #[derive(Debug)]
-pub(super) struct NamedReceipt {
-    pub(super) shard: String,
+pub(super) struct FoundReceipt {
     pub(super) id: ReceiptId,
-    pub(super) range: RecordRange,
-}
-
-impl NamedReceipt {
-    fn of(document: &FailureDocument) -> Option<Self> {
-        let id = document.receipt()?.clone();
-        Some(Self { shard: document.shard().to_owned(), id, range: document.range()? })
-    }
+    /// The document's records. An older release's receipt does not store them.
+    pub(super) range: Option<RecordRange>,
 }
 
 /// The batches that a redrive is to handle, as far as they were found.
@@ -43,8 +36,8 @@ pub(crate) struct Worklist {
     pub(super) namespace: Option<String>,
     pub(super) selection: Selection,
     pub(crate) batches: BTreeSet<StoredBatch>,
-    /// The receipts of all documents that were found, handled or not.
-    pub(super) receipts: Vec<NamedReceipt>,
+    /// The receipts of all documents that were found, handled or not, by shard.
+    pub(super) receipts: BTreeMap<String, Vec<FoundReceipt>>,
     /// How many messages or objects were found that are left alone, apart from those of the mapping.
     pub(crate) left: usize,
     /// How many messages of the mapping were found for this stream, and are left alone.
@@ -70,7 +63,11 @@ impl Worklist {
         let Selection { shards, includes_mapping, .. } = &self.selection;
         let ours = FailureDocument::parse(body)
             .filter(|found| found.is_of(&self.stream_arn, self.namespace.as_deref()));
-        self.receipts.extend(ours.as_ref().and_then(NamedReceipt::of));
+        if let Some(document) = &ours {
+            let receipt =
+                FoundReceipt { id: document.receipt_for_marks(), range: document.range() };
+            self.receipts.entry(document.shard().to_owned()).or_default().push(receipt);
+        }
         let wanted = ours
             .map(|document| document.summary(id))
             .filter(|batch| shards.is_empty() || shards.contains(&batch.shard));
@@ -86,6 +83,10 @@ impl Worklist {
 
     pub(crate) fn check_interrupt(&self) -> Result<(), ToolError> {
         if self.stop.is_cancelled() { Err(interrupted()) } else { Ok(()) }
+    }
+
+    pub(super) fn receipts_of(&self, shard: &str) -> &[FoundReceipt] {
+        self.receipts.get(shard).map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn has(&self, shard: &str) -> bool {

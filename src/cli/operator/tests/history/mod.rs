@@ -1,6 +1,8 @@
 //! A command's work grows with its job, and not with the stream's history. Each count is taken at two sizes.
 
+mod redrives;
 mod resets;
+mod watching;
 
 use super::bank::Bank;
 use super::effects::at;

@@ -1,0 +1,102 @@
+//! The reads behind `status`, and how often `--watch` repeats each.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::owed::Owed;
+use super::status::{OwedStatus, StreamStatus};
+use super::survey::{Listing, Survey};
+use super::{ScanLimit, StreamContext, ToolError, backfill, receipts};
+
+/// The shards are listed only this often: the runs share the account's limit for `DescribeStreamSummary`.
+const LISTING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Finished shards' rows are read this often, to show a manual edit, or a reset that fell between two frames.
+const FULL_READ_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The search for owed records reads this much of the lease table, which takes 512 read units, and only this often.
+const OWED_SCAN: ScanLimit = ScanLimit::Pages(4);
+const OWED_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The latest readings of streams that share a lease table.
+pub(crate) struct Watch<'a> {
+    contexts: &'a [StreamContext],
+    /// One for each context, as is `owed`.
+    surveys: Vec<Survey>,
+    owed: Vec<Option<OwedStatus>>,
+    listed_at: Instant,
+    fully_read_at: Instant,
+    scanned_at: Instant,
+}
+
+impl<'a> Watch<'a> {
+    pub(crate) async fn start(contexts: &'a [StreamContext]) -> Result<Self, ToolError> {
+        let mut surveys = Vec::new();
+        for context in contexts {
+            surveys.push(Survey::read(context).await?);
+        }
+        let owed = read_owed(contexts, &surveys).await;
+        let now = Instant::now();
+        Ok(Self { contexts, surveys, owed, listed_at: now, fully_read_at: now, scanned_at: now })
+    }
+
+    pub(crate) fn surveys(&self) -> &[Survey] {
+        &self.surveys
+    }
+
+    /// Makes the reads that are due. After an error, the earlier readings stay.
+    pub(crate) async fn refresh(&mut self) -> Result<(), ToolError> {
+        let reads_all = self.fully_read_at.elapsed() >= FULL_READ_INTERVAL;
+        let lists = reads_all || self.listed_at.elapsed() >= LISTING_INTERVAL;
+        let mut surveys = Vec::new();
+        for (context, earlier) in self.contexts.iter().zip(&self.surveys) {
+            surveys.push(if reads_all {
+                Survey::read(context).await?
+            } else if lists {
+                earlier.reread_unfinished(context, Listing::read(context).await?).await?
+            } else {
+                earlier.reread_unfinished(context, earlier.listing()).await?
+            });
+        }
+        self.surveys = surveys;
+        if reads_all {
+            self.fully_read_at = Instant::now();
+        }
+        if lists {
+            self.listed_at = Instant::now();
+        }
+
+        if self.scanned_at.elapsed() >= OWED_INTERVAL {
+            self.owed = read_owed(self.contexts, &self.surveys).await;
+            self.scanned_at = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// The status of each stream, with its backfill as it is now.
+    pub(crate) async fn statuses(&self) -> Vec<StreamStatus> {
+        let mut statuses = Vec::new();
+        for ((context, survey), owed) in self.contexts.iter().zip(&self.surveys).zip(&self.owed) {
+            let mut status =
+                StreamStatus { owed: owed.clone(), ..StreamStatus::of(context, survey) };
+            status.set_backfill(backfill::read_row(context).await);
+            statuses.push(status);
+        }
+        statuses
+    }
+}
+
+/// The owed records of each stream, or `None` for one without transactions.
+async fn read_owed(contexts: &[StreamContext], surveys: &[Survey]) -> Vec<Option<OwedStatus>> {
+    let (indices, with_receipts): (Vec<_>, Vec<_>) = contexts
+        .iter()
+        .enumerate()
+        .filter(|(index, context)| receipts::has_receipts(context, &surveys[*index]))
+        .unzip();
+    let mut all = vec![None; contexts.len()];
+    for (index, owed) in indices.into_iter().zip(Owed::read_each(&with_receipts, OWED_SCAN).await) {
+        all[index] = Some(owed.into());
+    }
+    all
+}
