@@ -158,6 +158,17 @@ pub trait KinesisApi: Send + Sync + 'static {
         None
     }
 
+    /// Lists at least the shards that are open or ended at `time` or later, or returns `None` if the source cannot
+    /// select shards by time.
+    #[doc(hidden)]
+    async fn list_shards_since(
+        &self,
+        _stream: &StreamName,
+        _time: Timestamp,
+    ) -> Result<Option<Vec<Shard>>, SourceError> {
+        Ok(None)
+    }
+
     /// Returns an iterator that starts with this record (`AT_SEQUENCE_NUMBER`). By default it starts after the
     /// preceding number, which suits a source that accepts numbers without a record.
     #[doc(hidden)]
@@ -216,6 +227,14 @@ impl<K: KinesisApi + ?Sized> KinesisApi for Arc<K> {
 
     async fn list_shards(&self, stream: &StreamName) -> Result<Vec<Shard>, SourceError> {
         (**self).list_shards(stream).await
+    }
+
+    async fn list_shards_since(
+        &self,
+        stream: &StreamName,
+        time: Timestamp,
+    ) -> Result<Option<Vec<Shard>>, SourceError> {
+        (**self).list_shards_since(stream, time).await
     }
 
     async fn iterator(

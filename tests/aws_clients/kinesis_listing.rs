@@ -118,6 +118,23 @@ async fn listing_2300_shards_takes_three_calls() {
 }
 
 #[seeded::test]
+async fn listing_since_a_time_sends_its_filter_without_a_token() {
+    let rule = mock!(Client::list_shards).then_compute_response(|input| {
+        let filter =
+            input.shard_filter().map(|it| (it.r#type().as_str(), it.timestamp().unwrap().secs()));
+        assert_eq!(
+            filter,
+            input.next_token().is_none().then_some(("FROM_TIMESTAMP", 1_800_000_000))
+        );
+        MockResponse::Http(answer(input))
+    });
+    let stream = StreamName::parse("orders").unwrap();
+    let time = leasehold::time::Timestamp::from_secs(1_800_000_000);
+    let listed = Arc::new(reading(&rule)).list_shards_since(&stream, time).await.unwrap();
+    assert_eq!(listed.unwrap().len(), SHARDS);
+}
+
+#[seeded::test]
 async fn expired_token_restarts_the_listing() {
     let (pages, _) = list(|n| (n == 2).then_some("ExpiredNextTokenException")).await;
     assert_eq!(pages, [0, 1_000, 2_000, 0, 1_000, 2_000]);

@@ -9,6 +9,7 @@ use crate::source::fan_out::api::{ConsumerId, Interruption, RegisteredConsumer, 
 use crate::source::{
     KinesisApi, Page, Shard, SourceError, Start, StreamDescription, StreamName, TableFacts,
 };
+use crate::time::Timestamp;
 
 /// Reads tables with one source, and all other streams with another.
 struct Router<K> {
@@ -37,6 +38,14 @@ impl<K: KinesisApi> KinesisApi for Router<K> {
 
     async fn list_shards(&self, stream: &StreamName) -> Result<Vec<Shard>, SourceError> {
         self.of(stream).list_shards(stream).await
+    }
+
+    async fn list_shards_since(
+        &self,
+        stream: &StreamName,
+        time: Timestamp,
+    ) -> Result<Option<Vec<Shard>>, SourceError> {
+        self.of(stream).list_shards_since(stream, time).await
     }
 
     fn is_disabled(&self, stream: &StreamName) -> bool {

@@ -20,7 +20,7 @@ use aws_sdk_kinesis::config::{Builder, Config, Region, StalledStreamProtectionCo
 use aws_sdk_kinesis::operation::get_records::GetRecordsOutput;
 use aws_sdk_kinesis::operation::get_shard_iterator::builders::GetShardIteratorFluentBuilder;
 use aws_sdk_kinesis::operation::list_shards::ListShardsOutput;
-use aws_sdk_kinesis::types::ShardIteratorType;
+use aws_sdk_kinesis::types::{ShardFilter, ShardFilterType, ShardIteratorType};
 use aws_sdk_kinesis::{Client, types};
 use aws_smithy_types::DateTime;
 use tokio::time::sleep;
@@ -36,6 +36,7 @@ use super::{
 };
 use crate::aws::{CallKind, Keys, Reaction, SdkFailure, no_retries, region_text, timeouts};
 use crate::record::{HashRange, NotASequenceNumber, Record, SequenceNumber};
+use crate::time::Timestamp;
 use crate::util::backoff::Backoff;
 use crate::util::sync::lock;
 
@@ -135,8 +136,25 @@ impl KinesisSource {
         iterator.ok_or_else(|| call.odd("the answer has no iterator"))
     }
 
-    /// Lists all shards, or returns `None` if the listing's token has expired.
-    async fn listing(&self, stream: &StreamName) -> Result<Option<Vec<Shard>>, SourceError> {
+    async fn list(
+        &self,
+        stream: &StreamName,
+        filter: Option<&ShardFilter>,
+    ) -> Result<Vec<Shard>, SourceError> {
+        for _ in 0..LISTINGS {
+            if let Some(shards) = self.listing(stream, filter).await? {
+                return Ok(shards);
+            }
+        }
+        Err(self.call("ListShards", stream).odd("each listing's token expired on the way"))
+    }
+
+    /// Lists the shards, or returns `None` if the listing's token has expired.
+    async fn listing(
+        &self,
+        stream: &StreamName,
+        filter: Option<&ShardFilter>,
+    ) -> Result<Option<Vec<Shard>>, SourceError> {
         let call = self.call("ListShards", stream);
         // By id, because a page may come twice.
         let mut shards = BTreeMap::<String, Shard>::new();
@@ -144,7 +162,7 @@ impl KinesisSource {
         let mut empty_pages = 0;
         loop {
             let before = shards.len();
-            let page = match self.persistent_page(stream, token.as_deref()).await {
+            let page = match self.persistent_page(stream, filter, token.as_deref()).await {
                 Ok(page) => page,
                 Err(failure) if failure.reaction(CallKind::Stream) == Reaction::Restart => {
                     return Ok(None);
@@ -182,30 +200,35 @@ impl KinesisSource {
     async fn persistent_page(
         &self,
         stream: &StreamName,
+        filter: Option<&ShardFilter>,
         token: Option<&str>,
     ) -> Result<ListShardsOutput, SdkFailure> {
         let mut backoff = Backoff::new(PAGE_RETRY, Duration::MAX);
         for _ in 1..PAGE_TRIES {
-            let page = self.shard_page(stream, token).await;
+            let page = self.shard_page(stream, filter, token).await;
             let reaction = page.as_ref().err().map(|failure| failure.reaction(CallKind::Stream));
             match reaction {
                 Some(Reaction::BackOff | Reaction::Retry) => sleep(backoff.next()).await,
                 _ => return page,
             }
         }
-        self.shard_page(stream, token).await
+        self.shard_page(stream, filter, token).await
     }
 
     async fn shard_page(
         &self,
         stream: &StreamName,
+        filter: Option<&ShardFilter>,
         token: Option<&str>,
     ) -> Result<ListShardsOutput, SdkFailure> {
         let request = self.client(stream).list_shards();
         let request = match token {
             // Kinesis rejects a request that has both a token and a name.
             Some(token) => request.next_token(token),
-            None => request.set_stream_name(bare_name(stream)).set_stream_arn(arn(stream)),
+            None => request
+                .set_stream_name(bare_name(stream))
+                .set_stream_arn(arn(stream))
+                .set_shard_filter(filter.cloned()),
         };
         let send = || request.clone().customize().config_override(control()).send();
         self.keys.signed(send).await.map_err(|error| SdkFailure::of(&error))
@@ -278,12 +301,19 @@ impl KinesisApi for KinesisSource {
     }
 
     async fn list_shards(&self, stream: &StreamName) -> Result<Vec<Shard>, SourceError> {
-        for _ in 0..LISTINGS {
-            if let Some(shards) = self.listing(stream).await? {
-                return Ok(shards);
-            }
-        }
-        Err(self.call("ListShards", stream).odd("each listing's token expired on the way"))
+        self.list(stream, None).await
+    }
+
+    async fn list_shards_since(
+        &self,
+        stream: &StreamName,
+        time: Timestamp,
+    ) -> Result<Option<Vec<Shard>>, SourceError> {
+        let filter = ShardFilter::builder()
+            .r#type(ShardFilterType::FromTimestamp)
+            .timestamp(DateTime::from_millis(time.as_millis()));
+        // Building fails only without a type.
+        self.list(stream, filter.build().ok().as_ref()).await.map(Some)
     }
 
     async fn iterator(

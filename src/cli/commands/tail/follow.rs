@@ -10,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep};
 
+use super::ended::{FirstArrivals, ended_before};
 use super::printer::Printer;
 use super::shard::{ShardSource, TailEnd};
 use super::waiting;
@@ -18,7 +19,7 @@ use crate::cli::output::text::short_shard;
 use crate::lease::{Checkpoint, Row};
 use crate::lineage::{ExpiryEvidence, Lineage, Marks, Rows};
 use crate::source::view::RetryLimits;
-use crate::source::{Shard, SourceProfile};
+use crate::source::{Shard, SourceProfile, Start};
 
 /// How often, a second apart, the shards are listed until a closed shard's children appear.
 const LISTINGS: usize = 30;
@@ -31,9 +32,10 @@ enum TailEvent {
     Listed(Vec<Shard>),
 }
 
-/// A read that `starts_now` leaves out the shards that ended long ago.
+/// Leaves out the shards that ended before the start. A read that `starts_now` needs no call to find them.
 pub(super) async fn follow(
     source: ShardSource<'_>,
+    first_arrivals: &FirstArrivals,
     printer: Printer<'_, impl Write>,
     starts_now: bool,
 ) -> Result<(), ToolError> {
@@ -49,6 +51,10 @@ pub(super) async fn follow(
     }
     if starts_now {
         order.pass_grandparents();
+    } else if let Start::AtTimestamp(start) = source.range.start {
+        let ended =
+            ended_before(source, first_arrivals, &order.lineage, order.unfinished(), start).await;
+        order.pass(ended);
     }
     let mut tasks = FuturesUnordered::new();
     let mut is_listing = false;
@@ -156,8 +162,19 @@ impl ReadingOrder {
         let lineage = &self.lineage;
         let has_child = |shard| lineage.children(shard).next().is_some();
         let grandparents = lineage.listed().filter(|shard| lineage.children(shard).any(has_child));
-        self.rows.finished.extend(grandparents.cloned());
-        self.marks = Marks::new(lineage, &self.rows, None);
+        let grandparents = grandparents.cloned().collect();
+        self.pass(grandparents);
+    }
+
+    /// Counts these shards as finished without reading them.
+    fn pass(&mut self, shards: Vec<Arc<str>>) {
+        self.rows.finished.extend(shards);
+        self.marks = Marks::new(&self.lineage, &self.rows, None);
+    }
+
+    /// The selected shards that have yet to be read to their ends.
+    fn unfinished(&self) -> BTreeSet<&str> {
+        self.listed.keys().map(String::as_str).filter(|id| self.rows.row(id).is_none()).collect()
     }
 
     /// Notes that nothing more is wanted of a shard. If it `has_ended`, it must have children.

@@ -3,6 +3,7 @@
 //! It uses a run's cursor and lineage, without the leases and the read-ahead of a broker.
 
 mod args;
+mod ended;
 mod follow;
 mod last;
 mod newest;
@@ -75,7 +76,7 @@ async fn tail(
         filter.iter().flat_map(|(filter, view)| filter.view_type_warnings(view)).for_each(warn);
         options.key_name = partition_key;
     }
-    let reader = StreamReader { kinesis, stream, now };
+    let reader = StreamReader { kinesis, stream, now, first_arrivals: Default::default() };
     if let Some(wanted) = options.last {
         let horizon = description.retention.map(|retention| now - retention);
         let oldest = horizon.max(description.created_at).unwrap_or_default();

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::sync::Arc;
 
+use super::ended::FirstArrivals;
 use super::printer::Printer;
 use super::shard::{ArrivalRange, ShardSource};
 use super::{TailArguments, follow, waiting};
@@ -17,6 +18,7 @@ pub(super) struct StreamReader<'a> {
     pub(super) stream: &'a StreamName,
     /// The service's time when the command began.
     pub(super) now: Timestamp,
+    pub(super) first_arrivals: FirstArrivals,
 }
 
 impl StreamReader<'_> {
@@ -32,7 +34,8 @@ impl StreamReader<'_> {
         printer: Printer<'_, impl Write>,
     ) -> Result<(), ToolError> {
         let source = ShardSource { final_tip, ..self.source(options)? };
-        follow::follow(source, printer, options.since == Position::Latest).await
+        follow::follow(source, &self.first_arrivals, printer, options.since == Position::Latest)
+            .await
     }
 
     /// Reads from a moment ago, when an earlier read has had all older records.
@@ -42,11 +45,12 @@ impl StreamReader<'_> {
         printer: Printer<'_, impl Write>,
     ) -> Result<(), ToolError> {
         // Kinesis may be resharded twice within the time that the earlier read took.
-        follow::follow(self.source(options)?, printer, self.stream.table().is_some()).await
+        let starts_now = self.stream.table().is_some();
+        follow::follow(self.source(options)?, &self.first_arrivals, printer, starts_now).await
     }
 
     fn source<'a>(&'a self, options: &'a TailArguments) -> Result<ShardSource<'a>, ToolError> {
-        let Self { kinesis, stream, now } = self;
+        let Self { kinesis, stream, now, .. } = self;
         let range = ArrivalRange::new(options, *now).ok_or_else(|| {
             ToolError::new(Exit::Usage, "--until must be later than --since, which defaults to now")
         })?;

@@ -38,7 +38,7 @@ pub(super) enum TailEnd {
 /// The arrival times of the records that are wanted.
 #[derive(Clone, Debug)]
 pub(super) struct ArrivalRange {
-    start: Start,
+    pub(super) start: Start,
     since: Option<Timestamp>,
     until: Option<Timestamp>,
 }

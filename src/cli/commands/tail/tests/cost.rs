@@ -73,6 +73,26 @@ async fn a_plain_tail_leaves_out_old_shards() {
 }
 
 #[seeded::test]
+async fn recent_start_leaves_out_a_tables_old_shards() {
+    let mut reads = Vec::new();
+    for generations in [5, 50] {
+        let orders = Orders::new(1);
+        for _ in 0..generations {
+            orders.put("old");
+            orders.roll_over();
+        }
+        sleep(HOUR).await;
+        orders.put("a");
+        orders.roll_over();
+        orders.put("b");
+        let keys = orders.tail("--since 1800003000 --no-follow").await;
+        assert_eq!(keys, [r#"{"id":"a"}"#, r#"{"id":"b"}"#]);
+        reads.push(orders.reads());
+    }
+    assert_eq!(reads[0], reads[1]);
+}
+
+#[seeded::test]
 async fn the_tip_of_an_idle_table_is_confirmed_once() {
     let orders = Orders::new(1);
     sleep(HOUR * 12).await;

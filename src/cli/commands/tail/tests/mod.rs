@@ -1,6 +1,7 @@
 //! `tail` on a stream in memory and the paused clock.
 
 mod cost;
+mod ended;
 mod starts;
 
 use std::io::{self, Write};
