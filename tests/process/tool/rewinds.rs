@@ -104,3 +104,37 @@ async fn restore_warns_of_a_shard_that_the_file_lacks_and_takes_shards() {
     assert!(handled(&world).await.is_empty());
     tool.fails(&format!("{restore} --shard 7"), 3, "no shard").await;
 }
+
+/// §reset-spares-history
+#[tokio::test]
+async fn rewind_reports_the_shards_that_it_leaves_finished() {
+    let world = world(1).await;
+    let tool = Tool::of(&world);
+    world.kinesis.split(STREAM, SHARD).await;
+    let key = format!("{STREAM}:{SHARD}");
+    let five_hours_ago = now_ms() - 5 * 3_600_000;
+    let finished = [
+        ("checkpoint".to_owned(), S("SHARD_END".into())),
+        ("checkpoint_at".to_owned(), N(five_hours_ago.to_string())),
+    ];
+    world.dynamo.put_row(TABLE, &key, finished.into()).await;
+    let before = world.dynamo.row(TABLE, &key).await;
+
+    let [output, text] = tool.run("reset --to 2h --rewind-only --apply --json", 0).await;
+    assert!(text.contains("Left finished: 1 shard with nothing to replay."), "{text}");
+    assert!(text.contains("Moved 2 shards"), "{text}");
+    let output: serde_json::Value = serde_json::from_str(&output).unwrap();
+    assert_eq!(output["left_finished"], json!([SHARD]));
+    assert_eq!(world.dynamo.row(TABLE, &key).await, before);
+}
+
+#[tokio::test]
+async fn repeated_rewind_without_moves_ends_the_interrupted_edit() {
+    let world = world(1).await;
+    let tool = Tool::of(&world);
+    put(&world, 1).await;
+    world.dynamo.put_row(TABLE, STREAM, [("paused".to_owned(), S("editing".into()))].into()).await;
+    tool.fails("resume", 5, "interrupted").await;
+    assert!(tool.ok("reset --to latest --rewind-only --apply").await.contains("Moved 0 shards"));
+    tool.ok("resume").await;
+}
