@@ -1,6 +1,6 @@
 # The measurements behind `make bench NAME=…`. docs/internals/measurements.md has their methods and results.
 
-BENCHES := read compare transactions conflicts fan-out backfill memory costs takeover ticks capacity otel calls
+BENCHES := read compare each transactions conflicts fan-out backfill memory costs takeover ticks capacity otel calls
 .PHONY: $(BENCHES:%=bench-%)
 
 bench-%:
@@ -17,6 +17,10 @@ bench-read: released
 # The same against an earlier release (OLD=its tag).
 bench-compare: old-released released
 	OLD_PROCESSOR="$(OLD_RELEASED)" SHARD_PROCESSOR="$(RELEASED)" $(DEV_BENCH) read -- $(ARGS)
+
+# The rate of `each_with` beside that of `each`: alone, and in a run that reads from memory.
+bench-each:
+	$(TEST) $(OPTIMISED) --test broker each_bench -- --ignored --nocapture
 
 # Exactly-once writes against a bare loop of the same transactions. ARGS="RECORDS PAIRS".
 bench-transactions:

@@ -51,6 +51,7 @@
 //! | [`Broker`] | The streams to read, their handlers and the lease store. |
 //! | [`Subscription`], [`Position`], [`Filter`] | How a stream is read, from where, and which records. |
 //! | [`Run`] | How long a broker works, and how it ends. |
+//! | [`each_with`], [`with`], [`ResultExt`] | Handlers that have a client or a pool, and what their errors mean. |
 //! | [`handler`], [`Record`] | Batches, handler results and the built-in handlers. |
 //! | [`destination`] | Where failed batches go: SQS, SNS, S3 or your own destination. |
 //! | [`Summary`], [`StreamMetrics`] | What a run did, at its end and while it runs. |
@@ -159,7 +160,9 @@ pub use environment::Environment;
 pub use filter::{Filter, FilterError};
 #[cfg(all(feature = "esm", feature = "dynamodb-streams"))]
 pub use handler::esm_dynamodb;
-pub use handler::{Batch, Handled, Handler, HandlerError, Writes, each};
+pub use handler::{
+    Batch, Handled, Handler, HandlerError, ResultExt, Writes, each, each_with, with,
+};
 #[cfg(feature = "esm")]
 pub use handler::{esm, esm_windowed};
 #[cfg(feature = "dynamodb-lease")]

@@ -11,6 +11,7 @@ use aws_smithy_runtime_api::client::result::{ConnectorError, DispatchFailure, Sd
 use aws_smithy_types::error::metadata::{ErrorMetadata, ProvideErrorMetadata};
 
 use super::errors::{CallKind, Meaning, Reaction, meaning, reaction};
+use crate::util::secrets::without_tokens;
 use crate::util::truncate::{ONE_ERROR, ONE_NAME, cut};
 
 /// A failed call: its classification, and the message of the service or the SDK.
@@ -198,37 +199,6 @@ fn refused_address(cause: &dyn Error) -> Option<std::net::SocketAddr> {
     debug.split([',', ' ']).find_map(|word| word.parse().ok())
 }
 
-/// The lowercase names that precede a secret: a header, and members of a credentials provider's response.
-const SECRETS: [&str; 3] = ["x-amz-security-token", "secretaccesskey", "sessiontoken"];
-
-/// Redacts secrets from a message before it is logged. A service that rejects a signature echoes the request's headers,
-/// and the SDK quotes a provider's response that it cannot parse.
-pub(crate) fn without_tokens(text: &str) -> String {
-    let is_token_char = |c: char| c.is_ascii_alphanumeric() || "+/=%-_.~".contains(c);
-    let lowercase = text.to_ascii_lowercase();
-    let mut kept = String::with_capacity(text.len());
-    let mut from = 0;
-    let next = |from: usize| {
-        let end = |name: &&str| Some(from + lowercase[from..].find(*name)? + name.len());
-        SECRETS.iter().filter_map(end).min()
-    };
-    while let Some(name_end) = next(from) {
-        kept.push_str(&text[from..name_end]);
-        let rest = &text[name_end..];
-        // Quotes may be escaped; a backslash before anything else (`\n`) belongs to what follows.
-        let value = rest.trim_start_matches([' ', '"', '\'', '\\', ':', '=', '>']);
-        let between = rest[..rest.len() - value.len()].trim_end_matches('\\');
-        let value = &rest[between.len()..];
-        kept.push_str(if between == "=" { ":" } else { between });
-        // In the list of signed headers, the name has no value.
-        let has_value = between.contains([':', '=', '>']);
-        let after = if has_value { value.trim_start_matches(is_token_char) } else { value };
-        kept.push_str(if after.len() < value.len() { "…" } else { "" });
-        from = text.len() - after.len();
-    }
-    kept + &text[from..]
-}
-
 #[cfg(test)]
 mod tests {
     use aws_smithy_runtime_api::client::result::ConnectorError;
@@ -318,23 +288,6 @@ mod tests {
             let text = failure.to_string();
             assert!(text.contains("does not match") && text.ends_with("e3b0c4'"), "{text}");
             assert!(!text.contains("IQoJ") && !text.contains("X2Vj"), "{text}");
-        }
-        for (text, expected) in [
-            ("X-Amz-Security-Token=a%2Fb&X-Amz-Date=1", "X-Amz-Security-Token:…&X-Amz-Date=1"),
-            (r"x-amz-security-token:a\nb", r"x-amz-security-token:…\nb"),
-            ("x-amz-security-token", "x-amz-security-token"),
-            (r#"{"X-Amz-Security-Token": "a"}"#, r#"{"X-Amz-Security-Token": "…"}"#),
-            (
-                r#"Once(Some(b"{\"SecretAccessKey\":\"a/b+c\",\"x\":1}"))"#,
-                r#"Once(Some(b"{\"SecretAccessKey\":\"…\",\"x\":1}"))"#,
-            ),
-            (
-                "<SessionToken>a==</SessionToken><Expiration>soon",
-                "<SessionToken>…</SessionToken><Expiration>soon",
-            ),
-            ("ä", "ä"),
-        ] {
-            assert_eq!(without_tokens(text), expected);
         }
     }
 

@@ -24,7 +24,7 @@ pub(crate) use self::http::{SendTime, was_refused};
 pub(crate) use self::http::{http_client, http_client_for_long_calls};
 pub(crate) use date::{DateSeen, DateWatch};
 pub(crate) use errors::{CallKind, Meaning, Reaction};
-pub(crate) use failure::{CallErrorKey, SdkFailure, causes, without_tokens};
+pub(crate) use failure::{CallErrorKey, SdkFailure, causes};
 #[cfg(feature = "environment")]
 pub(crate) use failure::{TransientCredentialsError, is_transient};
 pub(crate) use keys::Keys;

@@ -10,15 +10,56 @@ use std::error::Error;
 use std::fmt::{self, Display, Write};
 use std::sync::Arc;
 
+use super::causes::Causes;
 use super::{FailureKind, HandlerError, WITHHELD};
 
-/// Converts any error. The message is that of the outermost error.
+pub(super) type BoxError = Box<dyn Error + Send + Sync>;
+
+/// What an error declares about its batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Classification {
+    pub(super) kind: FailureKind,
+    /// Not a kind of its own, because it is an ordinary failure wherever a record cannot be given up at once.
+    pub(super) is_invalid: bool,
+}
+
+impl Classification {
+    pub(super) const ORDINARY: Self = Self { kind: FailureKind::Failed, is_invalid: false };
+    pub(super) const INVALID: Self = Self { kind: FailureKind::Failed, is_invalid: true };
+}
+
+impl From<FailureKind> for Classification {
+    fn from(kind: FailureKind) -> Self {
+        Self { kind, is_invalid: false }
+    }
+}
+
+/// Converts any error. The text is that of the outermost error.
 fn handler_error<E: Display + fmt::Debug + 'static>(error: &E) -> HandlerError {
     let any: &dyn Any = error;
-    let found = boxed(any).and_then(kind_in_sources);
-    let kind = found.or_else(|| kind_by_formatting(error)).unwrap_or(FailureKind::Failed);
-    HandlerError::of(error.to_string(), kind)
-        .with_summary(format!("{} {WITHHELD}", type_name::<E>()))
+    if let Some(content) = any.downcast_ref::<ErrorContent>() {
+        return HandlerError(content.clone());
+    }
+
+    let text = error.to_string();
+    let causes = match boxed(any) {
+        Some(inner) => Causes::of_sources(&text, inner),
+        None => Causes::of_alternate_form(&text, error),
+    };
+    HandlerError::classified(text, classify(error))
+        .with_causes(causes)
+        .with_summary(type_summary::<E>())
+}
+
+/// The message that [`HandlerError::type_only`] keeps of an error of type `E`.
+pub(super) fn type_summary<E>() -> String {
+    format!("{} {WITHHELD}", type_name::<E>())
+}
+
+/// The classification of the first [`HandlerError`] inside `error`, or the ordinary one.
+pub(super) fn classify<E: Display + fmt::Debug + 'static>(error: &E) -> Classification {
+    let found = boxed(error).and_then(kind_in_sources);
+    found.or_else(|| kind_by_formatting(error)).unwrap_or(Classification::ORDINARY)
 }
 
 /// The error inside one of the usual boxes.
@@ -36,10 +77,10 @@ fn boxed(any: &dyn Any) -> Option<&(dyn Error + 'static)> {
 }
 
 /// The kind of the first [`HandlerError`] in a chain of sources.
-fn kind_in_sources(error: &(dyn Error + 'static)) -> Option<FailureKind> {
+fn kind_in_sources(error: &(dyn Error + 'static)) -> Option<Classification> {
     std::iter::successors(Some(error), |&error| error.source())
         .find_map(|error| error.downcast_ref::<ErrorContent>())
-        .map(|content| content.kind)
+        .map(ErrorContent::classification)
 }
 
 thread_local! {
@@ -51,11 +92,11 @@ thread_local! {
 enum KindProbe {
     Off,
     Searching,
-    Found(FailureKind),
+    Found(Classification),
 }
 
 /// The kind of the first [`HandlerError`] that is formatted as a part of `error`.
-pub(super) fn kind_by_formatting<E: Display + fmt::Debug>(error: &E) -> Option<FailureKind> {
+pub(super) fn kind_by_formatting<E: Display + fmt::Debug>(error: &E) -> Option<Classification> {
     struct DiscardText;
 
     impl Write for DiscardText {
@@ -88,10 +129,12 @@ pub(super) fn kind_by_formatting<E: Display + fmt::Debug>(error: &E) -> Option<F
 }
 
 /// The content of a [`HandlerError`], as a standard error.
-#[derive(Clone, Eq)]
+#[derive(Clone)]
 pub(super) struct ErrorContent {
     pub(super) text: String,
+    pub(super) causes: Option<Box<Causes>>,
     pub(super) kind: FailureKind,
+    pub(super) is_invalid: bool,
     /// The message without anything that could quote a payload: see [`HandlerError::type_only`].
     pub(super) summary: Option<Box<str>>,
     /// The length of the beginning that names the function and its request, in `text` and in `summary`.
@@ -99,18 +142,24 @@ pub(super) struct ErrorContent {
     pub(super) fault: Option<super::WritesFault>,
 }
 
-/// Ignores the summary, so that an error converted by `?` equals one created from its text.
+/// Ignores the summary and the causes, so that an error converted by `?` equals one created from its text.
 impl PartialEq for ErrorContent {
     fn eq(&self, other: &Self) -> bool {
-        (&self.text, self.kind) == (&other.text, other.kind)
+        self.text == other.text && self.classification() == other.classification()
     }
 }
 
+impl Eq for ErrorContent {}
+
 impl ErrorContent {
+    pub(super) fn classification(&self) -> Classification {
+        Classification { kind: self.kind, is_invalid: self.is_invalid }
+    }
+
     /// Records the kind, unless an earlier error has.
     fn report_kind(&self) {
         if let KindProbe::Searching = PROBE.get() {
-            PROBE.set(KindProbe::Found(self.kind));
+            PROBE.set(KindProbe::Found(self.classification()));
         }
     }
 }
@@ -118,8 +167,15 @@ impl ErrorContent {
 impl fmt::Debug for ErrorContent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.report_kind();
-        let Self { text, kind, .. } = self;
-        f.debug_struct("HandlerError").field("text", text).field("kind", kind).finish()
+        let mut fields = f.debug_struct("HandlerError");
+        fields.field("text", &self.text).field("kind", &self.kind);
+        if self.is_invalid {
+            fields.field("is_invalid", &true);
+        }
+        if let Some(causes) = &self.causes {
+            fields.field("causes", &causes.to_string());
+        }
+        fields.finish()
     }
 }
 
@@ -136,9 +192,26 @@ impl Display for ErrorContent {
     }
 }
 
-impl Error for ErrorContent {}
+impl Error for ErrorContent {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(self.causes.as_deref()?)
+    }
+}
 
 impl HandlerError {
+    /// Converts an error that can be boxed. Unlike `From`, this sees the sources of every type.
+    pub(super) fn from_standard<E: Into<BoxError>>(error: E) -> Self {
+        let error: BoxError = error.into();
+        match error.downcast::<ErrorContent>() {
+            Ok(content) => Self(*content),
+            Err(other) => handler_error(&other).with_summary(type_summary::<E>()),
+        }
+    }
+
+    pub(super) fn with_causes(self, causes: Option<Causes>) -> Self {
+        Self(ErrorContent { causes: causes.map(Box::new), ..self.0 })
+    }
+
     /// Converts this into a standard error, for error types that can only wrap one.
     pub fn into_error(self) -> impl Error + Send + Sync + 'static {
         self.0

@@ -1,7 +1,11 @@
 //! Adapts a function that handles one record to a batch handler.
 
+use std::error::Error;
 use std::future::Future;
 
+use futures_util::TryFutureExt;
+
+use super::convert::BoxError;
 use super::{Batch, Handled, Handler, HandlerError, IntoHandled, Writes};
 use crate::record::Record;
 
@@ -16,6 +20,8 @@ pub struct Each<F>(F);
 /// [`Subscription::maximum_retry_attempts`](crate::Subscription::maximum_retry_attempts)). If the function
 /// returns [`Writes`], each record has a transaction of its own, which limits a shard to some tens of records a second
 /// and adds a write to the lease table per record. A handler that takes the [`Batch`] can commit it in one.
+///
+/// For shared state, a record's id or `anyhow::Result`, use [`each_with`].
 ///
 /// ```
 /// use leasehold::{Record, each};
@@ -40,23 +46,7 @@ where
     Fut: Future<Output: IntoHandled> + Send,
 {
     async fn handle(&self, batch: Batch) -> Result<Handled, HandlerError> {
-        let mut writes: Option<Writes> = None;
-        for (index, record) in batch.iter().enumerate() {
-            batch.yield_if_cancelled().await;
-            match self.0(record.clone()).await.into_handled()? {
-                // This record has failed, whichever numbers are listed: the function has seen no later one.
-                Handled::Failed(failed) if !failed.is_empty() => {
-                    return Ok(Handled::Failed(failed));
-                }
-                Handled::NotStarted => return Ok(Handled::NotStarted),
-                Handled::Commit(more) => writes.get_or_insert_default().append(more),
-                // Nothing is done before the writes of earlier records are committed.
-                Handled::All | Handled::Failed(_) if writes.is_some() => {}
-                // An empty list of failures is a success.
-                Handled::All | Handled::Failed(_) => batch.done_to(index + 1),
-            }
-        }
-        Ok(writes.map_or(Handled::All, Handled::Commit))
+        handle_records(&batch, &self.0).await
     }
 
     fn together(&self, _: &Batch, _: usize) -> usize {
@@ -66,4 +56,94 @@ where
     fn supports_windows(&self) -> bool {
         false
     }
+}
+
+/// Creates a batch handler from shared state, such as a client or a pool, and a function that handles one record.
+///
+/// Records are handled, retried and given up one by one, as with [`each`]. The state and the function's result are as
+/// in [`with`](super::with()). The function also gets the record's batch, for [`Batch::record_id`] and the like.
+///
+/// ```no_run
+/// use anyhow::Context;
+/// use leasehold::{Batch, Record, ResultExt, each_with, lambda};
+/// # #[derive(Clone)]
+/// # struct Pool;
+/// # impl Pool { async fn get(&self) -> std::io::Result<()> { Ok(()) } }
+/// # #[derive(serde::Deserialize)]
+/// # struct Order;
+/// # async fn insert(_: &(), _: String, _: Order) -> std::io::Result<()> { Ok(()) }
+///
+/// async fn store(pool: Pool, batch: Batch, record: Record) -> anyhow::Result<()> {
+///     let order: Order = serde_json::from_slice(&record.data).or_invalid()?;
+///     let client = pool.get().await.or_unavailable()?;
+///     insert(&client, batch.record_id(&record), order).await.context("insert")
+/// }
+///
+/// # async fn serve(pool: Pool) -> Result<(), leasehold::Error> {
+/// lambda::run(each_with(pool, store)).await
+/// # }
+/// ```
+pub fn each_with<S, F, Fut, T, E>(state: S, function: F) -> impl Handler
+where
+    S: Clone + Send + Sync + 'static,
+    F: Fn(S, Batch, Record) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<T, E>> + Send,
+    T: IntoHandled,
+    E: Into<Box<dyn Error + Send + Sync>>,
+{
+    EachWith { state, function }
+}
+
+struct EachWith<S, F> {
+    state: S,
+    function: F,
+}
+
+impl<S, F, Fut, T, E> Handler for EachWith<S, F>
+where
+    S: Clone + Send + Sync + 'static,
+    F: Fn(S, Batch, Record) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<T, E>> + Send,
+    T: IntoHandled,
+    E: Into<BoxError>,
+{
+    async fn handle(&self, batch: Batch) -> Result<Handled, HandlerError> {
+        let call = |record| {
+            (self.function)(self.state.clone(), batch.clone(), record)
+                .map_err(HandlerError::from_standard)
+        };
+        handle_records(&batch, call).await
+    }
+
+    fn together(&self, _: &Batch, _: usize) -> usize {
+        1
+    }
+
+    fn supports_windows(&self) -> bool {
+        false
+    }
+}
+
+/// Passes the records to `call` in order, and marks each as done, until one fails.
+async fn handle_records<Fut: Future<Output: IntoHandled>>(
+    batch: &Batch,
+    call: impl Fn(Record) -> Fut,
+) -> Result<Handled, HandlerError> {
+    let mut writes: Option<Writes> = None;
+    for (index, record) in batch.iter().enumerate() {
+        batch.yield_if_cancelled().await;
+        match call(record.clone()).await.into_handled()? {
+            // This record has failed, whichever numbers are listed: the function has seen no later one.
+            Handled::Failed(failed) if !failed.is_empty() => {
+                return Ok(Handled::Failed(failed));
+            }
+            Handled::NotStarted => return Ok(Handled::NotStarted),
+            Handled::Commit(more) => writes.get_or_insert_default().append(more),
+            // Nothing is done before the writes of earlier records are committed.
+            Handled::All | Handled::Failed(_) if writes.is_some() => {}
+            // An empty list of failures is a success.
+            Handled::All | Handled::Failed(_) => batch.done_to(index + 1),
+        }
+    }
+    Ok(writes.map_or(Handled::All, Handled::Commit))
 }

@@ -7,6 +7,7 @@
 mod any;
 mod batch;
 mod builder;
+mod causes;
 mod convert;
 mod count;
 mod each;
@@ -22,11 +23,13 @@ mod lambda;
 pub(crate) mod local;
 #[cfg(any(feature = "lambda-target", feature = "esm"))]
 pub(crate) mod reply;
+mod result_ext;
 #[cfg(test)]
 pub(crate) mod testing;
 mod trace;
 mod transactional;
 mod tumbling;
+mod with;
 
 pub use any::AnyHandler;
 pub(crate) use any::ErasedHandler;
@@ -34,7 +37,7 @@ pub(crate) use batch::BatchContext;
 pub use batch::{Batch, BatchParts};
 pub use builder::BatchBuilder;
 pub use count::Count;
-pub use each::{Each, each};
+pub use each::{Each, each, each_with};
 #[cfg(all(feature = "esm", feature = "dynamodb-streams"))]
 pub use esm::dynamodb::{EsmDynamoDb, esm_dynamodb};
 #[cfg(feature = "esm")]
@@ -51,17 +54,19 @@ pub(crate) use lambda::delivery;
 pub(crate) use lambda::name::FunctionName;
 #[cfg(feature = "lambda-target")]
 pub use lambda::{LambdaTarget, LambdaTargetOptions};
+pub use result_ext::ResultExt;
 #[cfg(feature = "otel")]
 pub(crate) use trace::{Propagators, TraceContext};
 pub(crate) use transactional::WritesFault;
 pub use tumbling::TumblingWindow;
+pub use with::with;
 
 pub use crate::lease::Writes;
 
 use std::future::Future;
 use std::time::Duration;
 
-use self::convert::ErrorContent;
+use self::convert::{Classification, ErrorContent};
 use crate::destination::GivenUp;
 use crate::record::SequenceNumber;
 use crate::source::StreamName;
@@ -94,6 +99,10 @@ pub enum Handled {
 /// recovered from a `Box<dyn Error>`, from the source of a boxed error, and from any wrapper that displays its text
 /// with `{:#}`, as `anyhow` and `eyre` do.
 ///
+/// Logs, lease rows and failure documents show the error's text, and then the first line of each cause. `?` finds the
+/// causes of boxed errors, of anyhow's and of [`ResultExt`]'s. It cannot see the source of any other type, so prefer
+/// [`with()`] or [`each_with`] and a function that returns `anyhow::Result`.
+///
 /// Like `anyhow::Error`, this type does not implement [`Error`](std::error::Error), because that would prevent the
 /// conversion from all other errors. To get a standard error, call [`into_error`](Self::into_error), or use `?` in a
 /// function that returns `Box<dyn Error>`.
@@ -122,9 +131,15 @@ const WITHHELD: &str = "(message withheld)";
 
 impl HandlerError {
     fn of(text: impl Into<String>, kind: FailureKind) -> Self {
+        Self::classified(text, kind.into())
+    }
+
+    fn classified(text: impl Into<String>, class: Classification) -> Self {
         Self(ErrorContent {
             text: cut(text, ONE_ERROR),
-            kind,
+            causes: None,
+            kind: class.kind,
+            is_invalid: class.is_invalid,
             summary: None,
             origin_len: 0,
             fault: None,
@@ -135,6 +150,17 @@ impl HandlerError {
     /// of it.
     pub fn new(text: impl Into<String>) -> Self {
         Self::of(text, FailureKind::Failed)
+    }
+
+    /// Reports that a record is bad, so that no retry can handle it: it does not parse, or a service rejects its
+    /// content. [`ResultExt::or_invalid`] declares the same of another error.
+    ///
+    /// A batch of several records is halved without a wait or an attempt, and a record that fails alone goes to the
+    /// on-failure destination at once. After ten such records in a row, this is an ordinary failure until a record
+    /// succeeds, so that a bad deployment cannot drain the stream. It is always an ordinary failure without a
+    /// destination, with [`Discard`](crate::Discard), in a window's final call, a redrive or a backfill.
+    pub fn invalid(text: impl Into<String>) -> Self {
+        Self::classified(text, Classification::INVALID)
     }
 
     /// Reports that a dependency is throttled or overloaded. Treated like [`HandlerError::unavailable`], except that
@@ -167,14 +193,34 @@ impl HandlerError {
         Self::of(text, FailureKind::Hopeless(GivenUp::RecordTooLarge))
     }
 
-    /// The error's message.
+    /// Whether a record is [invalid](Self::invalid).
+    pub fn is_invalid(&self) -> bool {
+        self.0.is_invalid
+    }
+
+    /// Whether a dependency is [unavailable](Self::unavailable). This is `false` for a throttled one.
+    pub fn is_unavailable(&self) -> bool {
+        self.0.kind == FailureKind::NotTried
+    }
+
+    /// Whether a dependency is [throttled](Self::throttled).
+    pub fn is_throttled(&self) -> bool {
+        self.0.kind == FailureKind::Throttled
+    }
+
+    /// The error's own message, without its causes.
     pub fn text(&self) -> &str {
         &self.0.text
     }
 
+    /// The text followed by its causes, as it is logged and stored.
+    pub(crate) fn message(&self) -> &str {
+        self.0.causes.as_ref().map_or(&self.0.text, |causes| &causes.message)
+    }
+
     /// The message without the function and the request that it begins with.
     pub(crate) fn root_error(&self) -> &str {
-        self.0.text.get(self.0.origin_len..).unwrap_or(&self.0.text)
+        self.message().get(self.0.origin_len..).unwrap_or(self.message())
     }
 
     /// Declares that the message and the summary begin with `origin`, which names the function and its request.
@@ -201,7 +247,9 @@ impl HandlerError {
     /// Drops all text that could quote a payload. The kind of failure stays, and so does the error's type if it is
     /// known: a Lambda function's `errorType`, or the Rust type that `?` converted.
     pub(crate) fn type_only(self) -> Self {
-        let what = match self.0.kind {
+        let class = self.0.classification();
+        let what = match class.kind {
+            FailureKind::Failed if class.is_invalid => "a record is invalid",
             FailureKind::Failed | FailureKind::Partly => "the handler failed",
             FailureKind::NotTried | FailureKind::Throttled => {
                 "a dependency of the handler is throttled or unavailable"
@@ -210,7 +258,7 @@ impl HandlerError {
             FailureKind::Hopeless(_) => "the record can never be handled",
         };
         let text = self.0.summary.map_or_else(|| format!("{what} {WITHHELD}"), String::from);
-        let redacted = Self::of(text, self.0.kind).payload_free();
+        let redacted = Self::classified(text, class).payload_free();
         Self(ErrorContent { origin_len: self.0.origin_len, ..redacted.0 })
     }
 }
@@ -233,6 +281,7 @@ impl HandlerError {
 /// # is_handler(handle);
 /// ```
 ///
+/// [`with()`] and [`each_with`] pass a client or other shared state to a function, which may return `anyhow::Result`.
 /// For your own type, implement this trait with an `async fn handle`.
 ///
 /// - Batches of one shard arrive one at a time and in order. With a parallelization factor, order holds per partition
@@ -314,7 +363,8 @@ pub trait Handler: Send + Sync + 'static {
     message = "a handler cannot return `{Self}`",
     label = "returns `{Self}`",
     note = "it returns `()`, `Handled`, `Writes`, or a `Result` of one of them with a `HandlerError`, which `?` makes \
-            of any error"
+            of any error",
+    note = "for `anyhow::Result` or a boxed error, use `with((), function)` or `each_with((), function)`"
 )]
 pub trait IntoHandled {
     /// Converts this value into a handler's result.

@@ -74,7 +74,7 @@ pub(super) async fn serve(
             let reply = answer(&handler, options, event.payload.get(), &event.context).await;
             reply.map_err(|error| Diagnostic {
                 error_type: error.error_type().to_owned(),
-                error_message: error.text().to_owned(),
+                error_message: error.message().to_owned(),
             })
         }
     });

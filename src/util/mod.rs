@@ -9,6 +9,7 @@ pub(crate) mod json;
 pub(crate) mod limit;
 pub(crate) mod panics;
 pub(crate) mod random;
+pub(crate) mod secrets;
 #[cfg(any(feature = "lambda", feature = "cli"))]
 pub(crate) mod signals;
 pub(crate) mod sync;

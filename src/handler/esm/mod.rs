@@ -15,10 +15,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use super::convert::kind_by_formatting;
+use super::convert::{Classification, kind_by_formatting};
 use super::error_type::declared_kind;
 use super::reply::ReplyReader;
-use super::{Batch, FailureKind, Handled, Handler, HandlerError, WITHHELD};
+use super::{Batch, Handled, Handler, HandlerError, WITHHELD};
 use crate::esm::{EventId, PAYLOAD_LIMIT, size_of};
 use crate::record::Record;
 use crate::source::StreamName;
@@ -229,8 +229,10 @@ fn reply(
     let reply = result.map_err(|error| {
         let wrapped = kind_by_formatting(&format_args!("{error:?}"));
         let Diagnostic { error_type, error_message } = error.into();
-        let kind = declared_kind(&error_type).or(wrapped).unwrap_or(FailureKind::Failed);
-        HandlerError::of(error_message, kind).with_summary(format!("{error_type} {WITHHELD}"))
+        let declared = declared_kind(&error_type).map(Classification::from);
+        let class = declared.or(wrapped).unwrap_or(Classification::ORDINARY);
+        HandlerError::classified(error_message, class)
+            .with_summary(format!("{error_type} {WITHHELD}"))
     })?;
     serde_json::to_vec(&reply).map_err(|error| {
         HandlerError::new(format!("the handler's reply cannot be written as JSON: {error}"))

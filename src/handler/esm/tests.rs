@@ -181,6 +181,12 @@ async fn a_reply_is_ignored_without_report_batch_item_failures() {
     assert!(error.text().ends_with("io::error::Error (message withheld)"), "{error:?}");
 }
 
+#[tokio::test]
+async fn a_wrapped_invalid_error_stays_invalid() {
+    let handler = esm(|_| ready(Err::<(), Error>(HandlerError::invalid("no amount").into())));
+    assert!(handler.handle(batch([plain(1)])).await.unwrap_err().is_invalid());
+}
+
 #[test]
 fn user_records_of_an_aggregate_have_distinct_event_ids() {
     let user = |index| Record { sub_sequence: Some(index), ..plain(7) };

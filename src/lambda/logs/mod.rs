@@ -15,8 +15,9 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use self::line::Flat;
 use super::telemetry;
-use crate::aws::{is_from_transport, without_tokens};
+use crate::aws::is_from_transport;
 use crate::report::spans;
+use crate::util::secrets::without_tokens;
 use crate::util::truncate::cut;
 
 /// The size limit of a line. CloudWatch Logs truncates events at 256 KiB, which would break their JSON.

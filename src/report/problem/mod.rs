@@ -112,7 +112,7 @@ impl Problem {
 
     /// A handler's error. The message begins with `what` failed, and has any `advice` before the error.
     pub(crate) fn of_handler(what: &str, advice: &str, error: HandlerError) -> Self {
-        let text = format!("{what}: {advice}{}", error.text());
+        let text = format!("{what}: {advice}{}", error.message());
         let root_error = Some(format!("{advice}{}", error.root_error()));
         let problem = Self::new(Cause::Handler(error), text);
         Self(Arc::new(Described { root_error, ..Arc::unwrap_or_clone(problem.0) }))

@@ -45,7 +45,7 @@ impl Signature {
         match cause {
             Cause::Store(error) | Cause::LeaseLost(Some(error)) => message(error),
             Cause::Source(error) => message(error),
-            Cause::Handler(error) => message(&error.text()),
+            Cause::Handler(error) => message(&error.message()),
             Cause::Destination(error) => message(error),
             Cause::Panic(panicked) => message(panicked),
             // Each has its own times or ARNs, which the remedy needs.

@@ -9,6 +9,7 @@ mod lanes;
 mod parked;
 mod partial_batches;
 mod rejections;
+mod shared_state;
 mod suspects;
 mod timeouts;
 

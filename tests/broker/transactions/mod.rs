@@ -21,7 +21,7 @@ use leasehold::handler::Count;
 use leasehold::time::Timestamp;
 use leasehold::{
     Aggregate, Batch, Broker, Destination, Error, Filter, Handled, Handler, HandlerError,
-    MemoryLeaseStore, Position, Record, Run, Subscription, Summary, Writes, each,
+    MemoryLeaseStore, Position, Record, Run, Subscription, Summary, Writes, each, each_with, with,
 };
 
 use self::service::{COUNTS, LEASES, Service};
@@ -153,6 +153,19 @@ async fn per_record_handler_gets_one_transaction_per_record() {
     stage.broker(subscription(), handler).run(stage.scene.once()).await.unwrap();
     assert_eq!(stage.service.counts(), [("a".to_owned(), 2), ("b".to_owned(), 1)].into());
     assert_eq!(stage.service.transactions().len(), 3);
+}
+
+#[seeded::test]
+async fn handlers_with_state_commit_their_writes() {
+    let stage = Stage::with(0..3);
+    let whole = with((), |(), batch| async move { anyhow::Ok(increments(&batch)) });
+    stage.broker(subscription(), whole).run(stage.scene.once()).await.unwrap();
+    assert_eq!((stage.service.counts(), stage.service.transactions().len()), (once_each(0..3), 1));
+
+    let stage = Stage::with(0..3);
+    let single = each_with((), |(), _, record| async move { anyhow::Ok(increments(&[record])) });
+    stage.broker(subscription(), single).run(stage.scene.once()).await.unwrap();
+    assert_eq!((stage.service.counts(), stage.service.transactions().len()), (once_each(0..3), 3));
 }
 
 #[seeded::test]
