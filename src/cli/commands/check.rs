@@ -11,7 +11,8 @@ use crate::cli::operator::check::{self, Access, Probe};
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError, clean, recreated};
 use crate::cli::output::text::{reserve_stdout, say, say_json, say_table, warn};
-use crate::cli::session::Session;
+use crate::cli::session::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::config::HandlerSetting;
 use crate::destination::{OnFailure, Service};
 use crate::filter::Filter;
@@ -21,16 +22,33 @@ use crate::source::DynamoStreamsSource;
 pub(super) struct CheckArguments {
     /// The handler (default: LEASEHOLD_HANDLER)
     #[arg(long)]
-    pub(super) handler: Option<String>,
+    handler: Option<String>,
     /// The destination of given-up batches, or discard (default: LEASEHOLD_ON_FAILURE)
     #[arg(long, value_name = "ARN", value_parser = on_failure)]
-    pub(super) on_failure: Option<OnFailure>,
+    on_failure: Option<OnFailure>,
     /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
     #[arg(long, value_name = "ACCOUNT", value_parser = account)]
     bucket_owner: Option<String>,
     /// Print one line of JSON for each call
     #[arg(long)]
     json: bool,
+}
+
+impl CheckArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: self.handler.as_deref(),
+            valid_settings: match self.on_failure {
+                Some(_) => &[HANDLER, TARGET_TIMEOUT],
+                None => &[HANDLER, TARGET_TIMEOUT, ON_FAILURE],
+            },
+            table_stream: TableStream::Latest,
+            changes_something: false,
+            conflicts_with_backfill: false,
+            may_follow_pause: false,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<(), ToolError> {

@@ -6,8 +6,8 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::tumbling::remove_void_window;
 use crate::cli::operator::{StreamContext, ToolError, clean, receipts};
 use crate::cli::output::text::{count, dry_run, plan, report, with_progress};
-use crate::cli::session::Session;
 use crate::cli::session::survey::survey_before_edit;
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
 pub(super) struct CleanArguments {
@@ -17,6 +17,20 @@ pub(super) struct CleanArguments {
     /// Only print the plan, which is the default
     #[arg(long, conflicts_with = "apply")]
     dry_run: bool,
+}
+
+impl CleanArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: &[],
+            table_stream: TableStream::Previous,
+            changes_something: true,
+            conflicts_with_backfill: false,
+            may_follow_pause: false,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: CleanArguments) -> Result<(), ToolError> {

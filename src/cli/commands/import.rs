@@ -7,7 +7,7 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{ToolError, import};
 use crate::cli::output::text::{count, plan, with_progress};
 use crate::cli::reposition::{Consent, ConsumerSettings, finish, move_lines, owed};
-use crate::cli::session::Session;
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::record::position::Position;
 
 #[derive(Debug, Args)]
@@ -30,6 +30,20 @@ pub(super) struct ImportArguments {
     /// Do not ask after a warning
     #[arg(long, short)]
     yes: bool,
+}
+
+impl ImportArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: &[],
+            table_stream: TableStream::Refused("import"),
+            changes_something: true,
+            conflicts_with_backfill: true,
+            may_follow_pause: false,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: ImportArguments) -> Result<(), ToolError> {

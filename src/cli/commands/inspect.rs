@@ -10,7 +10,7 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::output::blockage::{BISECT, describe, how_to_find_the_cause};
 use crate::cli::output::records::{record_json, record_lines};
 use crate::cli::output::text::{progress, say, say_json, with_progress};
-use crate::cli::session::Session;
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
 pub(super) struct InspectArguments {
@@ -22,6 +22,20 @@ pub(super) struct InspectArguments {
     /// Print one line of JSON for each record, with its whole payload in base64
     #[arg(long)]
     json: bool,
+}
+
+impl InspectArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: &[],
+            table_stream: TableStream::Previous,
+            changes_something: false,
+            conflicts_with_backfill: false,
+            may_follow_pause: false,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: InspectArguments) -> Result<(), ToolError> {

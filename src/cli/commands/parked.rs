@@ -4,14 +4,28 @@ use clap::Args;
 
 use crate::cli::operator::{ToolError, leases};
 use crate::cli::output::text::{report, say, say_table};
-use crate::cli::session::Session;
 use crate::cli::session::survey::survey_before_edit;
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
 pub(super) struct ParkedArguments {
     /// Let records with this key reach the handler again
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
-    pub(super) release: Option<String>,
+    release: Option<String>,
+}
+
+impl ParkedArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: &[],
+            table_stream: TableStream::Previous,
+            changes_something: self.release.is_some(),
+            conflicts_with_backfill: false,
+            may_follow_pause: self.release.is_some(),
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: ParkedArguments) -> Result<(), ToolError> {

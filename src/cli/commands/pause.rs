@@ -8,8 +8,8 @@ use futures_util::future::try_join_all;
 use crate::cli::args::parse::seconds;
 use crate::cli::operator::{ToolError, pause};
 use crate::cli::output::text::{report, with_progress};
-use crate::cli::session::Session;
 use crate::cli::session::survey::survey_before_edit;
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
 pub(super) struct PauseArguments {
@@ -19,6 +19,20 @@ pub(super) struct PauseArguments {
     /// How long to wait
     #[arg(long, requires = "wait", default_value = "120", value_name = "SECONDS", value_parser = seconds)]
     timeout: Duration,
+}
+
+impl PauseArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: &[],
+            table_stream: TableStream::Previous,
+            changes_something: true,
+            conflicts_with_backfill: false,
+            may_follow_pause: false,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: PauseArguments) -> Result<(), ToolError> {

@@ -11,14 +11,28 @@ use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::hint::Hint;
 use crate::cli::output::text::{report, say, warn};
 use crate::cli::reposition::owed;
-use crate::cli::session::Session;
 use crate::cli::session::survey::unread_note;
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
 pub(super) struct PositionsArguments {
     /// Write to this new file instead of standard output (-)
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
+}
+
+impl PositionsArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: &[],
+            table_stream: TableStream::Previous,
+            changes_something: false,
+            conflicts_with_backfill: false,
+            may_follow_pause: false,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: PositionsArguments) -> Result<(), ToolError> {

@@ -8,8 +8,9 @@ use crate::cli::args::ShardArgument;
 use crate::cli::args::parse::seconds;
 use crate::cli::operator::{ToolError, leases};
 use crate::cli::output::text::{progress, report, with_progress};
-use crate::cli::session::Session;
 use crate::cli::session::survey::survey_before_edit;
+use crate::cli::session::variables::{HANDLER, TARGET_TIMEOUT};
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
 pub(super) struct ReleaseArguments {
@@ -17,10 +18,25 @@ pub(super) struct ReleaseArguments {
     shard: ShardArgument,
     /// Even if the lease has not expired
     #[arg(long)]
-    pub(super) force: bool,
+    force: bool,
     /// How long a call of the handler may outlast its lease (default: LEASEHOLD_TARGET_TIMEOUT_MS)
     #[arg(long, requires = "force", value_name = "SECONDS", value_parser = seconds)]
-    pub(super) grace: Option<Duration>,
+    grace: Option<Duration>,
+}
+
+impl ReleaseArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        let waits_for_target = self.force && self.grace.is_none();
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: if waits_for_target { &[HANDLER, TARGET_TIMEOUT] } else { &[] },
+            table_stream: TableStream::Previous,
+            changes_something: true,
+            conflicts_with_backfill: false,
+            may_follow_pause: false,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: ReleaseArguments) -> Result<(), ToolError> {

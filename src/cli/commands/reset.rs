@@ -13,8 +13,8 @@ use crate::cli::output::text::{plan, report, reserve_stdout, say_json, warn, wit
 use crate::cli::reposition::{
     Consent, ConsumerSettings, ForwardMove, Plan, finish, owed, warnings,
 };
-use crate::cli::session::Session;
 use crate::cli::session::survey::note_if_unread;
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::record::position::Position;
 
 /// clap would put all four forms on one line, which it does not wrap.
@@ -56,6 +56,20 @@ pub(super) struct ResetArguments {
     /// Print the plan and the outcome as one line of JSON, and the text to standard error
     #[arg(long)]
     json: bool,
+}
+
+impl ResetArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: &[],
+            table_stream: TableStream::PreviousUntilDrained,
+            changes_something: true,
+            conflicts_with_backfill: true,
+            may_follow_pause: true,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<(), ToolError> {

@@ -7,14 +7,28 @@ use crate::cli::operator::backfill::spool;
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::{StreamContext, ToolError, backfill, pause};
 use crate::cli::output::text::{progress, report, warn};
-use crate::cli::session::Session;
 use crate::cli::session::survey::survey_before_edit;
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
 pub(super) struct ResumeArguments {
     /// Even if a reset or an import was interrupted; it abandons a backfill
     #[arg(long)]
-    pub(super) force: bool,
+    force: bool,
+}
+
+impl ResumeArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: &[],
+            table_stream: TableStream::Latest,
+            changes_something: true,
+            conflicts_with_backfill: !self.force,
+            may_follow_pause: false,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: ResumeArguments) -> Result<(), ToolError> {

@@ -16,7 +16,8 @@ use crate::cli::output::blockage::{BISECT, describe, how_to_find_the_cause};
 use crate::cli::output::hint::Hint;
 use crate::cli::output::records::record_id;
 use crate::cli::output::text::{confirm, count, plan, report, short_shard, warn, with_progress};
-use crate::cli::session::Session;
+use crate::cli::session::variables::{HANDLER, ON_FAILURE};
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::config::HandlerSetting;
 use crate::destination::{DestinationArn, OnFailure, Service, from_settings};
 use crate::lease::consumption::Consumption;
@@ -33,7 +34,7 @@ pub(super) struct SkipArguments {
     records: Option<usize>,
     /// Save to this new file (default: LEASEHOLD_ON_FAILURE, or a file in the current directory)
     #[arg(long, short, value_name = "FILE")]
-    pub(super) output: Option<PathBuf>,
+    output: Option<PathBuf>,
     /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
     #[arg(long, value_name = "ACCOUNT", value_parser = account)]
     bucket_owner: Option<String>,
@@ -46,6 +47,20 @@ pub(super) struct SkipArguments {
     /// Do not ask first
     #[arg(long, short)]
     yes: bool,
+}
+
+impl SkipArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: if self.output.is_some() { &[HANDLER] } else { &[HANDLER, ON_FAILURE] },
+            table_stream: TableStream::Previous,
+            changes_something: true,
+            conflicts_with_backfill: false,
+            may_follow_pause: false,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(), ToolError> {

@@ -1,6 +1,8 @@
 //! What each command needs before it runs.
 
 use super::*;
+use crate::cli::session::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
+use crate::cli::session::{TableNeed, TableStream};
 
 /// Each command on the lease table, with every option that changes its needs.
 const LINES: [&str; 26] = [
@@ -40,8 +42,8 @@ fn parse(line: &str) -> StreamCommand {
     }
 }
 
-fn lines_where(has_property: impl Fn(&StreamCommand) -> bool) -> Vec<&'static str> {
-    LINES.into_iter().filter(|line| has_property(&parse(line))).collect()
+fn lines_where(has_property: impl Fn(Needs<'_>) -> bool) -> Vec<&'static str> {
+    LINES.into_iter().filter(|line| has_property(parse(line).needs())).collect()
 }
 
 #[test]
@@ -54,7 +56,7 @@ fn every_command_on_the_lease_table_is_listed() {
 
 #[test]
 fn a_backfill_excludes_moves_resumes_and_redrives() {
-    let excluded = lines_where(conflicts_with_backfill);
+    let excluded = lines_where(|it| it.conflicts_with_backfill);
     assert_eq!(
         excluded,
         [
@@ -69,7 +71,7 @@ fn a_backfill_excludes_moves_resumes_and_redrives() {
 
 #[test]
 fn only_reports_change_nothing() {
-    let reports = lines_where(|it| !changes_something(it));
+    let reports = lines_where(|it| !it.changes_something);
     assert_eq!(
         reports,
         [
@@ -85,7 +87,7 @@ fn only_reports_change_nothing() {
 
 #[test]
 fn repairs_may_follow_a_pause() {
-    let repairs = lines_where(may_follow_pause);
+    let repairs = lines_where(|it| it.may_follow_pause);
     assert_eq!(
         repairs,
         [
@@ -99,15 +101,15 @@ fn repairs_may_follow_a_pause() {
 
 #[test]
 fn only_a_file_for_a_program_may_lack_a_lease_table() {
-    let never = lines_where(|it| matches!(table_need(it), TableNeed::None));
-    let sometimes = lines_where(|it| matches!(table_need(it), TableNeed::ForTransactions));
+    let never = lines_where(|it| matches!(it.lease_table, TableNeed::None));
+    let sometimes = lines_where(|it| matches!(it.lease_table, TableNeed::ForTransactions));
     assert_eq!(never, ["redrive --from - -- cat"]);
     assert_eq!(sometimes, ["redrive --from - --edit -- cat", "redrive --from - --apply -- cat"]);
 }
 
 #[test]
 fn the_handler_option_reaches_the_session() {
-    let replacing = lines_where(|it| handler(it).as_deref() == Some("count"));
+    let replacing = lines_where(|it| it.handler == Some("count"));
     assert_eq!(
         replacing,
         ["redrive --apply --handler count", "check --handler count --on-failure discard"]
@@ -116,7 +118,7 @@ fn the_handler_option_reaches_the_session() {
 
 #[test]
 fn a_setting_must_be_valid_only_where_it_is_used() {
-    let using = |settings: &[&str]| lines_where(|it| used_settings(it) == settings);
+    let using = |settings: &[&str]| lines_where(|it| it.valid_settings == settings);
     assert_eq!(using(&[HANDLER]), ["skip 0 --output file"]);
     assert_eq!(using(&[HANDLER, ON_FAILURE]), ["skip 0"]);
     assert_eq!(
@@ -140,10 +142,10 @@ fn a_setting_must_be_valid_only_where_it_is_used() {
 
 #[test]
 fn most_commands_stay_on_the_previous_stream_of_a_table() {
-    let refused = lines_where(|it| matches!(table_stream(it), TableStream::Refused));
-    let latest = lines_where(|it| matches!(table_stream(it), TableStream::Latest));
+    let refused = lines_where(|it| matches!(it.table_stream, TableStream::Refused("import")));
+    let latest = lines_where(|it| matches!(it.table_stream, TableStream::Latest));
     let until_drained =
-        lines_where(|it| matches!(table_stream(it), TableStream::PreviousUntilDrained));
+        lines_where(|it| matches!(it.table_stream, TableStream::PreviousUntilDrained));
     assert_eq!(refused, ["import --from kcl"]);
     assert_eq!(
         latest,

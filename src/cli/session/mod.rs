@@ -4,6 +4,8 @@ mod account;
 mod connect;
 pub(super) mod consumption;
 mod deployed;
+mod guards;
+mod needs;
 mod settings;
 pub(super) mod survey;
 pub(super) mod variables;
@@ -17,6 +19,7 @@ use aws_config::SdkConfig;
 pub(super) use self::account::Account;
 use self::connect::{connect, with_stream_role};
 use self::deployed::{Deployed, StackFunction};
+pub(super) use self::needs::{Needs, TableNeed, TableStream};
 use self::variables::{HANDLER, Lookup, ON_FAILURE, TARGET_TIMEOUT, drop_unused_invalid};
 use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::table::RawTable;
@@ -54,21 +57,10 @@ pub(super) struct Session {
     pub(super) stack: StackFunction,
 }
 
-/// When a command needs a lease table.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum TableNeed {
-    Always,
-    ForTransactions,
-    None,
-}
-
 impl Session {
-    /// `used` names the handler's and the destination's settings that must be valid for the command.
     pub(super) async fn open(
         global: &GlobalArguments,
-        handler: &Option<String>,
-        used: &[&str],
-        table_need: TableNeed,
+        needs: &Needs<'_>,
     ) -> Result<Self, ToolError> {
         let (aws, Deployed { mut variables, stack }) = match &global.function {
             Some(function) => {
@@ -78,13 +70,13 @@ impl Session {
             }
             None => (None, undeployed()),
         };
-        drop_unused_invalid(&mut variables, used);
-        let needs_table = match table_need {
+        drop_unused_invalid(&mut variables, needs.valid_settings);
+        let needs_table = match needs.lease_table {
             TableNeed::Always => true,
             TableNeed::ForTransactions => TransactionSettings::of_variables(&variables).is_on(),
             TableNeed::None => false,
         };
-        let (settings, lease_table) = settings(global, handler, needs_table, &variables)?;
+        let (settings, lease_table) = settings(global, needs.handler, needs_table, &variables)?;
         let aws = match aws {
             Some(aws) => aws,
             None => connect(global).await?,
@@ -154,7 +146,7 @@ fn undeployed() -> Deployed {
 /// at: the function may be of a later release.
 fn settings(
     global: &GlobalArguments,
-    handler: &Option<String>,
+    handler: Option<&str>,
     needs_table: bool,
     variables: &HashMap<String, String>,
 ) -> Result<(FunctionConfig, String), ToolError> {
@@ -167,7 +159,7 @@ fn settings(
         .with_flag("--table", global.table.as_deref(), TABLE)
         .with_flag("--namespace", global.namespace.as_deref(), "LEASEHOLD_NAMESPACE")
         .with_default(HANDLER, "count")
-        .with_flag("--handler", handler.as_deref(), HANDLER)
+        .with_flag("--handler", handler, HANDLER)
         .with_variable(ON_FAILURE)
         .with_variable(ROLE)
         .with_variable(EXTERNAL_ID);
@@ -254,7 +246,7 @@ mod tests {
         let global = GlobalArguments::from_arg_matches(&matches).unwrap();
         let variables = HashMap::from([(STREAMS.to_owned(), configured.to_owned())]);
         let subscriptions =
-            settings(&global, &None, true, &variables).unwrap().0.config.subscriptions;
+            settings(&global, None, true, &variables).unwrap().0.config.subscriptions;
         let streams = subscriptions.iter().map(|subscription| &subscription.stream);
         streams.map(|stream| stream.arn().unwrap_or(stream.name()).to_owned()).collect()
     }

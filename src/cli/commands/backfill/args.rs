@@ -7,6 +7,8 @@ use clap::Args;
 
 use crate::cli::args::parse::seconds;
 use crate::cli::program::ProgramArguments;
+use crate::cli::session::variables::{HANDLER, TARGET_TIMEOUT};
+use crate::cli::session::{Needs, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct BackfillArguments {
@@ -33,6 +35,21 @@ pub(in crate::cli) struct BackfillArguments {
     pub(super) yes: bool,
     #[command(flatten)]
     pub(super) program: ProgramArguments,
+}
+
+impl BackfillArguments {
+    pub(in crate::cli) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: &[HANDLER, TARGET_TIMEOUT],
+            table_stream: TableStream::Latest,
+            changes_something: true,
+            // It continues or restarts an unfinished backfill itself.
+            conflicts_with_backfill: false,
+            may_follow_pause: false,
+        }
+    }
 }
 
 fn units(text: &str) -> Result<f64, &'static str> {

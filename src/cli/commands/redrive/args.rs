@@ -8,21 +8,22 @@ use crate::cli::args::parse::{account, records, shard, trimmed};
 use crate::cli::operator::files::is_dash;
 use crate::cli::operator::redrive::{RedriveSource, Unconfirmed};
 use crate::cli::program::ProgramArguments;
-use crate::cli::session::TableNeed;
+use crate::cli::session::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
+use crate::cli::session::{Needs, TableNeed, TableStream};
 use crate::destination::DestinationArn;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RedriveArguments {
     /// The SQS queue, the S3 bucket, or a file from skip or --export; - is standard input (default: LEASEHOLD_ON_FAILURE)
     #[arg(long, value_name = "ARN|FILE", value_parser = source)]
-    pub(in crate::cli) from: Option<RedriveSource>,
+    pub(super) from: Option<RedriveSource>,
     /// The account that must own the bucket (default: LEASEHOLD_ON_FAILURE_BUCKET_OWNER)
     #[arg(long, value_name = "ACCOUNT", value_parser = account)]
     pub(super) bucket_owner: Option<String>,
     /// lambda:NAME or jsonl:PATH, a regular file that is synced before each deletion (default: LEASEHOLD_HANDLER, but
     /// never a function's jsonl:)
     #[arg(long, conflicts_with = "command")]
-    pub(in crate::cli) handler: Option<String>,
+    pub(super) handler: Option<String>,
     /// A shard's id or number; may be repeated, or a list such as 0,1 (default: all shards)
     #[arg(long, value_delimiter = ',', value_parser = shard)]
     pub(super) shard: Vec<String>,
@@ -61,7 +62,7 @@ pub(in crate::cli) struct RedriveArguments {
     pub(super) edit: bool,
     /// Handle the batches, and delete each from its queue or bucket when it is done
     #[arg(long)]
-    pub(in crate::cli) apply: bool,
+    pub(super) apply: bool,
     /// Change nothing, which is the default
     #[arg(long, conflicts_with_all = ["apply", "export"])]
     dry_run: bool,
@@ -76,8 +77,23 @@ pub(in crate::cli) struct RedriveArguments {
 }
 
 impl RedriveArguments {
+    pub(in crate::cli) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: self.table_need(),
+            handler: self.handler.as_deref(),
+            valid_settings: match self.from {
+                Some(_) => &[HANDLER, TARGET_TIMEOUT],
+                None => &[HANDLER, TARGET_TIMEOUT, ON_FAILURE],
+            },
+            table_stream: TableStream::Previous,
+            changes_something: true,
+            conflicts_with_backfill: self.apply,
+            may_follow_pause: self.apply,
+        }
+    }
+
     /// A file that goes to a program needs a lease table only to commit writes, or to see which records are left to edit.
-    pub(in crate::cli) fn table_need(&self) -> TableNeed {
+    fn table_need(&self) -> TableNeed {
         match matches!(self.from, Some(RedriveSource::File(_))) && self.program.is_given() {
             false => TableNeed::Always,
             true if self.apply || self.edit => TableNeed::ForTransactions,

@@ -17,7 +17,7 @@ use crate::cli::operator::status::StreamStatus;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::watch::Watch;
 use crate::cli::output::text::{printable, progress, say_json};
-use crate::cli::session::Session;
+use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
 pub(super) struct StatusArguments {
@@ -33,6 +33,20 @@ pub(super) struct StatusArguments {
     /// Print one line of JSON for each stream
     #[arg(long)]
     json: bool,
+}
+
+impl StatusArguments {
+    pub(super) fn needs(&self) -> Needs<'_> {
+        Needs {
+            lease_table: TableNeed::Always,
+            handler: None,
+            valid_settings: &[],
+            table_stream: TableStream::Previous,
+            changes_something: false,
+            conflicts_with_backfill: false,
+            may_follow_pause: false,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: &StatusArguments) -> Result<(), ToolError> {

@@ -1,0 +1,70 @@
+//! The checks around a command that depend on the state of its streams.
+
+use futures_util::future::join_all;
+
+use super::{Needs, Session, TableStream};
+use crate::cli::operator::backfill::require_no_backfill;
+use crate::cli::operator::paused::PauseState;
+use crate::cli::operator::{Exit, ToolError, recreated};
+use crate::cli::output::hint::Hint;
+use crate::cli::output::text::progress;
+
+impl Session {
+    /// Chooses the streams that a command works on, and fails if it must not run on them now.
+    pub(in crate::cli) async fn prepare(&mut self, needs: &Needs<'_>) -> Result<(), ToolError> {
+        self.choose_streams(needs.table_stream).await?;
+        if needs.conflicts_with_backfill {
+            for context in &self.contexts {
+                require_no_backfill(context).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps a command on a table's previous stream for as long as runs read that one.
+    async fn choose_streams(&mut self, choice: TableStream) -> Result<(), ToolError> {
+        for context in self.contexts.iter_mut().filter(|context| context.stream.table().is_some()) {
+            let previous = match choice {
+                TableStream::Refused(command) => {
+                    let text = format!(
+                        "{command} is only for Kinesis streams: position {} with reset",
+                        context.stream
+                    );
+                    return Err(ToolError::new(Exit::Usage, text));
+                }
+                TableStream::Latest => None,
+                TableStream::PreviousUntilDrained => {
+                    recreated::undrained_predecessor(context).await?
+                }
+                // The command reports the errors of the calls that it needs.
+                TableStream::Previous => recreated::predecessor(context).await.ok().flatten(),
+            };
+            if let Some(previous) = previous {
+                progress(format!(
+                    "note: this command works on the table's previous stream {previous:?}; once runs have read that \
+                     to its end, reset moves to a new one"
+                ));
+                context.stream = previous;
+                context.is_previous = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Extends an error if an operator has paused the stream. The errors of an interrupted edit describe their own pause.
+    pub(in crate::cli) async fn mention_pause(&self, error: ToolError) -> ToolError {
+        // A table that does not answer would delay the error for as long again.
+        if error.message.is_empty() || error.is_transient {
+            return error;
+        }
+        // `pause` takes all of a function's streams, and the next command is then refused for having several.
+        let states = join_all(self.contexts.iter().map(PauseState::read)).await;
+        let subject = match states.iter().filter(|it| matches!(it, Ok(PauseState::Paused))).count()
+        {
+            0 => return error,
+            1 => "the stream stays".to_owned(),
+            paused => format!("{paused} streams stay"),
+        };
+        error.and(format!("{subject} PAUSED until {}", Hint::new("resume")))
+    }
+}
