@@ -32,7 +32,7 @@ impl Target {
         let settings = ProgramSettings {
             timeout: session.program_timeout(),
             reports_failures: session.reports_batch_item_failures(),
-            keeps_aggregates: session.setting("LEASEHOLD_DEAGGREGATE").deaggregate == Some(false),
+            keeps_aggregates: session.deaggregate_setting() == Some(false),
             reserves_stdout,
         };
         program.handler(global, &session.aws, settings).map(Self::Program)

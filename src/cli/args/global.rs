@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Stream, table and account")]
 pub(in crate::cli) struct GlobalArguments {
     /// The Kinesis stream's name, dynamodb:TABLE for a DynamoDB table, or an ARN (default: LEASEHOLD_STREAMS). A name

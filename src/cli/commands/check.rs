@@ -120,7 +120,7 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
 
 /// Warns about settings that are valid but harmful. The exit code stays that of the permissions.
 async fn check_settings(session: &Session) {
-    let filter = session.setting("LEASEHOLD_FILTER").filter;
+    let filter = session.filter();
     let of_stream =
         |context| filter.iter().flat_map(move |filter| filter_warnings(context, filter));
     session.contexts.iter().flat_map(of_stream).collect::<BTreeSet<_>>().into_iter().for_each(warn);

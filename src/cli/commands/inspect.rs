@@ -7,7 +7,7 @@ use crate::cli::args::parse::records;
 use crate::cli::operator::ToolError;
 use crate::cli::operator::blockage::{Blockage, blocking_records, next_records};
 use crate::cli::operator::survey::Survey;
-use crate::cli::output::blockage::{BISECT, describe, how_to_find_the_cause};
+use crate::cli::output::blockage::{describe, how_to_find_the_cause};
 use crate::cli::output::records::{record_json, record_lines};
 use crate::cli::output::text::{progress, say, say_json, with_progress};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
@@ -74,7 +74,7 @@ pub(super) async fn run(session: &Session, arguments: InspectArguments) -> Resul
     })?;
     // It comes last, because a long batch scrolls the heading away.
     if let Some(suspects) = blockage.as_ref().and_then(Blockage::suspects) {
-        let advice = how_to_find_the_cause(session.setting(BISECT).failure.bisect);
+        let advice = how_to_find_the_cause(session.bisects());
         progress(format!(
             "note: any of the {suspects} blocking records may be the cause; {advice}"
         ));

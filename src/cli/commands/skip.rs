@@ -12,18 +12,16 @@ use crate::cli::operator::files::{NewFile, is_dash};
 use crate::cli::operator::skip::SkipStore;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, ToolError, skip};
-use crate::cli::output::blockage::{BISECT, describe, how_to_find_the_cause};
+use crate::cli::output::blockage::{describe, how_to_find_the_cause};
 use crate::cli::output::hint::Hint;
 use crate::cli::output::records::record_id;
 use crate::cli::output::text::{confirm, count, plan, report, short_shard, warn, with_progress};
-use crate::cli::session::variables::{HANDLER, ON_FAILURE};
+use crate::cli::session::variables::{FILTER, HANDLER, ON_FAILURE};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::config::HandlerSetting;
 use crate::destination::{DestinationArn, OnFailure, Service, from_settings};
 use crate::lease::consumption::Consumption;
 use crate::record::Record;
-
-const FILTER: &str = "LEASEHOLD_FILTER";
 
 #[derive(Debug, Args)]
 pub(super) struct SkipArguments {
@@ -84,7 +82,7 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
     let read = blocking_records(context, &survey, &shard, &blockage, records, deaggregate);
     let mut next = with_progress(format!("Reading {shard}"), read).await?;
     // A redrive must not deliver records that the function's filter excludes.
-    if let Some(filter) = session.setting(FILTER).filter {
+    if let Some(filter) = session.filter() {
         let first = next.records.first().cloned();
         next.records.retain(|record| filter.keeps(record) || Some(record) == first.as_ref());
     }
@@ -96,7 +94,7 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
     if let Some(suspects) = blockage.suspects().filter(|all| records.is_some_and(|it| it < *all)) {
         warn(format!(
             "--records takes the first of {suspects} blocking records, and a later one may be the cause; {}",
-            how_to_find_the_cause(session.setting(BISECT).failure.bisect)
+            how_to_find_the_cause(session.bisects())
         ));
     }
     let is_unpacked = next.records.iter().any(|record| record.sub_sequence.is_some());

@@ -4,7 +4,7 @@ use super::text::count;
 use crate::cli::operator::blockage::Blockage;
 use crate::lease::blocked::{Blocked, BlockedBy};
 
-pub(in crate::cli) const BISECT: &str = "LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR";
+const BISECT: &str = "LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR";
 
 pub(in crate::cli) fn describe(shard: &str, blockage: Option<&Blockage>) -> Vec<String> {
     match blockage {

@@ -9,11 +9,10 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{StreamContext, ToolError};
 use crate::cli::output::text::{count, short_shard, span};
 use crate::cli::session::Session;
+use crate::cli::session::variables::MAXIMUM_AGE;
 use crate::destination::DestinationArn;
 use crate::source::StreamName;
 use crate::subscription::transactions::TransactionSettings;
-
-const MAXIMUM_AGE: &str = "LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS";
 
 /// Warns of a reset to a table's new stream.
 pub(in crate::cli) const REPLACED: &str = "writes that were made while the table had no stream are in neither, so a view will \
@@ -41,7 +40,7 @@ impl ConsumerSettings {
             deaggregates: session.deaggregates(entry.as_ref()),
             transaction_tables: tables.or_else(stored_tables).unwrap_or_default(),
             window: session.known_window_length(entry.as_ref()),
-            maximum_age: session.setting(MAXIMUM_AGE).failure.age,
+            maximum_age: session.maximum_record_age(),
             destination: session.destination.clone(),
         })
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Session;
+use super::variables::{DEAGGREGATE, HANDLER, WINDOW};
 use crate::cli::operator::status::ShardStatus;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{StreamContext, ToolError};
@@ -14,10 +15,7 @@ use crate::lease::consumption::Consumption;
 use crate::lineage::Rows;
 use crate::subscription::transactions::TransactionSettings;
 
-const DEAGGREGATE: &str = "LEASEHOLD_DEAGGREGATE";
-const HANDLER: &str = "LEASEHOLD_HANDLER";
 const TABLES: &str = "LEASEHOLD_TRANSACTION_TABLES";
-const WINDOW: &str = "LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS";
 
 impl Session {
     /// Reads the consumer settings recorded in the stream's row, or `None` if no run has recorded any. Warns if a
@@ -70,7 +68,7 @@ impl Session {
         let is_local = entry.is_some_and(|entry| entry.is_local);
         let has_handler = is_function || self.is_given(HANDLER);
         let by_handler = (has_handler && !is_local).then_some((HANDLER, !is_function));
-        self.setting(DEAGGREGATE).deaggregate.map(|mode| (DEAGGREGATE, mode)).or(by_handler)
+        self.deaggregate_setting().map(|mode| (DEAGGREGATE, mode)).or(by_handler)
     }
 
     fn is_given(&self, name: &str) -> bool {

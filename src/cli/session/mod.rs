@@ -81,6 +81,17 @@ impl Session {
             Some(aws) => aws,
             None => connect(global).await?,
         };
+        Self::with_clients(global, aws, Deployed { variables, stack }, settings, lease_table).await
+    }
+
+    async fn with_clients(
+        global: &GlobalArguments,
+        aws: SdkConfig,
+        deployed: Deployed,
+        settings: FunctionConfig,
+        lease_table: String,
+    ) -> Result<Self, ToolError> {
+        let Deployed { variables, stack } = deployed;
         let FunctionConfig { config, handler, target_timeout } = settings;
         let client = aws_sdk_dynamodb::Client::new(&aws);
         let store: Arc<dyn LeaseStore> = match lease_table.is_empty() {

@@ -1,11 +1,13 @@
 //! The function's settings that only some commands look at.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Session;
-use super::variables::{Lookup, TARGET_TIMEOUT};
+use super::variables::{DEAGGREGATE, FILTER, Lookup, MAXIMUM_AGE, TARGET_TIMEOUT, WINDOW};
 use crate::cli::output::text::warn;
 use crate::config;
+use crate::filter::Filter;
 use crate::subscription::ReadSettings;
 use crate::subscription::transactions::TransactionSettings;
 use crate::util::variables::{EnvReader, batch_item_failures};
@@ -18,12 +20,39 @@ impl Session {
         setting.inspect_err(|error| warn(format!("ignoring {name}: {error}"))).ok()
     }
 
-    /// The default read settings, with this one variable applied.
-    pub(in crate::cli) fn setting(&self, name: &str) -> ReadSettings {
+    /// The default read settings, with this one variable applied. Any other field silently has its default, so this is
+    /// private: each variable is paired with its field once, below, and a test checks the pair.
+    fn setting(&self, name: &str) -> ReadSettings {
         // A filter's validity depends on the kind of stream.
         let Some(context) = self.contexts.first() else { return ReadSettings::default() };
         let read = self.read_or_warn(name, |vars| config::read_settings_of(&context.stream, vars));
         read.unwrap_or_default()
+    }
+
+    pub(in crate::cli) fn batch_size(&self) -> usize {
+        self.setting("LEASEHOLD_BATCH_SIZE").batch_size
+    }
+
+    pub(in crate::cli) fn maximum_record_age(&self) -> Option<Duration> {
+        self.setting(MAXIMUM_AGE).failure.age
+    }
+
+    pub(in crate::cli) fn bisects(&self) -> bool {
+        self.setting("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR").failure.bisect
+    }
+
+    pub(in crate::cli) fn parks_failing_keys(&self) -> bool {
+        self.setting("LEASEHOLD_PARK_FAILING_KEYS").failure.parks
+    }
+
+    /// `None` also if it is invalid.
+    pub(in crate::cli) fn filter(&self) -> Option<Arc<Filter>> {
+        self.setting(FILTER).filter
+    }
+
+    /// Only the variable. [`Self::deaggregates`] also considers the handler and the stream's row.
+    pub(in crate::cli) fn deaggregate_setting(&self) -> Option<bool> {
+        self.setting(DEAGGREGATE).deaggregate
     }
 
     /// Whether `batchItemFailures` in the target's reply counts.
@@ -34,7 +63,7 @@ impl Session {
 
     /// The length of the function's tumbling windows; zero if it has none.
     pub(in crate::cli) fn window_length(&self) -> Duration {
-        self.setting("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS").tumbling.length
+        self.setting(WINDOW).tumbling.length
     }
 
     /// Whether the function has tumbling windows.
@@ -56,5 +85,47 @@ impl Session {
     pub(in crate::cli) fn bucket_owner(&self, option: Option<String>) -> Option<String> {
         let setting = || self.variables.get("LEASEHOLD_ON_FAILURE_BUCKET_OWNER");
         option.or_else(|| Some(setting()?.trim().to_owned())).filter(|owner| !owner.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aws_config::{BehaviorVersion, SdkConfig};
+
+    use super::*;
+    use crate::cli::args::global::GlobalArguments;
+    use crate::cli::session::deployed::Deployed;
+    use crate::cli::session::settings;
+
+    /// A session that has one variable. It makes no call.
+    async fn with(name: &str, value: &str) -> Session {
+        let global = GlobalArguments { stream: Some("orders".into()), ..Default::default() };
+        let variables = [(format!("LEASEHOLD_{name}"), value.to_owned())].into();
+        let (function, table) = settings(&global, None, false, &variables).unwrap();
+        let aws = SdkConfig::builder()
+            .behavior_version(BehaviorVersion::latest())
+            .http_client(crate::sdk::http_client())
+            .endpoint_url("http://127.0.0.1:1")
+            .build();
+        let deployed = Deployed { variables, stack: Default::default() };
+        Session::with_clients(&global, aws, deployed, function, table).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn each_setting_follows_its_variable() {
+        let minute = Duration::from_secs(60);
+        assert_eq!(with("BATCH_SIZE", "7").await.batch_size(), 7);
+        assert_eq!(
+            with("MAXIMUM_RECORD_AGE_IN_SECONDS", "60").await.maximum_record_age(),
+            Some(minute)
+        );
+        assert!(with("BISECT_BATCH_ON_FUNCTION_ERROR", "true").await.bisects());
+        assert!(!with("BISECT_BATCH_ON_FUNCTION_ERROR", "false").await.bisects());
+        assert!(with("PARK_FAILING_KEYS", "true").await.parks_failing_keys());
+        assert!(with("FILTER", r#"{"data":{"id":[1]}}"#).await.filter().is_some());
+        assert_eq!(with("DEAGGREGATE", "false").await.deaggregate_setting(), Some(false));
+        assert_eq!(with("TUMBLING_WINDOW_IN_SECONDS", "60").await.window_length(), minute);
+        assert!(!with("REPORT_BATCH_ITEM_FAILURES", "false").await.reports_batch_item_failures());
+        assert_eq!(with("TARGET_TIMEOUT_MS", "60000").await.program_timeout(), Some(minute));
     }
 }

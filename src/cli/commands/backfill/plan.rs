@@ -12,6 +12,7 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError, recreated};
 use crate::cli::output::text::duration;
 use crate::cli::session::Session;
+use crate::cli::session::variables::FILTER;
 use crate::filter::Filter;
 use crate::lineage::MIN_RETENTION;
 
@@ -44,9 +45,9 @@ impl Plan {
             let arn = &survey.description.arn;
             return Err(refusal(format!("{arn} is not the table's current stream: name that one")));
         }
-        let batch_size = session.setting("LEASEHOLD_BATCH_SIZE").batch_size;
+        let batch_size = session.batch_size();
         let estimate = Estimate::of(&table, arguments.read_units, batch_size, arguments.margin);
-        let max_age = session.setting("LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS").failure.age;
+        let max_age = session.maximum_record_age();
         let written = session.transactions().tables.unwrap_or_default();
         let is_view = |table: &&String| table.rsplit('/').next() != context.stream.table();
         let views: Vec<_> = written.iter().filter(is_view).cloned().collect();
@@ -65,7 +66,7 @@ impl Plan {
         let settings = BackfillSettings {
             key_names: table.key_names.clone(),
             view_type,
-            filter_text: filter.as_ref().and(session.variables.get("LEASEHOLD_FILTER")).cloned(),
+            filter_text: filter.as_ref().and(session.variables.get(FILTER)).cloned(),
             filter,
             batch_size,
             transactions: session.transactions(),
@@ -164,12 +165,11 @@ fn require_readers_settings(
             "the stream is read with tumbling windows, and existing items belong to none",
         ));
     }
-    let lacks_filter = entry.is_some_and(|entry| entry.has_filter)
-        && !session.variables.contains_key("LEASEHOLD_FILTER");
+    let lacks_filter =
+        entry.is_some_and(|entry| entry.has_filter) && !session.variables.contains_key(FILTER);
     let lacks_tables = entry.is_some_and(|entry| !entry.transaction_tables.is_empty())
         && !context.is_transactional;
-    let missing =
-        [(lacks_filter, "LEASEHOLD_FILTER"), (lacks_tables, "LEASEHOLD_TRANSACTION_TABLES")];
+    let missing = [(lacks_filter, FILTER), (lacks_tables, "LEASEHOLD_TRANSACTION_TABLES")];
     match missing.into_iter().find(|(is_missing, _)| *is_missing && !session.is_of_function) {
         Some((_, name)) => {
             Err(refusal(format!("the stream's reader has {name}: use --function, or set it")))
@@ -196,11 +196,10 @@ fn view_type(context: &StreamContext, survey: &Survey) -> Result<String, ToolErr
 
 /// The reader's filter. One that cannot be used is an error, because ignoring it would deliver too much.
 fn filter(session: &Session, context: &StreamContext) -> Result<Option<Filter>, ToolError> {
-    let is_set =
-        session.variables.get("LEASEHOLD_FILTER").is_some_and(|text| !text.trim().is_empty());
+    let is_set = session.variables.get(FILTER).is_some_and(|text| !text.trim().is_empty());
     let unusable =
         |why| ToolError::new(Exit::Usage, format!("LEASEHOLD_FILTER cannot be used: {why}"));
-    match session.setting("LEASEHOLD_FILTER").filter {
+    match session.filter() {
         Some(filter) => filter.for_stream(&context.stream).map(Some).map_err(unusable),
         None if is_set => Err(unusable("it is invalid".to_owned())),
         None => Ok(None),

@@ -39,20 +39,18 @@ pub(super) async fn settings(
     if let Some(tables) = &transactions.tables {
         progress(format!("Committing the handler's writes to {}.", tables.join(", ")));
     }
-    let configured = session.setting("LEASEHOLD_DEAGGREGATE").deaggregate;
+    let configured = session.deaggregate_setting();
     // A function gets aggregates whole unless the setting says otherwise, as in a run.
     let by_row = entry.filter(|_| !matches!(target, Target::Setting(HandlerSetting::Lambda(_), _)));
     let holds_keys = || {
-        session.setting("LEASEHOLD_PARK_FAILING_KEYS").failure.parks
+        session.parks_failing_keys()
             || survey.has_parked_keys()
             || list.batches.iter().any(|batch| batch.reason == GivenUp::KeyParked.as_str())
     };
     Ok(HandlingSettings {
         handler: target.handler(session),
         output: target.file().map(Into::into),
-        batch_size: arguments
-            .batch_size
-            .unwrap_or_else(|| session.setting("LEASEHOLD_BATCH_SIZE").batch_size),
+        batch_size: arguments.batch_size.unwrap_or_else(|| session.batch_size()),
         deaggregates: arguments.deaggregate
             || configured.or(by_row.map(|it| it.deaggregates)).unwrap_or(false),
         transactions,
