@@ -1,4 +1,4 @@
-//! The top-level modules of `src/` import each other in no circle.
+//! The top-level modules of `src/` import each other in no circle, and neither do the children of `cli/`.
 //!
 //! The check reads paths from the source text, so it covers every feature. Test code and comments do not count.
 
@@ -8,7 +8,7 @@ use std::path::Path;
 /// The texts of Rust files, by their paths under `src/`.
 type Files = BTreeMap<String, String>;
 
-/// For each top-level module, the ones that it imports, each with a file that does.
+/// For each child of a module, the siblings that it imports, each with a file that does.
 type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
 fn sources() -> Files {
@@ -27,10 +27,10 @@ fn sources() -> Files {
     files
 }
 
-/// A file's module, as in `engine/reader`. The crate's root is empty.
+/// A file's module, as in `engine/reader`. The root of the files is empty.
 fn module(file: &str) -> &str {
     let module = file.trim_end_matches(".rs").trim_end_matches("/mod");
-    if module == "lib" { "" } else { module }
+    if matches!(module, "lib" | "mod") { "" } else { module }
 }
 
 fn is_in_name(c: char) -> bool {
@@ -74,11 +74,12 @@ fn first_names(path: &str) -> Vec<&str> {
     names
 }
 
-/// The names that the code of `module` takes from the crate's root.
-fn names_from_root<'a>(module: &str, code: &'a str) -> Vec<&'a str> {
-    let ways_up = ["crate::".to_owned(), "super::".repeat(module.split('/').count())];
+/// The names that the code of `module` takes from `parent`. The module's path is relative to the parent.
+fn names_from_parent<'a>(parent: &str, module: &str, code: &'a str) -> Vec<&'a str> {
+    let absolute = format!("crate::{}", parent.replace('/', "::"));
+    let relative = "super::".repeat(module.split('/').count());
     let mut names = Vec::new();
-    for prefix in &ways_up {
+    for prefix in [absolute, relative] {
         for (at, _) in code.match_indices(prefix.as_str()) {
             names.extend(first_names(&code[at + prefix.len()..]));
         }
@@ -86,10 +87,11 @@ fn names_from_root<'a>(module: &str, code: &'a str) -> Vec<&'a str> {
     names
 }
 
-/// The top-level module of each name at the crate's root: modules, and the items that `lib.rs` re-exports.
+/// The child that owns each name of a module: the children themselves, and the items that the module's `root` file imports.
 fn owners(root: &str, modules: &BTreeSet<&str>) -> BTreeMap<String, String> {
     let mut owners = BTreeMap::new();
     for import in root.split("use ").skip(1).filter_map(|rest| rest.split(';').next()) {
+        let import = import.trim_start_matches("self::");
         let (from, items) = (first_name(import), import.rsplit("::").next().unwrap());
         let names = items.split(|c| !is_in_name(c)).filter(|name| !name.is_empty());
         owners.extend(
@@ -100,24 +102,28 @@ fn owners(root: &str, modules: &BTreeSet<&str>) -> BTreeMap<String, String> {
     owners
 }
 
-fn graph(files: &Files) -> Graph {
-    let parsed: BTreeMap<_, _> =
-        files.iter().map(|(file, text)| (file, production_code(text))).collect();
+/// The imports between the children of `parent`, which is a folder such as `cli/`, or empty for the crate's root.
+fn graph(files: &Files, parent: &str) -> Graph {
+    let parsed: BTreeMap<_, _> = files
+        .iter()
+        .filter_map(|(file, text)| Some((file.strip_prefix(parent)?, production_code(text))))
+        .collect();
     let mut test_modules = Vec::new();
     for (file, (_, names)) in &parsed {
         test_modules.extend(names.iter().map(|name| Path::new(module(file)).join(name)));
     }
     let top = |file: &'_ str| module(file).split('/').next().unwrap().to_owned();
-    let tops: Vec<_> = files.keys().map(|file| top(file)).filter(|top| !top.is_empty()).collect();
-    let owners =
-        owners(&parsed[&"lib.rs".to_owned()].0, &tops.iter().map(String::as_str).collect());
+    let tops: Vec<_> = parsed.keys().map(|file| top(file)).filter(|top| !top.is_empty()).collect();
+    let root = if parent.is_empty() { "lib.rs" } else { "mod.rs" };
+    let owners = owners(&parsed[root].0, &tops.iter().map(String::as_str).collect());
     let mut graph = Graph::new();
     for (file, (code, _)) in &parsed {
         if test_modules.iter().any(|tests| Path::new(module(file)).starts_with(tests)) {
             continue;
         }
-        let imported =
-            names_from_root(module(file), code).into_iter().filter_map(|name| owners.get(name));
+        let imported = names_from_parent(parent, module(file), code)
+            .into_iter()
+            .filter_map(|name| owners.get(name));
         for other in imported.filter(|other| **other != top(file)) {
             graph.entry(top(file)).or_default().insert(other.clone(), file.to_string());
         }
@@ -148,13 +154,48 @@ fn circles(graph: &Graph) -> BTreeSet<BTreeSet<String>> {
 
 #[test]
 fn no_top_level_modules_import_each_other_in_a_circle() {
-    let graph = graph(&sources());
+    let graph = graph(&sources(), "");
     assert!(
         graph["engine"].contains_key("source") && graph["cli"].contains_key("engine"),
         "{graph:#?}"
     );
     let circles = circles(&graph);
     assert!(circles.is_empty(), "move what both need below them: {circles:#?}");
+}
+
+#[test]
+fn no_children_of_cli_import_each_other_in_a_circle() {
+    let graph = graph(&sources(), "cli/");
+    assert!(
+        graph["commands"].contains_key("session") && graph["help"].contains_key("commands"),
+        "{graph:#?}"
+    );
+    let circles = circles(&graph);
+    assert!(circles.is_empty(), "move what both need below them: {circles:#?}");
+}
+
+#[test]
+fn no_command_imports_another() {
+    let imports = graph(&sources(), "cli/commands/");
+    assert!(imports.is_empty(), "move what both need out of commands/: {imports:#?}");
+}
+
+#[test]
+fn a_circle_is_found_below_the_root() {
+    for (import, expected) in [
+        ("use crate::cli::high::Top;", 1),
+        ("use super::super::high::Top;", 1),
+        ("use crate::cli::Top;", 1),
+        ("use crate::high::Top;", 0),
+    ] {
+        let files = [
+            ("cli/mod.rs", "mod high;\nmod low;\nuse self::high::Top;"),
+            ("cli/high.rs", "use super::low::part::Part;"),
+            ("cli/low/part.rs", import),
+        ];
+        let files = files.map(|(file, text)| (file.to_owned(), text.to_owned())).into();
+        assert_eq!(circles(&graph(&files, "cli/")).len(), expected, "{import}");
+    }
 }
 
 #[test]
@@ -168,7 +209,8 @@ fn a_circle_is_found_however_its_import_is_written() {
             ("low/testing/scene.rs", "use crate::high::Top;"),
             ("low/part.rs", low),
         ];
-        circles(&graph(&files.map(|(file, text)| (file.to_owned(), text.to_owned())).into())).len()
+        circles(&graph(&files.map(|(file, text)| (file.to_owned(), text.to_owned())).into(), ""))
+            .len()
     };
     for import in [
         "use crate::high::Top;",
