@@ -35,5 +35,7 @@ mod tumbling;
 
 #[path = "../support/scripted_dynamodb.rs"]
 mod scripted_dynamodb;
+#[path = "../support/scripted_function.rs"]
+mod scripted_function;
 #[path = "../support/mod.rs"]
 mod support;

@@ -4,17 +4,15 @@ use std::future::pending;
 use std::time::Duration;
 
 use aws_sdk_dynamodb::types::AttributeValue;
-use aws_sdk_lambda::config::{BehaviorVersion, Config, Credentials, Region};
-use aws_sdk_lambda::operation::invoke::{InvokeInput, InvokeOutput};
-use aws_smithy_mocks::{MockResponseInterceptor, RuleMode, create_mock_http_client, mock};
 use leasehold::destination::GivenUp;
-use leasehold::handler::{LambdaTarget, LambdaTargetOptions};
+use leasehold::handler::LambdaTarget;
 use leasehold::{Batch, Position, Record, Run, Subscription, Writes};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::service::{COUNTS, Fault, LEASES};
 use super::{Stage, action, increment, increments, once_each, subscription, text};
+use crate::scripted_function::scripted_function;
 use crate::support::name;
 use crate::support::warnings::Warnings;
 
@@ -40,33 +38,27 @@ fn total_of(batch: &[Record]) -> Writes {
 impl Stage {
     /// A function that adds its records to the total, and fails with `error` if it gets more than `most`.
     fn function(&self, most: usize, error: &'static str) -> LambdaTarget {
+        self.function_failing_if(move |_, records| records.len() > most, error)
+    }
+
+    /// The same function, where `fails` gets the number of the call, from 1, and its records.
+    fn function_failing_if(
+        &self,
+        fails: impl Fn(usize, &[Value]) -> bool + Send + Sync + 'static,
+        error: &'static str,
+    ) -> LambdaTarget {
         let calls = self.calls.clone();
-        let answer = move |input: &InvokeInput| {
-            let event: Value = serde_json::from_slice(input.payload().unwrap().as_ref()).unwrap();
-            let records = event["Records"].as_array().unwrap().len();
-            calls.lock().unwrap().push(records);
-            let output = InvokeOutput::builder().status_code(200);
-            if records > most {
-                return output.function_error("Unhandled").payload(error.as_bytes().into()).build();
+        scripted_function(move |records| {
+            let mut calls = calls.lock().unwrap();
+            calls.push(records.len());
+            if fails(calls.len(), records) {
+                return Err(error);
             }
-            let reply = json!({ "TransactItems": [{ "Update": {
+            Ok(json!({ "TransactItems": [{ "Update": {
                 "TableName": COUNTS, "Key": { "id": { "S": TOTAL } }, "UpdateExpression": "ADD n :count",
-                "ExpressionAttributeValues": { ":count": { "N": records.to_string() } },
-            } }] });
-            output.payload(reply.to_string().into_bytes().into()).build()
-        };
-        let rule = mock!(aws_sdk_lambda::Client::invoke).then_compute_output(answer);
-        let config = Config::builder()
-            .behavior_version(BehaviorVersion::latest())
-            .region(Region::new("eu-west-1"))
-            .endpoint_url("http://127.0.0.1:9")
-            .credentials_provider(Credentials::new("id", "secret", None, None, "test"))
-            .http_client(create_mock_http_client())
-            .interceptor(
-                MockResponseInterceptor::new().rule_mode(RuleMode::MatchAny).with_rule(&rule),
-            );
-        let client = aws_sdk_lambda::Client::from_conf(config.build());
-        LambdaTarget::new(&client, "orders", LambdaTargetOptions::default())
+                "ExpressionAttributeValues": { ":count": { "N": records.len().to_string() } },
+            } }] }))
+        })
     }
 
     fn total(&self) -> u32 {
@@ -233,4 +225,72 @@ async fn records_for_a_full_item_cost_no_more_calls_than_other_bad_records() {
     assert_eq!(broker.run(stage.scene.once()).await.unwrap().records, 1_996);
     assert_eq!(stage.given_up(), vec![("full".to_owned(), GivenUp::RecordTooLarge); 4]);
     assert!(stage.calls().len() <= 82, "{} calls", stage.calls().len());
+}
+
+#[seeded::test]
+async fn one_small_call_that_times_out_does_not_shrink_later_batches() {
+    let stage = Stage::with(0..4_000);
+    let warnings = Warnings::listen();
+    let function = stage.function_failing_if(|call, _| call == 5, TIMEOUT);
+    let broker = stage.broker(stage.without_retries().batch_size(1_000), function);
+    let produce = async {
+        for records in [2, 10_000] {
+            sleep(MINUTE / 4).await;
+            stage.scene.put(&stage.scene.shard(0), 0..records);
+        }
+    };
+    let (summary, ()) = tokio::join!(biased; broker.run(Run::lasting(MINUTE)), produce);
+
+    assert_eq!((summary.unwrap().given_up, stage.total()), (0, 14_002));
+    assert_eq!(stage.calls()[4..7], [2, 1, 1]);
+    assert_eq!(stage.calls()[7..], [1_000; 10]);
+    assert!(!warnings.text().contains("BatchSize"), "{}", warnings.text());
+}
+
+#[seeded::test]
+async fn batches_keep_their_size_if_every_fiftieth_call_times_out() {
+    // A timeout among the first calls lowers the ceiling, and later ones then meet its raises.
+    for first in [1, 50] {
+        let stage = Stage::with(0..10_000);
+        let function = stage.function_failing_if(move |call, _| call % 50 == first % 50, TIMEOUT);
+        let broker = stage.broker(stage.without_retries().batch_size(32), function);
+        broker.run(Run::lasting(15 * MINUTE).stop_when_caught_up(true)).await.unwrap();
+
+        assert_eq!((stage.total(), stage.given_up()), (10_000, vec![]));
+        let transactions = stage.service.transactions().len();
+        println!("first timeout at call {first}: {transactions} transactions");
+        assert!(transactions <= 345, "313 would be full: {:?}", stage.calls());
+    }
+}
+
+#[seeded::test]
+async fn the_log_advises_a_batch_size_that_fits_in_the_timeout() {
+    for (batch_size, timeouts, advice) in [(1_000, 3, 1), (125, 0, 0)] {
+        let stage = Stage::with(0..2_000);
+        let warnings = Warnings::listen();
+        let subscription = stage.without_retries().batch_size(batch_size);
+        let broker = stage.broker(subscription, stage.function(130, TIMEOUT));
+        broker.run(stage.scene.once()).await.unwrap();
+
+        let log = warnings.text();
+        assert_eq!((stage.total(), stage.calls().len()), (2_000, 16 + timeouts));
+        assert_eq!(log.matches("batch_size_lowered").count(), advice, "{log}");
+        assert_eq!(log.matches("(BatchSize) to 125 or less").count(), advice, "{log}");
+    }
+}
+
+#[seeded::test]
+async fn a_record_that_times_out_alone_brings_no_advice_on_the_batch_size() {
+    for slow in ["1", "37", "64"] {
+        let stage = Stage::with(1..=200);
+        let warnings = Warnings::listen();
+        let is_slow = move |record: &Value| record["kinesis"]["partitionKey"] == slow;
+        let function =
+            stage.function_failing_if(move |_, records| records.iter().any(is_slow), TIMEOUT);
+        let broker = stage.broker(stage.without_retries().batch_size(64), function);
+        broker.run(stage.scene.once()).await.unwrap();
+
+        assert_eq!(stage.given_up(), exhausted([slow]));
+        assert!(!warnings.text().contains("BatchSize"), "{}", warnings.text());
+    }
 }

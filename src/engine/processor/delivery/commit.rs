@@ -30,6 +30,16 @@ pub(super) struct Uncommitted {
 pub(super) struct Committer {
     size: TransactionSize,
     has_logged_split: bool,
+    advice: Option<SizeAdvice>,
+}
+
+/// A batch size to advise once a failed part has been committed in smaller ones. Until then, the cause may be one of
+/// its records.
+#[derive(Debug)]
+struct SizeAdvice {
+    failed_records: usize,
+    uncommitted_records: usize,
+    batch_size: usize,
 }
 
 impl Committer {
@@ -57,11 +67,43 @@ impl Committer {
         records: usize,
         excess: Excess,
     ) -> usize {
-        // The other failures are logged with their retry.
-        if records > 1 && failure.kind == FailureKind::TooMany {
-            self.log_split(rules, failure, records, excess);
+        let fewer = self.size.record_excess(records, excess);
+        self.advice = None;
+        if records == 1 {
+            return fewer;
         }
-        self.size.record_excess(records, excess)
+
+        let limits_later_parts = self.size.records() == Some(fewer);
+        if failure.kind == FailureKind::TooMany {
+            self.log_split(rules, failure, records, excess);
+        } else if limits_later_parts {
+            // The failure itself is logged with its retry.
+            self.advice = Some(SizeAdvice {
+                failed_records: records,
+                uncommitted_records: records,
+                batch_size: fewer,
+            });
+        }
+        fewer
+    }
+
+    /// Advises a batch size if these `committed` records complete a failed part. The size that was learnt is not
+    /// stored, so every run would otherwise time out again to find it.
+    fn advise_batch_size(&mut self, committed: usize) {
+        let Some(advice) = &mut self.advice else { return };
+        advice.uncommitted_records = advice.uncommitted_records.saturating_sub(committed);
+        if advice.uncommitted_records > 0 {
+            return;
+        }
+        tracing::warn!(
+            event = "batch_size_lowered",
+            records = advice.failed_records,
+            batch_size = advice.batch_size,
+            "a batch exceeded a limit, such as the handler's timeout, and succeeded in smaller parts; if every run \
+             logs this, set LEASEHOLD_BATCH_SIZE (BatchSize) to {} or less",
+            advice.batch_size
+        );
+        self.advice = None;
     }
 
     /// Logs that batches are split, once for this shard. A repeated item also gets one warning for all shards, which
@@ -129,6 +171,7 @@ impl Committer {
             host.back_off(work, Some(wait), &table_problem(&cancellation)).await?;
         }
         self.size.record_commit(batch.len(), writes.len());
+        self.advise_batch_size(batch.len());
         Ok(Ok(()))
     }
 }

@@ -18,8 +18,8 @@ const MOST_HEADROOM: f64 = 1.0 / 8.0;
 const SHORTEST_WAIT: u32 = 32;
 const LONGEST_WAIT: u32 = 1_024;
 
-/// An item that is named twice after at least this many commits is an exception. Splitting only its part then takes
-/// fewer calls than making all parts smaller.
+/// A failure after at least this many commits may be an exception. Splitting only its part then takes fewer calls than
+/// making all parts smaller.
 const COMMITS_BEFORE_EXCEPTION: u32 = 4;
 
 /// The way in which a part was too much for one call or one transaction.
@@ -42,12 +42,17 @@ pub(super) struct TransactionSize {
     has_overflowed: bool,
     /// The commits since a part last named an item twice, or the ceiling changed.
     commits: u32,
+    /// The commits since several records last had an [`Excess::Unmeasured`]. An exception resets only this count, or
+    /// regular timeouts would keep a ceiling from ever being raised.
+    commits_in_a_row: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Limits {
     estimate: Option<Estimate>,
     ceiling: Option<Ceiling>,
+    /// The records of the largest commit since an [`Excess::Unmeasured`] last lowered the ceiling.
+    largest_commit: usize,
 }
 
 /// A part that was too much, and that is being retried in smaller ones. These show whether its size was at fault, or
@@ -90,16 +95,37 @@ impl TransactionSize {
         let half = records.div_ceil(2);
         match excess {
             Excess::Actions(actions) => return self.record_overflow(records, actions),
-            Excess::RepeatedItem if self.commits >= COMMITS_BEFORE_EXCEPTION => {}
+            Excess::RepeatedItem => self.record_repeated_item(half),
+            Excess::Unmeasured => self.record_unmeasured(records, half),
+        }
+        half
+    }
+
+    /// Lowers the ceiling to `half` of a part that named an item twice, unless that is an exception.
+    fn record_repeated_item(&mut self, half: usize) {
+        if self.commits < COMMITS_BEFORE_EXCEPTION {
             // Finding this limit again takes only a quick call, so its raises do not become rarer.
-            Excess::RepeatedItem => self.limits.ceiling = Some(Ceiling::new(half)),
-            Excess::Unmeasured => {
-                let lowered = self.limits.ceiling.map(|ceiling| ceiling.lowered_to(half));
-                self.limits.ceiling = Some(lowered.unwrap_or(Ceiling::new(half)));
-            }
+            self.limits.ceiling = Some(Ceiling::new(half));
         }
         self.commits = 0;
-        half
+    }
+
+    /// Lowers the ceiling to `half` of a failed part's `records`, unless the failure is an exception.
+    fn record_unmeasured(&mut self, records: usize, half: usize) {
+        // A call of any size can time out. If a size that used to fit no longer does, the next part fails too, after
+        // at most the two commits of this one's halves.
+        let is_exception = self.commits_in_a_row >= COMMITS_BEFORE_EXCEPTION
+            && records <= self.limits.largest_commit;
+        self.commits_in_a_row = 0;
+        if is_exception {
+            return;
+        }
+
+        let lowered = self.limits.ceiling.map(|ceiling| ceiling.lowered_to(half, self.commits));
+        self.limits.ceiling = Some(lowered.unwrap_or(Ceiling::new(half)));
+        // Otherwise a raise to the old size would have to time out twice before it was taken back.
+        self.limits.largest_commit = 0;
+        self.commits = 0;
     }
 
     /// A record has failed alone, so the larger parts that had it say nothing about the size.
@@ -110,6 +136,7 @@ impl TransactionSize {
             Excess::Actions(_) => self.limits.estimate = limits_before.estimate,
             Excess::RepeatedItem | Excess::Unmeasured => {
                 self.limits.ceiling = limits_before.ceiling;
+                self.limits.largest_commit = limits_before.largest_commit;
             }
         }
     }
@@ -142,6 +169,8 @@ impl TransactionSize {
         }
         self.has_overflowed = false;
 
+        self.limits.largest_commit = self.limits.largest_commit.max(records);
+        self.commits_in_a_row = self.commits_in_a_row.saturating_add(1);
         self.commits = self.commits.saturating_add(1);
         if let Some(ceiling) = &mut self.limits.ceiling
             && self.commits >= ceiling.wait
@@ -200,8 +229,11 @@ impl Ceiling {
         Self { records, wait: SHORTEST_WAIT, is_raised: false }
     }
 
-    fn lowered_to(self, records: usize) -> Self {
-        let wait = if self.is_raised { (2 * self.wait).min(LONGEST_WAIT) } else { self.wait };
+    /// The ceiling after a failure that came so many `commits` after its last change.
+    fn lowered_to(self, records: usize, commits: u32) -> Self {
+        // A raise that is too high fails at once. A later failure has another cause.
+        let has_raise_failed = self.is_raised && commits < COMMITS_BEFORE_EXCEPTION;
+        let wait = if has_raise_failed { (2 * self.wait).min(LONGEST_WAIT) } else { self.wait };
         Self { records, wait, is_raised: false }
     }
 
@@ -294,5 +326,49 @@ mod tests {
         size.record_excess(2, Excess::Unmeasured);
         size.record_excess(1, Excess::Unmeasured);
         assert_eq!(size.records(), Some(2));
+    }
+
+    #[test]
+    fn only_a_size_that_has_fitted_can_fail_as_an_exception() {
+        for (commits, failed, limit) in
+            [(4, 2, None), (4, 100, None), (4, 102, Some(51)), (3, 100, Some(50))]
+        {
+            let mut size = TransactionSize::default();
+            commit(&mut size, commits, 100, 1);
+            assert_eq!(size.record_excess(failed, Excess::Unmeasured), failed / 2);
+            assert_eq!(size.records(), limit, "{failed} records after {commits} commits");
+        }
+    }
+
+    #[test]
+    fn a_size_that_no_longer_fits_is_excused_only_once() {
+        let mut size = TransactionSize::default();
+        for (commits, records, limit) in [(10, 100, None), (2, 50, Some(50)), (32, 50, Some(50))] {
+            commit(&mut size, commits, records, 1);
+            size.record_excess(100, Excess::Unmeasured);
+            assert_eq!(size.records(), limit, "after {commits} commits");
+        }
+    }
+
+    #[test]
+    fn exceptions_do_not_delay_a_raise() {
+        let mut size = TransactionSize::default();
+        size.record_excess(100, Excess::Unmeasured);
+        commit(&mut size, 16, 50, 1);
+        size.record_excess(50, Excess::Unmeasured);
+        commit(&mut size, 16, 25, 1);
+        assert_eq!(size.records(), Some(100));
+    }
+
+    #[test]
+    fn only_a_failure_soon_after_a_raise_lengthens_the_wait() {
+        for (after_raise, limit) in [(3, 50), (4, 100)] {
+            let mut size = TransactionSize::default();
+            size.record_excess(100, Excess::Unmeasured);
+            commit(&mut size, 32 + after_raise, 50, 1);
+            size.record_excess(100, Excess::Unmeasured);
+            commit(&mut size, 32, 50, 1);
+            assert_eq!(size.records(), Some(limit), "{after_raise} commits after the raise");
+        }
     }
 }
