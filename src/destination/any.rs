@@ -15,6 +15,8 @@ pub(crate) trait ErasedDestination: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), DestinationError>>;
 
     fn supports_receipts(&self) -> bool;
+
+    fn discards_records(&self) -> bool;
 }
 
 impl<D: Destination> ErasedDestination for D {
@@ -34,6 +36,10 @@ impl<D: Destination> ErasedDestination for D {
 
     fn supports_receipts(&self) -> bool {
         Destination::supports_receipts(self)
+    }
+
+    fn discards_records(&self) -> bool {
+        Destination::discards_records(self)
     }
 }
 
@@ -61,6 +67,10 @@ impl Destination for AnyDestination {
 
     fn supports_receipts(&self) -> bool {
         ErasedDestination::supports_receipts(&*self.0)
+    }
+
+    fn discards_records(&self) -> bool {
+        ErasedDestination::discards_records(&*self.0)
     }
 
     async fn put_with_receipt(

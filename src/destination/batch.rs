@@ -25,6 +25,8 @@ pub enum GivenUp {
     KeyParked,
     /// A single record is a KPL aggregate with a valid digest but malformed content. Specific to leasehold.
     BrokenAggregate,
+    /// The handler declared a single record [invalid](crate::HandlerError::invalid). Specific to leasehold.
+    RecordInvalid,
 }
 
 impl GivenUp {
@@ -36,6 +38,7 @@ impl GivenUp {
             Self::RecordTooLarge => "RecordTooLarge",
             Self::KeyParked => "KeyParked",
             Self::BrokenAggregate => "BrokenAggregate",
+            Self::RecordInvalid => "RecordInvalid",
         }
     }
 }

@@ -89,6 +89,12 @@ pub trait Destination: Send + Sync + 'static {
         let _ = receipt;
         Destination::put(self, batch)
     }
+
+    /// Whether this is [`Discard`], or wraps it.
+    #[doc(hidden)]
+    fn discards_records(&self) -> bool {
+        false
+    }
 }
 
 /// Writes `batch`, with its receipt if it has one.
@@ -110,6 +116,10 @@ impl<D: Destination> Destination for Arc<D> {
         Destination::supports_receipts(&**self)
     }
 
+    fn discards_records(&self) -> bool {
+        Destination::discards_records(&**self)
+    }
+
     async fn put_with_receipt(
         &self,
         batch: &FailedBatch,
@@ -119,13 +129,18 @@ impl<D: Destination> Destination for Arc<D> {
     }
 }
 
-/// A destination that keeps nothing (`discard`). Given-up batches are lost.
+/// A destination that keeps nothing (`discard`). Given-up batches are lost, so an
+/// [invalid](crate::HandlerError::invalid) record gets the retries of any other failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Discard;
 
 impl Destination for Discard {
     async fn put(&self, _batch: &FailedBatch) -> Result<(), DestinationError> {
         Ok(())
+    }
+
+    fn discards_records(&self) -> bool {
+        true
     }
 }
 

@@ -70,10 +70,7 @@ impl FailurePolicy {
             }
             // The bisect setting concerns bad records. This batch is only too large, so it is
             // always split.
-            (FailureKind::TooMany, _) if len > 1 => {
-                let half = len.div_ceil(2);
-                (Attempts { size: size(half), ..attempts }, Remedy::Again(half))
-            }
+            (FailureKind::TooMany, _) if len > 1 => halved(attempts, len),
             (FailureKind::TooMany, Some(_)) => {
                 (counted(attempts, len), Remedy::GiveUp(GivenUp::RecordTooLarge))
             }
@@ -86,6 +83,20 @@ impl FailurePolicy {
                 self.tried(attempts, len)
             }
         }
+    }
+
+    /// Decides the next step after the handler has declared one of `len` records invalid. Neither the retry limit nor
+    /// the bisect setting applies (§invalid-records).
+    pub(crate) fn invalid(attempts: Attempts, len: usize) -> (Attempts, Remedy) {
+        if len > 1 {
+            return halved(attempts, len);
+        }
+        (counted(attempts, len), Remedy::GiveUp(GivenUp::RecordInvalid))
+    }
+
+    /// Whether there is a destination, and it is not `discard`.
+    pub(crate) fn keeps_given_up_records(&self) -> bool {
+        self.destination.as_ref().is_some_and(|destination| !destination.discards_records())
     }
 
     /// Whether the batch with these attempts may have been running at a crash.
@@ -107,8 +118,7 @@ impl FailurePolicy {
         if self.bisect && len > 1 {
             // Bisecting uses no attempt, so the bad record still gets all of its retries once it is
             // found.
-            let half = len.div_ceil(2);
-            return (Attempts { size: size(half), ..attempts }, Remedy::Again(half));
+            return halved(attempts, len);
         }
         let attempts = counted(attempts, len);
         let next = match self.used_up(attempts) {
@@ -137,6 +147,12 @@ impl FailurePolicy {
 /// next run would build a larger batch.
 fn counted(attempts: Attempts, len: usize) -> Attempts {
     Attempts { tries: attempts.tries.saturating_add(1), size: size(len), ..Attempts::default() }
+}
+
+/// Retries the first half of `len` records, and counts no attempt. The size is stored, so the next run goes on from it.
+fn halved(attempts: Attempts, len: usize) -> (Attempts, Remedy) {
+    let half = len.div_ceil(2);
+    (Attempts { size: size(half), ..attempts }, Remedy::Again(half))
 }
 
 fn size(len: usize) -> Option<u32> {

@@ -5,6 +5,7 @@ mod common_conditions;
 mod crashes;
 mod expired;
 mod given_up;
+mod invalid;
 mod lanes;
 mod parked;
 mod partial_batches;

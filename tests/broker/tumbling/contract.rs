@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use leasehold::aws_lambda_events::kinesis::{
     KinesisTimeWindowEvent, KinesisTimeWindowEventResponse,
 };
+use leasehold::destination::{Destination, DestinationError, FailedBatch};
 use leasehold::lambda_runtime::{self, LambdaEvent};
 use leasehold::{Aggregate, Discard, Filter, Handled, each, esm_windowed};
 
@@ -324,4 +325,30 @@ async fn unsupported_combinations_are_rejected_at_start() {
         assert!(error.contains(part), "{error}");
     }
     assert!(site.stream.calls().is_empty());
+}
+
+/// §invalid-records
+#[seeded::test]
+async fn an_invalid_record_is_left_out_and_an_invalid_final_call_is_retried() {
+    struct Accepting;
+    impl Destination for Accepting {
+        async fn put(&self, _: &FailedBatch) -> Result<(), DestinationError> {
+            Ok(())
+        }
+    }
+
+    let site = Site::new(1);
+    site.put("a bad b c");
+    site.at(60_000).await;
+    site.put("d");
+    let calls = site.calls.clone();
+    let handler = move |batch: Batch| {
+        calls.collect(&batch, batch.len(), 0).unwrap();
+        let fails_final_call = batch.is_empty() && calls.results().len() < 3;
+        let is_invalid = fails_final_call || batch.iter().any(|record| record.data == "bad");
+        std::future::ready(if is_invalid { Err(HandlerError::invalid("bad")) } else { Ok(()) })
+    };
+    let summary = site.broker(minutes().on_failure(Accepting), handler).run(once()).await.unwrap();
+    assert_eq!(site.calls.results(), ["0: a b c"; 3]);
+    assert_eq!((summary.records, summary.given_up), (4, 1));
 }

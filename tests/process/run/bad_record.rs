@@ -93,3 +93,40 @@ async fn a_node_handler_is_given_a_runtime_client_for_node() {
         assert!(error.contains("node bootstrap.mjs") && !error.contains("python"), "{error}");
     }
 }
+
+const VALIDATING_HANDLER: &str = r#"
+import base64
+
+print("loaded", flush=True)
+
+class LeaseholdInvalid(Exception):
+    pass
+
+def handler(event, context):
+    if any(base64.b64decode(record["kinesis"]["data"]) == b"bad" for record in event["Records"]):
+        raise LeaseholdInvalid("not an order")
+"#;
+
+/// §invalid-records
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn an_invalid_record_is_given_up_without_a_retry_limit_or_a_restart() {
+    let (laptop, _) = Laptop::with_records(&ORDERS).await;
+    std::fs::write(laptop.path("app.py"), VALIDATING_HANDLER).unwrap();
+    let start = |line: &str| {
+        let mut command = laptop.tool(&format!("{line} --runtime --"));
+        command.arg(format!("{ROOT}/.venv/bin/python"));
+        command.args([&format!("{ROOT}/examples/bootstrap/bootstrap.py"), "app.handler"]);
+        Running::start(command)
+    };
+    let texts = start(&format!("{DRAIN} --on-failure failed")).ends(0).await;
+    assert_last_line(&texts[1], "2 records handled, 1 given up");
+    assert_eq!(texts.concat().matches("loaded").count(), 1, "{texts:?}");
+
+    start("redrive --from failed --apply --keep-going --kept kept").ends(1).await;
+    for file in ["failed", "kept"] {
+        let documents = json_lines(&laptop.read(file));
+        assert_eq!(documents.len(), 1, "{file}");
+        assert_eq!(documents[0]["requestContext"]["condition"], "RecordInvalid", "{file}");
+    }
+}

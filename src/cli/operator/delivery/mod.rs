@@ -137,6 +137,7 @@ impl DeliverySettings {
             OnFailure::Retry => (None, true),
         };
         // The host decides what becomes of a record that is given up, but a policy without a destination gives none up.
+        // `Discard` also makes an invalid record an ordinary failure (§invalid-records).
         let policy = FailurePolicy {
             retries,
             bisect,

@@ -145,9 +145,12 @@ impl FailureDocument {
     }
 
     pub(super) fn reason(&self) -> GivenUp {
-        use GivenUp::{BrokenAggregate, KeyParked, RecordAgeExceeded, RecordTooLarge};
+        use GivenUp::{
+            BrokenAggregate, KeyParked, RecordAgeExceeded, RecordInvalid, RecordTooLarge,
+        };
         let mut reasons =
-            [BrokenAggregate, KeyParked, RecordAgeExceeded, RecordTooLarge].into_iter();
+            [BrokenAggregate, KeyParked, RecordAgeExceeded, RecordInvalid, RecordTooLarge]
+                .into_iter();
         reasons
             .find(|reason| reason.as_str() == self.batch.reason)
             .unwrap_or(GivenUp::RetryAttemptsExhausted)

@@ -6,6 +6,7 @@ mod edit;
 mod effects;
 mod history;
 mod import;
+mod invalid;
 mod outages;
 mod owed;
 mod reading;

@@ -20,7 +20,7 @@ use crate::record::Aggregate;
 use crate::subscription::transactions::TransactionSettings;
 
 /// One shard with the payments 0 to `count`.
-fn payments(count: usize) -> (Site, Bank) {
+pub(super) fn payments(count: usize) -> (Site, Bank) {
     let mut site = Site::new(1);
     let bank = Bank::over(&site.table);
     site.context.store = Arc::new(bank.clone());
@@ -53,7 +53,7 @@ fn subscription() -> Subscription {
     Subscription::new("orders").start_at(Position::TrimHorizon).transaction_tables([COUNTS])
 }
 
-fn giving_up_to(destination: impl Destination) -> Subscription {
+pub(super) fn giving_up_to(destination: impl Destination) -> Subscription {
     subscription().maximum_retry_attempts(0).on_failure(destination)
 }
 

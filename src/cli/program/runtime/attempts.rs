@@ -28,15 +28,34 @@ impl Start {
 }
 
 #[derive(Default)]
-pub(super) struct Attempts(HashMap<Start, u32>);
+struct Calls {
+    attempts: u32,
+    /// The records of the last call, if it found one of them invalid.
+    invalid_among: Option<usize>,
+}
+
+#[derive(Default)]
+pub(super) struct Attempts(HashMap<Start, Calls>);
 
 impl Attempts {
     /// Returns the number of this attempt, from 1.
     pub(super) fn begin(&mut self, batch: &Batch) -> u32 {
         if self.0.len() >= MAX_BATCHES {
-            self.0.retain(|_, attempts| *attempts > 1);
+            self.0.retain(|_, calls| calls.attempts > 1);
         }
-        *self.0.entry(Start::of(batch)).and_modify(|attempts| *attempts += 1).or_insert(1)
+        let calls = self.0.entry(Start::of(batch)).or_default();
+        // The search for an invalid record has no waits in which the code could change, so restarts would only slow it.
+        let is_search = calls.invalid_among.take().is_some_and(|records| batch.len() < records);
+        if !is_search {
+            calls.attempts += 1;
+        }
+        calls.attempts
+    }
+
+    pub(super) fn end_invalid(&mut self, batch: &Batch) {
+        if let Some(calls) = self.0.get_mut(&Start::of(batch)) {
+            calls.invalid_among = Some(batch.len());
+        }
     }
 
     pub(super) fn end(&mut self, batch: &Batch, handled: &Handled) {
@@ -44,10 +63,10 @@ impl Attempts {
         match handled {
             Handled::All => drop(self.0.remove(&start)),
             Handled::Failed(failed) => {
-                let attempts = self.0.remove(&start).unwrap_or(1);
+                let attempts = self.0.remove(&start).map_or(1, |calls| calls.attempts);
                 let retry = Start { record: failed.iter().min().cloned(), ..Start::of(batch) };
                 let attempts = if retry == start { attempts } else { 1 };
-                self.0.insert(retry, attempts);
+                self.0.insert(retry, Calls { attempts, invalid_among: None });
             }
             Handled::NotStarted | Handled::Commit(_) => {}
         }
@@ -78,5 +97,16 @@ mod tests {
         assert_eq!(attempt(&[2], Handled::Commit(Writes::default())), 3);
         assert_eq!(attempt(&[2], Handled::All), 4);
         assert_eq!(attempt(&[2], Handled::All), 1);
+    }
+
+    #[test]
+    fn an_invalid_batch_counts_only_if_it_is_repeated_whole() {
+        let mut attempts = Attempts::default();
+        let numbers = [&[1, 2, 3][..], &[1, 2], &[1], &[1], &[1]].map(|sequences| {
+            let number = attempts.begin(&batch(sequences));
+            attempts.end_invalid(&batch(sequences));
+            number
+        });
+        assert_eq!(numbers, [1, 1, 1, 2, 3]);
     }
 }

@@ -53,8 +53,10 @@ impl RuntimePool {
         }
         let result =
             delivery::deliver(&LocalFunction { pool: self, launcher }, replies, batch).await;
-        if let Ok(handled) = &result {
-            lock(&self.attempts).end(batch, handled);
+        match &result {
+            Ok(handled) => lock(&self.attempts).end(batch, handled),
+            Err(error) if error.is_invalid() => lock(&self.attempts).end_invalid(batch),
+            Err(_) => {}
         }
         result
     }

@@ -11,6 +11,7 @@
 
 mod commit;
 mod host;
+mod invalid;
 mod races;
 mod retry;
 mod size;
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 pub(super) use self::commit::{COMMIT_BACKOFF, table_problem};
 use self::commit::{Committer, Uncommitted, excess_of};
 pub(crate) use self::host::{CallEnd, CommitOutcome, Host, Prepared, RetryHints, Unfinished};
+use self::invalid::InvalidStreak;
 use self::races::LostRace;
 use self::retry::Backoffs;
 use self::size::Excess;
@@ -51,6 +53,7 @@ pub(crate) struct Delivery {
     rules: Rules,
     committer: Committer,
     backoffs: Backoffs,
+    invalid_streak: InvalidStreak,
 }
 
 /// A call that failed after the first `done` records of its batch.
@@ -82,7 +85,12 @@ impl FreeRetry {
 
 impl Delivery {
     pub(crate) fn new(rules: Rules) -> Self {
-        Self { rules, committer: Committer::default(), backoffs: Backoffs::default() }
+        Self {
+            rules,
+            committer: Committer::default(),
+            backoffs: Backoffs::default(),
+            invalid_streak: InvalidStreak::default(),
+        }
     }
 
     /// The most records to put in a batch, so that it divides into full transactions.
@@ -190,6 +198,7 @@ impl Delivery {
         }
         if done > 0 {
             self.backoffs.note_progress();
+            self.invalid_streak.note_success();
             before = Attempts::default();
         }
 
@@ -198,7 +207,11 @@ impl Delivery {
             Called::Failed(failure) if done < batch.len() => {
                 let failed =
                     FailedCall { batch: &batch, done, failure, cancellation, excess, before };
-                self.retry_or_give_up(host, work, call, failed).await
+                if self.invalid_streak.believes(&failed.failure.error, &self.rules.policy) {
+                    self.isolate_invalid(host, work, call, failed).await
+                } else {
+                    self.retry_or_give_up(host, work, call, failed).await
+                }
             }
             // A call is not started if too little of the run is left, and is cancelled if work on the shard must end.
             Called::NotStarted if done < batch.len() => {

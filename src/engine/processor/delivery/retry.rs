@@ -14,7 +14,7 @@ use crate::engine::timing::{HANDLER_BACKOFF, REJECTION_BACKOFF};
 use crate::handler::{FailureKind, HandlerError, WritesFault};
 use crate::record::{Record, kpl};
 use crate::report::problem::Problem;
-use crate::subscription::failure::Remedy;
+use crate::subscription::failure::{FailurePolicy, Remedy};
 use crate::util::backoff::Backoff;
 
 /// A handler that returns no writes so many times in a row has probably been replaced by one that writes by itself.
@@ -142,6 +142,31 @@ impl Delivery {
         Ok(())
     }
 
+    /// Ends a `call` that found a record invalid. Then halves its records, or gives a single one up. Waiting would not
+    /// make the record valid, and the others have not failed, so a halving neither backs off nor logs a failure.
+    pub(super) async fn isolate_invalid<H: Host>(
+        &mut self,
+        host: &mut H,
+        work: &mut Work,
+        call: H::Call,
+        failed_call: FailedCall<'_>,
+    ) -> Result<(), H::End> {
+        let (attempts, remedy) =
+            FailurePolicy::invalid(failed_call.before, failed_call.failure.attempted);
+        host.finish(work, call, CallEnd::Incomplete(attempts)).await;
+        work.cut(attempts.size);
+        self.backoffs.reset();
+
+        let Remedy::GiveUp(reason) = remedy else {
+            self.rules.counters.retries.add(1);
+            return Ok(());
+        };
+        self.rules.counters.failed_records.add(1);
+        let failed = Failed { error: self.problem(&failed_call), reply: failed_call.batch.reply() };
+        self.invalid_streak.note_given_up();
+        host.give_up(work, reason, attempts, Some(failed)).await
+    }
+
     /// Describes a failed call. A rejection blames the table if it cancelled the commit, or else the handler. Any other
     /// failure blames the records. `type_only` drops text that could quote a payload, and `about` lets problems that
     /// differ only in the batch's sequence numbers count as the same.
@@ -177,7 +202,7 @@ impl Delivery {
             [record] if is_too_much && kpl::is_aggregate(record) => {
                 "it is a KPL aggregate: set LEASEHOLD_DEAGGREGATE=true to commit it in parts; "
             }
-            _ => "",
+            _ => self.invalid_streak.advice(error).unwrap_or_default(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A backfill whose function reports an outage (§what-is-an-attempt).
+//! A backfill whose function reports an outage (§what-is-an-attempt) or an invalid item.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -21,4 +21,18 @@ async fn a_backfill_repeats_the_whole_batch_after_an_outage() {
     assert_eq!(events[0].1["Records"].as_array().unwrap().len(), 4);
     assert_eq!(events[0].1["Records"], events[1].1["Records"]);
     assert_eq!(orders.counted().await, "4");
+}
+
+/// §invalid-records
+#[tokio::test]
+async fn a_backfill_retries_an_item_that_is_declared_invalid() {
+    let is_first_call = AtomicBool::new(true);
+    let handler = move |event: Value| match is_first_call.swap(false, Ordering::SeqCst) {
+        true => Reply::function_error("LeaseholdInvalid", "not an order"),
+        false => count_items(&event),
+    };
+    let orders = Orders::start(StreamViewType::NewImage, handler).await;
+    orders.fill(vec![AttributeValue::Bool(true)]).await;
+    orders.tool.ok(APPLY).await;
+    assert_eq!(orders.counted().await, "1");
 }

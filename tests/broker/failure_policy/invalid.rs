@@ -1,0 +1,232 @@
+//! Records that the handler declares invalid (§invalid-records).
+
+use std::future::ready;
+
+use leasehold::destination::AnyDestination;
+use leasehold::{Aggregate, Handler, Record, each_with};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::*;
+use crate::scripted_function::scripted_function;
+
+const CALL_TIME: Duration = Duration::from_millis(1);
+
+/// The payloads up to `count`, of which those that `is_bad` picks begin with "bad".
+fn payloads(count: usize, is_bad: impl Fn(usize) -> bool) -> Vec<String> {
+    (0..count).map(|n| if is_bad(n) { format!("bad {n}") } else { n.to_string() }).collect()
+}
+
+fn scene_with(payloads: &[String]) -> Scene {
+    let scene = Scene::new(1);
+    scene.put(&scene.shard(0), payloads);
+    scene
+}
+
+fn accept_if_valid(notes: &Notes, payloads: &[String]) -> Result<(), HandlerError> {
+    if payloads.iter().any(|text| text.starts_with("bad")) {
+        return Err(HandlerError::invalid("not an order"));
+    }
+    payloads.iter().for_each(|text| notes.add("", text.as_bytes()));
+    Ok(())
+}
+
+fn per_batch(notes: &Notes) -> impl Handler + use<> {
+    let notes = notes.clone();
+    move |batch: Batch| {
+        let result = accept_if_valid(&notes, &texts(&batch));
+        async move {
+            sleep(CALL_TIME).await;
+            result
+        }
+    }
+}
+
+fn per_record(notes: &Notes) -> impl Handler + use<> {
+    each_with(notes.clone(), |notes: Notes, _: Batch, record: Record| async move {
+        sleep(CALL_TIME).await;
+        accept_if_valid(&notes, &texts(&[record]))
+    })
+}
+
+fn function(notes: &Notes) -> impl Handler + use<> {
+    let notes = notes.clone();
+    scripted_function(move |records| {
+        // A record's key is also its payload.
+        let key = |record: &Value| record["kinesis"]["partitionKey"].as_str().unwrap().to_owned();
+        match accept_if_valid(&notes, &Vec::from_iter(records.iter().map(key))) {
+            Ok(()) => Ok(Value::Null),
+            Err(_) => Err(r#"{"errorType":"LeaseholdInvalid","errorMessage":"not an order"}"#),
+        }
+    })
+}
+
+fn each_alone(payloads: &[String]) -> Vec<(Vec<String>, u32, GivenUp)> {
+    payloads.iter().map(|text| (vec![text.clone()], 1, GivenUp::RecordInvalid)).collect()
+}
+
+/// The values of docs/production.md.
+fn advised(subscription: Subscription) -> Subscription {
+    subscription.maximum_retry_attempts(10).bisect_batch_on_error(true)
+}
+
+async fn assert_three_among_300_cost_under_a_second<H: Handler>(handler: fn(&Notes) -> H) {
+    let settings: [fn(Subscription) -> Subscription; 3] =
+        [advised, |defaults| defaults, |it| it.maximum_retry_attempts(0)];
+    for configure in settings {
+        let all = payloads(300, |n| [0, 137, 299].contains(&n));
+        let scene = scene_with(&all);
+        let letters = Letters::default();
+        let broker =
+            scene.broker().subscribe(configure(subscription(&letters)), handler(&scene.notes));
+        let began = Instant::now();
+        let summary = broker.run(scene.once()).await.unwrap();
+        let took = began.elapsed();
+
+        println!("{}: {took:?}", std::any::type_name::<H>());
+        assert!(took < secs(1), "{took:?}");
+        let (bad, good): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.starts_with("bad"));
+        assert_eq!((scene.notes.all(), letters.texts()), (good, each_alone(&bad)));
+        assert_eq!((summary.records, summary.failed_records, summary.given_up), (297, 3, 3));
+        let error = letters.put.lock().unwrap()[0].error.clone().unwrap();
+        assert!(error.ends_with("not an order"), "{error}");
+    }
+}
+
+#[seeded::test]
+async fn three_among_300_cost_each_with_under_a_second() {
+    assert_three_among_300_cost_under_a_second(per_record).await;
+}
+
+#[seeded::test]
+async fn three_among_300_cost_a_batch_handler_under_a_second() {
+    assert_three_among_300_cost_under_a_second(per_batch).await;
+}
+
+#[seeded::test]
+async fn three_among_300_cost_a_function_under_a_second() {
+    assert_three_among_300_cost_under_a_second(function).await;
+}
+
+#[seeded::test]
+async fn a_bad_deployment_blocks_each_lane_after_ten_records() {
+    for (lanes, batch_size) in [(1, 100), (1, 1), (3, 100)] {
+        let scene = scene_with(&payloads(300, |_| true));
+        let letters = Letters::default();
+        let warnings = Warnings::listen();
+        let subscription = subscription(&letters)
+            .batch_size(batch_size)
+            .parallelization_factor(NonZeroUsize::new(lanes).unwrap());
+        let broker = scene.broker().subscribe(subscription, per_batch(&scene.notes));
+        let error = broker.run(Run::lasting(secs(900))).await.unwrap_err();
+
+        assert!(error.to_string().contains("10 records in a row were invalid"), "{error}");
+        assert_eq!(letters_in_order(&letters).len(), 10 * lanes);
+        assert!(warnings.text().contains("shard_blocked"));
+    }
+}
+
+#[seeded::test]
+async fn after_ten_in_a_row_records_get_their_retries_until_one_succeeds() {
+    let all = payloads(14, |n| n != 12);
+    let scene = scene_with(&all);
+    let letters = Letters::default();
+    let subscription = subscription(&letters).maximum_retry_attempts(2);
+    scene
+        .broker()
+        .subscribe(subscription, per_record(&scene.notes))
+        .run(scene.once())
+        .await
+        .unwrap();
+
+    let exhausted = [10, 11].map(|n| (vec![all[n].clone()], 3, GivenUp::RetryAttemptsExhausted));
+    let expected = [each_alone(&all[..10]), exhausted.into(), each_alone(&all[13..])];
+    assert_eq!(letters.texts(), expected.concat());
+}
+
+#[seeded::test]
+async fn without_a_destination_that_keeps_it_an_invalid_record_blocks() {
+    let plain = || Subscription::new(name()).start_at(HORIZON);
+    let wrapped = AnyDestination::new(Arc::new(Discard));
+    for subscription in [plain(), plain().on_failure(Discard), plain().on_failure(wrapped)] {
+        let scene = scene_with(&payloads(4, |n| n == 3));
+        let broker = scene.broker().subscribe(subscription, per_batch(&scene.notes));
+        let error = broker.run(scene.once()).await.unwrap_err();
+
+        assert!(error.to_string().contains("4 records from 1 to 4"), "{error}");
+        let summary = summary(Err(error));
+        assert_eq!((summary.records, summary.given_up), (0, 0));
+        assert!(summary.retries < 20, "the retries back off: {}", summary.retries);
+    }
+}
+
+/// §written-before-passed
+#[seeded::test]
+async fn an_invalid_record_waits_for_its_destination() {
+    let scene = scene_with(&payloads(3, |n| n == 1));
+    let letters = Letters::default();
+    let broker = scene.broker().subscribe(subscription(&letters), per_batch(&scene.notes));
+    letters.fail(Some(DestinationErrorKind::Unavailable));
+    broker.run(scene.once()).await.unwrap_err();
+    assert_eq!(scene.table.checkpoint(&scene.shard(0)).await.as_deref(), Some("1"));
+
+    letters.fail(None);
+    broker.run(scene.once()).await.unwrap();
+    assert_eq!(letters_in_order(&letters), [("bad 1".to_owned(), GivenUp::RecordInvalid)]);
+    assert_eq!(scene.notes.all(), ["0", "2"]);
+}
+
+#[seeded::test]
+async fn halving_continues_in_the_next_run() {
+    let scene = scene_with(&payloads(16, |n| n == 0));
+    let letters = Letters::default();
+    let notes = scene.notes.clone();
+    let slow = move |batch: Batch| {
+        let notes = notes.clone();
+        async move {
+            sleep(secs(25)).await;
+            accept_if_valid(&notes, &texts(&batch))
+        }
+    };
+    let broker = scene.broker().subscribe(subscription(&letters), slow);
+    for _ in 0..3 {
+        broker.run(scene.once()).await.unwrap();
+    }
+    assert_eq!(letters.texts(), each_alone(&["bad 0".to_owned()]));
+}
+
+/// §parked-keys
+#[seeded::test]
+async fn an_invalid_user_record_is_given_up_alone_and_parks_its_key() {
+    let scene = Scene::new(1);
+    let packed = Aggregate::default().user("a", "1").user("b", "bad").user("a", "2").user("b", "3");
+    scene.stream.put(&scene.shard(0), "a", packed.seal()).unwrap();
+    let letters = Letters::default();
+    let subscription = subscription(&letters).park_failing_keys(true);
+    scene
+        .broker()
+        .subscribe(subscription, per_batch(&scene.notes))
+        .run(scene.once())
+        .await
+        .unwrap();
+
+    let expected = [("bad".into(), GivenUp::RecordInvalid), ("3".into(), GivenUp::KeyParked)];
+    assert_eq!(letters_in_order(&letters), expected);
+    assert_eq!(scene.notes.all(), ["1", "2"]);
+}
+
+#[seeded::test]
+async fn records_marked_as_done_are_not_repeated_by_the_halving() {
+    let all = payloads(8, |n| n == 3);
+    let scene = scene_with(&all);
+    let letters = Letters::default();
+    let notes = scene.notes.clone();
+    let handler = move |batch: Batch| {
+        ready(texts(&batch).into_iter().zip(1..).try_for_each(|(text, done)| {
+            accept_if_valid(&notes, &[text]).map(|()| batch.done_to(done))
+        }))
+    };
+    scene.broker().subscribe(subscription(&letters), handler).run(scene.once()).await.unwrap();
+    assert_eq!(scene.notes.all(), ["0", "1", "2", "4", "5", "6", "7"]);
+    assert_eq!(letters.texts(), each_alone(&all[3..4]));
+}
