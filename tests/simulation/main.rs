@@ -6,6 +6,7 @@
 //! stale or unordered Kinesis replies. A quarter of the histories use transactions, and most of those
 //! share an item between the shards and with another application. In two fifths of them, the replies
 //! to large batches do not fit. Every fourth seed reads a DynamoDB table, whose shards roll over to a single child and report no lag.
+//! A quarter of the histories have lanes. [`world::Workload`] adds skewed keys, `each` and invalid records.
 //!
 //! `make simulate SEED=17` replays a seed, and `make simulate FROM=10000 SEEDS=50000` tries more.
 //! With `SHARED=1` in the environment, only the histories with a shared item are played.
@@ -20,13 +21,16 @@ use std::sync::{Arc, Mutex};
 use leasehold::Position;
 use leasehold_testkit::sample::{number, sized};
 use node::{NetworkFaults, Node, Setup};
-use world::{Blind, Oversize, ReplyFaults, Shared, Sharing, World, lock};
+use world::{Blind, Invalid, Keys, Oversize, ReplyFaults, Shared, Sharing, World, lock};
 
 /// One step of simulated time, in milliseconds.
 const STEP: u64 = 50;
 
 /// The length of the final, fault-free run, in milliseconds.
 const LONGEST_RUN: u64 = 1_200_000;
+
+/// How many histories are played by default.
+const SAMPLE: u64 = 100;
 
 /// The parameters and state of one seed's history.
 struct History {
@@ -240,6 +244,8 @@ impl History {
     /// Runs a period of faults, and then a fault-free run that must finish every record. Returns
     /// the violations and the event log.
     fn play(mut self) -> (Vec<String>, Vec<String>) {
+        let workload = lock(&self.world).workload;
+        lock(&self.world).log(format!("{workload:?}"));
         self.start(false);
         while lock(&self.world).now < 45_000 {
             self.inject_events();
@@ -316,7 +322,8 @@ fn no_history_violates_an_invariant() {
         assert!(found.is_none(), "{found:?}");
         return;
     }
-    let (from, count) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(sized(100, 2_000)));
+    let (from, count) =
+        (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(sized(SAMPLE, 2_000)));
     check(from, count);
     println!("{count} histories from seed {from}: no violation");
 }
@@ -359,6 +366,34 @@ fn histories_with_a_retry_limit_have_outages_and_oversized_replies() {
         });
         assert!(has_both, "{oversize:?}");
     }
+}
+
+#[test]
+fn the_sample_has_lanes_with_every_spread_of_keys_and_both_handlers() {
+    let histories = (0..SAMPLE).map(|seed| History::new(seed, Blind::No));
+    let workloads: Vec<_> =
+        histories.filter(|it| it.lanes.get() > 1).map(|it| lock(&it.world).workload).collect();
+    for keys in [Keys::Even, Keys::Hot, Keys::Bursts] {
+        for is_per_record in [false, true] {
+            let is_played =
+                workloads.iter().any(|it| it.keys == keys && it.is_per_record == is_per_record);
+            assert!(is_played, "{keys:?}, per record: {is_per_record}");
+        }
+    }
+}
+
+/// Whether one of the sample's histories that `is_wanted` has this `event`.
+fn sample_has(event: &str, is_wanted: impl Fn(&History) -> bool) -> bool {
+    let histories = (0..SAMPLE).map(|seed| History::new(seed, Blind::No));
+    histories.filter(is_wanted).any(|history| history.play().1.concat().contains(event))
+}
+
+#[test]
+fn the_sample_gives_up_invalid_records_with_lanes_and_with_transactions() {
+    quiet_panics();
+    let has_invalid = |it: &History| lock(&it.world).workload.invalid != Invalid::None;
+    assert!(sample_has("RecordInvalid", |it| has_invalid(it) && it.lanes.get() > 1));
+    assert!(sample_has("RecordInvalid", |it| has_invalid(it) && it.is_transactional));
 }
 
 /// Silences the handler's deliberate panics, and prints all others.

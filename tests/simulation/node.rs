@@ -2,6 +2,7 @@
 //! it thaws, as a process's does.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,7 +17,8 @@ use leasehold::stream::{
 };
 use leasehold::time::{Clock, Timestamp};
 use leasehold::{
-    Batch, Broker, Destination, Handled, HandlerError, Position, Run, SequenceNumber, Subscription,
+    Batch, Broker, Destination, Handled, Handler, HandlerError, Position, Record, Run,
+    SequenceNumber, Subscription, each,
 };
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
@@ -215,19 +217,35 @@ struct Worker {
     run: usize,
     owner: String,
     failing: u32,
-    /// Whether it is affected by the target's outages.
+    /// Whether it is affected by the target's outages and by invalid records.
     refuses: bool,
     lanes: usize,
 }
 
+impl Worker {
+    /// This handler inside `each`, which calls it with one record at a time.
+    fn per_record(self, is_transactional: bool) -> impl Handler {
+        let worker = Arc::new(self);
+        each(move |record: Record| {
+            let worker = worker.clone();
+            let shard = lock(&worker.world).shard_of(&record);
+            let batch = Batch::of_records([record]).shard(&*shard).transactional(is_transactional);
+            async move { worker.handle(batch.build()).await }
+        })
+    }
+}
+
 /// A run's on-failure destination, which sometimes fails.
-struct FlakyDestination(Shared);
+struct FlakyDestination {
+    world: Shared,
+    has_retry_limit: bool,
+}
 
 impl Destination for FlakyDestination {
     async fn put(&self, batch: &FailedBatch) -> Result<(), DestinationError> {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        let mut world = lock(&self.0);
-        world.check_given_up(batch);
+        let mut world = lock(&self.world);
+        world.check_given_up(batch, self.has_retry_limit);
         if world.rng.u32(0..100) < 30 {
             return Err(DestinationError::new(DestinationErrorKind::Unavailable, "down"));
         }
@@ -254,16 +272,17 @@ impl Drop for Call {
     }
 }
 
-impl leasehold::Handler for Worker {
+impl Handler for Worker {
     async fn handle(&self, batch: Batch) -> Result<Handled, HandlerError> {
         let numbers: Vec<_> = batch.iter().map(|record| record.sequence.clone()).collect();
+        let workload = lock(&self.world).workload;
         let (time, fate, writes) = {
             let mut world = lock(&self.world);
             world.deliver(self.run, &self.owner, batch.shard(), &numbers, self.lanes);
             let slow = world.rng.u32(0..100) < 4;
             let time = if slow { world.rng.u64(3_000..12_000) } else { world.rng.u64(20..800) };
             (
-                time,
+                if workload.is_per_record { time / 3 } else { time },
                 world.rng.u32(0..100),
                 batch.is_transactional().then(|| world.writes_of(&numbers)),
             )
@@ -288,6 +307,9 @@ impl leasehold::Handler for Worker {
             call.refused = numbers[part..].to_vec();
             batch.done_to(part);
             return Err(HandlerError::unavailable("the target is not there"));
+        }
+        if self.refuses && batch.iter().any(|record| workload.is_invalid(record)) {
+            return Err(HandlerError::invalid("the record is invalid"));
         }
         if fate < self.failing {
             call.done = numbers[..part].to_vec();
@@ -355,11 +377,13 @@ impl Node {
         let task = runtime.block_on(async move {
             let at = EPOCH.shifted(now as i64);
             let local = Local { began: Instant::now(), at, skew_ms: setup.skew_ms };
-            let clock = std::sync::Arc::new(local.clone());
+            let clock = Arc::new(local.clone());
             let Setup { network, reply_faults, offset_ms, .. } = setup;
             let connection =
                 Connection { world: world.clone(), run, network, reply_faults, offset_ms, local };
-            let letters = FlakyDestination(world.clone());
+            let letters =
+                FlakyDestination { world: world.clone(), has_retry_limit: setup.gives_up };
+            let workload = lock(&world).workload;
             let lanes = setup.lanes;
             let (failing, refuses) = (setup.failing, !setup.caught_up);
             let worker = Worker { world, run, owner, failing, refuses, lanes: lanes.get() };
@@ -373,15 +397,18 @@ impl Node {
                     .maximum_retry_attempts(RETRIES)
                     .bisect_batch_on_error(setup.seed.is_multiple_of(2))
                     .on_failure(letters),
+                false if workload.has_destination => subscription.on_failure(letters),
                 false => subscription,
             };
             let subscription = match setup.is_transactional {
                 true => subscription.transaction_tables([EFFECTS]),
                 false => subscription,
             };
-            let broker = Broker::new(connection.clone(), connection)
-                .clock(clock)
-                .subscribe(subscription, worker);
+            let broker = Broker::new(connection.clone(), connection).clock(clock);
+            let broker = match workload.is_per_record {
+                true => broker.subscribe(subscription, worker.per_record(setup.is_transactional)),
+                false => broker.subscribe(subscription, worker),
+            };
             let run = Run::lasting(Duration::from_millis(setup.lasting_ms))
                 .owner(owner_id)
                 .seed(setup.seed)

@@ -7,6 +7,7 @@ mod stream;
 mod table;
 mod transactions;
 mod work;
+mod workload;
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -21,6 +22,7 @@ pub use replies::ReplyFaults;
 use replies::Seen;
 pub use transactions::{EFFECTS, Oversize, Sharing};
 pub use work::RETRIES;
+pub use workload::{Invalid, Keys, Workload};
 
 /// The part of a condition that the table ignores, in histories that must find a violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -118,6 +120,7 @@ pub struct World {
     pub now: u64,
     pub rng: fastrand::Rng,
     pub blind: Blind,
+    pub workload: Workload,
     /// Whether the stream is that of a DynamoDB table: its shards roll over and never merge, and pages have no lag.
     pub is_table: bool,
     /// The leases that a reply has shown a run to have lost.
@@ -160,6 +163,7 @@ impl World {
             now: 0,
             rng: fastrand::Rng::with_seed(seed),
             blind,
+            workload: Workload::of(seed),
             is_table: false,
             known_lost: BTreeSet::new(),
             has_network_faults: false,

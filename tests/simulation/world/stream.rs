@@ -7,9 +7,6 @@ use leasehold::{Record, SequenceNumber};
 
 use super::{EPOCH, ShardState, World};
 
-/// How many partition keys there are.
-const KEYS: u64 = 5;
-
 /// The age of an imported stream's records at the start.
 const LONG_AGO_MS: i64 = 3_600_000;
 
@@ -37,12 +34,19 @@ impl World {
         open.map(|state| state.shard.id.clone()).collect()
     }
 
+    pub fn shard_of(&self, record: &Record) -> String {
+        let has_record = |state: &&ShardState| {
+            state.records.binary_search_by(|it| it.sequence.cmp(&record.sequence)).is_ok()
+        };
+        self.shards.values().find(has_record).unwrap().shard.id.clone()
+    }
+
     pub fn put(&mut self, shard: &str, count: usize) {
         for _ in 0..count {
             let record = Record {
                 sequence: number(self.next_sequence),
                 sub_sequence: None,
-                partition_key: Some(format!("key-{}", self.next_sequence % KEYS)),
+                partition_key: Some(self.workload.key_of(self.next_sequence)),
                 data: Default::default(),
                 arrived_at: Some(self.time()),
             };

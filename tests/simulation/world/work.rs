@@ -117,7 +117,7 @@ impl World {
     ///
     /// After a take-over, an attempt is recorded before it is made. So each owner that did not
     /// release the shard may have counted one attempt that never happened.
-    pub fn check_given_up(&mut self, batch: &FailedBatch) {
+    pub fn check_given_up(&mut self, batch: &FailedBatch, has_retry_limit: bool) {
         let state = &self.shards[&*batch.shard];
         let index = |sequence: &SequenceNumber| {
             state.records.partition_point(|record| record.sequence < *sequence)
@@ -129,9 +129,14 @@ impl World {
             .min()
             .unwrap_or_default();
         let reported = (batch.reason, batch.attempts);
-        let is_allowed = batch.reason == GivenUp::RetryAttemptsExhausted
-            && batch.attempts > RETRIES
-            && least + state.left > RETRIES;
+        let is_allowed = match (batch.reason, &*batch.records) {
+            (GivenUp::RecordInvalid, [record]) => self.workload.is_invalid(record) && least > 0,
+            (GivenUp::RetryAttemptsExhausted, _) => {
+                has_retry_limit && batch.attempts > RETRIES && least + state.left > RETRIES
+            }
+            _ => false,
+        };
+        self.log(format!("{} gives up: {reported:?}", batch.shard));
         if !is_allowed {
             let text = format!("{}: {reported:?}, a record was tried {least} times", batch.shard);
             self.violated("given-up-by-the-policy", text);

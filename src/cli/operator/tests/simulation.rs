@@ -3,6 +3,7 @@
 //! Whenever the stream is at rest, the receipts must owe exactly the payments that are passed and not counted.
 //! In a third of the histories, every batch also writes an item on a version, which another application writes too.
 //! The handler has outages, and in two fifths of the histories its replies to large batches are oversized.
+//! In three of seven, it declares its bad payments invalid.
 //!
 //! `SEED=17` replays one history, and `FROM=1000 SEEDS=5000` plays a range.
 
@@ -33,7 +34,7 @@ const ACTIONS: usize = 12;
 const SETTLED: Duration = Duration::from_secs(6);
 
 /// What a set of histories must have seen, so that the oracle is known to have had work.
-const SIGHTS: [&str; 16] = [
+const SIGHTS: [&str; 17] = [
     "skipped",
     "redriven",
     "redrive killed",
@@ -50,6 +51,7 @@ const SIGHTS: [&str; 16] = [
     "lost race",
     "outage",
     "oversized reply",
+    "given up as invalid",
 ];
 
 /// A record, and the ids of its payments.
@@ -70,6 +72,7 @@ struct History {
     shares_item: bool,
     /// A call with more records exceeds a limit.
     most_records: usize,
+    declares_invalid: bool,
     /// Until this is set, the handler fails on payments whose id begins with `bad`, and sometimes on others.
     is_fixed: Arc<AtomicBool>,
     puts: Mutex<Vec<Put>>,
@@ -126,6 +129,7 @@ impl History {
             subscription,
             shares_item,
             most_records: if seed % 5 < 2 { 2 } else { usize::MAX },
+            declares_invalid: seed % 7 % 2 == 1,
             is_fixed,
             puts,
             days,
@@ -146,6 +150,7 @@ impl History {
         let random = Mutex::new(self.random.lock().unwrap().fork());
         let shared = self.shares_item.then(|| self.bank.clone());
         let most_records = self.most_records;
+        let declares_invalid = self.declares_invalid;
         let sights = self.sights.clone();
         let down_until = Mutex::new(Instant::now());
         move |batch: Batch| {
@@ -156,7 +161,7 @@ impl History {
             let mut random = random.lock().unwrap();
             let luck = random.u8(0..20);
             let takes = random.u64(0..400);
-            let is_bad = luck == 0 || batch.iter().any(|record| text(record).starts_with("bad"));
+            let is_bad = batch.iter().any(|record| text(record).starts_with("bad"));
             let is_fixed = is_fixed.load(Ordering::SeqCst);
             let mut down_until = down_until.lock().unwrap();
             if luck == 1 && !is_fixed {
@@ -168,7 +173,9 @@ impl History {
             } else if batch.len() > most_records {
                 sights.lock().unwrap().insert("oversized reply");
                 Err(HandlerError::new("too large").with_fault(WritesFault::Oversized))
-            } else if is_bad && !is_fixed {
+            } else if is_bad && declares_invalid && !is_fixed {
+                Err(HandlerError::invalid("bad"))
+            } else if (is_bad || luck == 0) && !is_fixed {
                 Err(HandlerError::new("bad"))
             } else {
                 Ok(writes)
@@ -437,6 +444,8 @@ impl History {
         let _ = self.site.outcomes(self.bank.documents().path(), last, None).await;
         assert_eq!(self.bank.histogram(), [(1, payments)]);
         assert_eq!(self.site.owed().await.records(), 0);
+        let documents = std::fs::read_to_string(self.bank.documents()).unwrap();
+        self.see("given up as invalid", documents.contains("RecordInvalid"));
         self.see("conflict", self.bank.conflicts.bill().conflicts > 0);
         self.see("lost race", self.bank.lost_races() > 0);
         self.sights.lock().unwrap().clone()
