@@ -6,7 +6,7 @@
 //! stale or unordered Kinesis replies. A quarter of the histories use transactions, and most of those
 //! share an item between the shards and with another application. In two fifths of them, the replies
 //! to large batches do not fit. Every fourth seed reads a DynamoDB table, whose shards roll over to a single child and report no lag.
-//! A quarter of the histories have lanes. [`world::Workload`] adds skewed keys, `each` and invalid records.
+//! A quarter of the histories have lanes. [`world::Workload`] adds skewed keys, `each`, invalid records and hanging calls.
 //!
 //! `make simulate SEED=17` replays a seed, and `make simulate FROM=10000 SEEDS=50000` tries more.
 //! With `SHARED=1` in the environment, only the histories with a shared item are played.
@@ -394,6 +394,14 @@ fn the_sample_gives_up_invalid_records_with_lanes_and_with_transactions() {
     let has_invalid = |it: &History| lock(&it.world).workload.invalid != Invalid::None;
     assert!(sample_has("RecordInvalid", |it| has_invalid(it) && it.lanes.get() > 1));
     assert!(sample_has("RecordInvalid", |it| has_invalid(it) && it.is_transactional));
+}
+
+#[test]
+fn the_sample_has_hanging_calls_with_lanes_and_with_transactions() {
+    quiet_panics();
+    let hangs = |it: &History| lock(&it.world).workload.hangs;
+    assert!(sample_has("a call hangs", |it| hangs(it) && it.lanes.get() > 1));
+    assert!(sample_has("a call hangs", |it| hangs(it) && it.is_transactional));
 }
 
 /// Silences the handler's deliberate panics, and prints all others.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold::config::Config;
 use leasehold::destination::{DestinationError, DestinationErrorKind, FailedBatch};
 use leasehold::lease::{
     Attributes, Change, Condition, LeaseKey, LeaseStore, OwnerId, StoreError, StoreErrorKind,
@@ -29,6 +30,9 @@ use crate::world::{EFFECTS, EPOCH, RETRIES, ReplyFaults, Shared, World, lock};
 
 /// How often a run's ready tasks are polled in a step.
 const POLLS: usize = 12;
+
+/// The timeout of calls in the histories in which some hang. Some slow calls exceed it too.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The rates of network faults, in percent.
 #[derive(Clone, Copy, Debug)]
@@ -217,7 +221,7 @@ struct Worker {
     run: usize,
     owner: String,
     failing: u32,
-    /// Whether it is affected by the target's outages and by invalid records.
+    /// Whether it is affected by the target's outages, by invalid records and by hanging calls.
     refuses: bool,
     lanes: usize,
 }
@@ -294,6 +298,14 @@ impl Handler for Worker {
             done: Vec::new(),
             refused: Vec::new(),
         };
+        if workload.hangs && self.refuses && fate >= 96 {
+            lock(&self.world).log(format!("run {}: a call hangs in {}", self.run, batch.shard()));
+            // After a freeze, both timers are due at once. The second wait leaves the broker time to drop the call.
+            tokio::time::sleep(CALL_TIMEOUT).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            lock(&self.world)
+                .violated("every-call-ends", format!("run {}, {}", self.run, batch.shard()));
+        }
         tokio::time::sleep(Duration::from_millis(time)).await;
         let is_down = {
             let world = lock(&self.world);
@@ -333,6 +345,16 @@ impl Handler for Worker {
         call.done = numbers;
         Ok(Handled::All)
     }
+}
+
+/// The timeout has a variable, but no builder method.
+fn with_call_timeout(stream: &str) -> Subscription {
+    let timeout = CALL_TIMEOUT.as_millis().to_string();
+    let variables = [("LEASEHOLD_STREAMS", stream), ("LEASEHOLD_TARGET_TIMEOUT_MS", &timeout)];
+    Config::from_vars(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
+        .unwrap()
+        .subscriptions
+        .remove(0)
 }
 
 /// A live run.
@@ -387,7 +409,9 @@ impl Node {
             let lanes = setup.lanes;
             let (failing, refuses) = (setup.failing, !setup.caught_up);
             let worker = Worker { world, run, owner, failing, refuses, lanes: lanes.get() };
-            let subscription = Subscription::new(stream)
+            let subscription =
+                if workload.hangs { with_call_timeout(stream) } else { Subscription::new(stream) };
+            let subscription = subscription
                 .start_at(setup.start_at)
                 .batch_size(7)
                 .parallelization_factor(lanes)

@@ -199,7 +199,7 @@ impl World {
         self.events.push(format!("{:7.2} {text}", self.now as f64 / 1000.0));
     }
 
-    fn violated(&mut self, invariant: &str, text: String) {
+    pub fn violated(&mut self, invariant: &str, text: String) {
         self.log(format!("VIOLATED {invariant}: {text}"));
         self.violations.push(format!("{invariant}: {text}"));
     }

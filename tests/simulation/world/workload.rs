@@ -32,6 +32,8 @@ pub struct Workload {
     pub has_destination: bool,
     /// Whether the handler is built with `each`.
     pub is_per_record: bool,
+    /// Whether calls have a timeout, and some never return, except in the final run.
+    pub hangs: bool,
 }
 
 impl Workload {
@@ -46,6 +48,7 @@ impl Workload {
             },
             has_destination: rng.u32(0..4) > 0,
             is_per_record: rng.u32(0..3) == 0,
+            hangs: rng.u32(0..4) == 0,
         }
     }
 

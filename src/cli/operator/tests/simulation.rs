@@ -3,7 +3,7 @@
 //! Whenever the stream is at rest, the receipts must owe exactly the payments that are passed and not counted.
 //! In a third of the histories, every batch also writes an item on a version, which another application writes too.
 //! The handler has outages, and in two fifths of the histories its replies to large batches are oversized.
-//! In three of seven, it declares its bad payments invalid.
+//! In three of seven, it declares its bad payments invalid. Some of its calls in runs hang until their timeout.
 //!
 //! `SEED=17` replays one history, and `FROM=1000 SEEDS=5000` plays a range.
 
@@ -33,8 +33,10 @@ const ACTIONS: usize = 12;
 /// Longer than any request is delayed.
 const SETTLED: Duration = Duration::from_secs(6);
 
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// What a set of histories must have seen, so that the oracle is known to have had work.
-const SIGHTS: [&str; 17] = [
+const SIGHTS: [&str; 18] = [
     "skipped",
     "redriven",
     "redrive killed",
@@ -52,6 +54,7 @@ const SIGHTS: [&str; 17] = [
     "outage",
     "oversized reply",
     "given up as invalid",
+    "hanging call",
 ];
 
 /// A record, and the ids of its payments.
@@ -114,12 +117,13 @@ impl History {
             Subscription::new(stream).start_at(Position::TrimHorizon).transaction_tables([COUNTS]);
         let subscription =
             subscription.batch_size(random.usize(1..8)).bisect_batch_on_error(random.bool());
-        let subscription = match random.u8(0..3) {
+        let mut subscription = match random.u8(0..3) {
             0 => subscription,
             retries => {
                 subscription.maximum_retry_attempts((retries - 1).into()).on_failure(bank.clone())
             }
         };
+        subscription.read.call_timeout = Some(CALL_TIMEOUT);
         let (is_fixed, puts, days, sights) = Default::default();
         let shares_item = seed % 3 == 1;
         Self {
@@ -180,7 +184,13 @@ impl History {
             } else {
                 Ok(writes)
             };
+            // A redrive drops no call, because its handlers are functions and programs with timeouts of their own.
+            let hangs = luck == 2 && !is_fixed && !batch.is_redrive();
+            sights.lock().unwrap().extend(hangs.then_some("hanging call"));
             async move {
+                if hangs {
+                    std::future::pending::<()>().await;
+                }
                 sleep(Duration::from_millis(takes)).await;
                 result
             }
