@@ -1,12 +1,14 @@
 //! What the type of a function's error says about its batch.
 
 use super::FailureKind;
+use super::convert::Classification;
 
 /// The kind of failure that a function declares by the name of its error's type (§what-is-an-attempt).
-pub(super) fn declared_kind(error_type: &str) -> Option<FailureKind> {
+pub(super) fn declared_kind(error_type: &str) -> Option<Classification> {
     match last_identifier(error_type) {
-        "LeaseholdUnavailable" => Some(FailureKind::NotTried),
-        "LeaseholdThrottled" => Some(FailureKind::Throttled),
+        "LeaseholdUnavailable" => Some(FailureKind::NotTried.into()),
+        "LeaseholdThrottled" => Some(FailureKind::Throttled.into()),
+        "LeaseholdInvalid" => Some(Classification::INVALID),
         _ => None,
     }
 }
@@ -83,8 +85,9 @@ mod tests {
         ];
         for form in forms {
             let kind = |name| declared_kind(&form.replace("NAME", name));
-            assert_eq!(kind("LeaseholdUnavailable"), Some(FailureKind::NotTried), "{form}");
-            assert_eq!(kind("LeaseholdThrottled"), Some(FailureKind::Throttled), "{form}");
+            assert_eq!(kind("LeaseholdUnavailable"), Some(FailureKind::NotTried.into()), "{form}");
+            assert_eq!(kind("LeaseholdThrottled"), Some(FailureKind::Throttled.into()), "{form}");
+            assert_eq!(kind("LeaseholdInvalid"), Some(Classification::INVALID), "{form}");
         }
     }
 

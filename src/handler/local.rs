@@ -47,6 +47,7 @@ impl HandlerError {
     #[cfg(feature = "lambda")]
     pub(crate) fn error_type(&self) -> &'static str {
         match self.kind() {
+            FailureKind::Failed if self.is_invalid() => "LeaseholdInvalid",
             FailureKind::Failed | FailureKind::Partly => "HandlerError",
             FailureKind::Throttled => THROTTLED,
             FailureKind::NotTried => UNAVAILABLE,

@@ -159,6 +159,8 @@ impl HandlerError {
     /// on-failure destination at once. After ten such records in a row, this is an ordinary failure until a record
     /// succeeds, so that a bad deployment cannot drain the stream. It is always an ordinary failure without a
     /// destination, with [`Discard`](crate::Discard), in a window's final call, a redrive or a backfill.
+    ///
+    /// A function behind `lambda:` or `esm` reports the same with an error whose type is named `LeaseholdInvalid`.
     pub fn invalid(text: impl Into<String>) -> Self {
         Self::classified(text, Classification::INVALID)
     }

@@ -223,6 +223,8 @@ mod tests {
         let reply = ask(failing_on_b(), "on", &batch).await;
         assert_eq!(reply, json!({ "batchItemFailures": [{ "itemIdentifier": "2" }] }));
         assert_eq!(ask(failing_on_b(), "on,whole-batches", &batch).await, "Leasehold.Throttled");
+        let rejecting = |_: Batch| async { Err::<(), _>(HandlerError::invalid("no order")) };
+        assert_eq!(ask(rejecting, "on", &batch).await, "LeaseholdInvalid");
     }
 
     #[tokio::test]

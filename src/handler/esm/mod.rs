@@ -107,8 +107,9 @@ impl<F> Esm<F> {
 ///
 /// **The reply** may be of any type, including `()`. It is interpreted as by [`LambdaTarget`](super::LambdaTarget):
 /// `batchItemFailures` names the failed records, and an identifier that is empty, missing or not in the event fails the
-/// whole event. So does an error or a panic. A [`Diagnostic`] whose `error_type` is `LeaseholdUnavailable` or
-/// `LeaseholdThrottled` acts as [`HandlerError::unavailable`] or [`HandlerError::throttled`].
+/// whole event. So does an error or a panic. A [`Diagnostic`] whose `error_type` is `LeaseholdUnavailable`,
+/// `LeaseholdThrottled` or `LeaseholdInvalid` acts as [`HandlerError::unavailable`], [`HandlerError::throttled`] or
+/// [`HandlerError::invalid`].
 ///
 /// **The context** is the invocation's, or empty outside Lambda, except for two fields. `request_id` is unique to each
 /// call, because handlers use it to name their output. `deadline` is when the call will be cancelled or time out, or
@@ -229,8 +230,7 @@ fn reply(
     let reply = result.map_err(|error| {
         let wrapped = kind_by_formatting(&format_args!("{error:?}"));
         let Diagnostic { error_type, error_message } = error.into();
-        let declared = declared_kind(&error_type).map(Classification::from);
-        let class = declared.or(wrapped).unwrap_or(Classification::ORDINARY);
+        let class = declared_kind(&error_type).or(wrapped).unwrap_or(Classification::ORDINARY);
         HandlerError::classified(error_message, class)
             .with_summary(format!("{error_type} {WITHHELD}"))
     })?;

@@ -78,11 +78,12 @@ async fn an_error_keeps_its_message_and_kind() {
 
 /// §what-is-an-attempt
 #[tokio::test]
-async fn a_diagnostics_type_declares_an_outage() {
+async fn a_diagnostics_type_declares_the_kind_of_failure() {
     let window = TumblingWindow::new(Timestamp::from_secs(0), Timestamp::from_secs(60), "{}");
     for (name, expected) in [
         ("LeaseholdUnavailable", HandlerError::unavailable("LeaseholdThrottled")),
         ("orders::LeaseholdThrottled", HandlerError::throttled("LeaseholdThrottled")),
+        ("LeaseholdInvalid", HandlerError::invalid("LeaseholdThrottled")),
         ("orders::BadOrder", HandlerError::new("LeaseholdThrottled")),
     ] {
         let fail = move || {

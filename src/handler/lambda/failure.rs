@@ -124,9 +124,11 @@ pub(crate) fn failed(
     let message = error_field(payload, "errorMessage");
     let whole_type = whole_error_type(payload);
     let declared = whole_type.as_deref().and_then(declared_kind);
-    let (what, implied) = match whole_type.as_deref() {
-        Some(name) if is_load_failure(name) => ("failed to load its code", FailureKind::NotTried),
-        _ => ("failed", FailureKind::Failed),
+    let (what, class) = match whole_type.as_deref() {
+        Some(name) if is_load_failure(name) => {
+            ("failed to load its code", FailureKind::NotTried.into())
+        }
+        _ => ("failed", declared.unwrap_or(FailureKind::Failed.into())),
     };
     let is_oversized = exceeds_limit(whole_type.as_deref(), message.as_deref().unwrap_or_default());
 
@@ -138,7 +140,7 @@ pub(crate) fn failed(
     };
     let request = request_id.map(|id| format!(" (its request {id})")).unwrap_or_default();
     let origin = format!("the function {function} {what}{request}: ");
-    let error = HandlerError::of(format!("{origin}{error}"), declared.unwrap_or(implied))
+    let error = HandlerError::classified(format!("{origin}{error}"), class)
         .with_summary(format!("{origin}{summary} {WITHHELD}"))
         .with_origin(&origin);
     if is_oversized { error.with_fault(WritesFault::Oversized) } else { error }
@@ -289,6 +291,7 @@ mod tests {
             "Runtime.HandlerNotFound",
             "Runtime.MalformedHandlerName",
             "Runtime.InvalidEntrypoint",
+            "Init<LeaseholdInvalid>",
             "Init<LoadError>",
             "Init<NoMemoryError>",
         ] {
