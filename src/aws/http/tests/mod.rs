@@ -93,16 +93,17 @@ async fn all_succeed(calls: impl IntoIterator<Item = JoinHandle<Result<usize, Bo
     }
 }
 
-/// The kernel's view of the connection from `local`: which of its timers runs, and for how many
-/// hundredths of a second yet (`tr` and `tm->when` of `/proc/net/tcp`).
-fn timer(local: std::net::SocketAddr) -> (u8, u64) {
-    let port = format!(":{:04X}", local.port());
+/// The kernel's view of a connection: which of its timers runs, and for how many hundredths of a second yet (`tr` and
+/// `tm->when` of `/proc/net/tcp`). A read can miss the row while other sockets open and close.
+fn timer(local: std::net::SocketAddr, remote: std::net::SocketAddr) -> Option<(u8, u64)> {
+    // Connections to different servers can share a local port, so only both ends identify one.
+    let host = u32::from_ne_bytes(std::net::Ipv4Addr::LOCALHOST.octets());
+    let ends = [local, remote].map(|end| format!("{host:08X}:{:04X}", end.port()));
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
-    let rows = table.lines().skip(1).map(|row| row.split_whitespace().collect::<Vec<_>>());
-    let is_it = |row: &Vec<&str>| row[1].ends_with(&port) && row[3] == "01";
-    let row = rows.into_iter().find(is_it).expect("the connection is open");
+    let mut rows = table.lines().skip(1).map(|row| row.split_whitespace().collect::<Vec<_>>());
+    let row = rows.find(|row| row[1..3] == ends && row[3] == "01")?;
     let (timer, when) = row[5].split_once(':').unwrap();
-    (timer.parse().unwrap(), u64::from_str_radix(when, 16).unwrap())
+    Some((timer.parse().unwrap(), u64::from_str_radix(when, 16).unwrap()))
 }
 
 /// A NAT gateway forgets what is silent for 350 s: the socket itself must say something by then.
@@ -123,14 +124,18 @@ async fn a_connection_that_waits_for_a_late_answer_is_kept_alive_by_the_kernel()
         accepted = listener.accept() => accepted.unwrap(),
         failed = &mut call => panic!("nobody has answered: {failed:?}"),
     };
-    // While the request is not acknowledged, that timer runs instead.
-    let mut seen = timer(from);
-    while seen.0 != ANOTHER {
-        let _ = futures_util::poll!(&mut call);
-        tokio::task::yield_now().await;
-        seen = timer(from);
-        assert_ne!(seen.0, 0, "no timer: nothing will ever be said on this connection");
-    }
-    assert!(seen.1 <= 6_000, "within a minute: {seen:?}");
+    // Until the request is acknowledged, the timer for sending it again runs instead.
+    let to = listener.local_addr().unwrap();
+    let keep_alive = async {
+        loop {
+            assert!(futures_util::poll!(&mut call).is_pending(), "nobody has answered");
+            if let Some((ANOTHER, left)) = timer(from, to) {
+                return left;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let left = leasehold_testkit::wait::within("the keep-alive timer", keep_alive).await;
+    assert!(left <= 6_000, "within a minute: {left}");
     drop(served);
 }
