@@ -1,4 +1,6 @@
-//! Finds patterns that are valid but can never match a change of a DynamoDB table.
+//! Finds patterns that are valid, but match no change of a DynamoDB table, or every one.
+
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
@@ -15,7 +17,7 @@ const DETAILS: [&str; 4] =
 /// The descriptors of DynamoDB's types.
 const TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "SS", "NS", "BS", "M", "L"];
 
-/// Describes the rules that no change can match.
+/// Describes the rules that match no change, or every one.
 pub(super) fn warnings(patterns: &[Node]) -> Vec<String> {
     let is_unknown_event = |(name, child): &(String, Child)| {
         let matches = |rules| {
@@ -32,6 +34,12 @@ pub(super) fn warnings(patterns: &[Node]) -> Vec<String> {
             patterns.iter().any(compares_attribute_with_number),
             "a filter pattern on a number attribute can never match, because its value is a string: give exact \
              values in quotes, as in {\"N\": [\"100\"]}, or compare in the handler",
+        ),
+        (
+            top_fields(patterns)
+                .any(|(name, child)| name == "userIdentity" && *child == Child::Absent),
+            "a filter pattern on userIdentity always matches, because `exists` sees no objects: write \
+             {\"userIdentity\":{\"type\":[{\"exists\":false}]}}",
         ),
     ];
     all.into_iter()
@@ -51,22 +59,23 @@ fn compares_attribute_with_number(pattern: &Node) -> bool {
     })
 }
 
-/// Rules that need a value somewhere below `dynamodb`.
+/// A condition on a value somewhere below `dynamodb`.
 struct Condition<'a> {
     path: Vec<&'a str>,
-    rules: &'a [Rule],
+    /// `None` if the value must be absent.
+    rules: Option<&'a [Rule]>,
 }
 
 fn conditions(patterns: &[Node]) -> Vec<Condition<'_>> {
     fn collect<'a>(path: Vec<&'a str>, child: &'a Child, found: &mut Vec<Condition<'a>>) {
         match child {
-            Child::Rules(rules) => found.push(Condition { path, rules }),
+            Child::Rules(rules) => found.push(Condition { path, rules: Some(rules) }),
             Child::Node(node) => {
                 for (name, child) in node.fields() {
                     collect([&path[..], &[name.as_str()]].concat(), child, found);
                 }
             }
-            Child::Absent => {}
+            Child::Absent => found.push(Condition { path, rules: None }),
         }
     }
     let mut found = Vec::new();
@@ -74,8 +83,8 @@ fn conditions(patterns: &[Node]) -> Vec<Condition<'_>> {
         collect(Vec::new(), child, &mut found);
     }
     // The alternatives of a pattern repeat the fields that they share.
-    found.sort_by(|one, other| one.path.cmp(&other.path));
-    found.dedup_by(|one, other| one.path == other.path);
+    found.sort_by(|one, other| one.path.cmp(&other.path).then(one.effect().cmp(other.effect())));
+    found.dedup_by(|one, other| one.path == other.path && one.effect() == other.effect());
     found
 }
 
@@ -84,14 +93,23 @@ fn spelled(names: &[&'static str], written: &str) -> Option<&'static str> {
 }
 
 impl<'a> Condition<'a> {
+    /// What the condition does if its path leads to no value.
+    fn effect(&self) -> &'static str {
+        if self.rules.is_some() { "can never match" } else { "always matches" }
+    }
+
     fn warning(&self) -> Option<String> {
         let written = [&["dynamodb"], &self.path[..]].concat().join(".");
         let remedy = match self.corrected_path() {
             Some(path) if path == self.path => return None,
+            // An absence gives no hint of the type, and with a wrong one it would still always match.
+            Some(path) if self.rules.is_none() && path.ends_with(&["S"]) => {
+                format!("name the attribute's type; for a string, write {}", self.pattern_at(&path))
+            }
             Some(path) => format!("write {}", self.pattern_at(&path)),
             None => format!("name an attribute in {}", ITEMS.join(", ")),
         };
-        Some(format!("a filter pattern on {written} can never match: {remedy}"))
+        Some(format!("a filter pattern on {written} {}: {remedy}", self.effect()))
     }
 
     /// The path as changes spell it, with a type's descriptor after each attribute. `None` if it leads to no value.
@@ -123,7 +141,7 @@ impl<'a> Condition<'a> {
     }
 
     fn likely_type(&self) -> &'static str {
-        match self.rules.first() {
+        match self.rules.unwrap_or_default().first() {
             Some(Rule::Number(_) | Rule::Numeric(_)) => "N",
             Some(Rule::Bool(_)) => "BOOL",
             Some(Rule::Null) => "NULL",
@@ -148,7 +166,10 @@ impl<'a> Condition<'a> {
             };
             value.to_string()
         };
-        let rules: Vec<_> = self.rules.iter().map(written).collect();
+        let rules = match self.rules {
+            Some(rules) => rules.iter().map(written).collect(),
+            None => vec![json!({ "exists": false }).to_string()],
+        };
         let enclose = |inner, name: &&str| format!("{{{}:{inner}}}", Value::from(*name));
         path.iter().rev().chain(&["dynamodb"]).fold(format!("[{}]", rules.join(",")), enclose)
     }
@@ -180,15 +201,16 @@ impl Filter {
             "OLD_IMAGE" => &["NewImage"],
             _ => &[],
         };
-        let conditions = conditions(&self.patterns);
-        let is_named = |image: &&&str| conditions.iter().any(|it| it.path.first() == Some(*image));
-        let warning = |image| {
-            format!(
-                "a filter pattern on dynamodb.{image} can never match, because the stream's view type is \
-                 {view_type}: filter on Keys, or use a stream with NEW_AND_OLD_IMAGES"
-            )
+        let warning = |condition: &Condition<'_>| {
+            let image = condition.path.first().filter(|image| missing.contains(image))?;
+            Some(format!(
+                "a filter pattern on dynamodb.{image} {}, because the stream's view type is {view_type}: filter on \
+                 Keys, or use a stream with NEW_AND_OLD_IMAGES",
+                condition.effect()
+            ))
         };
-        missing.iter().filter(is_named).map(warning).collect()
+        let distinct: BTreeSet<_> = conditions(&self.patterns).iter().filter_map(warning).collect();
+        distinct.into_iter().collect()
     }
 }
 
@@ -218,12 +240,39 @@ mod tests {
     }
 
     #[test]
+    fn an_absence_without_a_type_always_matches_and_is_corrected() {
+        let json = r#"{"eventName":"MODIFY","userIdentity":{"PrincipalId":"p","Type":"Service"},
+            "dynamodb":{"Keys":{"id":{"S":"a"}},"NewImage":{"summary":{"S":"done"}},"SequenceNumber":"1"}}"#;
+        let change = crate::record::change::parse(json.into()).unwrap();
+        for written in [
+            r#"{"dynamodb":{"NewImage":{"summary":[{"exists":false}]}}}"#,
+            r#"{"dynamodb.newImage.summary.S":[{"exists":false}]}"#,
+            r#"{"userIdentity":[{"exists":false}]}"#,
+        ] {
+            let [warning] = &filter(written).warnings()[..] else { panic!("{written}") };
+            assert!(warning.contains("always matches"), "{warning}");
+            assert!(filter(written).keeps(&change), "{written}");
+
+            let corrected = filter(warning.split_once("write ").unwrap().1);
+            assert!(!corrected.keeps(&change), "{warning}");
+            assert_eq!(corrected.warnings(), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn an_absence_in_an_image_that_the_stream_lacks_always_matches() {
+        let filter = filter(r#"{"dynamodb.NewImage.summary.S": [{"exists": false}]}"#);
+        assert!(filter.view_type_warnings("KEYS_ONLY")[0].contains("NewImage always matches"));
+    }
+
+    #[test]
     fn only_paths_that_lead_to_no_value_are_reported() {
         for (pattern, warnings) in [
             (r#"{"dynamodb.Image.status.S": ["paid"]}"#, 1),
             (r#"{"dynamodb.NewImage": [{"exists": true}]}"#, 1),
             (r#"{"dynamodb.SizeBytes": [{"numeric": [">", 5]}]}"#, 0),
-            (r#"{"dynamodb.NewImage.status": [{"exists": false}]}"#, 0),
+            (r#"{"dynamodb.NewImage.status.N": [{"exists": false}]}"#, 0),
+            (r#"{"dynamodb.OldImage": [{"exists": false}]}"#, 1),
             (r#"{"dynamodb.NewImage.S.S": ["an attribute named S"]}"#, 0),
         ] {
             assert_eq!(filter(pattern).warnings().len(), warnings, "{pattern}");

@@ -5,7 +5,8 @@ use super::{Filter, METADATA, Metadata};
 
 impl Filter {
     /// Describes each field whose rules can never match a Kinesis record, such as `{"eventName": ["INSERT"]}`, and
-    /// suggests a correction. A pattern with such a field skips every record.
+    /// suggests a correction. A pattern with such a field skips every record. For a table's changes, it also describes
+    /// each `{"exists": false}` that always matches.
     pub fn warnings(&self) -> Vec<String> {
         if self.is_for_changes {
             return super::change_warnings::warnings(&self.patterns);
