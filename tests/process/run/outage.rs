@@ -6,16 +6,31 @@ use super::*;
 
 const PYTHON: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/.venv/bin/python");
 
-/// Runs the Python example with no retries. Its database fails, hangs or throttles, and one record is bad.
-async fn assert_only_the_bad_record_is_given_up(client: &[&str], outage: Rule, says: &str) {
+/// A handler in `examples/`, and the size of its batches.
+struct Example {
+    folder: &'static str,
+    handler: &'static str,
+    batch_size: usize,
+}
+
+const PLAIN: Example = Example { folder: "python-outage", handler: "app.handler", batch_size: 1 };
+
+/// Runs a Python example with no retries. Its database fails, hangs or throttles, and one record is bad.
+async fn assert_only_the_bad_record_is_given_up(
+    Example { folder, handler, batch_size }: Example,
+    client: &[&str],
+    outage: Rule,
+    says: &str,
+) {
     let order = |id| format!(r#"{{"id":"{id}","product":"tea"}}"#);
     let (mut laptop, _) = Laptop::with_records(&[&order(1), "not json", &order(2)]).await;
     laptop.world.dynamo.create_table("order-archive", "id", None).await;
     laptop.world.dynamo_proxy.rule(outage);
     laptop.set(NO_RETRIES.into_iter().chain([("PYTHONDONTWRITEBYTECODE", "1")]));
-    let mut command = laptop.tool(&format!("{DRAIN} --runtime --batch-size 1 --"));
-    command.arg(PYTHON).args(client).arg("app.handler");
-    command.current_dir(format!("{ROOT}/examples/python-outage"));
+    laptop.set([("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true")]);
+    let mut command = laptop.tool(&format!("{DRAIN} --runtime --batch-size {batch_size} --"));
+    command.arg(PYTHON).args(client).arg(handler);
+    command.current_dir(format!("{ROOT}/examples/{folder}"));
     let [_, error] = Running::start(command).ends(0).await;
 
     assert_has(&error, says);
@@ -30,7 +45,7 @@ async fn assert_only_the_bad_record_is_given_up(client: &[&str], outage: Rule, s
 async fn the_python_example_outlasts_a_hanging_database_under_awslambdaric() {
     let hangs = Rule::on("PutItem").once().hang();
     let says = "LeaseholdUnavailable: DynamoDB does not answer";
-    assert_only_the_bad_record_is_given_up(&["-m", "awslambdaric"], hangs, says).await;
+    assert_only_the_bad_record_is_given_up(PLAIN, &["-m", "awslambdaric"], hangs, says).await;
 }
 
 #[tokio::test]
@@ -41,7 +56,27 @@ async fn the_python_example_outlasts_errors_and_throttling_under_the_bootstrap_s
         (Error::throttled_dynamo(), "LeaseholdThrottled: the table order-archive is throttled"),
     ] {
         let outage = Rule::on("PutItem").times(2).answer(error);
-        assert_only_the_bad_record_is_given_up(&["../bootstrap/bootstrap.py"], outage, says).await;
+        assert_only_the_bad_record_is_given_up(PLAIN, &["../bootstrap/bootstrap.py"], outage, says)
+            .await;
+    }
+}
+
+/// Powertools would wrap the error if all records of a batch fail, and otherwise list the record as failed.
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn the_powertools_example_reports_an_outage_through_the_batch_processor() {
+    for batch_size in [1, 3] {
+        let example =
+            Example { folder: "python-powertools", handler: "outage.handler", batch_size };
+        let outage = Rule::on("PutItem").once().answer(Error::internal_dynamo());
+        let says = "LeaseholdUnavailable: the table cannot be written";
+        assert_only_the_bad_record_is_given_up(
+            example,
+            &["../bootstrap/bootstrap.py"],
+            outage,
+            says,
+        )
+        .await;
     }
 }
 
