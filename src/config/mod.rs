@@ -262,7 +262,7 @@ impl Config {
 }
 
 /// The run's settings, except for its deadline.
-fn run_settings(vars: &mut EnvReader) -> Run {
+pub(crate) fn run_settings(vars: &mut EnvReader) -> Run {
     let mut run = Run::until_stopped();
     vars.read_into(&mut run.margin, MARGIN.name, |text| MARGIN.time(text));
     vars.read_into(&mut run.relay, RELAY.name, |text| RELAY.time(text).map(Some));

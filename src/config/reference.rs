@@ -131,7 +131,7 @@ const SETTINGS: &[SettingDoc] = &[
         &BATCHING_WINDOW,
         Is("0"),
         "How long a batch waits for more records. It is delivered earlier at 6 MB, when memory is short, \
-         or so that its call can end within the run.",
+         at half of the maximum record age, or so that its call can end within the run.",
     ),
     text(
         "FILTER",

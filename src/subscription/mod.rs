@@ -250,8 +250,9 @@ impl Subscription {
     }
 
     /// Sets how long a partial batch waits for more records (`MaximumBatchingWindowInSeconds`): at most 300 s; zero by
-    /// default. A batch is delivered earlier if it reaches the 6 MB event limit, if memory is short, or if it could not
-    /// otherwise be handled before the run ends (see [`Handler::time`](crate::Handler::time)).
+    /// default. A batch is delivered earlier if it reaches the 6 MB event limit, if memory is short, if a record reaches
+    /// half of the maximum age, or if it could not otherwise be handled before the run ends (see
+    /// [`Handler::time`](crate::Handler::time)).
     pub fn batching_window(mut self, window: Duration) -> Self {
         self.read.batching_window = window;
         self

@@ -1,4 +1,4 @@
-"""The tool continues from the rows and spools of backfills that 0.1.2 and 0.1.3 began, and shows what their rows say."""
+"""The tool continues from the rows and spools of backfills that 0.1.2 and 0.1.3 began, and shows their state."""
 
 import json
 import shutil

@@ -10,12 +10,15 @@ use crate::cli::operator::backfill::{self, DynamoTables};
 use crate::cli::operator::check::{self, Access, Probe};
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError, clean, recreated};
-use crate::cli::output::text::{reserve_stdout, say, say_json, say_table, warn};
+use crate::cli::output::text::{reserve_stdout, say, say_json, say_table, span, warn};
+use crate::cli::session::variables::MAXIMUM_AGE;
 use crate::cli::session::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::config::HandlerSetting;
 use crate::destination::{OnFailure, Service};
+use crate::engine::timing::TWO_TICKS;
 use crate::filter::Filter;
+use crate::lineage::MIN_RETENTION;
 use crate::source::DynamoStreamsSource;
 
 #[derive(Debug, Args)]
@@ -128,6 +131,7 @@ async fn check_settings(session: &Session) {
         warn_of_existing_items(session, context).await;
         warn_of_incomplete_view(context).await;
     }
+    warn_of_record_age(session).await;
     if let HandlerSetting::Lambda(function) = &session.handler {
         match check::target_timeout(&session.aws, function).await {
             Ok(actual) => timeout_warning(session.target_timeout, actual).iter().for_each(warn),
@@ -136,6 +140,56 @@ async fn check_settings(session: &Session) {
                  check with your own credentials for that, because the function's role must not read it"
             )),
         }
+    }
+}
+
+/// Warns if healthy records would be given up because a run gets to them too late.
+async fn warn_of_record_age(session: &Session) {
+    let Some(limit) = session.maximum_record_age() else { return };
+    let outcome =
+        session.destination.as_ref().map_or("DISCARDED".into(), |to| format!("sent to {to}"));
+    let rule =
+        format!("records older than {} s ({MAXIMUM_AGE}) are {outcome} unhandled", limit.as_secs());
+
+    let start_at = session.start_at();
+    for context in &session.contexts {
+        let stream = context.stream_key();
+        match check::record_age::lag_that_reaches(context, limit, start_at).await {
+            Ok(None) => {}
+            Ok(Some(lag)) => warn(format!(
+                "{rule}, and {stream} is already {} behind: remove that limit until runs have caught up, or raise it",
+                span(lag.as_millis().try_into().unwrap_or(i64::MAX))
+            )),
+            Err(error) => {
+                warn(format!("{MAXIMUM_AGE} was not compared with the lag of {stream}: {error}"))
+            }
+        }
+    }
+
+    if session.poll_interval() >= limit {
+        warn(format!(
+            "{rule}, and an idle shard is not read more often than that: lower LEASEHOLD_POLL_MS"
+        ));
+    }
+    if session.runs_end_early()
+        && let Some(problem) = schedule_problem(limit)
+    {
+        warn(format!(
+            "{rule}, and runs end when they have nothing to read, so records wait for a tick: {problem}"
+        ));
+    }
+}
+
+/// The schedule is not among the function's variables. At best it ticks every minute, and rarely less than daily.
+fn schedule_problem(limit: Duration) -> Option<&'static str> {
+    if limit <= TWO_TICKS {
+        Some("that can take two minutes on any schedule, so raise the limit")
+    } else if limit <= MIN_RETENTION {
+        Some(
+            "keep the interval of the stack's Schedule, which check cannot see, well below the limit",
+        )
+    } else {
+        None
     }
 }
 

@@ -8,6 +8,7 @@ use super::variables::{DEAGGREGATE, FILTER, Lookup, MAXIMUM_AGE, TARGET_TIMEOUT,
 use crate::cli::output::text::warn;
 use crate::config;
 use crate::filter::Filter;
+use crate::record::position::Position;
 use crate::subscription::ReadSettings;
 use crate::subscription::transactions::TransactionSettings;
 use crate::util::variables::{EnvReader, batch_item_failures};
@@ -35,6 +36,21 @@ impl Session {
 
     pub(in crate::cli) fn maximum_record_age(&self) -> Option<Duration> {
         self.setting(MAXIMUM_AGE).failure.age
+    }
+
+    pub(in crate::cli) fn start_at(&self) -> Position {
+        self.setting("LEASEHOLD_START_AT").start_at
+    }
+
+    pub(in crate::cli) fn poll_interval(&self) -> Duration {
+        self.setting("LEASEHOLD_POLL_MS").pages.poll
+    }
+
+    /// Whether a run with nothing to read ends, so that later records wait for a tick.
+    pub(in crate::cli) fn runs_end_early(&self) -> bool {
+        let run = |name| self.read_or_warn(name, config::run_settings);
+        run("LEASEHOLD_STOP_WHEN_CAUGHT_UP").is_some_and(|run| run.stop_when_caught_up)
+            || run("LEASEHOLD_IDLE_EXIT_MS").is_some_and(|run| run.idle_exit.is_some())
     }
 
     pub(in crate::cli) fn bisects(&self) -> bool {
@@ -121,6 +137,11 @@ mod tests {
         );
         assert!(with("BISECT_BATCH_ON_FUNCTION_ERROR", "true").await.bisects());
         assert!(!with("BISECT_BATCH_ON_FUNCTION_ERROR", "false").await.bisects());
+        assert_eq!(with("START_AT", "trim_horizon").await.start_at(), Position::TrimHorizon);
+        assert_eq!(with("POLL_MS", "60000").await.poll_interval(), minute);
+        assert!(with("IDLE_EXIT_MS", "60000").await.runs_end_early());
+        assert!(with("STOP_WHEN_CAUGHT_UP", "true").await.runs_end_early());
+        assert!(!with("STOP_WHEN_CAUGHT_UP", "false").await.runs_end_early());
         assert!(with("PARK_FAILING_KEYS", "true").await.parks_failing_keys());
         assert!(with("FILTER", r#"{"data":{"id":[1]}}"#).await.filter().is_some());
         assert_eq!(with("DEAGGREGATE", "false").await.deaggregate_setting(), Some(false));

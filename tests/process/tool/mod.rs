@@ -12,6 +12,7 @@ mod outage;
 mod owed;
 mod positions;
 mod put;
+mod record_age;
 mod redrive;
 mod rewinds;
 mod safeguards;

@@ -2,6 +2,7 @@
 
 pub(crate) mod dynamodb;
 pub(crate) mod fan_out;
+pub(crate) mod record_age;
 pub(crate) mod tables;
 pub(crate) mod transactions;
 

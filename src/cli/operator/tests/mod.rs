@@ -11,6 +11,7 @@ mod outages;
 mod owed;
 mod reading;
 mod receipts;
+mod record_age;
 mod redrive;
 mod reset;
 mod shared_items;
