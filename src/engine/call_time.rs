@@ -57,16 +57,19 @@ impl CallTime {
             || self.longest.zip(left).is_none_or(|(longest, left)| longest <= left)
     }
 
-    /// Whether a call that cannot be cancelled may start, if the `longest` so far took this long. Half of the run is
-    /// always enough, so that an inferred time never stops delivery.
+    /// The time to set aside for a call that cannot be cancelled, if the `longest` so far took this long. Half of the
+    /// run is always enough, so that an inferred time never stops delivery.
+    pub(crate) fn remote_allowance(&self, longest: Duration) -> Duration {
+        self.run.scaled(longest + longest / 4, 2)
+    }
+
+    /// Whether such a call may start.
     pub(crate) fn remote_call_fits(
         &self,
         longest: Option<Duration>,
         left: Option<Duration>,
     ) -> bool {
-        longest
-            .zip(left)
-            .is_none_or(|(longest, left)| self.run.scaled(longest + longest / 4, 2) <= left)
+        longest.zip(left).is_none_or(|(longest, left)| self.remote_allowance(longest) <= left)
     }
 
     /// When a batch must stop waiting for more records, so that its call still fits.

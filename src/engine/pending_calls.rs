@@ -1,6 +1,7 @@
-//! Finds the handler calls of a shard that have long made no progress (§hanging-calls).
+//! Watches a shard's running calls, for the records that they mark as done (§done-stays-done), and for those that
+//! have long marked none (§hanging-calls).
 //!
-//! The renewal task looks for them. A timer beside the call would not fire while the handler blocks its thread.
+//! The renewal task looks for both. A timer beside the call would not fire while the handler blocks its thread.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -9,6 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::context::Context;
+use super::renewal::held::HeldLease;
+use super::renewal::watermark::Mark;
 use super::timing::{LONGEST_RUN, PENDING_CALL};
 use crate::handler::Batch;
 use crate::lease::pending::PendingCall;
@@ -21,6 +24,7 @@ pub(super) struct CallWatch(Mutex<BTreeMap<u64, RunningCall>>);
 
 struct RunningCall {
     batch: Batch,
+    marks: Vec<Mark>,
     began: Instant,
     logged_at: Option<Instant>,
 }
@@ -37,12 +41,25 @@ impl RunningCall {
 
 impl CallWatch {
     /// Watches the call of `batch` until the result is dropped.
-    pub(super) fn watch(&self, batch: &Batch) -> WatchedCall<'_> {
+    pub(super) fn watch(&self, batch: &Batch, marks: &[Mark]) -> WatchedCall<'_> {
         let mut calls = lock(&self.0);
         let id = calls.last_key_value().map_or(0, |(last, _)| last + 1);
-        let call = RunningCall { batch: batch.clone(), began: Instant::now(), logged_at: None };
+        let call = RunningCall {
+            batch: batch.clone(),
+            marks: marks.to_vec(),
+            began: Instant::now(),
+            logged_at: None,
+        };
         calls.insert(id, call);
         WatchedCall { watch: self, id }
+    }
+
+    /// Advances the watermark over the records that the calls have marked so far. With transactions or a tumbling
+    /// window, a call marks none.
+    pub(super) fn collect_progress(&self, lease: &HeldLease) {
+        for RunningCall { batch, marks, .. } in lock(&self.0).values() {
+            lease.watermark().mark_done(marks.iter().copied().zip(&batch[..batch.done()]));
+        }
     }
 
     /// Returns the call that has been pending longest, if any is. Logs it at first, and then once per scheduled run.

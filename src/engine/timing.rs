@@ -169,8 +169,6 @@ pub(crate) const LISTING_RETRY: Duration = millis(200);
 
 /// How long a batch without a batching window waits for a page that is on its way.
 pub(crate) const BATCH_LINGER: Duration = secs(1);
-/// When a shard is released, slow lanes get this long to catch up with the others.
-pub(crate) const LANE_DRAIN: Duration = secs(3);
 /// A throttled target's concurrency limit is raised at most this often ...
 pub(crate) const LIMIT_RAISE: Duration = secs(2);
 /// ... and dropped after this long without throttling.
@@ -181,6 +179,24 @@ pub(crate) const CRASH_DELAY: Duration = secs(15);
 pub(crate) const ISOLATION_TIMEOUT: Duration = secs(300);
 
 shorter!(ISOLATION_TIMEOUT.saturating_mul(2), LONGEST_RUN, "a delayed call fits in half a run");
+
+// Lanes
+
+/// Before a release, lanes get at least this long to catch up with each other.
+pub(crate) const CATCH_UP: Duration = secs(3);
+/// How long a call is taken to last until one of the shard's has ended.
+pub(crate) const ASSUMED_CALL: Duration = secs(3);
+/// No lane is relied on to start a call this close to its last chance.
+pub(crate) const LANE_SLACK: Duration = millis(500);
+/// How long a batch of `each` should take if there are lanes.
+pub(crate) const SHORT_BATCH: Duration = secs(1);
+
+shorter!(SHORT_BATCH.saturating_mul(2), CATCH_UP, "a catch-up has room for several batches");
+
+/// The length of the catch-up for calls that take this long.
+pub(crate) fn catch_up_time(call: Duration) -> Duration {
+    CATCH_UP.max(3 * call)
+}
 
 // Transactions
 

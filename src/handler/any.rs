@@ -20,6 +20,8 @@ pub(crate) trait ErasedHandler: Send + Sync + 'static {
 
     fn together(&self, batch: &Batch, done: usize) -> usize;
 
+    fn stops_between_records(&self) -> bool;
+
     fn deaggregate(&self) -> bool;
 
     fn supports_transactions(&self) -> bool;
@@ -49,6 +51,10 @@ impl<H: Handler> ErasedHandler for H {
 
     fn together(&self, batch: &Batch, done: usize) -> usize {
         Handler::together(self, batch, done)
+    }
+
+    fn stops_between_records(&self) -> bool {
+        Handler::stops_between_records(self)
     }
 
     fn deaggregate(&self) -> bool {
@@ -116,6 +122,10 @@ impl Handler for AnyHandler {
 
     fn together(&self, batch: &Batch, done: usize) -> usize {
         ErasedHandler::together(&*self.0, batch, done)
+    }
+
+    fn stops_between_records(&self) -> bool {
+        ErasedHandler::stops_between_records(&*self.0)
     }
 
     fn deaggregate(&self) -> bool {

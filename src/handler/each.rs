@@ -53,6 +53,10 @@ where
         1
     }
 
+    fn stops_between_records(&self) -> bool {
+        true
+    }
+
     fn supports_windows(&self) -> bool {
         false
     }
@@ -119,6 +123,10 @@ where
         1
     }
 
+    fn stops_between_records(&self) -> bool {
+        true
+    }
+
     fn supports_windows(&self) -> bool {
         false
     }
@@ -132,6 +140,10 @@ async fn handle_records<Fut: Future<Output: IntoHandled>>(
     let mut writes: Option<Writes> = None;
     for (index, record) in batch.iter().enumerate() {
         batch.yield_if_cancelled().await;
+        // A call stops only after some progress, and only if all of that is marked, which uncommitted writes are not.
+        if index > 0 && batch.done() == index && batch.stop_if_due() {
+            return Ok(Handled::NotStarted);
+        }
         match call(record.clone()).await.into_handled()? {
             // This record has failed, whichever numbers are listed: the function has seen no later one.
             Handled::Failed(failed) if !failed.is_empty() => {

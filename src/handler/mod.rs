@@ -33,8 +33,8 @@ mod with;
 
 pub use any::AnyHandler;
 pub(crate) use any::ErasedHandler;
-pub(crate) use batch::BatchContext;
 pub use batch::{Batch, BatchParts};
+pub(crate) use batch::{BatchContext, RecentSteps, Release, StopRule};
 pub use builder::BatchBuilder;
 pub use count::Count;
 pub use each::{Each, each, each_with};
@@ -335,6 +335,12 @@ pub trait Handler: Send + Sync + 'static {
         batch.len().saturating_sub(done)
     }
 
+    /// Whether this is [`each`] or [`each_with`], which can stop between two records. Not part of the public API.
+    #[doc(hidden)]
+    fn stops_between_records(&self) -> bool {
+        false
+    }
+
     /// Whether KPL aggregates are unpacked for this handler if
     /// [`Subscription::deaggregate`](crate::Subscription::deaggregate) is not set. `true` by default; code written for
     /// an event source mapping expects whole aggregates.
@@ -424,6 +430,10 @@ impl<H: Handler> Handler for std::sync::Arc<H> {
 
     fn together(&self, batch: &Batch, done: usize) -> usize {
         (**self).together(batch, done)
+    }
+
+    fn stops_between_records(&self) -> bool {
+        (**self).stops_between_records()
     }
 
     fn deaggregate(&self) -> bool {

@@ -14,6 +14,7 @@ mod failure_policy;
 mod fairness;
 mod fan_out;
 mod faults;
+mod hand_overs;
 mod limits;
 mod lineage;
 mod long_calls;

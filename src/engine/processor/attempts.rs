@@ -155,7 +155,7 @@ impl AttemptLog {
         let context = &lane.shard.context;
         // Only records that are handled together can be blamed together.
         work.cut(u32::try_from(work.together(&*context.handler)).ok());
-        let left = context.cancel_at().map(|at| at.saturating_duration_since(Instant::now()));
+        let left = lane.time_left();
         let spare =
             left.map(|left| left.saturating_sub(context.declared_call_time.unwrap_or_default()));
         let policy = context.read.policy_for_unended_calls();

@@ -23,6 +23,7 @@ use crate::util::panics::text;
 
 #[derive(Debug)]
 pub(crate) enum Called {
+    /// The call succeeded. All its records are done, unless it was asked to stop between two of them.
     Done,
     /// The records are done once these writes are committed.
     Commit(Writes),
@@ -141,6 +142,7 @@ async fn call_handler(
         Ok(Ok(Handled::All)) => (Called::Done, batch.len()),
         // No record is done yet. The retry loop commits the writes, and then counts the whole batch as done.
         Ok(Ok(Handled::Commit(writes))) => (Called::Commit(writes), 0),
+        Ok(Ok(Handled::NotStarted)) if batch.has_stopped() => (Called::Done, done),
         Ok(Ok(Handled::NotStarted)) => (Called::NotStarted, done),
         Ok(Ok(Handled::Failed(records))) if records.is_empty() => (Called::Done, batch.len()),
         Ok(Ok(Handled::Failed(records))) => {

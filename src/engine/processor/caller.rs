@@ -19,9 +19,10 @@ use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::call_time::CallTime;
 use crate::engine::held_shard::HeldShard;
+use crate::engine::renewal::watermark::Mark;
 use crate::engine::target::CallTurn;
-use crate::engine::timing::{CLOCK_RESOLUTION, LIMIT_LIFETIME};
-use crate::handler::{Batch, FailureKind, HandlerError};
+use crate::engine::timing::{CLOCK_RESOLUTION, LIMIT_LIFETIME, catch_up_time};
+use crate::handler::{Batch, FailureKind, HandlerError, RecentSteps, StopRule};
 use crate::lease::Attempts;
 use crate::report::problem::{Cause, Problem};
 use crate::time::Timestamp;
@@ -29,6 +30,7 @@ use crate::time::Timestamp;
 /// Calls the handler for one lane, and remembers how its calls went.
 pub(super) struct Caller {
     pub(super) time: CallTime,
+    steps: RecentSteps,
     /// Whether calls run in another function, where they cannot be cancelled.
     pub(super) is_remote: bool,
     throttled: Option<Throttled>,
@@ -44,7 +46,12 @@ struct Throttled {
 impl Caller {
     pub(super) fn new(shard: &HeldShard) -> Self {
         let time = CallTime::new(shard.context.declared_call_time, &shard.context.run);
-        Self { time, is_remote: shard.has_remote_handler(), throttled: None }
+        Self {
+            time,
+            steps: RecentSteps::default(),
+            is_remote: shard.has_remote_handler(),
+            throttled: None,
+        }
     }
 
     pub(super) fn begin_batch(&mut self) {
@@ -77,12 +84,45 @@ impl Caller {
         }
     }
 
+    /// How much of the run a call needs left, if the handler declares that or runs in another function.
+    pub(super) fn reserved_time(&self, lane: &HeldLane) -> Option<Duration> {
+        let context = &lane.shard.context;
+        let longest = if self.is_remote { context.target.longest_call() } else { None };
+        context.declared_call_time.max(longest.map(|longest| self.time.remote_allowance(longest)))
+    }
+
+    /// Whether the next call is likely to finish a step. One with a reserved time is declined instead, if it must be.
+    pub(super) fn step_fits(&self, lane: &HeldLane) -> bool {
+        self.reserved_time(lane).is_some() || self.steps.next_fits(lane.time_left())
+    }
+
+    /// Whether a batch that could be left to the next owner can be handled without being cut off.
+    pub(super) fn flush_fits(&self, lane: &HeldLane) -> bool {
+        let is_stoppable = lane.shard.context.handler.stops_between_records();
+        (is_stoppable && self.time.longest().is_some()) || self.time.surely_fits(lane.time_left())
+    }
+
+    /// For how long the lane may start work after it was asked to stop.
+    pub(super) fn catch_up_time(&self) -> Duration {
+        catch_up_time(self.steps.longest())
+    }
+
+    /// A call that can stop does so as soon as a release is requested, unless the rest of its batch may have been
+    /// passed by other lanes, or would wait for a batching window again, or was flushed for this release.
+    fn stop_rule(&self, lane: &HeldLane) -> StopRule {
+        let has_window = !lane.shard.context.read.batching_window.is_zero();
+        let continues = lane.lanes > 1 || has_window || lane.stop.is_cancelled();
+        let catch_up = if continues { self.catch_up_time() } else { Duration::ZERO };
+        StopRule { release: lane.release.clone(), catch_up }
+    }
+
     /// Calls the handler, if there is time for that, and measures the call. `beside` runs at most as long as the call.
     /// Returns the outcome, and the number of leading records that are done. The caller must have checked the lease.
     pub(super) async fn call(
         &mut self,
         lane: &HeldLane,
         batch: &Batch,
+        marks: &[Mark],
         beside: impl Future<Output = ()>,
     ) -> (Called, usize) {
         let HeldShard { context, lease, call_watch, .. } = &*lane.shard;
@@ -93,7 +133,10 @@ impl Caller {
             return (Called::NotStarted, 0);
         }
         // A batch that has waited for its batching window is not started only to be cut off.
-        if !context.read.batching_window.is_zero() && !self.time.may_fit(batch.time_left()) {
+        if !context.read.batching_window.is_zero()
+            && !context.handler.stops_between_records()
+            && !self.time.may_fit(batch.time_left())
+        {
             return (Called::NotStarted, 0);
         }
 
@@ -104,8 +147,9 @@ impl Caller {
             batch.set_timeout(timeout);
         }
 
+        batch.set_stop_rule(self.stop_rule(lane), self.steps);
         let began = Instant::now();
-        let _watched = call_watch.watch(batch);
+        let _watched = call_watch.watch(batch, marks);
         let mut calling = pin!(call(&*context.handler, batch, lease.token()));
         let called = tokio::select! {
             biased;
@@ -114,9 +158,14 @@ impl Caller {
         };
         let took = began.elapsed();
 
+        self.steps = batch.recent_steps();
         // A failed call says nothing about how long the work takes.
         if let Called::Done | Called::Commit(_) = called.0 {
             self.time.record(took);
+            // Unless the handler has marked its last step, that ended with the call.
+            if batch.done() < batch.len() && !batch.has_stopped() {
+                self.steps.record(batch.at_work());
+            }
         }
         context.counters.add_handler_time(took);
         if self.is_remote {

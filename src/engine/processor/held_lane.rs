@@ -1,8 +1,10 @@
 //! The view that a *lane*, one of a shard's concurrent queues, has of its shard: whether it may work, and its progress.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::delivery::Work;
@@ -10,7 +12,7 @@ use super::end::ProcessEnd;
 use crate::engine::held_shard::HeldShard;
 use crate::engine::item_turns::ItemTurn;
 use crate::engine::renewal::commit_slot::{CommitRequest, Committed};
-use crate::handler::{Batch, BatchContext, BatchParts};
+use crate::handler::{Batch, BatchContext, BatchParts, Release};
 use crate::lease::Cancellation;
 use crate::record::Record;
 use crate::subscription::failure::FailurePolicy;
@@ -19,6 +21,8 @@ pub(super) struct HeldLane {
     pub(super) shard: Arc<HeldShard>,
     /// Ends the lane after its current batch, so that the shard can be released.
     pub(super) stop: CancellationToken,
+    /// Times the catch-up that follows `stop`.
+    pub(super) release: Release,
     /// The number of lanes among which the current batch's page was divided.
     pub(super) lanes: usize,
     /// How far behind the tip the newest page ended.
@@ -32,6 +36,11 @@ impl HeldLane {
 
     pub(super) fn is_transactional(&self) -> bool {
         self.shard.context.read.transactions.is_on()
+    }
+
+    /// The time until running calls are cancelled, or `None` if the run has no deadline and has not been stopped.
+    pub(super) fn time_left(&self) -> Option<Duration> {
+        Some(self.shard.context.cancel_at()?.saturating_duration_since(Instant::now()))
     }
 
     /// Whether other lanes' records, or those of parked keys, may lie between the records of `work`.

@@ -4,6 +4,7 @@
 //! - [`Attempts`] are a part's failed calls, and its `size` then. They are stored in the shard's row for later owners.
 //! - An *item turn* keeps this process's other transactions away from some DynamoDB items, which avoids conflicts.
 
+use std::future::pending;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -36,6 +37,8 @@ pub(super) struct LaneHost {
     pub(super) item_turn: Option<ItemTurn>,
     /// Set while commits lose to other writers with a `Put` that takes no turn.
     pub(super) long_backoff: Option<Backoff>,
+    /// Whether the current batch has waited after a failure.
+    pub(super) has_backed_off: bool,
 }
 
 impl LaneHost {
@@ -94,7 +97,15 @@ impl Host for LaneHost {
         let before = self.attempts.get(lane, work).unwrap_or_default();
         work.cut(before.size);
         let is_given_up = self.giving_up().give_up_if_due(work, before).await?;
-        Ok((!is_given_up).then_some(before))
+        if is_given_up {
+            return Ok(None);
+        }
+        if !self.caller.step_fits(&self.lane) {
+            // The call would be cut off, and its work repeated. The shard is kept until its announced release, which
+            // the successor waits for.
+            return self.lane.unless_stopped(pending()).await;
+        }
+        Ok(Some(before))
     }
 
     /// Waits until the part's call may start, and builds its batch. `before` are its attempts, which crash recovery may
@@ -135,7 +146,7 @@ impl Host for LaneHost {
         let Prepared { batch, before, call } = prepared;
         // After a crash, a call is counted in the row before it starts. `beside` takes that back if it runs very long.
         let beside = self.attempts.unrecord_after_timeout(&self.lane, work, call);
-        let (called, done) = self.caller.call(&self.lane, batch, beside).await;
+        let (called, done) = self.caller.call(&self.lane, batch, work.marks(), beside).await;
         // This other turn is the call's place within the handler's concurrency limit, which adapts to the outcome.
         self.caller.end_turn(call.turn.take(), &called);
 
@@ -244,6 +255,7 @@ impl Host for LaneHost {
         wait: Option<Duration>,
         problem: &Problem,
     ) -> Result<(), ProcessEnd> {
+        self.has_backed_off |= wait.is_some();
         match wait.map(|wait| self.lengthen_if_contended(wait)) {
             Some(wait) => self.blockage.back_off(&self.lane, work, wait, problem).await,
             None => {

@@ -1,5 +1,7 @@
 //! Records queued for the handler, with their positions in the shard.
 
+use std::ops::Range;
+
 use crate::engine::renewal::watermark::Mark;
 use crate::record::Record;
 
@@ -43,25 +45,27 @@ impl Items {
         })
     }
 
-    /// Keeps only the items before `index`.
-    pub(crate) fn keep_before(self, index: u64) -> Self {
+    /// Divides the items into those before `index`, and the rest.
+    pub(crate) fn split_at(self, index: u64) -> [Self; 2] {
         match self {
             Self::Good { mut marks, mut records } => {
-                marks.truncate(marks.partition_point(|mark| mark.index < index));
-                records.truncate(marks.len());
-                Self::Good { marks, records }
+                let count = marks.partition_point(|mark| mark.index < index);
+                let rest =
+                    Self::Good { marks: marks.split_off(count), records: records.split_off(count) };
+                [Self::Good { marks, records }, rest]
             }
-            Self::Broken { ref mark, .. } if mark.index >= index => Self::default(),
-            broken @ Self::Broken { .. } => broken,
+            Self::Broken { mark, .. } if mark.index >= index => [Self::default(), self],
+            Self::Broken { .. } => [self, Self::default()],
         }
     }
 
-    /// The index after the last item.
-    pub(crate) fn end_index(&self) -> u64 {
-        match self {
+    /// From the index of the first item to that after the last. Other lanes' items may lie in between.
+    pub(crate) fn indexes(&self) -> Range<u64> {
+        let end = match self {
             Self::Good { marks, .. } => marks.last().map_or(0, |mark| mark.index + 1),
             Self::Broken { mark, .. } => mark.index + 1,
-        }
+        };
+        self.first_index().unwrap_or(end)..end
     }
 
     pub(crate) fn first_index(&self) -> Option<u64> {

@@ -7,7 +7,8 @@
 //! - A key is *parked* once a record of it was given up. Its later records are given up too, without a call.
 //! - A tumbling *window* passes a state from call to call. A *final call* without records closes it.
 //!
-//! [`lanes`] divides a shard's records by key, and [`batcher`] cuts a lane into batches. [`delivery`] is the retry loop
+//! [`lanes`] divides a shard's records by key, [`batcher`] cuts a lane into batches, and [`dispatcher`] starts them as
+//! far as the lane's [`lead`] allows. [`delivery`] is the retry loop
 //! of one batch, which a redrive uses too. [`host`] connects it to the lane's parts: [`caller`] makes the calls,
 //! [`attempts`] records them, [`blockage`] reports lasting failures, and [`give_up`] writes to the destination.
 
@@ -17,7 +18,7 @@ mod blockage;
 pub(crate) mod call;
 mod caller;
 pub(crate) mod delivery;
-mod drain;
+mod dispatcher;
 pub(super) mod end;
 pub(super) mod gate;
 mod give_up;
@@ -25,6 +26,7 @@ mod held_lane;
 mod host;
 pub(crate) mod item;
 pub(super) mod lanes;
+mod lead;
 pub(crate) mod parked;
 mod tumbling;
 
@@ -35,12 +37,11 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::attempts::AttemptLog;
-use self::batcher::{Batcher, Ready};
+use self::batcher::Ready;
 use self::blockage::Blockage;
 use self::caller::Caller;
 use self::delivery::{Delivery, Rules, Work};
-use self::drain::Drain;
-pub(super) use self::drain::Front;
+use self::dispatcher::{Dispatcher, Finished};
 use self::end::ProcessEnd;
 use self::held_lane::HeldLane;
 use self::host::LaneHost;
@@ -48,6 +49,7 @@ use self::item::{Item, Items};
 use self::lanes::Lane;
 use super::held_shard::HeldShard;
 use super::recovery::CrashTracker;
+use crate::handler::Release;
 use crate::time::{Timestamp, at};
 
 /// What only the first lane of a shard gets.
@@ -62,11 +64,9 @@ pub(super) struct FirstLane {
 }
 
 pub(super) struct Processor {
-    batcher: Batcher,
+    dispatcher: Dispatcher,
     delivery: Delivery,
     host: LaneHost,
-    /// How far the shard's fastest lane has come. The others catch up with it before a release.
-    front: Arc<Front>,
     single_lane: Option<DropGuard>,
     read_to: Option<oneshot::Receiver<Timestamp>>,
 }
@@ -78,10 +78,9 @@ impl Processor {
         lane: Lane,
         FirstLane { recovery, single_lane, read_to }: FirstLane,
         stop: CancellationToken,
-        front: Arc<Front>,
     ) -> Self {
         let context = &shard.context;
-        let batcher = Batcher::new(lane, context);
+        let dispatcher = Dispatcher::new(lane, context);
         let caller = Caller::new(&shard);
         let delivery = Delivery::new(Rules {
             shard: shard.id.clone(),
@@ -93,19 +92,25 @@ impl Processor {
             counters: context.counters.clone(),
         });
         let host = LaneHost {
-            lane: HeldLane { shard, stop, lanes: batcher.lanes(), behind_ms: None },
+            lane: HeldLane {
+                shard,
+                release: Release::new(stop.clone()),
+                stop,
+                lanes: dispatcher.batcher.lanes(),
+                behind_ms: None,
+            },
             attempts: AttemptLog { recovery },
             blockage: Blockage::default(),
             caller,
             item_turn: None,
             long_backoff: None,
+            has_backed_off: false,
         };
-        Self { batcher, delivery, host, front, single_lane, read_to }
+        Self { dispatcher, delivery, host, single_lane, read_to }
     }
 
     /// Handles the lane's records until the reader ends, the run stops or the lease is lost.
     pub(super) async fn process(mut self) -> ProcessEnd {
-        let mut drain = None;
         loop {
             if let Err(end) = self.host.final_calls().close_if_due().await {
                 return end;
@@ -117,29 +122,28 @@ impl Processor {
             // as long as its call still fits in the run.
             let is_awaited = attempts.recovery.as_ref().is_some_and(CrashTracker::has_priority);
             let flush_at = if is_awaited { Some(Instant::now()) } else { caller.time.flush_at() };
-            self.batcher.set_flush_at(flush_at);
+            self.dispatcher.batcher.set_flush_at(flush_at);
 
             let ready = tokio::select! {
                 biased;
                 () = lane.shard.lease.cancelled() => return lane.cancelled(),
-                // Before the release, the lane drains: it handles what would otherwise be delayed or repeated.
+                // Before the release, the lane handles what would otherwise be delayed or repeated.
                 () = lane.stop.cancelled() => {
-                    let drain = drain.get_or_insert_with(Drain::now);
-                    match drain.next(&mut self.batcher, &self.front, &caller.time, &lane.shard.context).await {
+                    match self.dispatcher.next_before_release(lane, caller).await {
                         None => return ProcessEnd::Stopped,
                         ready => ready,
                     }
                 }
-                ready = self.batcher.next() => ready,
+                ready = self.dispatcher.next(lane, caller) => ready,
                 // On a quiet shard no record ends the open window, so the top of the loop has to close it.
                 () = at(window_check) => {
-                    lane.behind_ms = self.batcher.behind_ms();
+                    lane.behind_ms = self.dispatcher.batcher.behind_ms();
                     continue;
                 }
             };
 
-            lane.lanes = self.batcher.lanes();
-            lane.behind_ms = self.batcher.behind_ms();
+            lane.lanes = self.dispatcher.batcher.lanes();
+            lane.behind_ms = self.dispatcher.batcher.behind_ms();
             let Some(ready) = ready else {
                 // The reader has ended, and this lane's records are done. Only an open window may be left.
                 return match self.host.final_calls().close_last(self.read_to).await {
@@ -167,10 +171,11 @@ impl Processor {
                 items.iter().any(|item| item.mark.index == 0)
             }
             Ready::Batch(items) => {
-                self.front.record_start(items.end_index());
-                let handled = self.handle(items).await;
-                self.front.record_result(&handled);
-                handled?;
+                let records = items.len();
+                let began = Instant::now();
+                self.handle(items).await?;
+                let has_backed_off = std::mem::take(&mut self.host.has_backed_off);
+                self.dispatcher.finish(Finished { records, took: began.elapsed(), has_backed_off });
                 true
             }
         };
@@ -182,7 +187,7 @@ impl Processor {
             attempts.yield_priority();
         }
         // The delivery may have learnt how many records fit in a transaction.
-        self.batcher.set_size(self.delivery.batch_size(lane.shard.context.read.batch_size));
+        self.dispatcher.set_size(self.delivery.batch_size(lane.shard.context.read.batch_size));
         // Recovery must cover what the crashed owner did after its last renewal: a lease's duration plus one call.
         attempts.end_recovery_if_complete(lane, caller.time.longest().unwrap_or_default()).await
     }
@@ -190,7 +195,10 @@ impl Processor {
     fn skip(&self, items: &[Item]) -> Result<(), ProcessEnd> {
         let lane = &self.host.lane;
         lane.check_lease()?;
-        lane.shard.lease.watermark().mark_done(items.iter().map(|item| (item.mark, &item.record)));
+        lane.shard
+            .lease
+            .watermark()
+            .mark_skipped(items.iter().map(|item| (item.mark, &item.record)));
         Ok(())
     }
 
@@ -201,9 +209,8 @@ impl Processor {
             // A bounded read excludes records that arrived after its end time, and the checkpoint stays before the
             // first. A window's state must not include records after the checkpoint, so those are not handled.
             let after_excluded = lane.shard.lease.watermark().after_excluded();
-            return self
-                .deliver(items.keep_before(after_excluded.unwrap_or(u64::MAX)), false)
-                .await;
+            let [included, _] = items.split_at(after_excluded.unwrap_or(u64::MAX));
+            return self.deliver(included, false).await;
         }
 
         // One group has the records of parked keys, and one the others. The second is empty without parked keys, and in

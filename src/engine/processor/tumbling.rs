@@ -174,7 +174,7 @@ impl FinalCalls<'_> {
         if self.lane.stop.is_cancelled() {
             return Err(ProcessEnd::Stopped);
         }
-        match self.caller.call(self.lane, batch, ready(())).await.0 {
+        match self.caller.call(self.lane, batch, &[], ready(())).await.0 {
             Called::Done => {
                 turn.end_successful();
                 Ok(None)

@@ -334,6 +334,8 @@ impl Renewer {
             return WriteValues::default();
         }
 
+        self.shard.call_watch.collect_progress(&self.shard.lease);
+
         // A position is stored only with the state of its tumbling window. While that is unsaved, `next_write` returns
         // an earlier pair. It returns `None` until the window is loaded.
         let HeldShard { context, lease: held, window, .. } = &*self.shard;

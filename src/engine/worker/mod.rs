@@ -29,7 +29,7 @@ use super::open_stream::OpenStream;
 use super::processor::end::ProcessEnd;
 use super::processor::gate::Gate;
 use super::processor::lanes::Lanes;
-use super::processor::{FirstLane, Front, Processor};
+use super::processor::{FirstLane, Processor};
 use super::reader::start::StartPosition;
 use super::reader::{Read, ReadEnd, Reader};
 use super::recovery::CrashTracker;
@@ -97,6 +97,7 @@ impl Worker {
         };
 
         self.prepare_release(&shard.lease, &work);
+        warn_of_repeats(&shard.lease);
         // With tumbling windows, the last state is saved before the release, and the one it replaces is deleted after.
         let storage = WindowStorage::of(&shard);
         if let Some(storage) = storage {
@@ -193,8 +194,6 @@ impl Worker {
             if has_failed { Some(lanes.use_first_lane_only(batch_size)) } else { None };
 
         let gate = Arc::new(Gate::default());
-        // The lanes share the furthest item that any has started, so that slow ones can catch up before a release.
-        let front = Arc::new(Front::default());
         let (report_read_to, read_to) = oneshot::channel();
         let read_to = shard.window.is_some().then_some(read_to);
         let mut processors = JoinSet::new();
@@ -202,7 +201,7 @@ impl Worker {
         for lane in lane_ends {
             // Later lanes get the empty default.
             let first = std::mem::take(&mut first);
-            let processor = Processor::new(shard.clone(), lane, first, stop.clone(), front.clone());
+            let processor = Processor::new(shard.clone(), lane, first, stop.clone());
             processors
                 .spawn_on(process(gate.clone(), processor).in_current_span(), &context.handlers);
         }
@@ -250,6 +249,18 @@ impl Worker {
             let again_at = self.context.store.now() + FAILED_AGAIN;
             lease.set_failure(ShardFailure { why: cut(problem.text(), 2 * ONE_NAME), again_at });
         }
+    }
+}
+
+/// Logs how many handled records the final checkpoint leaves out. A lost lease has no such checkpoint.
+fn warn_of_repeats(lease: &HeldLease) {
+    let records = lease.watermark().handled_ahead();
+    if records > 0 && !lease.is_lost() {
+        tracing::warn!(
+            event = "records_will_repeat",
+            records,
+            "these handled records come after an unfinished one, so the shard's next owner handles them again"
+        );
     }
 }
 

@@ -2,17 +2,19 @@
 
 #[cfg(feature = "json")]
 mod event;
+mod steps;
 mod timeout;
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::steps::{RecentSteps, Release, StopRule};
 use super::TumblingWindow;
 use super::trace::TraceContext;
 use crate::destination::FunctionReply;
@@ -48,6 +50,9 @@ struct HandlerProgress {
     done: AtomicUsize,
     /// When work on the unfinished records began. `None` while the handler waits for a shared resource.
     at_work: Mutex<Option<Instant>>,
+    steps: Mutex<RecentSteps>,
+    stop_rule: OnceLock<StopRule>,
+    has_stopped: AtomicBool,
     reply: Mutex<Option<FunctionReply>>,
     trace: Mutex<Option<TraceContext>>,
     timeout: OnceLock<Duration>,
@@ -199,7 +204,8 @@ impl Batch {
     }
 
     /// Marks the first `count` records of this batch as done. If the handler then fails, panics or is cancelled, only
-    /// the rest is retried.
+    /// the rest is retried. Each renewal of the lease stores the mark as the checkpoint, so set it only once the
+    /// records' effects would survive a crash.
     ///
     /// Progress never moves back, either through this method or through [`Handled::Failed`](super::Handled::Failed). In
     /// particular, the user records of an aggregate share a sequence number, and those already marked stay done if that
@@ -213,7 +219,9 @@ impl Batch {
         }
         let count = count.min(self.parts.records.len());
         if self.progress.done.fetch_max(count, Ordering::AcqRel) < count {
-            self.begins();
+            let now = Instant::now();
+            let since = lock(&self.progress.at_work).replace(now);
+            lock(&self.progress.steps).record(now - since.unwrap_or(now));
         }
     }
 
@@ -233,7 +241,7 @@ impl Batch {
     }
 
     /// The number of leading records that [`Batch::done_to`] has marked.
-    pub(crate) fn done(&self) -> usize {
+    pub fn done(&self) -> usize {
         self.progress.done.load(Ordering::Acquire)
     }
 

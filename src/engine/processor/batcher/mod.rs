@@ -47,6 +47,8 @@ const MAX_FOREIGN_ITEMS: usize = 1_000;
 pub(crate) struct Batcher {
     lane: Lane,
     parts: VecDeque<Part>,
+    /// The index after the last item that was received.
+    received_to: u64,
     /// The batch being built. It holds either `Good` records, or one `Broken` aggregate, which is always alone.
     batch: Items,
     payload: PayloadSize,
@@ -142,6 +144,7 @@ impl Batcher {
         Self {
             lane,
             parts: VecDeque::new(),
+            received_to: 0,
             batch: Items::default(),
             payload: PayloadSize::default(),
             memory: BatchMemory::default(),
@@ -206,6 +209,11 @@ impl Batcher {
                 continue;
             }
 
+            // Other lanes would otherwise wait for this one to pass items that it has skipped.
+            if let Some(lead) = &self.lane.lead {
+                lead.examine(self.received_to, self.batch.first_index());
+            }
+
             // Read the status first, so that every page sent before it is already in the channel.
             let status = *self.lane.status.borrow_and_update();
             let page = match self.lane.pages.try_recv() {
@@ -233,6 +241,7 @@ impl Batcher {
                 break;
             };
             self.behind_ms = behind_ms;
+            self.received_to = entries.last().map_or(self.received_to, Entry::end_index);
             // A page that went whole to this lane makes all its records this lane's, whatever their keys.
             self.lane.is_whole = is_whole;
             self.parts.push_back(Part { read_at, entries: entries.into(), memory });

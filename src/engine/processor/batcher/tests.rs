@@ -71,6 +71,7 @@ fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
     Batcher {
         lane,
         parts: VecDeque::new(),
+        received_to: 0,
         batch: Items::default(),
         payload: PayloadSize::default(),
         memory: BatchMemory::default(),

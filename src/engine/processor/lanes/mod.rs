@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::item::{Disposition, Item};
+use super::lead::Lead;
 use crate::engine::budget::Reservation;
 use crate::engine::budget::memory::PartMemory;
 use crate::engine::renewal::watermark::Mark;
@@ -115,6 +116,14 @@ impl Entry {
         }
     }
 
+    /// The index after its last item.
+    pub(crate) fn end_index(&self) -> u64 {
+        match self {
+            Self::Plain { index, .. } | Self::Aggregate { index, .. } => index + self.len(),
+            Self::Item(item) => item.mark.index + 1,
+        }
+    }
+
     /// The approximate size in memory.
     pub(crate) fn size(&self) -> usize {
         match self {
@@ -149,6 +158,7 @@ impl Entry {
 #[derive(Debug)]
 pub(crate) struct Lanes {
     lanes: Vec<Inlet>,
+    leads: Vec<Lead>,
     backlog: Arc<Backlog>,
     batch_size: usize,
     /// Whether the lanes were last told that a page is coming.
@@ -181,16 +191,23 @@ pub(crate) struct Lane {
     /// Whether the last page it received went to this lane only.
     pub(crate) is_whole: bool,
     pub(crate) emptied: Arc<Notify>,
+    /// `None` for a shard's only lane.
+    pub(crate) lead: Option<Lead>,
 }
 
 impl Lanes {
     /// Creates `count` lanes, all in use, with no page limit. A lane wants pages until `batch_size` items are queued.
     pub(crate) fn new(count: NonZeroUsize, batch_size: usize) -> (Self, Vec<Lane>) {
         let of = count.get();
-        let (lanes, ends) = (0..of).map(|number| lane(number, of)).unzip();
+        let (lanes, mut ends): (_, Vec<_>) = (0..of).map(|number| lane(number, of)).unzip();
+        let leads = Lead::for_lanes(of, batch_size);
+        for (end, lead) in ends.iter_mut().zip(&leads) {
+            end.lead = Some(lead.clone());
+        }
         let backlog = (0..of).map(|_| AtomicUsize::default()).collect();
         let sender = Self {
             lanes,
+            leads,
             backlog: Arc::new(Backlog { lanes: backlog, taken: Notify::new() }),
             batch_size,
             coming: AtomicBool::default(),
@@ -283,7 +300,7 @@ impl Lanes {
         let used = self.used();
         let parts = match used {
             1 => vec![(entries, PartMemory::new(memory, None))],
-            lanes => divide_page(entries, lanes, memory),
+            _ => divide_page(entries, &self.leads, memory),
         };
         let read_at = Instant::now();
         let is_whole = used == 1;
@@ -314,21 +331,25 @@ pub(crate) fn lane(number: usize, of: usize) -> (Inlet, Lane) {
     let (status, seen) = watch::channel(IDLE);
     let emptied = Arc::<Notify>::default();
     let inlet = Inlet { pages, status, emptied: emptied.clone() };
-    (inlet, Lane { pages: parts, status: seen, number, of, is_whole: false, emptied })
+    (inlet, Lane { pages: parts, status: seen, number, of, is_whole: false, emptied, lead: None })
 }
 
 /// Splits a page and its memory reservation into one part per lane. A `PartMemory` keeps the lane's own bytes reserved,
 /// and those of the aggregates until the last lane drops it. Cloning an aggregate does not copy its data.
+/// Each item is noted in its lane's lead, so a lane that gets its items already sees those of the others.
 fn divide_page(
     page: Vec<Entry>,
-    lanes: usize,
+    leads: &[Lead],
     mut memory: Reservation,
 ) -> Vec<(Vec<Entry>, PartMemory)> {
+    let lanes = leads.len();
     let mut parts: Vec<(Vec<Entry>, usize)> = (0..lanes).map(|_| (Vec::new(), 0)).collect();
     let mut shared = 0;
     for entry in page {
         let mut add = |item: Item| {
-            let (entries, size) = &mut parts[lane_of(&item, lanes)];
+            let lane = lane_of(&item, lanes);
+            leads[lane].enqueue(item.mark.index);
+            let (entries, size) = &mut parts[lane];
             *size += item.record.size();
             entries.push(Entry::Item(item));
         };
@@ -336,7 +357,10 @@ fn divide_page(
             Entry::Item(item) => add(item),
             mut plain @ Entry::Plain { .. } => std::iter::from_fn(|| plain.next()).for_each(add),
             // Each lane picks its own user records from the aggregate. The lanes share its memory.
-            Entry::Aggregate { .. } => {
+            Entry::Aggregate { index, ref users } => {
+                for (index, lane) in (index..).zip(users.map_keys(|key| lane_of_key(key, lanes))) {
+                    leads[lane].enqueue(index);
+                }
                 shared += entry.size();
                 parts.iter_mut().for_each(|(entries, _)| entries.push(entry.clone()));
             }
@@ -366,15 +390,16 @@ impl Lane {
 /// Picks a lane by partition key. Records without a key need no ordering (§key-may-be-absent), so they are distributed
 /// round-robin.
 fn lane_of(item: &Item, lanes: usize) -> usize {
-    let number = match &item.record.partition_key {
-        Some(key) => {
-            let mut hasher = DefaultHasher::new();
-            key.hash(&mut hasher);
-            hasher.finish()
-        }
-        None => item.mark.index,
-    };
-    (number % lanes as u64) as usize
+    match &item.record.partition_key {
+        Some(key) => lane_of_key(key, lanes),
+        None => (item.mark.index % lanes as u64) as usize,
+    }
+}
+
+fn lane_of_key(key: &str, lanes: usize) -> usize {
+    let mut hasher = DefaultHasher::new();
+    key.hash(&mut hasher);
+    (hasher.finish() % lanes as u64) as usize
 }
 
 #[cfg(test)]

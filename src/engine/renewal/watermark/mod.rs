@@ -58,9 +58,9 @@ pub(crate) struct Watermark {
     /// The index of the first item after a record that a bounded read excluded. The checkpoint stays before that
     /// record, even if later items are done.
     after_excluded: Option<u64>,
-    /// The completed ranges above `next_index`, as start and exclusive end. When keys alternate between lanes (the
+    /// The completed ranges above `next_index`, by their start. When keys alternate between lanes (the
     /// shard's concurrent queues), each user record of a large aggregate is a range of its own.
-    done_ranges: BTreeMap<u64, u64>,
+    done_ranges: BTreeMap<u64, DoneRange>,
     /// The records that the watermark can advance to at the end of a range, by item index: a complete record under its
     /// last item, a partial one under its lowest noted item.
     done_records: BTreeMap<u64, DoneRecord>,
@@ -70,6 +70,14 @@ pub(crate) struct Watermark {
     left_at: Option<Timestamp>,
     /// The reader's position, while it is ahead of the watermark.
     reader: Option<ReaderPosition>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct DoneRange {
+    /// The index after its last item.
+    end: u64,
+    /// How many of its items were handled or given up, rather than skipped.
+    handled: u64,
 }
 
 /// A record with at least one completed item.
@@ -148,7 +156,30 @@ impl Watermark {
     }
 
     /// Marks `items` as done, and advances the watermark if possible. They must be in shard order, and may have gaps.
+    /// Leading ones may be done already, because a renewal marks a call's first records before the call has ended.
     pub(crate) fn mark_done<'a>(&mut self, items: impl Iterator<Item = (Mark, &'a Record)>) {
+        // Overlapping ranges would not merge, and the watermark would never pass them.
+        let mut items = items.peekable();
+        while items.next_if(|(mark, _)| self.is_done(mark.index)).is_some() {}
+        self.complete(items, true);
+    }
+
+    /// Like [`Self::mark_done`], for items that need no call.
+    pub(crate) fn mark_skipped<'a>(&mut self, items: impl Iterator<Item = (Mark, &'a Record)>) {
+        self.complete(items, false);
+    }
+
+    fn is_done(&self, index: u64) -> bool {
+        let range = self.done_ranges.range(..=index).next_back();
+        index < range.map_or(self.next_index, |(_, range)| range.end)
+    }
+
+    /// How many items after the watermark were handled or given up. The next owner repeats them.
+    pub(crate) fn handled_ahead(&self) -> u64 {
+        self.done_ranges.values().map(|range| range.handled).sum()
+    }
+
+    fn complete<'a>(&mut self, items: impl Iterator<Item = (Mark, &'a Record)>, is_handled: bool) {
         let ceiling = self.after_excluded.unwrap_or(u64::MAX);
 
         // Collects ranges of consecutive items, nearly always just one. Of each, only the newest whole record and a
@@ -159,7 +190,7 @@ impl Watermark {
         let mut part = None;
         for (mark, record) in items {
             if mark.index != end {
-                self.add_range(start, end, whole, part);
+                self.add_range(start, end, whole, part, is_handled);
                 start = mark.index;
                 end = mark.index;
                 whole = None;
@@ -177,10 +208,10 @@ impl Watermark {
                 part = Some((mark.index, record));
             }
         }
-        self.add_range(start, end, whole, part);
+        self.add_range(start, end, whole, part, is_handled);
 
-        if let Some(end) = self.done_ranges.remove(&self.next_index) {
-            self.advance_to(end);
+        if let Some(range) = self.done_ranges.remove(&self.next_index) {
+            self.advance_to(range.end);
         }
     }
 
@@ -192,6 +223,7 @@ impl Watermark {
         mut end: u64,
         whole: Option<(u64, &Record)>,
         part: Option<(u64, &Record)>,
+        is_handled: bool,
     ) {
         let mut start = start.max(self.next_index);
         if end <= start {
@@ -205,14 +237,19 @@ impl Watermark {
             self.note_part(index, record);
         }
 
-        if let Some(end_of_next) = self.done_ranges.remove(&end) {
-            end = end_of_next;
+        let mut handled = if is_handled { end - start } else { 0 };
+        if let Some(next) = self.done_ranges.remove(&end) {
+            end = next.end;
+            handled += next.handled;
         }
         let previous = self.done_ranges.range(..start).next_back();
-        if let Some((start_of_previous, _)) = previous.filter(|(_, end)| **end == start) {
+        if let Some((start_of_previous, previous)) =
+            previous.filter(|(_, range)| range.end == start)
+        {
             start = *start_of_previous;
+            handled += previous.handled;
         }
-        self.done_ranges.insert(start, end);
+        self.done_ranges.insert(start, DoneRange { end, handled });
 
         // A filter may drop millions of records after a pending one, so a range keeps none before its newest whole one.
         let newest = self.done_records.range(start..end).rev().find(|(_, done)| done.is_whole);

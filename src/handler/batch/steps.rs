@@ -1,0 +1,85 @@
+//! Lets a call stop between two *steps*, instead of being cut off in one. A step is the work up to the next
+//! [`Batch::done_to`], or to the end of the call.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::Batch;
+use crate::util::sync::lock;
+
+/// How long a lane's last two successful steps took. A step that has not been made counts as zero.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RecentSteps([Duration; 2]);
+
+impl RecentSteps {
+    pub(crate) fn record(&mut self, step: Duration) {
+        self.0 = [self.0[1], step];
+    }
+
+    pub(crate) fn longest(self) -> Duration {
+        self.0[0].max(self.0[1])
+    }
+
+    /// Whether another step is likely to finish in the time `left`. The shorter of the two decides, so that a single
+    /// slow step does not leave the rest of a run unused.
+    pub(crate) fn next_fits(self, left: Option<Duration>) -> bool {
+        let step = self.0[0].min(self.0[1]);
+        left.is_none_or(|left| step + step / 4 <= left)
+    }
+}
+
+/// A request to release a shard, as one lane and its calls see it.
+#[derive(Clone, Debug)]
+pub(crate) struct Release {
+    requested: CancellationToken,
+    noticed_at: Arc<OnceLock<Instant>>,
+}
+
+impl Release {
+    pub(crate) fn new(requested: CancellationToken) -> Self {
+        Self { requested, noticed_at: Arc::default() }
+    }
+
+    /// The time since the lane first noticed the request, which must have been made.
+    pub(crate) fn waited(&self) -> Duration {
+        self.noticed_at.get_or_init(Instant::now).elapsed()
+    }
+}
+
+/// A call stops once the `release` has waited for `catch_up`.
+pub(crate) struct StopRule {
+    pub(crate) release: Release,
+    pub(crate) catch_up: Duration,
+}
+
+impl Batch {
+    /// Prepares the call that is starting, after these `steps` of its lane. A redrive's batch has no rule.
+    pub(crate) fn set_stop_rule(&self, rule: StopRule, steps: RecentSteps) {
+        *lock(&self.progress.steps) = steps;
+        let _ = self.progress.stop_rule.set(rule);
+    }
+
+    pub(crate) fn recent_steps(&self) -> RecentSteps {
+        *lock(&self.progress.steps)
+    }
+
+    /// Returns whether the call must stop before its next step. It then returns
+    /// [`NotStarted`](crate::Handled::NotStarted), and counts as a success for the records that it has marked.
+    pub(crate) fn stop_if_due(&self) -> bool {
+        let Some(StopRule { release, catch_up }) = self.progress.stop_rule.get() else {
+            return false;
+        };
+        let is_released = release.requested.is_cancelled() && release.waited() >= *catch_up;
+        let is_due = is_released || !self.recent_steps().next_fits(self.time_left());
+        self.progress.has_stopped.store(is_due, Ordering::Release);
+        is_due
+    }
+
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.progress.has_stopped.load(Ordering::Acquire)
+    }
+}
