@@ -74,3 +74,24 @@ async fn hanging_call_is_logged_once_pending_and_every_15_minutes() {
         }
     }
 }
+
+/// §fenced-before-taken
+#[seeded::test]
+async fn a_call_that_wakes_past_the_fence_starts_no_further_record() {
+    let scene = Scene::new(1);
+    scene.put(&scene.shard(0), 0..10);
+    let state = (scene.notes.clone(), scene.clock.clone());
+    let handler = leasehold::each_with(state, |(notes, clock), batch, record| async move {
+        notes.add(&batch.fencing_token().unwrap().to_string(), &record.data);
+        if record.data == "2" {
+            // As in a suspended machine, the lease expires and no timer fires.
+            clock.skew(15_000);
+        }
+        sleep(Duration::from_millis(1)).await;
+        anyhow::Ok(())
+    });
+    scene.broker().subscribe(subscription(), handler).run(Run::lasting(secs(60))).await.unwrap();
+
+    assert_eq!(scene.notes.of("1"), ["0", "1", "2"], "the records of the first lease");
+    assert_eq!(scene.table.checkpoint(&scene.shard(0)).await.as_deref(), Some("10"));
+}

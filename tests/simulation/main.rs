@@ -421,7 +421,7 @@ fn weakened_conditions_cause_a_violation() {
     quiet_panics();
     let cases = [
         ("the counter in the condition", Blind::Counter, 0),
-        ("the owner in the condition", Blind::Owner, 302),
+        ("the owner in the condition", Blind::Owner, 427),
         ("the checkpoint in the condition", Blind::Checkpoint, 6),
     ];
     for (what, blind, seed) in cases {

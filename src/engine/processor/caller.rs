@@ -150,7 +150,8 @@ impl Caller {
         batch.set_stop_rule(self.stop_rule(lane), self.steps);
         let began = Instant::now();
         let _watched = call_watch.watch(batch, marks);
-        let mut calling = pin!(call(&*context.handler, batch, lease.token()));
+        let mut calling =
+            pin!(lease.cancel_at_fence(call(&*context.handler, batch, lease.token())));
         let called = tokio::select! {
             biased;
             called = &mut calling => called,

@@ -5,6 +5,8 @@
 //! all are done. Each renewal stores it, and a *flush* asks for one at once.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -96,6 +98,19 @@ impl HeldLease {
     /// any timer has fired.
     pub(crate) fn may_work(&self) -> bool {
         !self.work.is_cancelled() && !self.is_lost() && self.until_fence() > Duration::ZERO
+    }
+
+    /// Runs a `call` that ends when [`Self::token`] is cancelled, and checks the fence whenever it wakes. In a thawed
+    /// process it may wake before the renewal task, and would start further records beside the shard's next owner.
+    pub(crate) async fn cancel_at_fence<T>(&self, call: impl Future<Output = T>) -> T {
+        let mut call = pin!(call);
+        poll_fn(|context| {
+            if self.until_fence().is_zero() {
+                self.work.cancel();
+            }
+            call.as_mut().poll(context)
+        })
+        .await
     }
 
     pub(crate) fn is_lost(&self) -> bool {
