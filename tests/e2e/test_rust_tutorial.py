@@ -27,6 +27,7 @@ class RustTutorial(Tutorial):
         self.follow(first, page.pop("Create the project"))
         expected = project_template((ROOT / "template.yaml").read_text("utf-8"), "order-counts")
         self.assertEqual((project / "template.yaml").read_text("utf-8"), expected)
+        self.check_a_name_with_underscores(first)
         [test] = page.pop("Test the handler")
         if BUILDS_PROJECT:
             first.run("cp leasehold/Cargo.lock order-counts")
@@ -55,6 +56,13 @@ class RustTutorial(Tutorial):
         stack.deploy_while_orders_arrive()
         stack.give_up_a_bad_order()
         self.clean_up(page, shell, stack)
+
+    def check_a_name_with_underscores(self, terminal):
+        """CloudFormation forbids them in a stack's name."""
+        terminal.run("cargo lambda new -y --template leasehold/examples/rust-handler my_order_counts")
+        readme = (self.home / "my_order_counts/README.md").read_text("utf-8")
+        self.assertIn("--stack-name my-order-counts ", readme)
+        self.assertIn("--function my_order_counts ", readme)
 
     def test_the_readmes_commands_are_the_rust_tutorials(self):
         readme = sections("README.md")

@@ -51,7 +51,7 @@ def with_updates_only(text: str) -> str:
 
 
 def with_built_features_only(text: str) -> str:
-    """Refuses the values that the project's binary cannot serve. Otherwise the stack deploys, and then does not work."""
+    """Refuses the values that the project's binary cannot serve. The stack would deploy, but not work."""
     rules = "".join(
         f"  {parameter}NeedsItsFeature:\n"
         "    Assertions:\n"

@@ -1,4 +1,4 @@
-//! `inspect`: shows the records that block a shard.
+//! `inspect`: shows the records that block a shard, or the one that a pending call has reached.
 
 use clap::Args;
 
@@ -6,8 +6,11 @@ use crate::cli::args::ShardArgument;
 use crate::cli::args::parse::records;
 use crate::cli::operator::ToolError;
 use crate::cli::operator::blockage::{Blockage, blocking_records, next_records};
+use crate::cli::operator::pending::first_unfinished;
 use crate::cli::operator::survey::Survey;
-use crate::cli::output::blockage::{describe, how_to_find_the_cause};
+use crate::cli::output::blockage::{
+    HOW_TO_END_A_CALL, describe, describe_pending, how_to_find_the_cause,
+};
 use crate::cli::output::records::{record_json, record_lines};
 use crate::cli::output::text::{progress, say, say_json, with_progress};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
@@ -44,10 +47,15 @@ pub(super) async fn run(session: &Session, arguments: InspectArguments) -> Resul
     let shard = shard.id();
     let survey = Survey::read(context).await?;
     let blockage = survey.blockage(&shard)?;
-    let heading = match (&blockage, records) {
-        (None, Some(_)) => vec![format!("{shard} is not blocked. Its next records are:")],
-        _ => describe(&shard, blockage.as_ref()),
-    };
+    let pending = survey.pending_call(&shard);
+    let mut heading = Vec::from_iter(pending.map(|call| describe_pending(&shard, call)));
+    match (&blockage, records) {
+        (None, Some(_)) => heading.push(format!("{shard} is not blocked. Its next records are:")),
+        (None, None) if pending.is_some_and(|call| call.first.is_some()) => {
+            heading.push("It is not blocked. The first unfinished record is:".to_owned());
+        }
+        _ => heading.extend(describe(&shard, blockage.as_ref())),
+    }
     if json {
         heading.iter().for_each(progress);
     } else {
@@ -57,18 +65,23 @@ pub(super) async fn run(session: &Session, arguments: InspectArguments) -> Resul
 
     let deaggregate = session.deaggregates(entry.as_ref());
     let read = async {
-        match (records, &blockage) {
-            (None, Some(blockage)) => {
-                blocking_records(context, &survey, &shard, blockage, None, deaggregate).await
+        let found = match (records, &blockage, pending) {
+            (Some(limit), ..) => {
+                next_records(context, &survey, &shard, limit, None, deaggregate).await?.records
             }
-            (Some(limit), _) => {
-                next_records(context, &survey, &shard, limit, None, deaggregate).await
+            (None, Some(blockage), _) => {
+                let read = blocking_records(context, &survey, &shard, blockage, None, deaggregate);
+                read.await?.records
             }
-            (None, None) => Ok(Default::default()),
-        }
+            (None, None, Some(call)) => {
+                Vec::from_iter(first_unfinished(context, &survey, &shard, call).await?)
+            }
+            (None, None, None) => Vec::new(),
+        };
+        Ok::<_, ToolError>(found)
     };
-    let next = with_progress(format!("Reading {shard}"), read).await?;
-    next.records.iter().try_for_each(|record| match json {
+    let found = with_progress(format!("Reading {shard}"), read).await?;
+    found.iter().try_for_each(|record| match json {
         true => say_json(&record_json(&shard, record)),
         false => record_lines(record).iter().try_for_each(say),
     })?;
@@ -78,6 +91,9 @@ pub(super) async fn run(session: &Session, arguments: InspectArguments) -> Resul
         progress(format!(
             "note: any of the {suspects} blocking records may be the cause; {advice}"
         ));
+    }
+    if pending.is_some() {
+        progress(format!("note: if the call hangs, {HOW_TO_END_A_CALL}"));
     }
     Ok(())
 }

@@ -74,7 +74,7 @@ enum Command {
 enum StreamCommand {
     /// Show the owner, lease, checkpoint and lag of each shard
     Status(status::StatusArguments),
-    /// Print the records that block a shard
+    /// Print the records that block a shard, or its pending call
     Inspect(inspect::InspectArguments),
     /// Save the records that block a shard for a redrive, and move past them
     Skip(skip::SkipArguments),

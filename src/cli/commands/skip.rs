@@ -12,7 +12,7 @@ use crate::cli::operator::files::{NewFile, is_dash};
 use crate::cli::operator::skip::SkipStore;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, ToolError, skip};
-use crate::cli::output::blockage::{describe, how_to_find_the_cause};
+use crate::cli::output::blockage::{HOW_TO_END_A_CALL, describe, how_to_find_the_cause};
 use crate::cli::output::hint::Hint;
 use crate::cli::output::records::record_id;
 use crate::cli::output::text::{confirm, count, plan, report, short_shard, warn, with_progress};
@@ -71,8 +71,11 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
     let shard = shard.id();
     let survey = Survey::read(context).await?;
     let Some(blockage) = survey.blockage(&shard)? else {
-        let text =
-            format!("{shard} is not blocked, so nothing was skipped: see `leasehold status`");
+        let advice = match survey.pending_call(&shard) {
+            Some(_) => format!("its call is pending, and has not failed; {HOW_TO_END_A_CALL}"),
+            None => "see `leasehold status`".to_owned(),
+        };
+        let text = format!("{shard} is not blocked, so nothing was skipped: {advice}");
         return Err(ToolError::new(Exit::Refused, text));
     };
     blockage.require_bad_records(&shard)?;

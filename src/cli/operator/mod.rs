@@ -33,6 +33,7 @@ pub(crate) mod owed;
 mod pages;
 pub(crate) mod pause;
 pub(crate) mod paused;
+pub(crate) mod pending;
 pub(crate) mod put;
 pub(crate) mod receipts;
 pub(crate) mod recreated;

@@ -10,6 +10,7 @@ use super::{StreamContext, ToolError};
 use crate::lease::Row;
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::lease::consumption::Consumption;
+use crate::lease::pending::PendingCall;
 use crate::lineage::Rows;
 use crate::record::SequenceNumber;
 use crate::source::Shard;
@@ -162,6 +163,21 @@ pub(crate) struct ShardStatus {
     pub(crate) parked: Vec<String>,
     pub(crate) error: Option<String>,
     pub(crate) blocked: Option<BlockedStatus>,
+    pub(crate) pending: Option<PendingStatus>,
+}
+
+/// A call that has neither failed nor made progress for long.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct PendingStatus {
+    pub(crate) since: Timestamp,
+    pub(crate) first: Option<SequenceNumber>,
+    pub(crate) records: u32,
+}
+
+impl From<&PendingCall> for PendingStatus {
+    fn from(call: &PendingCall) -> Self {
+        Self { since: call.since, first: call.first.clone(), records: call.records }
+    }
 }
 
 /// Why a shard makes no progress.
@@ -272,5 +288,6 @@ fn of_shard(survey: &Survey, shard: &Shard) -> ShardStatus {
         parked: row.parked.iter().flatten().cloned().collect(),
         error: invalid.or_else(|| row.failed_with().map(|failure| failure.why.clone())),
         blocked: survey.blocked(&shard.id).map(Into::into),
+        pending: survey.pending_call(&shard.id).map(Into::into),
     }
 }

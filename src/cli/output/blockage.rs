@@ -1,10 +1,22 @@
-//! Why a shard is blocked, in words.
+//! Why a shard is blocked or waits for a call, in words.
 
 use super::text::count;
 use crate::cli::operator::blockage::Blockage;
 use crate::lease::blocked::{Blocked, BlockedBy};
+use crate::lease::pending::PendingCall;
 
 const BISECT: &str = "LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR";
+
+pub(in crate::cli) const HOW_TO_END_A_CALL: &str = "give the handler's requests a timeout, or for a Rust handler set \
+                                                    TargetTimeoutMs (LEASEHOLD_TARGET_TIMEOUT_MS)";
+
+pub(in crate::cli) fn describe_pending(shard: &str, call: &PendingCall) -> String {
+    let unfinished = match call.records {
+        0 => String::new(),
+        records => format!(", with {} unfinished", count(records as usize, "record")),
+    };
+    format!("{shard} has a pending call: no progress since {}{unfinished}.", call.since)
+}
 
 pub(in crate::cli) fn describe(shard: &str, blockage: Option<&Blockage>) -> Vec<String> {
     match blockage {

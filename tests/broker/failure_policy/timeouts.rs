@@ -108,7 +108,7 @@ async fn a_windows_calls_are_retried_with_the_old_state_and_a_new_token() {
         let window = batch.window().unwrap();
         let mut calls = seen.lock().unwrap();
         assert!(!batch.cancelled().is_cancelled());
-        let hangs = calls.len() % 2 == 0;
+        let hangs = calls.len().is_multiple_of(2);
         assert!(hangs || calls.last().unwrap().1.is_cancelled());
         calls.push((window.state_json().to_owned(), batch.cancelled().clone()));
         window.set_state(&[batch.len()]).unwrap();

@@ -10,6 +10,7 @@ mod dynamodb;
 mod input;
 mod outage;
 mod owed;
+mod pending;
 mod positions;
 mod put;
 mod record_age;

@@ -34,7 +34,8 @@ pub(super) async fn serve_if_program() {
     }
 }
 
-pub(super) async fn assert_only_the_hang_is_retried(tool: &Tool, line: &str) {
+/// Returns the command's standard error.
+pub(super) async fn assert_only_the_hang_is_retried(tool: &Tool, line: &str) -> String {
     let directory = tempfile::tempdir().unwrap();
     let test = std::thread::current().name().unwrap().to_owned();
     let mut command = tool.command(&format!("{line} --runtime --"));
@@ -46,10 +47,11 @@ pub(super) async fn assert_only_the_hang_is_retried(tool: &Tool, line: &str) {
 
     let log = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{log}");
-    assert!(log.contains("killed after 5000 ms"), "{log}");
+    assert!(directory.path().join("hung").exists(), "{log}");
     let handled = fs::read_to_string(directory.path().join("handled")).unwrap();
     assert_eq!(handled.lines().count(), RECORDS, "{handled}");
     assert!(handled.lines().is_sorted_by(|earlier, later| earlier < later), "{handled}");
+    log
 }
 
 const DRAIN: &str = "run --since trim_horizon --no-follow";
@@ -63,7 +65,8 @@ async fn tool_with_records(world: &World) -> Tool {
 async fn run_kills_a_call_only_without_progress() {
     serve_if_program().await;
     let world = world(1).await;
-    assert_only_the_hang_is_retried(&tool_with_records(&world).await, DRAIN).await;
+    let log = assert_only_the_hang_is_retried(&tool_with_records(&world).await, DRAIN).await;
+    assert!(log.contains("killed after 5000 ms"), "{log}");
 }
 
 #[tokio::test]

@@ -73,7 +73,13 @@ pub(super) fn render(stream: &StreamStatus, screen: Screen) -> Vec<String> {
         // Compare lags in whole minutes, so that healthy shards do not change places with every frame.
         shards.sort_by_key(|shard| {
             let lag = Reverse(shard.lag_ms.map(|ms| ms / LAG_YELLOW));
-            (shard.blocked.is_none(), shard.state, shard.attempts == 0, lag)
+            (
+                shard.blocked.is_none(),
+                shard.state,
+                shard.pending.is_none(),
+                shard.attempts == 0,
+                lag,
+            )
         });
         hidden = shards.split_off(room.saturating_sub(1)).len();
     }
@@ -82,7 +88,7 @@ pub(super) fn render(stream: &StreamStatus, screen: Screen) -> Vec<String> {
     let own_error = |shard| error_of(shard).filter(|error| Some(*error) != alerted);
     let mut rows: Vec<_> =
         shards.iter().map(|shard| row(shard, own_error(shard), bars, stream.at)).collect();
-    if alerted.is_some() {
+    if alerted.is_some() || stream.shards.iter().any(is_only_pending) {
         make_room(&mut rows, &[CHECKPOINT_COLUMN], screen.columns.saturating_sub(BLOCKED_NOTE));
     }
     make_room(&mut rows, &DROPPED_FIRST, screen.columns);
@@ -156,7 +162,7 @@ fn heading(stream: &StreamStatus) -> Vec<String> {
     ]
 }
 
-/// Lines about a pause, a disabled stream, owed records and blocked shards, with the commands that help.
+/// Lines about a pause, a disabled stream, owed records, blocked shards and pending calls, with the commands that help.
 fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
     let hint = |command| match screen.is_one_of_several {
         true => Hint::new(command).on_stream(&stream.stream),
@@ -192,6 +198,13 @@ fn alerts(stream: &StreamStatus, screen: Screen) -> Vec<String> {
         let advice = format!("{shards} BLOCKED: see {}", hint("inspect").word(&short_shard(shard)));
         lines.push(style(printable(&advice)).red().bold());
         lines.push(style(error_line(shard, &first.root_error)).red());
+    }
+    let mut pending = stream.shards.iter().filter(|it| is_only_pending(it));
+    if let Some(first) = pending.next() {
+        let shards = count(1 + pending.count(), "shard");
+        let inspect = hint("inspect").word(&short_shard(&first.shard));
+        let advice = format!("{shards} with a PENDING call: see {inspect}");
+        lines.push(style(printable(&advice)).yellow().bold());
     }
     lines.iter().map(ToString::to_string).collect()
 }
@@ -258,7 +271,7 @@ fn row(shard: &ShardStatus, error: Option<&str>, bars: usize, now: Timestamp) ->
     };
     [
         short_shard(&shard.shard),
-        shard.blocked.as_ref().map_or_else(|| word(shard.state), |it| blocked_word(it.cause)),
+        state_word(shard),
         or_dash(shard.owner.as_deref().map(owner)),
         or_dash(shard.expires_in_ms.map(lease)),
         or_dash(shard.checkpoint.as_deref().map(tail)),
@@ -273,6 +286,19 @@ fn tail(text: &str) -> String {
     match text.len() {
         length if length > SHOWN + 1 => format!("…{}", &text[length - SHOWN..]),
         _ => text.to_owned(),
+    }
+}
+
+/// A blocked shard's retry may be pending too, but the blockage says more.
+fn is_only_pending(shard: &ShardStatus) -> bool {
+    shard.pending.is_some() && shard.blocked.is_none()
+}
+
+fn state_word(shard: &ShardStatus) -> String {
+    match (&shard.blocked, &shard.pending) {
+        (Some(blocked), _) => blocked_word(blocked.cause),
+        (None, Some(_)) => style("pending").yellow().bold().to_string(),
+        (None, None) => word(shard.state),
     }
 }
 
@@ -311,8 +337,10 @@ fn notes(shard: &ShardStatus, error: Option<&str>, now: Timestamp) -> Vec<String
         _ => format!("starts at {time}"),
     };
     let is_overdue = shard.expires_in_ms.is_some_and(|ms| (0..RENEWAL_OVERDUE).contains(&ms));
+    let pending_for = shard.pending.as_ref().map(|call| now.since(call.since));
     let notes = [
         shard.blocked.as_ref().map(|blocked| blocked_note(blocked, now)),
+        pending_for.map(|time| format!("no progress for {}", duration(time))),
         is_overdue.then(|| "renewal overdue".to_owned()),
         (!parents.is_empty()).then(|| format!("waits for {}", parents.join(", "))),
         (shard.attempts > 0).then(|| count(shard.attempts as usize, "failed attempt")),
@@ -359,6 +387,7 @@ fn bar(part: f64, width: usize, colour: &Style) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::operator::status::PendingStatus;
 
     fn held(number: u32) -> ShardStatus {
         ShardStatus {
@@ -379,6 +408,7 @@ mod tests {
             parked: Vec::new(),
             error: None,
             blocked: None,
+            pending: None,
         }
     }
 
@@ -483,6 +513,20 @@ mod tests {
         };
         assert!(alert(true).ends_with("give the skipped file in `leasehold redrive --from FILE`"));
         assert!(alert(false).ends_with("`leasehold redrive`, and give a skipped file in --from"));
+    }
+
+    #[test]
+    fn a_pending_call_is_visible_on_a_small_screen() {
+        let mut shards: Vec<_> = (0..100).map(held).collect();
+        let since = Timestamp::from_secs(86_275);
+        shards[70].pending = Some(PendingStatus { since, first: None, records: 0 });
+        let lines = render(&orders(shards), screen(80, 7));
+        let expected = "\
+1 shard with a PENDING call: see `leasehold inspect 70`
+
+SHARD  STATE    OWNER     LEASE      AGE    LAG        NOTE
+70     pending  8f14e45f  ■■■■· 8s   1h01m  ■···· 2s   no progress for 2m05s";
+        assert_eq!(console::strip_ansi_codes(&lines[2..6].join("\n")), expected);
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod import;
 mod invalid;
 mod outages;
 mod owed;
+mod pending;
 mod reading;
 mod receipts;
 mod record_age;
