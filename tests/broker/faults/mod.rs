@@ -439,7 +439,9 @@ async fn batch_cut_off_by_the_deadline_is_reported_without_failing() {
     let shard = scene.shard(0);
     scene.put(&shard, 0..100);
     let subscription = Subscription::new(name()).start_at(HORIZON).batch_size(1);
-    let broker = scene.broker().subscribe(subscription, |_: Batch| sleep(secs(12)));
+    // Only a call that is slower than the earlier ones is started too late.
+    let handler = |batch: Batch| sleep(secs(if batch[0].data == "48" { 12 } else { 1 }));
+    let broker = scene.broker().subscribe(subscription, handler);
     let summary = broker.run(Run::lasting(secs(60))).await.unwrap();
     assert_eq!(summary.shards[0].outcome, Outcome::Released);
     assert!(

@@ -99,7 +99,8 @@ async fn a_slower_lane_keeps_its_progress_without_repeats() {
 
 #[seeded::test]
 async fn occasional_long_calls_keep_their_progress() {
-    long_runs(Keys::Distinct, Calls::Outliers).await;
+    // The lanes keep time in reserve for such a call, which would weigh more in a shorter run.
+    assert_keeps(95, Keys::Distinct, Calls::Outliers, sized(1, 3), 900).await;
 }
 
 #[seeded::test]
