@@ -20,7 +20,7 @@ pub(super) struct MeanCall {
     calls: f64,
     pub(super) time: Duration,
     /// How many queued items a call uses up, including filtered ones.
-    pub(super) items: f64,
+    items: f64,
     /// The variance of one call's progress, relative to the mean.
     variance: f64,
 }
@@ -42,6 +42,12 @@ impl MeanCall {
             let surprise = items as f64 / self.items - time.div_duration_f64(self.time);
             self.variance += (surprise * surprise - self.variance) * share;
         }
+    }
+
+    /// How many items to expect of a call. A few calls say little about what a filter drops, so they are averaged
+    /// with one in which it dropped nothing.
+    pub(super) fn items(&self, batch_size: usize) -> f64 {
+        self.items.min((self.items * self.calls + batch_size as f64) / (self.calls + 1.0))
     }
 
     /// By how many calls a lane may fall short of `count` mean ones: each of them varies, and the mean is inexact.

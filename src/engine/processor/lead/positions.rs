@@ -109,12 +109,12 @@ impl Positions {
 
         let mean = self.mean_of(lane);
         let reach = if mean.is_measured() {
-            lane.left_after(calls(mean), mean.items)
+            lane.left_after(calls(mean), mean.items(lane.batch_size))
         } else {
             // This only keeps the first batches from lying further apart than a whole run could make up for. In a
             // very short run, they must still start side by side.
             let assumed = MeanCall::assumed(lane.batch_size);
-            lane.left_after(calls(assumed).max(2.0), assumed.items)
+            lane.left_after(calls(assumed).max(2.0), assumed.items(lane.batch_size))
         };
         reach.unwrap_or(u64::MAX)
     }
