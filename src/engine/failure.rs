@@ -46,8 +46,7 @@ impl Operation {
 
     /// Whether `evidence` shows a lasting failure of this operation. The first arm that matches applies.
     ///
-    /// `LASTING_FAILURE` is 5 s, and `LASTING_CONTENTION` 60 s. `run.scaled(limit, n)` caps a limit at 1/n of the run,
-    /// since a short run could otherwise never fail. `run.total` is the run's length, and `None` without a deadline.
+    /// Limits are scaled to the run, since a short run could otherwise never fail.
     fn has_lasted(self, evidence: Evidence<'_>, run: &RunSettings) -> bool {
         use Evidence::{Failures, Unanswered};
         let quarter = run.scaled(LASTING_FAILURE, 4);

@@ -103,6 +103,8 @@ impl StreamFacts for OpenStream {
         self.arn.clone()
     }
 
+    /// The time by the service's clock. Without a `reported` one, it is estimated from the stream's last description.
+    ///
     /// Never ahead of the true time, since replies take time and report whole seconds. A reply that claims a later time
     /// than the description implies is not believed: records up to then would count as read.
     fn now(&self, reported: Option<Timestamp>) -> Timestamp {

@@ -13,7 +13,7 @@ use crate::subscription::run::{Ends, Run};
 pub(crate) struct RunSettings {
     pub(crate) began: Instant,
     pub(crate) max_shards: Option<NonZeroUsize>,
-    /// Set in a relay, where one run reads all shards: how far ahead an idle run waits for their release.
+    /// Set in a relay: how far ahead an idle run waits for a release.
     pub(crate) relay: Option<Duration>,
     pub(crate) stop_when_caught_up: bool,
     pub(crate) idle_exit: Option<Duration>,
@@ -21,11 +21,11 @@ pub(crate) struct RunSettings {
     pub(crate) is_recovery_run: bool,
     /// The most working runs, if this is a relay that scales out. One that only catches up never does.
     pub(crate) max_runs: Option<usize>,
-    /// Whether it applies to be the permanent standby: the idle run that stays in case an owner stops.
+    /// Whether it applies to be the permanent standby.
     pub(crate) keeps_standby: bool,
     /// Whether `leasehold run` started it.
     pub(crate) is_local: bool,
-    /// The planned length of this run.
+    /// The planned length of this run, or `None` if it has no deadline.
     pub(crate) total: Option<Duration>,
     /// The usual length of the runs that follow it. It exceeds `total` only in a shorter run, such as a manual one.
     pub(crate) usual: Option<Duration>,
@@ -38,7 +38,7 @@ pub(crate) struct RunSettings {
 
 impl RunSettings {
     /// The settings of a run that begins now. `run` has the options that the user chose, and `ends` the times of its
-    /// shutdown phases if it has a deadline. `ends.deadline` is when it must have returned.
+    /// shutdown phases if it has a deadline.
     pub(crate) fn new(run: &Run, ends: Option<&Ends>) -> Self {
         let now = Instant::now();
         let total = ends.map(|ends| ends.deadline.saturating_duration_since(now));

@@ -1,8 +1,8 @@
 //! Learns the keys of the handlers' tables, so that their `Put`s can take [turns](super::item_turns).
 //!
-//! A *turn* keeps this process's other transactions away from a DynamoDB item. A `Put` does not say which attributes
-//! are the key, but every other action does. For a table that has had only `Put`s, the lease store is asked in the
-//! background: turns only save cancellations, so no commit waits for the answer.
+//! A `Put` does not say which attributes are the key, but every other action does. For a table that has had only
+//! `Put`s, the lease store is asked in the background: turns only save cancellations, so no commit waits for the
+//! answer.
 
 use std::collections::HashMap;
 use std::mem::replace;

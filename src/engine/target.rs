@@ -1,6 +1,4 @@
 //! What a process has learnt about a handler's target: how many calls it accepts at once, and how long they take.
-//!
-//! The *target* is what the handler calls, such as a Lambda function.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

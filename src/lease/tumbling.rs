@@ -53,6 +53,7 @@ pub(crate) enum RowWindow {
     Malformed,
     /// It belongs to another position, so no run will continue it.
     Void(StoredWindow),
+    /// It belongs to the row's position.
     Current(StoredWindow),
 }
 

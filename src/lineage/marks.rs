@@ -5,9 +5,7 @@
 //! parent or child change.
 //!
 //! A shard is *absent* if the last listing omitted it, which does not prove that it has expired: listings can be stale.
-//! A *bounded read* ends at a given arrival time, its *bound*. A *row* is a shard's item in the lease table. A
-//! *dangling* parent is named by a child, but has no listing entry. The *threshold* (`confirmed_after`) is how long
-//! listings must omit a shard before it can count as expired. `Rows` gives the rows as they were last read.
+//! The *threshold* (`confirmed_after`) is how long listings must omit a shard before it can count as expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

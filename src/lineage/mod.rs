@@ -1,8 +1,6 @@
 //! Tracks shard ancestry, so that parents are read before their children (§parents-first).
 //!
-//! A shard is *listed* if the last listing has it, and *known* if it is listed, or was and may still exist. A
-//! *dangling* parent is one that a known shard names, but that is not known itself. A *row* is a shard's item in the
-//! lease table.
+//! A shard is *listed* if the last listing has it, and *known* if it is listed, or was and may still exist.
 //!
 //! # When a shard is finished
 //!
@@ -58,7 +56,7 @@ impl Inherited {
     }
 }
 
-/// The shards of a stream as last listed, by id. `profile` says how many children a closed shard of this source has.
+/// The shards of a stream as last listed, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Lineage {
     /// The shards in the last listing, plus those that have gone missing but may still exist.

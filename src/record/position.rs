@@ -7,7 +7,7 @@ use crate::time::{InvalidTime, Timestamp};
 /// The most clock skew that is tolerated in a start time.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(60);
 
-/// Whether a start time is still in the future at `now`, by the service's clock.
+/// Whether a start time is still in the future at `now`, by the service's clock. It allows for clock skew.
 pub(crate) fn is_ahead(time: Timestamp, now: Timestamp) -> bool {
     time > now + CLOCKS_DIFFER
 }

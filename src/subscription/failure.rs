@@ -105,7 +105,8 @@ impl FailurePolicy {
         attempts.unended > 0 || (self.bisect && attempts.size.is_some())
     }
 
-    /// The attempts to store before a call of `len` records, which stand if the process crashes.
+    /// The attempts to store before a call of `len` records, which stand if the process crashes. They count one more
+    /// crash or, if the policy bisects, halve a batch of several records.
     pub(crate) fn started(&self, attempts: Attempts, len: usize) -> Attempts {
         if self.bisect && len > 1 {
             return Attempts { size: size(len.div_ceil(2)), ..attempts };

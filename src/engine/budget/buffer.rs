@@ -1,7 +1,7 @@
 //! The part of the memory budget that the receive buffer of a shard's enhanced fan-out subscription takes.
 //!
 //! A buffer is held for as long as its shard is read, so it does not count as a page: it reduces the budget that the
-//! pages share. An eighth of that is the *reserve*, with which shards that hold nothing can always read small records.
+//! pages share.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
 //! What a page is expected to take, and how many records to request. Pure.
 //!
-//! A wrong estimate breaks no bound. It costs a call, and the quota for the records that were discarded. *Room* is the
-//! memory that a page may take, and the *tip* is the position after a shard's newest record.
+//! A wrong estimate breaks no bound. It costs a call, and the quota for the records that were discarded.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,7 +27,7 @@ const ASSUMED_RECORD: usize = 2 << 10;
 #[derive(Clone)]
 pub(crate) struct PageCost {
     pub(crate) handler: Arc<dyn ErasedHandler>,
-    /// How many batches of the page are handled at once: one in each *lane*, a queue of the shard's records.
+    /// How many batches of the page are handled at once: one in each lane.
     pub(crate) lanes: usize,
     pub(crate) batch_size: usize,
 }

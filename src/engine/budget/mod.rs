@@ -70,9 +70,11 @@ struct State {
     streams: HashMap<Arc<str>, StreamEstimate>,
 }
 
+/// A shard that holds nothing, and queues for the memory of one record.
 #[derive(Debug)]
 struct Waiter {
     need: usize,
+    /// While the oldest waiter has priority, the other shards get only the reserve.
     has_priority: bool,
     /// Empty until it is granted.
     reservation: Reservation,
@@ -102,7 +104,7 @@ struct RoomRequest {
     /// What its shard holds apart from that.
     held: usize,
     room_for: RoomFor,
-    /// Whether the shard's records are divided among several concurrent queues.
+    /// Whether the shard's records are divided among several lanes.
     has_lanes: bool,
 }
 
@@ -175,7 +177,6 @@ impl Budget {
 
     /// The most bytes that a page could take if no shard were waiting.
     fn room_without_waiters(&self, state: &State, page: RoomRequest) -> usize {
-        // `visit` only counts this call, for the test that the work per shard does not grow with their number.
         visit();
         let used_by_others = state.used - page.reserved;
         let free = self.free(state, page);

@@ -1,8 +1,4 @@
 //! Bytes of the budget that one shard holds.
-//!
-//! A shard's *part* is what it may hold, normally an eighth of the free memory. A page's *room* is the size to which
-//! its reservation may grow: what its shard's other pages leave of the part or, for one record of a shard that holds
-//! nothing, all free memory. *Waiters* are shards that hold nothing and queue for the memory of one record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

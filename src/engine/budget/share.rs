@@ -1,7 +1,4 @@
-//! One shard's access to the memory budget. It first reserves *room* for one record, and then grows that to a page.
-//!
-//! A shard that holds earlier pages is *reading ahead*. One that holds nothing and finds no room becomes a *waiter*
-//! in the budget's queue. While the oldest waiter has *priority*, the others get only a small *reserve*.
+//! One shard's access to the memory budget. It first reserves room for one record, and then grows that to a page.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -16,7 +16,7 @@ const TARGET_USE: f64 = 0.7;
 /// A call costs about as much CPU as this many bytes of records.
 const CALL_BYTES: f64 = 50_000.0;
 
-/// An invocation of the *target*, the function that handles the batches, costs less, because it wakes no reader.
+/// An invocation of the target costs less, because it wakes no reader.
 const INVOCATION_BYTES: f64 = 30_000.0;
 
 /// The batch size that is advised. A larger one saves little more.

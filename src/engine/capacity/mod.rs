@@ -30,8 +30,8 @@ pub(crate) use crate::util::ticks::Ticks;
 
 pub(crate) use crate::util::vcpu::MB_PER_VCPU;
 
-/// The leases that a run holds at most, per MB. At 0.4 ms of CPU for a renewal, these use half of the quota. A CPU
-/// that is four times slower still renews each before its *fence*, at which an owner without a renewal stops working.
+/// The leases that a run holds at most, per MB. At 0.4 ms of CPU for a renewal, these use half of the quota. A CPU that
+/// is four times slower still renews each before its fence.
 const LEASES_PER_MB: usize = 2;
 
 /// The CPU time that is set aside for cancelling a shard's call and releasing its lease: twice that of a renewal.

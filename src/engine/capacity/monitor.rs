@@ -67,7 +67,7 @@ impl Quota {
     }
 }
 
-/// Logs the bottleneck. `advice::remedy` says to raise `MemorySize` and, beyond Lambda's maximum, to add runs.
+/// Logs the bottleneck.
 fn warn(memory_mb: u32, bottleneck: Bottleneck) {
     match bottleneck {
         Bottleneck::Cpu { percent, needed_mb, batch_size } => {

@@ -33,7 +33,7 @@ impl Call {
     pub(super) const READ_ROWS: Self = Self::Table("BatchGetItem");
 }
 
-/// The stream-wide calls of one session, which lasts until the stream is paused or fails, or the run ends.
+/// The stream-wide calls of one session.
 pub(super) struct StreamCalls {
     stream: StreamName,
     profile: SourceProfile,
@@ -123,7 +123,7 @@ impl StreamCalls {
             }
         }
 
-        // Any run's last call may fail by chance, so `run_error` returns only a failure that has lasted for seconds.
+        // Any run's last call may fail by chance, so only a lasting failure counts.
         let oldest = failures.values().max_by_key(|tracker| tracker.age())?;
         oldest.run_error(Operation::StreamCall, run)
     }

@@ -1,7 +1,7 @@
 //! Sends this run's claims, and collects those of other runs (§claims-never-force, §scan-before-answer).
 //!
-//! A *claim* asks a shard's owner for the shard, through its row. The owner's renewal task finds it there and reports
-//! it to its coordinator, which grants it by releasing the lease, or denies it.
+//! The owner's renewal task finds a claim in the row and reports it to its coordinator, which grants it by releasing
+//! the lease, or denies it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

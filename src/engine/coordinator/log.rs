@@ -8,8 +8,7 @@ use crate::report::problem::Problem;
 use crate::report::summary::Outcome;
 use crate::time::Timestamp;
 
-/// Logs an acquired lease. `before` is the last row seen before the acquisition. `start.origin` says why reading starts
-/// at `start.start`, and `start.iterator` is a stored iterator that is tried first.
+/// Logs an acquired lease. `before` is the last row seen before the acquisition.
 pub(super) fn acquired(
     context: &Context,
     shard: &str,
@@ -17,8 +16,7 @@ pub(super) fn acquired(
     taken: &Taken,
     before: Option<&Row>,
 ) {
-    // `had_expired` means that an expired lease was replaced. The time since then is logged only for another run's
-    // lease, and not for one that this run reacquires.
+    // The time since the expiry is logged only for another run's lease, and not for one that this run reacquires.
     let expired = before.filter(|row| taken.had_expired && !row.is_owned_by(&context.owner));
     tracing::info!(
         event = "lease_acquired", %shard, from = ?start.origin, start = ?start.start, iterator = start.iterator.is_some(),

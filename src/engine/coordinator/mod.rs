@@ -11,13 +11,6 @@
 //! | [`succession`] | Whether it replaces an earlier deployment, or is replaced. |
 //! | [`workers`], [`claims`] | Carry out the plan. |
 //! | [`outcomes`], [`consumption`] | What to report, and what to record in the stream's row. |
-//!
-//! A *run* is one invocation or service. It *acquires* a free lease, and *claims* a live one by asking its owner for
-//! it. Its *share* is its equal part of the shards. A *scan* reads rows of the lease table, and a *full scan* those of
-//! all unfinished shards that this run does not hold. A *listing* asks the stream for its shards. In a *relay*, one run
-//! reads all shards and hands them to the next. The *permanent standby* is the one idle run that stays in case an owner
-//! stops. It holds a claim on the *stream's row*, where an operator can also pause the stream. A run is *superseded*
-//! once a later scheduled run with other code or settings has begun to replace it.
 
 mod acquire;
 mod calls;
@@ -80,7 +73,7 @@ async fn contain_panic<T>(
 
 /// One session: the time for which a stream is read without a pause or a failure.
 struct Coordinator<'a> {
-    /// Its `phases.stop` ends this session only. Its `phases.end` is the last step of the run's shutdown.
+    /// Its `phases.stop` ends this session only.
     context: Arc<Context>,
     /// Retries the calls that concern the whole stream, and keeps their failures for the run's result.
     calls: Arc<StreamCalls>,
@@ -160,7 +153,7 @@ impl Coordinator<'_> {
             }
 
             let list_at = self.list_if_due(stream);
-            // A bounded read ends at a set arrival time. The event's "window" is that range, not a tumbling window.
+            // The event's "window" is the range of the bounded read, not a tumbling window.
             if self.workers.has_no_tasks() && self.shards.is_bounded_read_done() {
                 let until = self.context.read.until.unwrap_or_default();
                 tracing::info!(event = "window_finished", %until, "all records that arrived before this time are done");
@@ -265,9 +258,7 @@ impl Coordinator<'_> {
         [silence_check, strain_check, self.planner.standby.renew_at()].into_iter().flatten().min()
     }
 
-    /// Applies to be the permanent standby, renews that claim, or gives it up. Returns whether it tried to write it. An
-    /// `Eligible` run may still apply. `keeps_run_alive` is true of the standby, even once it is too near its end to
-    /// renew and has no `renew_at`. A run that was refused, or is to keep no standby, matches neither and never writes.
+    /// Applies to be the permanent standby, renews that claim, or gives it up.
     async fn update_standby(&mut self, has_nothing_to_do: bool) -> bool {
         let context = self.context.clone();
         let standby = self.planner.standby;
@@ -341,8 +332,7 @@ impl Coordinator<'_> {
         );
 
         for seen in self.claims.take_unanswered() {
-            // An operator or a newer deployment always gets the shard. `allows` admits another run while `count` is
-            // above zero, unless a relay's limit on working runs excludes it.
+            // An operator or a newer deployment always gets the shard.
             let by = &seen.claim.by;
             let must_grant =
                 by.as_str().starts_with(OPERATOR_PREFIX) || by.supersedes(&self.context.owner);
@@ -401,7 +391,7 @@ impl Coordinator<'_> {
             |shard: &str| self.shards.is_done_or_held_by_other(shard, now, &context.owner);
         self.workers.outcomes.excuse_failures(has_moved_on);
 
-        // The metric of unread shards, which no run has held for a long time, needs all rows to be current.
+        // The metric of unread shards needs all rows to be current.
         if is_full_scan && is_complete {
             tracing::debug!(rows, "scanned all rows");
             let unread = self.shards.without_reader(&context.run, stream.opened_at, now);

@@ -2,8 +2,7 @@
 //!
 //! The lease table has one row for the stream itself, with its ARN, creation time and retention. The checkpoints belong
 //! to that stream, and would skip records in another of the same name. A DynamoDB table gets a new stream each time
-//! streams are enabled, while the old one stays readable for a day. `update_stream` writes only the attributes that the
-//! row lacks and a changed retention, and returns the row as it is then stored.
+//! streams are enabled, while the old one stays readable for a day.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -106,7 +105,7 @@ fn lacks_stream(problem: &Problem) -> bool {
 
 /// Explains settings with which every run would succeed and read nothing (§no-start-ahead). `Latest` stands for
 /// `opened_at`, the time of the first run, and `until` is the arrival time at which reading ends. `is_server_time` says
-/// whether `now` is from the service's clock. `is_ahead` tolerates a minute of clock skew.
+/// whether `now` is from the service's clock.
 fn why_range_is_empty(
     context: &Context,
     opened_at: Timestamp,
@@ -278,7 +277,7 @@ pub(crate) fn without_placeholders(row: StreamRow) -> StreamRow {
 }
 
 /// Checks that the stream's `row` describes the stream that was `found` (§same-stream). Unknown values are not
-/// compared. `tool_advice` drops its text if the leases are in a store that the command-line tool cannot edit.
+/// compared.
 fn check_same_stream(context: &Context, row: &StreamRow, found: &StreamRow) -> Result<(), Problem> {
     let stream = &context.stream;
     let arns = row.arn.as_ref().zip(found.arn.as_ref());

@@ -1,6 +1,4 @@
 //! Collects what became of each shard of a stream, for the run's summary (§run-summary).
-//!
-//! A shard is *handed over* when this run releases it because another run, the *claimant*, has asked for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,4 @@
 //! Keeps the history that the pure [`plan`] depends on, and assembles its input.
-//!
-//! A *full scan* reads the rows of all unfinished shards that this run does not hold. A *claim* is a request for a
-//! shard that another run holds. The *candidates* are the shards that may be read now. A *finished* row is that of a
-//! closed shard that has been read to its end. In a *relay* one run reads all shards; otherwise runs get equal shares.
-//! The *permanent standby* is the one idle run that stays in case an owner stops. A *recovery run* is started by a
-//! crash. `Membership` is the state that a run's streams share.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,7 +34,7 @@ pub(super) struct Planner {
     /// Events are collected until this time before the next plan.
     pub(super) earliest_plan: Instant,
     pub(super) rng: fastrand::Rng,
-    /// Present if a relay may grow to several runs while one is *strained*: it has too little CPU to catch up.
+    /// Present if a relay may grow to several runs while one is strained.
     pub(super) scaling: Option<Scaling>,
     pub(super) standby: Standby,
 }
@@ -141,8 +135,7 @@ impl Planner {
         plan
     }
 
-    /// Decides which of other runs' claims this run can grant. It must directly follow a full scan. The `live_owners`
-    /// are the owners and claimants seen in the last seconds, who count even if that scan does not show them.
+    /// Decides which of other runs' claims this run can grant. It must directly follow a full scan.
     pub(super) fn grants(
         &self,
         context: &Context,
@@ -182,7 +175,6 @@ impl Planner {
 
         let sharing = match run.relay {
             None => Sharing::Balanced,
-            // The horizon is how far ahead an idle run waits for a release.
             Some(horizon) => Sharing::Relay(Relay {
                 horizon,
                 other_streams: membership.other_streams(),

@@ -1,8 +1,4 @@
 //! What a run knows of one shard: its row, whether the run holds it, and whether it may acquire it.
-//!
-//! A *claim* is one run's request for a shard that another holds. Owners *announce* in the row when they will release
-//! it, or that they have no deadline. One that announces nothing is *foreign*: another kind of consumer, which may hold
-//! the shard for ever. A lease is *live* until it is released or expires. A *scan* reads rows of the lease table.
 
 use crate::engine::failure::FailureTracker;
 use crate::engine::timing::{LONGEST_RUN, RELEASE_OVERDUE, ROW_READ_BACKOFF};
@@ -27,6 +23,7 @@ pub(crate) enum Ownership {
 /// Whether this run may acquire or claim a shard now, and if not, why.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Eligibility {
+    /// It may do both.
     #[default]
     Ready,
     /// This run gave it to a claimant. It may acquire it if it is free, but does not claim it back yet.
@@ -105,8 +102,8 @@ impl ShardState {
             return self.deferral.clone();
         }
 
-        // A run that fails stores the time of the retry in the row, and `rests_until` returns it while it is ahead. If
-        // that is later than this run's own backoff, another run has failed since.
+        // A run that fails stores the time of the retry in the row. If that is later than this run's own backoff,
+        // another run has failed since.
         let stored_retry = self.row().and_then(|row| row.rests_until(now));
         if let Eligibility::Backoff { until, .. } = self.deferral
             && until > now

@@ -1,6 +1,5 @@
 //! The state that a run's streams share. A stream that was paused or has failed is read again only while the run
-//! continues with other streams, and at a hand-over one successor should get all streams (§one-successor). A
-//! *successor* is the run that acquires the shards when their owner releases them. Idle runs race for that part.
+//! continues with other streams, and at a hand-over one successor should get all streams (§one-successor).
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -26,7 +25,7 @@ struct StreamSlot {
     held_by_others: bool,
     /// Whether it has no shard to acquire or wait for.
     is_idle: bool,
-    /// Whether the run is its permanent standby: the one idle run that stays in case an owner stops.
+    /// Whether the run is its permanent standby.
     is_standby: bool,
 }
 

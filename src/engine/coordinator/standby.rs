@@ -46,8 +46,7 @@ impl Standby {
         let is_renewal = self.keeps_run_alive();
 
         // The next standby must be in place before this run ends. For that, this claim has to expire and a new run has
-        // to start, which happens within `run.relay`, the time for which idle runs wait for a release. `scaled` limits
-        // the overlap to half of this run's length.
+        // to start, which happens within `run.relay`.
         let overlap = run.scaled(run.relay.unwrap_or(Duration::ZERO) + CLAIM_DURATION, 2);
         if run.stop_at.is_some_and(|stop_at| stop_at <= now + overlap) {
             return if is_renewal { Self::Retiring } else { Self::Off };

@@ -1,9 +1,8 @@
 //! Reads a stream in sessions (§read-again).
 //!
-//! A *run* is one invocation, or the life of a service; its settings are a context's field `run`. A *session* is the
-//! life of one [`Coordinator`], and a pause or a failure ends it. While the run continues with other streams, a new
-//! session starts when the pause ends, or a minute after the failure. It knows only which shards still have a worker,
-//! and what to report. A stream's [`Membership`] is how it learns of the run's other streams.
+//! A pause or a failure ends a session, and drops its [`Coordinator`]. While the run continues with other streams, a
+//! new session starts when the pause ends, or a minute after the failure. It knows only which shards still have a
+//! worker, and what to report.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -104,9 +103,7 @@ async fn run_session(
         session.coordinate(&stream).await
     };
 
-    // A run that stops or gives up while a call for the stream keeps failing must not report success. `failure_at_stop`
-    // returns such a failure, or a call that the opening still waits for, unless the stop `is_early` and the call is
-    // recent.
+    // A run that stops or gives up while a call for the stream keeps failing must not report success.
     let end = tokio::select! {
         // The stop comes first, so that the shards which workers release are not acquired again.
         biased;
@@ -137,10 +134,9 @@ async fn run_session(
     end
 }
 
-/// Completes when a scheduled run in a relay, where one run reads and later ones wait to succeed it, has been inactive
-/// for longer than it could be waiting for a release (`horizon`) and an expiry. Newer runs are waiting for the same
-/// thing by then, and they would pile up (§no-crowd). A run is *active* while it holds a shard of any stream, or is the
-/// one idle run that stays as the permanent standby.
+/// Completes when a scheduled run in a relay has been inactive for longer than it could be waiting for a release
+/// (`horizon`) and an expiry. Newer runs are waiting for the same thing by then, and they would pile up (§no-crowd). A
+/// run is *active* while it holds a shard of any stream, or is the permanent standby.
 async fn idle_timeout(run: &RunSettings, mut activity: Activity) {
     let Some(horizon) = run.relay else { return pending().await };
     let has_deadline = run.total.is_some();

@@ -1,9 +1,4 @@
 //! Acquires leases, starts a worker for each, and notes how they end.
-//!
-//! A *worker* reads one shard under its lease. Another run may *claim* that shard, which is to ask for it. If the claim
-//! is granted, the worker finishes its batch and releases the lease: a *hand-over*. A *plan* is the coordinator's
-//! choice of shards to acquire. A *gap* is records that expired unread. A *parked* partition key has had a record sent
-//! to the on-failure destination, and its later records follow it there to keep their order.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -243,8 +238,8 @@ impl Workers {
                     self.start_worker(shard, sent, *taken, shards);
                     self.start_acquisitions(shards);
                 }
-                // Another run was first, so the shard leaves the metric of `unread` shards, which have no reader. The
-                // queue waits for the next plan, which sees that run.
+                // Another run was first, so the shard has a reader. The queue waits for the next plan, which sees that
+                // run.
                 Acquire::Held(row) => {
                     self.context.counters.unread.remove(&shard);
                     shards.observe(&shard, at, row.map(|row| *row), &self.context.owner);
@@ -319,7 +314,7 @@ impl Workers {
         }
         state.end_acquisition(Ownership::Held);
 
-        // A parent is *lost* if it expired unfinished. That concerns its child only if the child must fail on the gap.
+        // A lost parent concerns its child only if the child must fail on the gap.
         let lost_parent = if context.read.on_gap == OnGap::Fail {
             shards.lost_parent(&context, &id)
         } else {
@@ -329,20 +324,15 @@ impl Workers {
             start_at: context.read.start_at,
             until: context.read.until,
             deaggregate: context.deaggregate,
-            // When any run first opened the stream, which is where `LATEST` starts.
             opened_at: stream.opened_at,
             created_at: stream.row().created_at,
             retention: stream.retention(),
-            // A young shard was created within the retention period, so none of its records has expired.
             is_young: shards.is_young(&id, context.store.now()),
-            // When an operator reset the shard to the trim horizon, from the row as the acquisition found it.
             reset_at: taken.lease.inherited.reset_at,
             has_finished_parent: shards.has_finished_parent(&id),
             lost_parent,
-            // By the stream's clock, since it is compared with arrival times. With `None`, no reply has just reported
-            // that time, so it is estimated from the stream's last description.
+            // By the stream's clock, since it is compared with arrival times.
             now: stream.now(None),
-            // The constants in which Kinesis and DynamoDB Streams differ, such as an iterator's lifetime.
             profile: context.source.catalog.profile(&context.stream),
         };
         // A shard without a position of its own continues from its ancestors', which `shards.inherited` finds. There is

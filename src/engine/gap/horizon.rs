@@ -9,7 +9,7 @@ use crate::time::Timestamp;
 
 /// The age of the oldest records that a stream can have.
 ///
-/// That is normally the retention period. Raising the period restores nothing, so the reach then grows with time.
+/// That is normally the retention period. Raising the period restores nothing, so the age then grows with time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Horizon {
     period: Duration,

@@ -1,9 +1,8 @@
 //! Detects and reports records that expired before they were read (§gap-is-counted).
 //!
 //! Kinesis answers an expired position in one of two ways: it rejects it, or it silently starts at the oldest record.
-//! So a position that is older than the [`Horizon`] is only *suspected*. The source opens the shard just
-//! before the last record that was read. If that record is still there, nothing after it was lost. A *row* is an item
-//! in the lease table, and a *bounded read* is one that ends at the arrival time `until`.
+//! So a position that is older than the [`Horizon`] is only *suspected*. The source opens the shard just before the
+//! last record that was read. If that record is still there, nothing after it was lost.
 
 mod horizon;
 mod wanted;
@@ -35,7 +34,7 @@ fn count_and_log(context: &Context, shard: Option<&str>, gap: &dyn Display) {
 /// What a reader knows, when it opens a shard, for judging a gap there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GapTerms {
-    /// The time from which the shard's records are wanted. If it is unknown, `may_have_expired` is true.
+    /// The time from which the shard's records are wanted.
     pub(crate) wanted_from: WantedFrom,
     /// Whether no row shows that the shard was read, and the likely reason is that its row was deleted. Failing on
     /// that would fail every run.
@@ -53,10 +52,8 @@ pub(super) fn report_in_shard(
     gap: &Gap,
     terms: GapTerms,
 ) -> Result<(), SourceError> {
-    // `after` is the last record read before the gap, and `done_at` is the time up to which the shard was done.
     let is_at_start = gap.after.is_none();
     // The shards of a DynamoDB stream expire all day long. That loses nothing if the reader only wants later records.
-    // `now(None)` estimates the service's clock, by which records expire, without a reply at hand.
     let is_unwanted = is_at_start
         && gap.done_at.is_none()
         && !terms.wanted_from.may_have_expired(stream.retention(), stream.now(None));
@@ -69,7 +66,6 @@ pub(super) fn report_in_shard(
         count_and_log(context, Some(shard), &gap);
     } else if context.read.on_gap == OnGap::Fail {
         context.counters.gaps.add(1);
-        // `tool_advice` omits this command if the leases are in a store that the command-line tool cannot edit.
         let reset = format!("run {}, or ", accepting_command(shard));
         let text = format!(
             "stopped reading {shard} of {}, because records may be lost: {gap}; to accept the loss, \
@@ -120,7 +116,7 @@ pub(super) fn report_expired_shard(context: &Context, shard: &str, after: Option
 }
 
 /// Reports a start time that has already expired. Only the first run to open the stream may call it: for later runs,
-/// those records may have been read in time. `found` has the stream's creation time and how long its retention `lasts`.
+/// those records may have been read in time.
 ///
 /// # Errors
 /// If a bounded read would get nothing, or is set to fail on a gap. A read without an end only counts and logs the gap.

@@ -1,12 +1,7 @@
-//! Records the attempts of a *lane*, one of a shard's concurrent queues, for later owners. If the previous owner may
-//! have crashed, it also carries out recovery's [`CallPlan`]: it delays, isolates and records a *suspect* call.
+//! Records a lane's attempts for later owners. If the previous owner may have crashed, it also carries out recovery's
+//! [`CallPlan`]: it delays, isolates and records a suspect call.
 //!
-//! - A *part* is the leading records of a [`Work`] that the next call gets. Its [`Attempts`] hold its failed calls
-//!   (`tries`), the calls that never returned (`unended`), and how many records they had (`size`).
-//! - The shard's in-memory *watermark* keeps attempts. Each renewal stores them in the lease row, a *flush* at once.
-//! - To *record* a call is to store it as unended before it starts, so that a crash counts against its records.
-//! - Every call holds a *slot*. An exclusive one lets a suspect batch run *alone* in the process, so that a crash is
-//!   its own. A lane with *priority* makes other shards wait for its first call.
+//! To *record* a call is to store it as unended before it starts, so that a crash counts against its records.
 
 use std::iter::repeat;
 use std::time::Duration;
@@ -35,7 +30,7 @@ pub(super) struct CallPermit {
     slot: Option<CallSlot>,
     /// A place within the limit on concurrent calls to the handler's target, such as a Lambda function.
     pub(super) turn: Option<CallTurn>,
-    /// Set if the last call lost a race. It keeps this process's other transactions off the same DynamoDB items.
+    /// Set if the last call lost a race.
     pub(super) item_turn: Option<ItemTurn>,
 }
 
@@ -108,7 +103,6 @@ impl AttemptLog {
         if let Some(delay) = plan.delay {
             self.yield_priority();
             let problem = Self::report_crashes(lane, work, before.unended, delay.as_secs());
-            // This sleeps for the delay, and reports the shard as blocked if the failure is a lasting one.
             blockage.back_off(lane, work, delay, &problem).await?;
         }
 
@@ -117,9 +111,9 @@ impl AttemptLog {
         let record = if slot.is_alone() == plan.is_alone { plan.record } else { None };
         call.slot = Some(slot);
         call.turn = Some(lane.unless_stopped(lane.shard.context.target.turn(was_throttled)).await?);
-        // A call *lost a race* if another writer made its transaction fail a condition. Before reading again, its retry
-        // reserves the DynamoDB items for that call's duration (at most `RACE_TIME`) plus a commit. This comes last,
-        // because other shards wait for those items, and their holder must not wait for a slot or the target.
+        // Before reading again, the retry of a lost race reserves the DynamoDB items for the last call's duration (at
+        // most `RACE_TIME`) plus a commit. This comes last, because other shards wait for those items, and their holder
+        // must not wait for a slot or the target.
         if let Some(lost) = work.races.last_lost() {
             let turn = lane.shard.context.item_turns.queue(&lost.writes, lost.call.min(RACE_TIME));
             lane.unless_stopped(turn.begun()).await?;
@@ -136,7 +130,7 @@ impl AttemptLog {
                 return Err(end);
             }
             if record.all() == before.all() {
-                // `all` is `tries` plus `unended`. The batch was bisected instead of counted, and stays so.
+                // The batch was bisected instead of counted, and stays so.
                 *attempts = record;
             }
         }
@@ -242,7 +236,7 @@ impl AttemptLog {
     }
 
     /// Notes a call's result, and frees its slot. The result is stored first if a suspect call holds or awaits the
-    /// exclusive slot, or if the row still records a call that was *rejected*: throttled, or its target unavailable.
+    /// exclusive slot, or if the row still records a rejected call.
     pub(super) async fn finish_call(
         &mut self,
         lane: &HeldLane,

@@ -1,7 +1,6 @@
 //! Reports a batch that keeps failing: in the log, in the shard's row, and as the run's error.
 //!
-//! A brief failure is only retried. A *lasting* one *blocks* the shard. A *lane* is one of a shard's concurrent queues.
-//! Its records, or *items*, are numbered from 0 under each lease, so an earlier owner's blockage is at index 0.
+//! Items are numbered from 0 under each lease, so an earlier owner's blockage is at index 0.
 
 use std::time::Duration;
 
@@ -97,7 +96,6 @@ impl Blockage {
             // A conflict with another write to an item is normal, unless the table has blocked the earlier owner too.
             earlier.as_ref().is_some_and(|earlier| earlier.cause == BlockedBy::Table)
         } else {
-            // `has_failed_before` means that the row had a failed attempt or two crashes, even if it had no blockage.
             earlier.is_some() || (index == 0 && lane.shard.has_failed_before)
         };
         if !is_inherited && !self.is_lasting(lane) {

@@ -1,7 +1,7 @@
 //! Calls the handler once and classifies the result.
 //!
-//! A handler may work through its batch in steps, and mark the leading records as *done*. A failure counts only for the
-//! records of the current step, which are handled *together*. Later ones were never started.
+//! A failure counts only for the records of the current step, which are handled *together*. Later ones were never
+//! started.
 
 use std::collections::HashSet;
 use std::iter::repeat;
@@ -161,7 +161,7 @@ async fn call_handler(
 
 /// Interprets a partial batch failure, which `named` the failed records. `left` holds those that the handler began but
 /// did not mark as done. Returns the failure, and how many more records are done. An aggregate's user records share a
-/// sequence number; those already done stay done. `payload_free` exempts an error's text from redaction.
+/// sequence number; those already done stay done.
 fn partial_failure(left: &[Record], named: &[SequenceNumber]) -> (BatchFailure, usize) {
     let named: HashSet<_> = named.iter().collect();
     let Some(first) = left.iter().position(|record| named.contains(&record.sequence)) else {

@@ -14,7 +14,7 @@ pub(crate) enum ProcessEnd {
     /// The run ended while a batch kept failing, or the previous run had no time for it either. This fails the run, but
     /// the next owner may continue at once.
     LastingFailure(Problem),
-    /// The shard has failed, for example because a call took most of a run without finishing.
+    /// The shard has failed, for example because a call took most of a run without finishing. This fails the run.
     Failed(Problem),
     /// The lease is lost.
     Lost,

@@ -1,10 +1,6 @@
 //! Gives records up: writes them to the on-failure destination, and only then passes them (§written-before-passed).
 //!
-//! - A *part* is the leading records of a [`Work`]. Its [`Attempts`] cover the next `size` records of the shard.
-//! - With parking, a given-up record's key is *parked*: its later records are given up too, which keeps their order.
-//! - With transactions, a *receipt* is a row that lets a *redrive*, a replay from the destination, apply records once.
-//! - To *pass* records is to mark them as done in the *watermark*, which the next renewal stores as the checkpoint.
-//! - A *lane* is one of a shard's concurrent queues. A `ProcessEnd` ends it, and `Failed` also fails the shard and run.
+//! To *pass* records is to mark them as done in the watermark.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The view that a *lane*, one of a shard's concurrent queues, has of its shard: whether it may work, and its progress.
+//! A lane's view of its shard: whether it may work, and its progress.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,7 @@ impl HeldLane {
     }
 
     /// Builds the handler's batch. Its `deadline` is the planned one, and `ending` lets it see an earlier stop of the
-    /// run. The `fencing_token` is the lease row's counter after the acquisition, for the handler's own writes.
+    /// run.
     pub(super) fn batch_of(&self, records: Vec<Record>) -> Batch {
         let HeldShard { context, stream, id, lease, .. } = &*self.shard;
         let batch = Batch::from(BatchParts {
@@ -111,8 +111,8 @@ impl HeldLane {
     }
 
     /// Has the renewal task, which makes all of the owner's writes, send one transaction with `what` and the checkpoint
-    /// after `batch`, which must be the next records of `work`. A `turn` keeps this process's other transactions off
-    /// its items. Waits until the outcome is known. The inner error is the transaction's, and the outer ends the lane.
+    /// after `batch`, which must be the next records of `work`. Waits until the outcome is known. The inner error is
+    /// the transaction's, and the outer ends the lane.
     pub(super) async fn commit(
         &self,
         work: &Work,

@@ -1,8 +1,4 @@
-//! A *lane*, one of a shard's concurrent queues, as the [`Host`] that carries out the steps of its batches' retry loop.
-//!
-//! - [`Work`] is a batch, and its *part* the leading records that the next call gets. `cut` shortens the part.
-//! - [`Attempts`] are a part's failed calls, and its `size` then. They are stored in the shard's row for later owners.
-//! - An *item turn* keeps this process's other transactions away from some DynamoDB items, which avoids conflicts.
+//! A lane as the [`Host`] that carries out the steps of its batches' retry loop.
 
 use std::future::pending;
 use std::time::Duration;
@@ -144,7 +140,6 @@ impl Host for LaneHost {
         prepared: &mut Prepared<CallPermit>,
     ) -> (Called, usize) {
         let Prepared { batch, before, call } = prepared;
-        // After a crash, a call is counted in the row before it starts. `beside` takes that back if it runs very long.
         let beside = self.attempts.unrecord_after_timeout(&self.lane, work, call);
         let (called, done) = self.caller.call(&self.lane, batch, work.marks(), beside).await;
         // This other turn is the call's place within the handler's concurrency limit, which adapts to the outcome.

@@ -1,12 +1,5 @@
 //! The processor of one lane: passes batches to the handler until they are done or given up.
 //!
-//! - A *lane* is one of a shard's concurrent queues. An *item* is a record in it, numbered from 0 under each lease.
-//! - An item is *done* once it is handled, skipped or given up. The *watermark* advances over the shard's leading done
-//!   items, and becomes the next checkpoint.
-//! - *Recovery* follows a possible crash of the previous owner, and looks for the *suspect* batch that caused it.
-//! - A key is *parked* once a record of it was given up. Its later records are given up too, without a call.
-//! - A tumbling *window* passes a state from call to call. A *final call* without records closes it.
-//!
 //! [`lanes`] divides a shard's records by key, [`batcher`] cuts a lane into batches, and [`dispatcher`] starts them as
 //! far as the lane's [`lead`] allows. [`delivery`] is the retry loop
 //! of one batch, which a redrive uses too. [`host`] connects it to the lane's parts: [`caller`] makes the calls,

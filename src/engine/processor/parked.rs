@@ -1,6 +1,4 @@
 //! Separates the records of parked keys from the others (§parked-keys).
-//!
-//! A key is *parked* once a record of it was given up. Its later records are given up too, which keeps their order.
 
 use std::collections::BTreeSet;
 

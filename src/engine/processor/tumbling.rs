@@ -1,8 +1,6 @@
 //! The calls of a tumbling window: passes its state from each call to the next, and makes the final one.
 //!
-//! A window is *open* from its first call until its *final call*, which has no records, *closes* it. The shard's
-//! *keeper* holds the open window, and has its state stored together with the checkpoint. Windows follow arrival times,
-//! so they use the stream service's clock: `stream.now(None)` estimates it without a fresh reply.
+//! Windows follow arrival times, so they use the stream service's clock.
 
 use std::future::ready;
 

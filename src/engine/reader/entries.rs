@@ -1,8 +1,5 @@
 //! Prepares a page's records for handling: drops finished and unwanted ones, unpacks aggregates (§aggregates-opened),
 //! and indexes the rest. Pure.
-//!
-//! An *aggregate* is a record into which a producer has packed several *user records*. An *item* is a plain record or
-//! one user record, and an *entry* is one or more consecutive items. A *bounded read* excludes records by an end time.
 
 use crate::engine::processor::item::{Disposition, Item};
 use crate::engine::processor::lanes::Entry;
@@ -63,8 +60,6 @@ impl PagePreparer {
         let begins_at = records.first().and_then(|first| first.arrived_at);
         let mut page = PreparedPage { begins_at, ..PreparedPage::default() };
 
-        // `cut` truncates `records` at the first excluded one, and returns `None` if there is none. Otherwise it
-        // returns the later records that are still wanted, which exist because arrival times can step back.
         let after_cut = self.until.as_mut().and_then(|until| until.cut(&mut records));
         self.push_entries(records, &mut page);
         if let Some(after_cut) = after_cut {
@@ -109,7 +104,7 @@ impl PagePreparer {
             let partial = self.partial.as_ref().filter(|of| of.sequence == record.sequence);
             let already_done = partial.map_or(0, |partial| partial.done);
             let opened = kpl::open(&record);
-            // The mark is for a record that stays one item. `last` says that the item completes its record.
+            // The mark is for a record that stays one item.
             let mark = Mark { index: self.next_index, last: true };
             let item = |what| Entry::Item(Item { mark, record, what });
             let entry = match opened {

@@ -1,7 +1,6 @@
 //! Records a reader's failures, and reports one that has lasted (§log-obstacles).
 //!
-//! Consecutive failures form a *streak*, kept in `tracker`, which fails the run if it is long enough when the reader
-//! stops. Throttling and a lack of memory are *contention*, which often passes, and is logged only after a minute.
+//! Throttling and a lack of memory often pass, so they are logged only after a minute.
 
 use std::sync::Arc;
 
@@ -113,7 +112,7 @@ impl ReadFailures {
     }
 
     /// The failure that has lasted until the reader stopped, if any. `unanswered` is the name and start time of the
-    /// call in flight. `run_error` and `is_overdue` judge the duration, and are stricter if no page has arrived yet.
+    /// call in flight. The judgement is stricter if no page has arrived yet.
     pub(super) fn lasting_failure(
         &self,
         unanswered: Option<(&'static str, Instant)>,

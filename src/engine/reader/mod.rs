@@ -1,11 +1,4 @@
 //! The reader of one shard: fetches pages a batch ahead of the handler, and passes their records to the lanes.
-//!
-//! - A *lane* is a queue of records with its own processor. An *item* is a record, or one user record of an aggregate.
-//!   Items are indexed in shard order, and the *watermark* tracks up to where all are done.
-//! - The *tip* is the position after the shard's newest record. A source that reports no lag only *presumes* it after a
-//!   few empty pages, and on request *confirms*, with many more, that it has read up to a time.
-//! - A *bounded read* ends at an arrival time, `until`, and *excludes* later records.
-//! - A page needs a *reservation* in the memory budget and, under a CPU quota, a *permit*: its turn at the CPU.
 
 mod entries;
 mod failures;
@@ -128,7 +121,6 @@ impl Reader {
             lanes,
             preparer,
             gap_terms: start.gap_terms,
-            // `None`: there is no reply at hand to take the service's time from.
             began_at: stream.now(None),
             recrosses_empty_pages: start.has_lost_iterator,
             share: context.budget.share(context.stream.name(), largest, has_lanes),
@@ -156,7 +148,7 @@ impl Reader {
         }
 
         let mut unread = reader.failures.lasting_failure(cursor.unanswered());
-        // After a lasting failure, the last page's lag is out of date. In a *stall*, calls succeed without progress.
+        // After a lasting failure, the last page's lag is out of date.
         let behind_ms = if unread.is_some() { None } else { reader.behind_ms };
         if cursor.is_stalled() {
             unread = Some(reader.failures.stall_error(reader.behind_ms));
@@ -315,7 +307,7 @@ impl Reader {
     }
 
     /// Sends a page's records to the lanes, and notes the position after it. Returns why reading ends, if it does.
-    /// Fails if records before the page have expired unread (a *gap*), and the subscription is set to fail on that.
+    /// Fails if there is a gap before the page, and the subscription is set to fail on that.
     fn pass_on(
         &mut self,
         page: Retrieved,
@@ -324,8 +316,8 @@ impl Reader {
     ) -> Result<Option<ReadEnd>, SourceError> {
         self.observe(&page);
         let is_at_tip = page.phase == ShardPhase::Open && page.tip >= Tip::Presumed;
-        // `read_to` is the time up to which the shard has been read. A tip without one, as on a DynamoDB stream, is
-        // *quiet*: it resets the shard's lag, but gives no time to resume at.
+        // A tip without a time, as on a DynamoDB stream, is *quiet*: it resets the shard's lag, but gives no time to
+        // resume at.
         let is_quiet = is_at_tip && page.read_to.is_none() && page.behind_ms == Some(0);
         let confirmed_to = page.confirmed_to;
         let Retrieved { records, size, after, gap, behind_ms, read_to, at, phase, more, .. } = page;
@@ -340,7 +332,7 @@ impl Reader {
         let entries = self.make_entries(records, after);
         self.note_activity(newest_arrival, is_at_tip, confirmed_to);
 
-        // Empty pages can complete a bounded read, too. `is_all` says that the shard had no later records.
+        // Empty pages can complete a bounded read, too.
         if let Some(until) = &mut self.preparer.until {
             if let Some(read_to) = read_to {
                 until.advance_to(read_to);
@@ -350,12 +342,10 @@ impl Reader {
             }
         }
         let is_complete = self.preparer.until.is_some_and(|until| until.is_complete());
-        // `more` is when the next page of a backlog can be fetched, and `None` if no backlog is known.
         let next_page_at = if is_complete { None } else { more };
         self.has_backlog = next_page_at.is_some();
 
-        // The reservation was an estimate, and records may have been dropped since. `settle` sets it to the real size,
-        // and returns how many more bytes the shard may hold.
+        // The reservation was an estimate, and records may have been dropped since.
         let total = entries.iter().map(Entry::size).sum();
         let spare_bytes = reservation.settle(self.page_cost().of(PageBytes { total, ..size }));
         // A partly filled batch waits for more records only if the next page comes soon or, with a batching window,
@@ -412,7 +402,7 @@ impl Reader {
         activity.tip = is_at_tip.then_some(self.preparer.next_index);
     }
 
-    /// Updates the size estimate and the failure tracker. A page's `overflow` did not fit in memory, and is read again.
+    /// Updates the size estimate and the failure tracker.
     fn observe(&mut self, page: &Retrieved) {
         let records = page.records.len();
         let behind_ms = page.behind_ms;

@@ -1,6 +1,6 @@
 //! A readers-writer lock over the handler calls of a process, so that a suspect call can run alone.
 //!
-//! A call is *suspect* if its batch may have crashed an earlier process. If it crashes alone, no other batch is blamed.
+//! If a suspect call crashes alone, no other batch is blamed.
 //!
 //! Every wait has a timeout, because a call may never end. No permit is handed from one task to another, as tokio's
 //! locks do, because the receiver may have no thread to run on.

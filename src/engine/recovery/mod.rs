@@ -47,7 +47,7 @@ pub(super) struct CrashTracker {
     acquired_at: Instant,
     /// When the first batch arrived, not counting waits for other shards.
     first_batch_at: Option<Instant>,
-    /// The number of lanes (a shard's concurrent queues) in which the crashed owner may have worked.
+    /// The number of lanes in which the crashed owner may have worked.
     crashed_lanes: u32,
     /// Routes all records through one lane, so that a crash points to one batch.
     _single_lane: DropGuard,
@@ -70,7 +70,6 @@ impl CrashTracker {
             return None;
         }
 
-        // This is the subscription's failure policy, except that it always bisects if transactions are on.
         let policy = context.read.policy_for_unended_calls();
         let batch_size = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
         // Without a retry limit the culprit is never given up, so it need not be found exactly, and one lane's time is
@@ -129,7 +128,6 @@ impl CrashTracker {
         // Two crashes identify the culprit. It runs alone again only if further crashes may get it given up.
         let needs_proof = policy.retries.is_some() || attempts.unended < 2;
         let is_alone = needs_proof && policy.may_have_crashed(attempts);
-        // `started` counts the call as one more crash or, if the policy bisects, halves a batch of several records.
         CallPlan { delay, is_alone, record: Some(policy.started(attempts, len)) }
     }
 

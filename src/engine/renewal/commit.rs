@@ -2,9 +2,7 @@
 //!
 //! A transaction stores a batch's writes with the checkpoint after it, on the condition that the row's counter is
 //! unchanged. It is *settled* once its outcome is known. A renewal settles it too: that raises the counter, so no copy
-//! can land later, and the row shows whether one did. The *watermark* is the position that renewals store, and the
-//! *fence* the moment at which an owner must stop without one. A *turn* keeps the process's other transactions off the
-//! items that this one writes.
+//! can land later, and the row shows whether one did.
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};

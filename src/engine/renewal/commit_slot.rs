@@ -14,7 +14,7 @@ use crate::util::sync::lock;
 /// What a transaction stores beside the checkpoint.
 pub(crate) enum Committed {
     Writes(Writes),
-    /// The receipt of records that are given up, and the keys to park: their later records will be given up too.
+    /// The receipt of records that are given up, and the keys to park.
     Receipt(ReceiptWrite, BTreeSet<String>),
 }
 

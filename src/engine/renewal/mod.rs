@@ -3,11 +3,7 @@
 //! It runs as its own task, so that no handler can starve a renewal. It sends one write at a time. A write that it
 //! abandons may still land, which the counter in every condition makes harmless.
 //!
-//! - The *fence* is the moment, 7.5 s after the last applied renewal was sent, at which this owner must stop working.
-//! - The *standing* is the checkpoint and the progress beyond it. Each renewal and the release store it, and a *flush*
-//!   asks for a renewal at once.
-//! - A *claim* is another run's request for the shard, in its row. It is granted by a release, or denied.
-//! - If a write is rejected on a row that still names this owner, the row was *edited* manually, and that edit wins.
+//! If a write is rejected on a row that still names this owner, the row was *edited* manually, and that edit wins.
 
 mod commit;
 pub(super) mod commit_slot;
@@ -73,9 +69,8 @@ pub(crate) struct ClaimSeen {
 }
 
 pub(super) struct Renewer {
-    /// Its `lease` has the fence and the standing, which the reader and the processors share.
     pub(super) shard: Arc<HeldShard>,
-    /// The row as this task last saw it, which each write is conditional on. `answer` sets how renewals edit a claim.
+    /// The row as this task last saw it, which each write is conditional on.
     pub(super) lease: Lease,
     /// The coordinator's answers: a claim is `denied`, or the shard `is_releasing` after a grant or the run's stop.
     pub(super) control: Control,
@@ -144,8 +139,7 @@ enum WriteResult<T> {
 }
 
 impl Renewer {
-    /// Renews the lease until it is lost, or `order` ends it. Between renewals it sends *commits*: transactions that
-    /// store a handler's writes together with the checkpoint.
+    /// Renews the lease until it is lost, or `order` ends it. Between renewals it sends transactions.
     pub(super) async fn run(mut self, mut order: ReleaseOrder) -> LeaseEnd {
         let shard = self.shard.clone();
         let order = loop {
@@ -350,14 +344,13 @@ impl Renewer {
         // `blocked` describes a lasting failure of the next records, and `None` removes it. It and `window` name the
         // position that this write leaves, and are void at any other.
         let position = RowPosition::after(&standing, self.lease.checkpoint());
-        // The profile has the service's constants. Only on DynamoDB Streams does a finished shard's row get a TTL.
+        // Only on DynamoDB Streams does a finished shard's row get a TTL.
         let profile = context.source.catalog.profile(&context.stream);
         self.lease.extras = ExtraChange {
             blocked: position.bind(blocked),
             pending: self.report_pending_call(kind).map_or(Edit::Remove, Edit::Set),
             // Other runs read this run's CPU use here.
             load: context.load().into(),
-            // When the shard was last reset to the trim horizon.
             reset: Edit::Leave,
             expires: row_expiry(
                 profile.finished_row_life,
@@ -393,7 +386,7 @@ impl Renewer {
     }
 
     /// Moves the fence and completes the flushes. Partition keys that an operator has taken off the row are no longer
-    /// *parked*, so their records reach the handler again.
+    /// parked.
     fn confirm_renewal(&self, sent: Moment, values: &WriteValues, row: &Row) {
         self.shard.lease.confirm_renewal(sent, values.flushes);
         if let Some(written) = &values.standing.parked {
@@ -435,7 +428,7 @@ impl Renewer {
     }
 
     /// Logs a manual edit of the `row`, and returns the lease's end. It has the row's checkpoint, not the one up to
-    /// which this run was `done`. `LeaseLost(None)` means that no error of the store caused the loss.
+    /// which this run was `done`.
     fn end_as_edited(&self, row: Row) -> LeaseEnd {
         let done = self.shard.lease.snapshot().standing.checkpoint;
         let done = done.as_ref().map_or("none", Checkpoint::as_str);

@@ -5,9 +5,7 @@
 //! renewals repeat the last position that could be stored, so they never wait for a state to be written.
 //!
 //! A *snapshot* is a position with its window. It is *storable* if its state fits in the shard's row, or was *saved* to
-//! rows of its own. A *flush* is a request to store the current position at once, for which a *lane* (a queue of
-//! handler calls) waits. The *watermark* is the position up to which all records are done. A window's *state* is the
-//! JSON that the handler passes from call to call, and only an `open` window has one.
+//! rows of its own.
 
 use std::sync::{Arc, Mutex};
 
@@ -53,7 +51,7 @@ struct KeptWindow {
 #[derive(Clone, Debug)]
 pub(crate) struct WindowSnapshot {
     number: u64,
-    /// The checkpoint, the shard's failure, and the *parked* keys, whose records go to the on-failure destination.
+    /// The checkpoint, the shard's failure, and the parked keys.
     pub(crate) standing: Standing,
     pub(crate) blocked: Option<Blocked>,
     /// The number of flushes that it covers.

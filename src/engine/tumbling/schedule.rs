@@ -1,8 +1,6 @@
 //! Decides which window a record belongs to, and when a window ends (§windows-never-reopen). Pure.
 //!
-//! A window opens with the first successful call for one of its records, so a period without records has no window. A
-//! *call* gives the handler records and the window's *state*, the JSON that it returned last. A *final call* has no
-//! records, and closes the window. A `TumblingWindow` has the start, the exclusive end and the state of one call.
+//! A window opens with the first successful call for one of its records, so a period without records has no window.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Loads a shard's window, and saves and deletes the states that are too large for its row.
 //!
 //! A tumbling window's state belongs to one position, and is *void* at any other. A large state has rows of its own,
-//! which become *garbage* once the shard's row no longer names them. The *keeper* decides what to save and delete.
+//! which become *garbage* once the shard's row no longer names them.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl<'a> WindowStorage<'a> {
     }
 
     /// Gives the keeper the window in the row that was acquired. No record may be handled before that. An error ends
-    /// the shard's processor: its lease is `Lost`, it was `Stopped` without a fault, or the shard has `Failed`.
+    /// the shard's processor.
     pub(in crate::engine) async fn load(
         self,
         taken: &Taken,
@@ -53,7 +53,7 @@ impl<'a> WindowStorage<'a> {
         };
         let (progress, rows) = loaded.map_err(|error| {
             let remedy = match error.kind() {
-                // The stored window is malformed. `tool_advice` is empty if the tool cannot edit this lease store.
+                // The stored window is malformed.
                 StoreErrorKind::Row => self
                     .shard
                     .context
@@ -80,7 +80,6 @@ impl<'a> WindowStorage<'a> {
         // `partial` is the progress inside a KPL aggregate, which the state includes. This run starts from the one in
         // its watermark. If that has dropped the row's, the state would count those user records twice.
         let is_resumed = partial == taken.row.progress().partial;
-        // `inherited` has the row's attributes as they were acquired. A `Current` window belongs to the row's position.
         let window = match taken.lease.inherited.window.clone() {
             RowWindow::Absent => return Ok(Default::default()),
             RowWindow::Malformed => return Err(invalid("has a malformed `window`")),

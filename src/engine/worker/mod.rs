@@ -1,10 +1,4 @@
 //! The worker of one shard: everything between its acquisition and its release.
-//!
-//! - The *reader* divides the shard's pages among *lanes*, and one *processor* per lane calls the handler. They advance
-//!   the *watermark*, up to which all records are done. Items are numbered from 0 under each lease.
-//! - The *renewal task* makes all of the worker's writes to the row. It stores the watermark as the checkpoint, and
-//!   finally releases.
-//! - Processors are polled only while their *gate* is open. Once it is shut, one that has no thread can never start.
 
 mod report;
 
@@ -120,15 +114,13 @@ impl Worker {
         }
 
         let report = report(self.id, self.start.map(|start| start.origin), work, lease);
-        // `is_of_stream` makes the coordinator stop the whole stream for this error. A stream that has stopped may have
-        // been reopened since, and has its own view of the error.
+        // A stream that has stopped may have been reopened since, and has its own view of the error.
         let is_of_stream = report.is_of_stream && !self.context.phases.stop.is_cancelled();
         ShardReport { was_asked: self.control.is_releasing(), is_of_stream, ..report }
     }
 
     /// Builds the state that the reader, the processors and the renewal task share, to pass to [`Self::work`].
     pub(super) fn held_shard(&self) -> HeldShard {
-        // `progress` is what the row stores beyond its checkpoint. `since` is the start time, if reading began at one.
         let (since, mut progress) = match &self.start {
             Some(start) => (start.since, start.progress.clone()),
             None => (None, self.taken.row.progress()),
@@ -136,10 +128,10 @@ impl Worker {
         // The row still named this run with a live lease, so its last owner did not crash.
         let is_reacquired = self.taken.was_own && !self.taken.had_expired;
         if is_reacquired && let Some(attempts) = &mut progress.attempts {
-            // `unended` counts calls that may have crashed. This process only lost the lease during the last one.
+            // This process did not crash during the last call: it only lost the lease.
             attempts.unended = attempts.unended.saturating_sub(1);
         }
-        // `tries` counts failed calls. A single crash can have many causes, but a second one points to the records.
+        // A single crash can have many causes, but a second one points to the records.
         let has_failed_before =
             progress.attempts.is_some_and(|attempts| attempts.tries > 0 || attempts.unended > 1);
 
@@ -235,7 +227,6 @@ impl Worker {
         if let Some(bounds) = self.context.read.bounded_read()
             && work.is_bounded_read_complete()
         {
-            // `goes_on` means that the shard's children may have more records within the bounds.
             let goes_on = matches!(work.read_end(), Some(ReadEnd::Until { goes_on: true }));
             lease.watermark().complete_bounded_read(bounds, goes_on);
         }
@@ -319,7 +310,6 @@ async fn join(
             }
             // A task that survives its abort blocks its thread, or has none. `at(None)` never completes.
             () = at(join_by), if !processors.is_empty() => {
-                // `shut` returns whether a processor is still being polled. `shut_if_idle` above shuts only if none is.
                 let is_blocking = gate.shut();
                 processed = if is_blocking { None } else { Some(no_thread()) };
                 processors.detach_all();

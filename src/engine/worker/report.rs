@@ -1,11 +1,6 @@
 //! Builds the report of how the work on a shard ended.
 //!
-//! It has three sources: the reader, the processors that call the handler, and the lease. A lease that was `Edited` was
-//! changed manually in its row, one that was `Abandoned` is left to expire, and the row of a `Deleted` one is gone.
-//!
-//! Processors end with a problem in three ways. `CutShort`: the run ended before a batch was done, which is no failure.
-//! `LastingFailure`: it ended while a batch kept failing, or the previous run had no time for that batch either. This
-//! fails the run, but the next owner may continue at once. `Failed`: the shard itself has failed.
+//! It has three sources: the reader, the processors that call the handler, and the lease.
 
 use std::sync::Arc;
 
@@ -148,8 +143,7 @@ impl WorkEnd {
             _ => None,
         };
         let unread = || match self.read() {
-            // A run without a single successful read has failed. `unread` is a lasting read failure or stall that was
-            // still being retried when the reader was stopped.
+            // A run without a single successful read has failed.
             Some(Read { end: ReadEnd::Stopped, unread, .. }) => unread.clone(),
             _ => None,
         };

@@ -1,9 +1,8 @@
-//! Decides whether a shard has a *gap*: records that expired before they were read (§gap-is-counted).
+//! Decides whether a shard has a gap (§gap-is-counted).
 //!
-//! The *position* is where reading continues, and the *horizon* is the oldest point that the stream retains. A service
-//! either rejects a position before the horizon, or silently continues at the horizon. So an old position only raises
-//! a suspicion, which the next pages settle. A *probe* reopens the shard before the last record read: if that record
-//! is still there, nothing after it has expired.
+//! A service either rejects a position before the horizon, or silently continues at the horizon. So an old position
+//! only raises a suspicion, which the next pages settle. A *probe* reopens the shard before the last record read: if
+//! that record is still there, nothing after it has expired.
 
 use std::fmt::{self, Display};
 use std::sync::Arc;
@@ -63,7 +62,7 @@ enum Suspicion {
     AtHorizon(Option<Timestamp>),
 }
 
-/// The gap detector of one shard. `stream` knows the retention, and its `now(None)` estimates the service's clock.
+/// The gap detector of one shard.
 pub(crate) struct GapDetector {
     stream: Arc<dyn StreamFacts>,
     suspicion: Suspicion,

@@ -2,13 +2,7 @@
 //!
 //! [`ShardTracker::advance`] is the one place where a reply moves them, whether it was polled or pushed.
 //!
-//! - The *position* is where reading continues, and the *tip* is the position after the shard's newest record.
-//! - The *lag* is how far behind the tip a page ends. Kinesis reports it. DynamoDB Streams does not, so there only
-//!   empty pages suggest the tip, and they never move the position.
-//! - The *horizon* is the oldest point that the stream retains. A *gap* is a stretch that expired unread.
-//! - A *probe* looks for a gap: it opens the shard before an expired position, to see if that record is still there.
-//! - A *dead end* is a reply with neither a next iterator nor child shards. The shard may have ended, or the reply may
-//!   be faulty. A shard is *stalled* if it returns no new records and its lag does not fall.
+//! DynamoDB Streams reports no lag, so there only empty pages suggest the tip, and they never move the position.
 
 mod confirmation;
 pub(crate) mod gap;
@@ -63,7 +57,7 @@ pub(super) enum OpenAt {
     Record(SequenceNumber),
 }
 
-/// The state of one shard. `evidence` says whether its source reports a `Lag`, or only `EmptyPages` suggest the tip.
+/// The state of one shard.
 pub(super) struct ShardTracker {
     facts: Arc<dyn StreamFacts>,
     evidence: TipEvidence,
@@ -230,8 +224,6 @@ impl ShardTracker {
             is_dead_end: continuation == Continuation::Unknown,
             at,
         };
-        // `read_to` is the time up to which the shard is now read, if known. The tip is `NotReached`, `Presumed`
-        // (probably reached) or `Confirmed`, in that order. `confirmation` counts empty pages for `confirm_up_to`.
         let read_to = self.tip.on_reply(observation, Instant::now());
         let tip = self.tip.tip(read_to, self.evidence);
         self.confirmation.on_page(records.is_empty() && has_iterator, at);
@@ -333,8 +325,7 @@ impl ShardTracker {
     /// Prepares to reopen a stalled shard at its position. If that has not helped before and the position has expired,
     /// it is reopened at the horizon.
     pub(super) fn resolve_stall(&mut self, lag: Duration) {
-        // `times` counts the reopenings without progress, including this one. `on_stall` judges expiry by the
-        // position's time, or by `lag` if that is unknown, and refuses if the shard is already opened at the horizon.
+        // `times` counts the reopenings without progress, including this one.
         let times = self.tip.resolve_stall();
         let at_horizon =
             if times > 1 { self.gaps.on_stall(self.position.at(), lag) } else { false };

@@ -108,7 +108,6 @@ impl ReadPosition {
         if let Some(read_to) = read_to {
             self.at = Some(read_to.time);
             if last.is_none() {
-                // The result is somewhat before `read_to.time`, and well before `at`, as records can show up late.
                 self.after_silence = Some(after_silence(read_to.time, at));
             }
         }

@@ -1,7 +1,4 @@
 //! Backs off from owners that have denied this run's claims.
-//!
-//! A *claim* asks a shard's owner for the shard, through its row. The owner grants it by releasing the lease, and
-//! denies it by removing the claim.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,12 +1,5 @@
 //! Decides which shards to acquire or claim and when to scan next, as pure functions of the rows last read.
 //!
-//! A run *acquires* a shard whose lease is free. It *claims* one that another run holds, by asking for it in the
-//! shard's row; the owner then grants the claim and releases the shard, or denies it. A *scan* reads rows of the lease
-//! table, and a *full scan* those of all unfinished shards that this run does not hold. A run is *superseded* once a
-//! later scheduled run (a *tick*) with other code or settings has begun to replace it. Owners *announce* in each row
-//! when they will release it. A `Tally` counts the leases by owner; its `held_or_pending` is this run's shards and its
-//! acquisitions and claims in flight, without those that it is `handing_over` to claimants.
-//!
 //! The rules are under "Sharing" in docs/internals/rules.md, and their constants come from a simulation.
 
 mod denials;
@@ -88,9 +81,9 @@ pub(crate) struct Relay {
 pub(crate) enum Waiting {
     /// A scheduled run: while it can expect a shard in time to use it.
     WhileWorthwhile,
-    /// A service, or the permanent standby: the one idle run that stays in case an owner stops.
+    /// A service, or the permanent standby.
     Always,
-    /// A recovery run, started after a crash: until the leases that it first saw have expired or been renewed.
+    /// A recovery run: until the leases that it first saw have expired or been renewed.
     UntilFirstExpiry,
 }
 

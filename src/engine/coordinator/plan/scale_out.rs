@@ -1,15 +1,10 @@
 //! How a relay grows to several runs while one is strained, and shrinks again (§strain-recruits, §one-run-again).
 //!
-//! In a *relay*, one run reads all shards. Idle runs wait as *standbys*, and one succeeds it when it releases them. A
-//! run is *strained* while it has too little CPU to catch up; the next scheduled run then *claims* (asks for) some of
-//! its shards. Every working run is billed, so the relay shrinks again: released shards go to a working run with CPU to
-//! spare, and only otherwise to a standby.
+//! A relay grows when a tick claims shards from a strained run. Every working run is billed, so it shrinks again:
+//! released shards go to a working run with CPU to spare, and only otherwise to a standby.
 //!
-//! Runs do not talk to each other. They rank themselves by how long each leaves a free shard to the others, in
-//! multiples of a *grace* period: the time that the preferred run needs to acquire it.
-//!
-//! The `Tally` describes this stream. Its `owners` are the other runs that hold or claim shards. Each holds `unclaimed`
-//! leases that nobody has asked for, and would have `after_claims` shards if all claims, its own too, were granted.
+//! Runs do not talk to each other. They rank themselves by how many grace periods each leaves a free shard to the
+//! others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! How the first tick of a changed deployment replaces the function's earlier runs (§new-deployment-takes-over).
 //!
-//! A *tick* is a scheduled run. It *supersedes* the runs of its function that started earlier with other code or
-//! settings. Those may have lost their permissions, so it claims their shards instead of waiting for them to end.
+//! Superseded runs may have lost their permissions, so a tick claims their shards instead of waiting for them to end.
 
 use std::sync::Arc;
 
@@ -44,7 +43,7 @@ impl Tally<'_> {
                     && !situation.denials.is_backing_off(owner, other.unclaimed, now)
             })
             .collect();
-        // The run that ends first needs a successor first. `release.at` is the end that it has announced in its rows.
+        // The run that ends first needs a successor first.
         superseded.sort_by_key(|(_, other)| other.release.map(|release| release.at));
 
         // In a relay one run reads all shards. With a `scale` it may have grown to several, because one had too little

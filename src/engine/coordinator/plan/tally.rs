@@ -1,14 +1,7 @@
 //! Counts a stream's leases from its rows, and chooses from them the shards to acquire and to claim.
 //!
-//! A run *acquires* a free lease, and *claims* a live one by asking its owner for it. Owners *announce* in each row
-//! when they will release it. One that does not is *foreign*, another kind of consumer, and ignores claims.
-//!
-//! *Balanced* runs each read an equal *share* of the shards. In a *relay* one run reads them all, and idle runs wait as
-//! *standbys* to succeed it. In both modes a free shard is first left to the run that should get it. After a *grace*
-//! period any run acquires it as a *leftover*, so that no shard starves.
-//!
-//! A shard's *eligibility* is `Ready` if this run may both acquire and claim it. It *backs off* until its retry if a
-//! run has failed on it. It is *excluded* if its row is invalid or deleted, or this run is caught up or out of time.
+//! A free shard is first left to the run that should get it. After a grace period any run acquires it as a *leftover*,
+//! so that no shard starves.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +30,7 @@ pub(super) struct OtherOwner<'a> {
     pub(super) claimable: Vec<&'a Arc<str>>,
     /// Whether it holds a lease, or this run is handing one over to it.
     pub(super) is_working: bool,
-    /// The loads that it has stored in its rows: its CPU use, and whether that keeps it from catching up.
+    /// The loads that it has stored in its rows.
     own_loads: Vec<&'a OwnerLoad>,
     /// The CPU use of previous owners, whose loads are still in the rows that it has acquired and not yet renewed.
     predecessors: BTreeMap<&'a OwnerId, u64>,
@@ -447,7 +440,7 @@ impl<'a> Tally<'a> {
 
         let mut leases = self.live_leases.iter();
         match situation.waiting {
-            // This is a service, or the one standby that stays in case an owner stops.
+            // This is a service, or the permanent standby.
             Waiting::Always => true,
             // This run was started after an owner crashed, to acquire its leases as they expire. `first_expiry` is the
             // first expiry that it saw of any other run's lease on the shard. A later one shows an owner that is alive.

@@ -1,8 +1,4 @@
 //! The warning for a stream that stays scaled out or reaches the limit on runs: more memory buys the same CPU.
-//!
-//! A stream is *scaled out* while several runs read it because one has too little CPU. Each run stores its *load*, its
-//! CPU use, in its rows. It is *strained* while it uses most of its quota and does not catch up. Only then does its
-//! load have a `needed_percent`: the share of the quota that it would need to keep up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

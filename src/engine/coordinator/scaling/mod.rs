@@ -1,8 +1,6 @@
 //! Keeps what scaling out depends on: whether this run is strained, and what its streams know of other runs.
 //!
-//! Normally one run reads all shards. It is *strained* while it uses most of its CPU quota and does not catch up. Its
-//! lease renewals store that in the rows, with its CPU use (its *load*), and later runs then ask for some of its
-//! shards.
+//! A strained run's renewals store its load in the rows, and later runs then claim some of its shards.
 
 mod advice;
 mod strain;

@@ -1,5 +1,5 @@
 //! Judges whether a run is strained: it uses most of its CPU quota, and would not catch up within a run
-//! (§strain-recruits). A shard's *lag* is the age of the position up to which its records are done. Pure.
+//! (§strain-recruits). Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,4 @@
 //! Keeps and logs a run's part in a change of deployment (§new-deployment-takes-over).
-//!
-//! A scheduled run *supersedes* the runs of its function that started earlier with other code or settings, and *claims*
-//! their shards: it asks for them through their rows. A *plan* lists the shards to claim, each with its holder.
 
 use super::plan::{Plan, Succession};
 use crate::engine::context::Context;

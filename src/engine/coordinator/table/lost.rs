@@ -1,6 +1,4 @@
-//! The expired shards that could have held records which this reader wanted (§gap-is-wanted).
-//!
-//! Such a shard is *lost*, and the records that expired unread are a *gap*.
+//! The *lost* shards: expired ones that could have held records which this reader wanted (§gap-is-wanted).
 
 use std::sync::Arc;
 
@@ -28,7 +26,7 @@ impl ShardTable {
         // stream's retention may have been raised afterwards and would hide that, so the shortest possible one is used.
         let retention =
             if row.done_to().is_some() { Some(MIN_RETENTION) } else { stream.retention() };
-        // An unknown time or retention counts as a loss. `now(None)` is the service's clock, with no newer reading.
+        // An unknown time or retention counts as a loss.
         from.may_have_expired(retention, stream.now(None)).then_some(from)
     }
 

@@ -1,10 +1,7 @@
 //! A run's view of all shards of a stream: their lineage, their rows as last seen, and its own state for each.
 //!
-//! A *listing* is the stream's list of shards, and a *scan* a read of their rows in the lease table. A *dangling*
-//! parent is one that a shard names but listings lack, usually because it has expired; its row still decides whether
-//! and where its children start. A shard is *done* if it is finished, or has been read to the end time of a *bounded
-//! read*. An operator may *reset* a shard to an earlier position, which reopens it if it was done. The *lineage* has
-//! the listed shards with their parents and children, and remembers missing ones that may still exist.
+//! A dangling parent's row still decides whether and where its children start. A shard is *done* if it is finished, or
+//! has been read to the end time of a bounded read. A reset reopens it.
 
 mod lost;
 mod problems;
@@ -233,7 +230,7 @@ impl ShardTable {
         if self.is_done(shard) {
             self.state_mut(shard).acquire_failure.clear();
         }
-        // `unread` is the metric of shards that need a reader and have none. A live lease shows that there is one.
+        // A live lease shows that the shard has a reader.
         if is_live || self.is_done(shard) {
             context.counters.unread.remove(shard);
         }
@@ -369,7 +366,6 @@ impl ShardTable {
     /// The shards to plan for, as of the last refresh: the readable ones that may be started, and this run's.
     pub(super) fn candidates(&self) -> Vec<Candidate<'_>> {
         let candidate = |shard| {
-            // Counts the work per shard, for tests.
             visit();
             let state = self.states.get::<Arc<str>>(shard)?;
             let must_not_start =
@@ -403,8 +399,8 @@ impl ShardTable {
         self.lineage.parents(shard).filter_map(|parent| self.row(parent)).any(Row::is_finished)
     }
 
-    /// The partition keys whose records go to the on-failure destination, for a shard with this row. A new shard
-    /// inherits its parents', because a key's records continue in it.
+    /// The parked keys of a shard with this row. A new shard inherits its parents', because a key's records continue in
+    /// it.
     pub(super) fn parked(&self, shard: &str, row: &Row) -> BTreeSet<String> {
         let mut rows = vec![row];
         if row.inherits_parked() {

@@ -1,7 +1,4 @@
 //! The warnings and errors that follow from the shard table.
-//!
-//! A *dangling* parent is one that a shard names but the stream's listings lack. Its row decides whether and where its
-//! children start. A shard is *readable* if it is listed and unfinished, and its parents are finished or have expired.
 
 use std::sync::Arc;
 

@@ -29,7 +29,7 @@ impl ShardTable {
         };
 
         // A shard may be without a reader until the next scheduled run. That starts within two ticks of a schedule of
-        // every minute, or within `run.relay`, the time for which an idle run waits to succeed the working one.
+        // every minute, or within `run.relay`.
         let tolerated = TWO_TICKS.max(run.relay.unwrap_or_default());
         let is_overdue = |shard: &str| {
             // A child could not be read before its parents ended.

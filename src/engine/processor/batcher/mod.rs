@@ -1,8 +1,6 @@
 //! Groups a lane's records into batches.
 //!
-//! A *lane* is one of a shard's concurrent queues. It receives its *part* of each page, and holds memory for it. Every
-//! lane gets each KPL *aggregate* whole, and picks out its own user records. A *broken* one cannot be unpacked.
-//! An *item* is one record with a `Mark`, which holds its index in the shard and whether it ends its Kinesis record.
+//! Every lane gets each aggregate whole, and picks out its own user records.
 //!
 //! A batch is first filled with records that were already read. Without a batching window it is then dispatched, unless
 //! the shard is behind and its next page is being fetched. In that case it waits briefly for that page. It never waits
@@ -96,7 +94,7 @@ impl AgeLimit {
     }
 }
 
-/// The unexamined entries of a received page. An entry is one `Item`, a run of `Plain` records, or an `Aggregate`.
+/// The unexamined entries of a received page.
 #[derive(Debug)]
 struct Part {
     read_at: Instant,
@@ -139,7 +137,7 @@ enum Wait {
 
 impl Batcher {
     /// Creates a batcher for `lane`. Its size and batching window correspond to the event source mapping's `BatchSize`
-    /// and `MaximumBatchingWindowInSeconds`. `context.read` holds the subscription's settings.
+    /// and `MaximumBatchingWindowInSeconds`.
     pub(crate) fn new(lane: Lane, context: &Context) -> Self {
         Self {
             lane,
@@ -318,8 +316,8 @@ impl Batcher {
         skipped
     }
 
-    /// Returns whether the filter drops `record`. Dropped records count as done (§filtered-is-done). `Unreadable` means
-    /// that no pattern matched, and one needed a JSON payload. All shards share the `counters`, and so one warning.
+    /// Returns whether the filter drops `record`. Dropped records count as done (§filtered-is-done). All shards share
+    /// the `counters`, and so one warning.
     fn filter_out(&self, record: &Record) -> bool {
         let Some(filter) = &self.filter else { return false };
         let verdict = filter.verdict(record);

@@ -1,7 +1,4 @@
 //! Cuts a batch into transactions, and has their writes committed (§exactly-once).
-//!
-//! A *part* is the records of one call, and so of one transaction. A [`Cancellation`] says why DynamoDB refused it.
-//! A failure of kind `TooMany` means that the part was certainly too large. An `Excess` says in which way.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -107,7 +104,7 @@ impl Committer {
     }
 
     /// Logs that batches are split, once for this shard. A repeated item also gets one warning for all shards, which
-    /// share the `counters`. `type_only` drops any text of the error that could quote a payload.
+    /// share the `counters`.
     fn log_split(&mut self, rules: &Rules, failure: &BatchFailure, records: usize, excess: Excess) {
         if excess == Excess::RepeatedItem
             && !rules.counters.warned_of_repeated_item.swap(true, Ordering::Relaxed)
@@ -176,8 +173,7 @@ impl Committer {
     }
 }
 
-/// How a failed part was too much for one call or transaction, or `None` if fewer records would not help. `Oversized`
-/// means that the call ran out of time, memory or reply size. `Unmeasured` means that it is unknown by how much.
+/// How a failed part was too much for one call or transaction, or `None` if fewer records would not help.
 pub(super) fn excess_of(
     failure: &BatchFailure,
     cancellation: Option<&Cancellation>,

@@ -1,8 +1,6 @@
 //! What the retry loop needs from the origin of a batch, which is a held shard or the tool's redrive.
 //!
-//! A `Work` is a batch, and its *part* the leading records that the next handler call gets. `Attempts` count a part's
-//! failed calls towards *giving it up*, which means that it is handled no more. A throttled call, or one that finds a
-//! dependency unavailable, is *rejected* and no attempt. An `Err(End)` ends the *delivery*, which is the batch's loop.
+//! An `Err(End)` ends the *delivery*, which is the batch's loop.
 
 use std::time::Duration;
 

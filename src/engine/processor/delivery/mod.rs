@@ -1,13 +1,7 @@
 //! The retry loop of one batch: calls the handler until every record is done or given up.
 //!
-//! It decides what follows each call: a commit, a smaller batch, a retry or giving up. Everything that depends on
-//! where the records come from is left to a [`Host`]. One host is a lane, which is one of a held shard's concurrent
-//! queues. The other is the tool's redrive. A host's error ends the delivery, as when the lease is lost.
-//!
-//! - [`Work`] is a batch, and its *part* the leading records that the next call gets. `cut` shortens the part.
-//! - An *attempt* is a failed call that counts towards giving its records up. A *free retry* counts none.
-//! - An [`Excess`] is a failure that fewer records may avoid, such as too many actions for one transaction.
-//! - A call has *lost a race* if its transaction failed a condition because another writer changed the item.
+//! It decides what follows each call: a commit, a smaller batch, a retry or giving up. Everything that depends on where
+//! the records come from is left to a [`Host`]. A host's error ends the delivery, as when the lease is lost.
 
 mod commit;
 mod host;
@@ -123,7 +117,7 @@ impl Delivery {
     }
 
     /// Makes one call for the current part, and acts on its result. `done` counts the leading records that it finished.
-    /// A `broken` part is a KPL aggregate that cannot be unpacked, and fails without reaching the handler.
+    /// A `broken` part fails without reaching the handler.
     async fn call_once<H: Host>(
         &mut self,
         host: &mut H,

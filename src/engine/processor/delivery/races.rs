@@ -2,8 +2,6 @@
 //!
 //! The error does not tell a stale read from a condition that can never hold. Writes that have not changed show the
 //! latter. Those that have may only contain the current time, so the free retries are limited by an [`Allowance`].
-//!
-//! A *part* is the records of one call. A *turn* keeps this process's other transactions away from its DynamoDB items.
 
 use std::mem::take;
 use std::time::Duration;
@@ -25,7 +23,7 @@ pub(crate) struct LostRace {
     pub(crate) call: Duration,
 }
 
-/// The failed conditions of a batch's next records. A *free retry* counts no attempt towards giving them up.
+/// The failed conditions of a batch's next records.
 #[derive(Debug, Default)]
 pub(crate) struct Races {
     /// The latest failure since the batch made progress.

@@ -1,9 +1,4 @@
 //! Follows a failed call with a retry or by giving up, as the failure policy says.
-//!
-//! An *attempt* is a failure that counts towards giving the records up. A *rejection* is none: the call was throttled,
-//! or a dependency was unavailable. The *part* is the leading records of a [`Work`] that the next call gets, and `cut`
-//! shortens it. In a `FailedCall`, the first `done` records succeeded, the next `failure.attempted` were handled
-//! together, and `failure.records` of those are at fault. `before` is their attempts without this call.
 
 use std::time::Duration;
 
@@ -91,8 +86,7 @@ impl Delivery {
             // `finish` undoes what crash recovery did for this call, which may restore a longer part and its attempts.
             (work.attempts().unwrap_or(before), Remedy::Again(work.records().len()))
         } else {
-            // Valid records must not be given up together because they were too many, as an `excess` suggests. `failed`
-            // returns the new attempts, and either how many leading records to retry or why to give them up.
+            // Valid records must not be given up together because they were too many, as an `excess` suggests.
             let policy = self.rules.policy.bisecting_if(excess.is_some());
             let (attempts, remedy) = policy.failed(failure.kind, before, failure.attempted);
             hints = host.finish(work, call, CallEnd::Incomplete(attempts)).await;
@@ -168,8 +162,7 @@ impl Delivery {
     }
 
     /// Describes a failed call. A rejection blames the table if it cancelled the commit, or else the handler. Any other
-    /// failure blames the records. `type_only` drops text that could quote a payload, and `about` lets problems that
-    /// differ only in the batch's sequence numbers count as the same.
+    /// failure blames the records.
     fn problem(
         &self,
         FailedCall { batch, done, failure, cancellation, .. }: &FailedCall<'_>,

@@ -1,4 +1,4 @@
-//! Learns how many of a shard's records fit in one transaction. Pure. A *part* is the records of one handler call.
+//! Learns how many of a shard's records fit in one transaction. Pure.
 //!
 //! There is no limit until a part of a batch has been too much. Two limits are learnt separately, and the lower one
 //! applies. A reply with too many actions says by how much it is too large, so that limit is an [`Estimate`]. Other

@@ -1,7 +1,6 @@
 //! Tracks progress through a batch, and which part of it to handle next.
 //!
-//! The *current part* starts at the first record that is not done, and is what the next call gets. An *offset* counts
-//! within the batch. An *item* is a record, its *index* is its number in the shard, and its `Mark` holds that index.
+//! An *offset* counts within the batch, and an item's *index* within the shard.
 
 use super::races::Races;
 use crate::destination::FunctionReply;

@@ -1,8 +1,7 @@
 //! Splits a shard into lanes that run concurrently, each handling one batch at a time (§in-order).
 //!
 //! All records of a partition key use the same lane, so they stay in order. The shard's reader sends each lane its
-//! *part* of a page, and its own [status](ReaderStatus). An *item* is a plain record, or one of the user records that a
-//! KPL *aggregate* holds. Its `Mark` has its index in the shard, and is `last` if it ends its Kinesis record.
+//! portion of a page, and its own [status](ReaderStatus).
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroUsize;
@@ -134,7 +133,7 @@ impl Entry {
     }
 
     /// Takes the next item of a multi-item entry, to be handled. Returns `None` if none is left, and for
-    /// [`Entry::Item`], which the caller takes by value. `users.len()` counts the user records that are left.
+    /// [`Entry::Item`], which the caller takes by value.
     pub(crate) fn next(&mut self) -> Option<Item> {
         match self {
             Self::Plain { index, records } => {
@@ -367,7 +366,7 @@ fn divide_page(
         }
     }
 
-    // The reservation includes the handler's needs too, so it is divided in proportion. `split` moves bytes out of it.
+    // The reservation includes the handler's needs too, so it is divided in proportion.
     let all = shared + parts.iter().map(|(_, size)| size).sum::<usize>();
     let bytes = memory.bytes();
     let mut part_of = |size| memory.split(bytes.saturating_mul(size) / all.max(1));

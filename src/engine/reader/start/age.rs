@@ -1,9 +1,7 @@
 //! The age of a shard's stored position, which decides whether a gap is suspected when the shard is opened. Pure.
 //!
-//! A *gap* is records that expired unread. It is suspected if the position is before the *horizon*, which is now less
-//! the retention. A *probe* then drops the stored iterator and reopens the shard before that position, to see if its
-//! record is still there. A *young* shard was created after the horizon, and so has lost nothing. A *bounded read* ends
-//! at `until`. `opened_at` is when any consumer first opened the stream.
+//! A gap is suspected if the position is before the horizon. A probe then drops the stored iterator and reopens the
+//! shard before that position, to see if its record is still there.
 
 use super::StartTerms;
 use crate::engine::gap::WantedFrom;
@@ -20,9 +18,7 @@ pub(super) fn expired_position(
     resume: &Resume,
     terms: &StartTerms,
 ) -> Option<Timestamp> {
-    // `passed_at` is when the checkpointed record arrived, and no record follows that one up to `empty_at`.
     let read_to = row.passed_at().max(resume.empty_at);
-    // `waits_since` is when the first unhandled record arrived or, until one has been read, when the shard was started.
     let position = read_to.or(resume.waits_since)?;
     // Nothing before the waiting record is left to handle, so `done_at` may be after the horizon. The last line still
     // tests `position`, because reading resumes there, and the service may reject it once it has expired.

@@ -1,11 +1,4 @@
 //! Chooses where to start reading a shard (§checkpoint-wins, §children-inherit).
-//!
-//! Beside its checkpoint, a row has *progress*: the finished part of an aggregate (`partial`), and a `resume` point.
-//! That has an iterator, the time up to which no record follows the checkpoint (`empty_at`), when the service reported
-//! that (`told_at`), and since when the next record has waited (`waits_since`). The row's `passed_at()` is when the
-//! checkpointed record arrived, if known. Its `since` is the time from which the shard was started, and its `start_at`
-//! one to which an operator has reset it; in both, the epoch stands for the oldest record. A *gap* is records that
-//! expired unread. A *bounded read* ends at the arrival time `until`.
 
 mod age;
 
@@ -46,7 +39,6 @@ pub(crate) struct StartTerms {
     pub(crate) lost_parent: Option<WantedFrom>,
     /// Now, by the service's clock.
     pub(crate) now: Timestamp,
-    /// How the service behaves: Kinesis and DynamoDB Streams differ.
     pub(crate) profile: SourceProfile,
 }
 
@@ -196,7 +188,6 @@ fn may_have_lost_row(past_retention: Option<Timestamp>, terms: &StartTerms) -> b
 }
 
 /// The checkpoint; or else the time of a reset, the start that the shard inherits, or the subscription's start.
-/// `inherited` is `Nothing` if no ancestor has a position, and `Since` if they skipped the records before a time.
 fn stored_or_initial(row: &Row, inherited: Inherited, terms: &StartTerms) -> StartPosition {
     if let Some(Checkpoint::At(sequence)) = &row.checkpoint {
         return StartPosition::after(sequence);
@@ -235,8 +226,6 @@ fn apply_resume_point(position: &mut StartPosition, row: &Row, resume: Resume, t
 
     // Ignore a future time: records may still arrive before it.
     let empty_at = resume.empty_at.filter(|at| !is_ahead(*at, terms.now));
-    // `after_silence` gives the earlier of a minute before `empty_at`, because arrival times step back, and an hour
-    // before `told_at`, because a record can become readable that late.
     let reopen_at = empty_at.map(|at| after_silence(at, resume.told_at.unwrap_or(at)));
     let is_further = |time: &Timestamp| match &position.start {
         Start::TrimHorizon => true,

@@ -1,13 +1,9 @@
 //! Tracks a shard's checkpoint, and the progress stored with it.
 //!
-//! An *item* is a plain record, or one user record of an aggregate. Items are indexed in shard order, and may complete
-//! in any order; the *watermark* advances over the contiguous prefix of completed items. The checkpoint can name only a
-//! whole record, so `partial` counts the finished user records of the aggregate after it.
+//! Items may complete in any order. The checkpoint can name only a whole record, so `partial` counts the finished user
+//! records of the aggregate after it.
 //!
-//! The *resume point* spares the next run the empty pages after the checkpoint. It has an iterator, the time up to
-//! which the shard is empty (`empty_at`), and when that was observed (`told_at`). A *bounded read* ends at an arrival
-//! time, and *excludes* later records: they get no index, and the checkpoint stays before the first, for a later run. A
-//! partition key is *parked* once a record of it was given up; its later records are given up too, to keep the order.
+//! Records that a bounded read excludes get no index, and the checkpoint stays before the first, for a later run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -58,8 +54,8 @@ pub(crate) struct Watermark {
     /// The index of the first item after a record that a bounded read excluded. The checkpoint stays before that
     /// record, even if later items are done.
     after_excluded: Option<u64>,
-    /// The completed ranges above `next_index`, by their start. When keys alternate between lanes (the
-    /// shard's concurrent queues), each user record of a large aggregate is a range of its own.
+    /// The completed ranges above `next_index`, by their start. When keys alternate between lanes, each user record of
+    /// a large aggregate is a range of its own.
     done_ranges: BTreeMap<u64, DoneRange>,
     /// The records that the watermark can advance to at the end of a range, by item index: a complete record under its
     /// last item, a partial one under its lowest noted item.

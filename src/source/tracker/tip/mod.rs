@@ -1,7 +1,7 @@
 //! Judges from a shard's replies how far it is read, and whether it has stalled or ended (§distrust-one-reply). Pure.
 //!
-//! The *tip* is the position after a shard's newest record, and the *lag* is how far behind it a reply ends. A *dead
-//! end* is a reply with neither a next iterator nor child shards. A *silence* is a series of empty pages.
+//! A *dead end* is a reply with neither a next iterator nor child shards. The shard may have ended, or the reply may be
+//! faulty.
 //!
 //! Records are facts. A reply without records only *claims* a lag or an end, and a faulty service makes such claims in
 //! the middle of a backlog too. A wrong conclusion would be stored and skip records for good, so each needs evidence
