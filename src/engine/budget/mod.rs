@@ -5,14 +5,15 @@
 //!
 //! A page of a shard whose handler is stuck stays in memory for minutes. Three rules keep the other shards going:
 //!
-//! - A shard may hold only a part of what is *free*, so each stuck shard takes less than the one before. This is the
-//!   dynamic threshold of A. K. Choudhury and E. L. Hahne, "Dynamic Queue Length Thresholds for Shared-Memory Packet
-//!   Switches", 1998.
+//! - A shard's allotment is a fraction of what is *free*, so each stuck shard takes less than the one before. This is
+//!   the dynamic threshold of A. K. Choudhury and E. L. Hahne, "Dynamic Queue Length Thresholds for Shared-Memory
+//!   Packet Switches", 1998.
 //! - A shard that holds nothing may take all that is free for a single record.
 //! - A reserve is divided among the shards that hold nothing, so small records can always be read.
 //!
-//! A shard exceeds its part in two cases. A record that begins within it may end beyond it, because discarding bytes
-//! costs as much as keeping them. And while half of the memory is free, a shard with lanes reads on past a slow one.
+//! A shard exceeds its allotment in two cases. A record that begins within it may end beyond it, because discarding
+//! bytes costs as much as keeping them. And while half of the memory is free, a shard with lanes reads on past a slow
+//! one.
 //!
 //! A shard whose next record is larger than all that waits in a queue. While one waits, no shard reads ahead. The
 //! oldest waiter has priority in alternate turns: memory then adds up for it, and if stuck shards hold what it needs,
@@ -39,7 +40,7 @@ use crate::util::sync::lock;
 use crate::util::visits::visit;
 
 /// A shard may hold one in this many of the free bytes: 16 stuck shards leave a seventh to the next one.
-const PART: usize = 8;
+const ALLOTMENT: usize = 8;
 
 /// One in this many bytes of the budget is the reserve for shards that hold nothing.
 const RESERVE: usize = 8;
@@ -57,7 +58,7 @@ pub(crate) struct Budget {
 #[derive(Debug, Default)]
 struct State {
     used: usize,
-    /// The bytes that the receive buffers of enhanced fan-out subscriptions take. They are not part of `used`.
+    /// The bytes that the receive buffers of enhanced fan-out subscriptions take. They are not counted in `used`.
     buffers: usize,
     /// The number of shards that are being read.
     shares: usize,
@@ -158,7 +159,7 @@ impl Budget {
         self.for_pages(state) - self.for_pages(state) / RESERVE
     }
 
-    /// The part of the pool that nothing but this page has reserved.
+    /// The bytes of the pool that nothing but this page has reserved.
     fn free(&self, state: &State, page: RoomRequest) -> usize {
         self.pool(state).saturating_sub(state.used - page.reserved)
     }
@@ -170,7 +171,7 @@ impl Budget {
             // No shard reads ahead while another has nothing to work on.
             Some(_) if page.held > 0 => 0,
             // The free memory must add up for the oldest waiter.
-            Some(waiter) if waiter.has_priority => self.part_of_reserve(state, page),
+            Some(waiter) if waiter.has_priority => self.allotment_of_reserve(state, page),
             _ => self.room_without_waiters(state, page),
         }
     }
@@ -180,28 +181,28 @@ impl Budget {
         visit();
         let used_by_others = state.used - page.reserved;
         let free = self.free(state, page);
-        let part = free / PART;
+        let allotment = free / ALLOTMENT;
 
-        // A shard that reads ahead gets the rest of its part. With lanes it gets more while half of the pool is free,
-        // so that a slow lane does not stop the others.
+        // A shard that reads ahead gets the rest of its allotment. With lanes it gets more while half of the pool is
+        // free, so that a slow lane does not stop the others.
         if page.held > 0 {
             let surplus = free.saturating_sub(self.pool(state) / 2);
-            let for_lanes = if page.has_lanes { surplus.min(part) } else { 0 };
-            return part.saturating_sub(page.held).max(for_lanes);
+            let for_lanes = if page.has_lanes { surplus.min(allotment) } else { 0 };
+            return allotment.saturating_sub(page.held).max(for_lanes);
         }
         match page.room_for {
             // No record is too large for ever: it gets through once the others hold no more than the reserve's size.
             RoomFor::OneRecord if used_by_others <= self.for_pages(state) / RESERVE => usize::MAX,
-            RoomFor::OneRecord => free.max(self.part_of_reserve(state, page)),
-            RoomFor::Page => part.max(self.part_of_reserve(state, page)),
+            RoomFor::OneRecord => free.max(self.allotment_of_reserve(state, page)),
+            RoomFor::Page => allotment.max(self.allotment_of_reserve(state, page)),
         }
     }
 
-    /// One shard's part of the reserve, as far as that much is unused.
-    fn part_of_reserve(&self, state: &State, page: RoomRequest) -> usize {
+    /// One shard's allotment of the reserve, as far as that much is unused.
+    fn allotment_of_reserve(&self, state: &State, page: RoomRequest) -> usize {
         let total = self.for_pages(state);
-        let part = total / RESERVE / state.shares.max(FEWEST_SHARES);
-        part.min(total.saturating_sub(state.used - page.reserved))
+        let allotment = total / RESERVE / state.shares.max(FEWEST_SHARES);
+        allotment.min(total.saturating_sub(state.used - page.reserved))
     }
 
     /// The waiter that can be served now: the oldest, or else the one that needs least.

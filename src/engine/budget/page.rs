@@ -11,7 +11,7 @@ use crate::util::sync::lock;
 #[derive(Debug)]
 pub(crate) struct PageAllowance {
     cost: PageCost,
-    /// The size of `reservation` within the shard's part, so that most records need no lock.
+    /// The size of `reservation` within the shard's allotment, so that most records need no lock.
     reserved: AtomicUsize,
     /// `None` once it is taken.
     reservation: Mutex<Option<Reservation>>,

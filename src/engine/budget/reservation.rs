@@ -76,10 +76,10 @@ impl Reservation {
         let budget = &holder.budget;
         let mut state = holder.budget.state();
 
-        // Any record but the first must begin within the shard's part, so at most one ends beyond it.
+        // Any record but the first must begin within the shard's allotment, so at most one ends beyond it.
         let request = holder.request(self.bytes, RoomFor::Page);
-        let part = budget.room(&state, request);
-        if before.is_some_and(|before| before >= part) {
+        let allotment = budget.room(&state, request);
+        if before.is_some_and(|before| before >= allotment) {
             return None;
         }
 
@@ -94,7 +94,7 @@ impl Reservation {
         // A little more than is needed, so that the budget's lock is not taken for each record.
         let generous = after.saturating_add(after / 8).min(room);
         self.resize(&mut state, generous.max(after).max(self.bytes));
-        Some(self.bytes.min(part))
+        Some(self.bytes.min(allotment))
     }
 
     fn room_in(&self, state: &State, room_for: RoomFor) -> usize {

@@ -141,7 +141,7 @@ impl Share {
 }
 
 impl Drop for Share {
-    /// The other shards' parts of the reserve grow.
+    /// The other shards' allotments of the reserve grow.
     fn drop(&mut self) {
         let mut state = self.holder.budget.state();
         state.shares -= 1;

@@ -89,7 +89,7 @@ async fn a_page_has_no_more_records_than_there_is_room_for() {
     assert_eq!((records, budget.used()), (5, 5 * MIB), "7 MiB hold five as base64");
     let ahead = page(&share, MIB).unwrap();
     assert_eq!(ahead.0, 1);
-    assert!(page(&share, MIB).is_none(), "that is its part");
+    assert!(page(&share, MIB).is_none(), "that is its allotment");
     let mut waiting = Box::pin(room(&share));
     assert!((&mut waiting).now_or_never().is_none());
     drop((held, ahead));
@@ -103,7 +103,11 @@ async fn a_page_that_is_larger_than_expected_is_truncated() {
     let budget = Budget::new(16 * MIB);
     let mut share = share(&budget, 200);
     let (first, held) = fetch(&share, room(&share).await, &[480_000; 16]);
-    assert_eq!((first.records, first.overflow), (4, Some(480_000)), "one ends beyond the part");
+    assert_eq!(
+        (first.records, first.overflow),
+        (4, Some(480_000)),
+        "one ends beyond the allotment"
+    );
     share.record_page(first);
     drop(held);
     let (second, _held) = fetch(&share, room(&share).await, &[480_000; 12]);
@@ -112,7 +116,7 @@ async fn a_page_that_is_larger_than_expected_is_truncated() {
 
 /// §read-ahead-in-bounds
 #[seeded::test]
-async fn only_one_record_ends_beyond_the_part_and_only_in_free_memory() {
+async fn only_one_record_ends_beyond_the_allotment_and_only_in_free_memory() {
     let budget = Budget::new(64 * MIB);
     let share = share(&budget, KIB);
     let (_, allowance) = share.grow_to_page(room(&share).await, &cost());

@@ -28,7 +28,7 @@ pub(super) struct CallPermit {
     undo: Option<Undo>,
     /// `None` for an aggregate that cannot be unpacked, which gets no call.
     slot: Option<CallSlot>,
-    /// A place within the limit on concurrent calls to the handler's target, such as a Lambda function.
+    /// The call's turn at the handler's target.
     pub(super) turn: Option<CallTurn>,
     /// Set if the last call lost a race.
     pub(super) item_turn: Option<ItemTurn>,

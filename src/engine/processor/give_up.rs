@@ -33,7 +33,7 @@ use crate::util::panics::catch_panic;
 /// The most parked keys of a shard. A row holds 400 KB.
 const MAX_PARKED: usize = 100;
 
-/// The parts of a lane that take part in giving records up.
+/// The components of a lane that give records up.
 pub(super) struct GiveUp<'a> {
     pub(super) lane: &'a HeldLane,
     pub(super) attempts: &'a mut AttemptLog,
@@ -122,7 +122,8 @@ impl GiveUp<'_> {
             let done = put.as_ref().map_or_else(|error| error.done().min(all), |()| all);
             if done > 0 {
                 let written = &failed.records[..done];
-                // Keys are parked only now. Otherwise a successor would take these records for later ones of their keys.
+                // Keys are parked only now. Otherwise a successor would take these records for later ones of their
+                // keys.
                 self.retry_blocked(work, |this| this.pass(work, written, keys(written))).await?;
                 self.report_given_up(&failed, problem, written);
                 work.mark_done(written.len());

@@ -2,7 +2,7 @@
 //!
 //! [`lanes`] divides a shard's records by key, [`batcher`] cuts a lane into batches, and [`dispatcher`] starts them as
 //! far as the lane's [`lead`] allows. [`delivery`] is the retry loop
-//! of one batch, which a redrive uses too. [`host`] connects it to the lane's parts: [`caller`] makes the calls,
+//! of one batch, which a redrive uses too. [`host`] connects it to the lane's components: [`caller`] makes the calls,
 //! [`attempts`] records them, [`blockage`] reports lasting failures, and [`give_up`] writes to the destination.
 
 mod attempts;

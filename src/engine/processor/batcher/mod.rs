@@ -25,8 +25,8 @@ use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
 use super::item::{Disposition, Item, Items};
-use super::lanes::{Entry, Lane, PagePart, ReaderStatus};
-use crate::engine::budget::memory::{BatchMemory, PartMemory};
+use super::lanes::{Entry, Lane, PagePortion, ReaderStatus};
+use crate::engine::budget::memory::{BatchMemory, PortionMemory};
 use crate::engine::context::Context;
 use crate::engine::renewal::watermark::Mark;
 use crate::engine::timing::BATCH_LINGER;
@@ -44,7 +44,7 @@ const MAX_FOREIGN_ITEMS: usize = 1_000;
 /// One lane's pending records, in order.
 pub(crate) struct Batcher {
     lane: Lane,
-    parts: VecDeque<Part>,
+    portions: VecDeque<Portion>,
     /// The index after the last item that was received.
     received_to: u64,
     /// The batch being built. It holds either `Good` records, or one `Broken` aggregate, which is always alone.
@@ -96,10 +96,10 @@ impl AgeLimit {
 
 /// The unexamined entries of a received page.
 #[derive(Debug)]
-struct Part {
+struct Portion {
     read_at: Instant,
     entries: VecDeque<Entry>,
-    memory: Arc<PartMemory>,
+    memory: Arc<PortionMemory>,
 }
 
 /// A batch's size, measured as an event source mapping's payload.
@@ -141,7 +141,7 @@ impl Batcher {
     pub(crate) fn new(lane: Lane, context: &Context) -> Self {
         Self {
             lane,
-            parts: VecDeque::new(),
+            portions: VecDeque::new(),
             received_to: 0,
             batch: Items::default(),
             payload: PayloadSize::default(),
@@ -203,7 +203,7 @@ impl Batcher {
                 break;
             }
             // `fill` stops early so that other tasks can run.
-            if !self.parts.is_empty() {
+            if !self.portions.is_empty() {
                 continue;
             }
 
@@ -235,14 +235,15 @@ impl Batcher {
                     }
                 },
             };
-            let Some(PagePart { entries, read_at, behind_ms, memory, is_whole, .. }) = page else {
+            let Some(PagePortion { entries, read_at, behind_ms, memory, is_whole, .. }) = page
+            else {
                 break;
             };
             self.behind_ms = behind_ms;
             self.received_to = entries.last().map_or(self.received_to, Entry::end_index);
             // A page that went whole to this lane makes all its records this lane's, whatever their keys.
             self.lane.is_whole = is_whole;
-            self.parts.push_back(Part { read_at, entries: entries.into(), memory });
+            self.portions.push_back(Portion { read_at, entries: entries.into(), memory });
         }
         let batch = self.take_batch();
         (batch.len() > 0).then_some(Ready::Batch(batch))
@@ -340,12 +341,12 @@ impl Batcher {
 
     /// The common fast path: moves as many records as fit, when none needs a filter or lane check. Returns whether it
     /// applied. The batch must not be complete. `lanes()` is 1 if the whole page is this lane's, and `index` is that
-    /// of the entry's next record. The batch keeps the whole part's memory reserved.
+    /// of the entry's next record. The batch keeps the whole portion's memory reserved.
     fn move_plain_records(&mut self) -> bool {
         let (None, 1) = (&self.filter, self.lane.lanes()) else { return false };
-        let Some(part) = self.parts.front_mut() else { return false };
+        let Some(portion) = self.portions.front_mut() else { return false };
         let (Some(Entry::Plain { index, records }), Items::Good { marks, records: taken }) =
-            (part.entries.front_mut(), &mut self.batch)
+            (portion.entries.front_mut(), &mut self.batch)
         else {
             return false;
         };
@@ -362,27 +363,27 @@ impl Batcher {
         let mark = |index| Mark { index, last: true };
         marks.extend((first..*index).map(mark));
         taken.extend(records.by_ref().take(count));
-        self.age.get_or_insert_with(|| BatchAge::starting_now(part.read_at));
-        self.memory.hold(&part.memory);
+        self.age.get_or_insert_with(|| BatchAge::starting_now(portion.read_at));
+        self.memory.hold(&portion.memory);
         if records.len() == 0 {
-            part.entries.pop_front();
+            portion.entries.pop_front();
             self.drop_emptied();
         }
         true
     }
 
-    /// Takes this lane's next item, passing over at most `foreign_left` items of other lanes. An emptied part stays at
-    /// the front until the item has been placed. `None` if nothing is pending, or `foreign_left` has run out.
+    /// Takes this lane's next item, passing over at most `foreign_left` items of other lanes. An emptied portion stays
+    /// at the front until the item has been placed. `None` if nothing is pending, or `foreign_left` has run out.
     fn take_one(&mut self, foreign_left: &mut usize) -> Option<Item> {
         loop {
             self.drop_emptied();
-            let part = self.parts.front_mut()?;
-            match part.entries.pop_front()? {
+            let portion = self.portions.front_mut()?;
+            match portion.entries.pop_front()? {
                 // A single item is known to be this lane's. Any other entry yields its items one by one, for any lane.
                 Entry::Item(item) => return Some(item),
                 mut several => {
                     let Some(item) = several.next() else { continue };
-                    part.entries.push_front(several);
+                    portion.entries.push_front(several);
                     if self.lane.takes(&item) {
                         return Some(item);
                     }
@@ -393,7 +394,7 @@ impl Batcher {
     }
 
     /// Adds `item` to the batch, or returns it if it exceeds the byte limit, which only a batching window has, or if a
-    /// broken aggregate would share a batch. Its part must still be at the front.
+    /// broken aggregate would share a batch. Its portion must still be at the front.
     fn put(&mut self, mut item: Item) -> Option<Item> {
         if !self.batching_window.is_zero() {
             let fits = self.payload.try_add(&item.record);
@@ -401,14 +402,14 @@ impl Batcher {
                 return Some(item);
             }
         }
-        if let Some(part) = self.parts.front() {
-            self.age.get_or_insert_with(|| BatchAge::starting_now(part.read_at));
+        if let Some(portion) = self.portions.front() {
+            self.age.get_or_insert_with(|| BatchAge::starting_now(portion.read_at));
             match self.filter {
-                None => self.memory.hold(&part.memory),
-                // The filter may drop nearly all of the part, so count only this record. `fill` reserves its bytes.
+                None => self.memory.hold(&portion.memory),
+                // The filter may drop nearly all of the portion, so count only this record. `fill` reserves its bytes.
                 Some(_) => {
-                    let bytes = part.detach(&mut item.record);
-                    self.memory.hold_record(&part.memory, bytes);
+                    let bytes = portion.detach(&mut item.record);
+                    self.memory.hold_record(&portion.memory, bytes);
                 }
             }
         }
@@ -416,22 +417,23 @@ impl Batcher {
     }
 
     fn put_back(&mut self, item: Item) {
-        if let Some(part) = self.parts.front_mut() {
-            part.entries.push_front(Entry::Item(item));
+        if let Some(portion) = self.portions.front_mut() {
+            portion.entries.push_front(Entry::Item(item));
         }
     }
 
-    /// Drops empty parts, which releases their memory.
+    /// Drops empty portions, which releases their memory.
     fn drop_emptied(&mut self) {
-        while self.parts.front().is_some_and(|part| part.entries.is_empty()) {
-            self.parts.pop_front();
+        while self.portions.front().is_some_and(|portion| portion.entries.is_empty()) {
+            self.portions.pop_front();
         }
     }
 
     /// Whether the batch is known to be complete. It does not look past the rest of an aggregate, which may hold
     /// nothing for this lane and be followed by an item that ends the batch.
     fn is_complete(&self) -> bool {
-        let ends_there = || match self.parts.front().and_then(|part| part.entries.front()) {
+        let ends_there = || match self.portions.front().and_then(|portion| portion.entries.front())
+        {
             Some(Entry::Item(item)) => matches!(item.what, Disposition::Broken(_)),
             _ => false,
         };
@@ -442,7 +444,7 @@ impl Batcher {
     }
 }
 
-impl Part {
+impl Portion {
     /// Copies the record just taken out of its aggregate's buffer, unless it makes up most of that buffer. Returns the
     /// number of bytes that the record then keeps alive.
     fn detach(&self, record: &mut Record) -> usize {

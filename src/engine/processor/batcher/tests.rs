@@ -13,7 +13,7 @@ use crate::record::{Aggregate, SequenceNumber};
 
 /// A reader's message. A page also says whether another one follows.
 enum Input {
-    Page(PagePart, bool),
+    Page(PagePortion, bool),
     Coming(bool),
     NoRoom,
 }
@@ -21,7 +21,7 @@ enum Input {
 struct Sender(Inlet);
 
 impl Sender {
-    fn send(&self, input: Input) -> Result<(), SendError<PagePart>> {
+    fn send(&self, input: Input) -> Result<(), SendError<PagePortion>> {
         let Inlet { pages, status, .. } = &self.0;
         match input {
             Input::Page(page, more_coming) => {
@@ -47,14 +47,14 @@ fn page(from: u64, count: u64) -> Input {
     Input::Page(records(from, count), false)
 }
 
-fn records(from: u64, count: u64) -> PagePart {
+fn records(from: u64, count: u64) -> PagePortion {
     let item = |index: u64| Item {
         mark: Mark { index, last: true },
         record: record(index),
         what: Disposition::Handle,
     };
     let entries = (from..from + count).map(item).map(Entry::Item).collect();
-    PagePart::new(entries, Some(0))
+    PagePortion::new(entries, Some(0))
 }
 
 fn record(index: u64) -> Record {
@@ -70,7 +70,7 @@ fn record(index: u64) -> Record {
 fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
     Batcher {
         lane,
-        parts: VecDeque::new(),
+        portions: VecDeque::new(),
         received_to: 0,
         batch: Items::default(),
         payload: PayloadSize::default(),
@@ -120,7 +120,7 @@ async fn a_broken_aggregate_gets_its_own_batch() {
         let Some(Ready::Batch(items)) = batcher.next().await else { panic!() };
         let is_broken = matches!(items, Items::Broken { .. });
         assert_eq!((items.len(), is_broken), (expected, broken));
-        let waited = if items.len() == 2 && batcher.parts.is_empty() { 300 } else { 0 };
+        let waited = if items.len() == 2 && batcher.portions.is_empty() { 300 } else { 0 };
         assert_eq!(began.elapsed(), Duration::from_secs(waited), "only the last waits");
     }
 }
@@ -143,7 +143,7 @@ async fn batches_of(mut batcher: Batcher, entries: Vec<Entry>) -> Vec<String> {
     let (sender, Lane { pages, status, .. }) = lane();
     batcher.lane.pages = pages;
     batcher.lane.status = status;
-    sender.send(Input::Page(PagePart::new(entries, Some(0)), false)).unwrap();
+    sender.send(Input::Page(PagePortion::new(entries, Some(0)), false)).unwrap();
     drop(sender);
     let mut all = Vec::new();
     let numbers = |marks: &[Mark]| {
@@ -310,7 +310,7 @@ async fn with_a_window_a_batch_is_no_larger_than_an_event() {
     let large = |index| Record { data: vec![0; 1_000_000].into(), ..record(index) };
     let all: Vec<_> = (0..6).map(large).collect();
     let plain = Entry::Plain { index: 0, records: all.into_iter() };
-    sender.send(Input::Page(PagePart::new(vec![plain], Some(0)), false)).unwrap();
+    sender.send(Input::Page(PagePortion::new(vec![plain], Some(0)), false)).unwrap();
     assert_eq!(at_once(&mut batcher), Some(Some(4)));
     assert_eq!(at_once(&mut batcher), None, "two are left");
     sender.send(Input::NoRoom).unwrap();
@@ -319,7 +319,7 @@ async fn with_a_window_a_batch_is_no_larger_than_an_event() {
     let huge = Record { data: vec![0; 9_000_000].into(), ..record(6) };
     let item =
         Item { mark: Mark { index: 6, last: true }, record: huge, what: Disposition::Handle };
-    sender.send(Input::Page(PagePart::new(vec![Entry::Item(item)], Some(0)), false)).unwrap();
+    sender.send(Input::Page(PagePortion::new(vec![Entry::Item(item)], Some(0)), false)).unwrap();
     sender.send(page(7, 1)).unwrap();
     assert_eq!(at_once(&mut batcher), Some(Some(1)), "it is too large, and alone");
 }
@@ -363,7 +363,7 @@ async fn a_matching_user_record_does_not_retain_its_aggregate() {
     let (sender, lane) = lane();
     let mut batcher = batcher(lane, 100, 0);
     batcher.filter = Some(Arc::new(filter.unwrap()));
-    let page = PagePart::new(vec![aggregate(0, &["b", "a", "b"])], Some(0));
+    let page = PagePortion::new(vec![aggregate(0, &["b", "a", "b"])], Some(0));
     sender.send(Input::Page(page, false)).unwrap();
     assert!(matches!(batcher.next().await, Some(Ready::Skipped(items)) if items.len() == 2));
     let Some(Ready::Batch(Items::Good { mut records, .. })) = batcher.next().await else {
@@ -400,7 +400,7 @@ async fn a_lane_yields_while_skipping_other_lanes_records() {
     let others_lane = lanes.into_iter().find(|lane| !lane.takes(item)).unwrap();
     let (sender, Lane { pages, status, .. }) = lane();
     let mut batcher = batcher(Lane { pages, status, ..others_lane }, 100, 0);
-    let page = PagePart::new(vec![Entry::Aggregate { index: 0, users }], Some(0));
+    let page = PagePortion::new(vec![Entry::Aggregate { index: 0, users }], Some(0));
     sender.send(Input::Page(page, false)).unwrap();
     drop(sender);
     assert_eq!(at_once(&mut batcher), None, "it is not through");

@@ -15,7 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::item::{Disposition, Item};
 use super::lead::Lead;
 use crate::engine::budget::Reservation;
-use crate::engine::budget::memory::PartMemory;
+use crate::engine::budget::memory::PortionMemory;
 use crate::engine::renewal::watermark::Mark;
 use crate::record::Record;
 use crate::record::kpl::Users;
@@ -35,24 +35,24 @@ pub(crate) struct ReaderStatus {
 /// The initial status, before any read.
 const IDLE: ReaderStatus = ReaderStatus { coming: false, room: usize::MAX, awaits_empty: false };
 
-/// One lane's part of a page, in shard order.
+/// One lane's portion of a page, in shard order.
 #[derive(Debug)]
-pub(crate) struct PagePart {
+pub(crate) struct PagePortion {
     pub(crate) entries: Vec<Entry>,
     pub(crate) read_at: Instant,
     pub(crate) behind_ms: Option<u64>,
-    pub(crate) memory: Arc<PartMemory>,
+    pub(crate) memory: Arc<PortionMemory>,
     /// Whether the whole page went to this lane.
     pub(crate) is_whole: bool,
-    /// Counts this part in the backlog until the lane receives it.
+    /// Counts this portion in the backlog until the lane receives it.
     _queued: Option<BacklogGuard>,
 }
 
-impl PagePart {
-    /// Creates a part that is not counted in any backlog.
+impl PagePortion {
+    /// Creates a portion that is not counted in any backlog.
     #[cfg(test)]
     pub(crate) fn new(entries: Vec<Entry>, behind_ms: Option<u64>) -> Self {
-        let memory = PartMemory::new(Reservation::nothing(), None).into();
+        let memory = PortionMemory::new(Reservation::nothing(), None).into();
         Self { entries, read_at: Instant::now(), behind_ms, memory, is_whole: false, _queued: None }
     }
 }
@@ -61,11 +61,11 @@ impl PagePart {
 #[derive(Debug)]
 struct Backlog {
     lanes: Vec<AtomicUsize>,
-    /// Notified when a lane receives a part.
+    /// Notified when a lane receives a portion.
     taken: Notify,
 }
 
-/// A guard that counts a page part's items in a lane's backlog until dropped.
+/// A guard that counts a page portion's items in a lane's backlog until dropped.
 #[derive(Debug)]
 struct BacklogGuard {
     backlog: Arc<Backlog>,
@@ -74,8 +74,8 @@ struct BacklogGuard {
 }
 
 impl BacklogGuard {
-    fn new(backlog: &Arc<Backlog>, lane: usize, part: &[Entry]) -> Self {
-        let items = part.iter().map(Entry::len).sum::<u64>() as usize;
+    fn new(backlog: &Arc<Backlog>, lane: usize, portion: &[Entry]) -> Self {
+        let items = portion.iter().map(Entry::len).sum::<u64>() as usize;
         backlog.lanes[lane].fetch_add(items, Ordering::SeqCst);
         Self { backlog: backlog.clone(), lane, items }
     }
@@ -173,7 +173,7 @@ pub(crate) struct Lanes {
 /// The sending end of a lane.
 #[derive(Debug)]
 pub(crate) struct Inlet {
-    pub(crate) pages: mpsc::UnboundedSender<PagePart>,
+    pub(crate) pages: mpsc::UnboundedSender<PagePortion>,
     pub(crate) status: watch::Sender<ReaderStatus>,
     /// Notified when the lane is empty, if [`ReaderStatus::awaits_empty`] is set.
     emptied: Arc<Notify>,
@@ -182,8 +182,8 @@ pub(crate) struct Inlet {
 /// The receiving end of a lane.
 #[derive(Debug)]
 pub(crate) struct Lane {
-    /// This lane's part of each page.
-    pub(crate) pages: mpsc::UnboundedReceiver<PagePart>,
+    /// This lane's portion of each page.
+    pub(crate) pages: mpsc::UnboundedReceiver<PagePortion>,
     pub(crate) status: watch::Receiver<ReaderStatus>,
     pub(crate) number: usize,
     pub(crate) of: usize,
@@ -297,13 +297,13 @@ impl Lanes {
         }
 
         let used = self.used();
-        let parts = match used {
-            1 => vec![(entries, PartMemory::new(memory, None))],
+        let portions = match used {
+            1 => vec![(entries, PortionMemory::new(memory, None))],
             _ => divide_page(entries, &self.leads, memory),
         };
         let read_at = Instant::now();
         let is_whole = used == 1;
-        for (number, (lane, (entries, memory))) in self.lanes.iter().zip(parts).enumerate() {
+        for (number, (lane, (entries, memory))) in self.lanes.iter().zip(portions).enumerate() {
             // A lane that gets nothing from this page does not wait for the next one.
             let coming = more_coming && !entries.is_empty();
             let status = ReaderStatus { coming, room, awaits_empty: false };
@@ -315,7 +315,8 @@ impl Lanes {
             if !entries.is_empty() {
                 let _queued = Some(BacklogGuard::new(&self.backlog, number, &entries));
                 let memory = memory.into();
-                let records = PagePart { entries, read_at, behind_ms, memory, is_whole, _queued };
+                let records =
+                    PagePortion { entries, read_at, behind_ms, memory, is_whole, _queued };
                 let _ = lane.pages.send(records);
             }
             if !status.coming {
@@ -326,29 +327,32 @@ impl Lanes {
 }
 
 pub(crate) fn lane(number: usize, of: usize) -> (Inlet, Lane) {
-    let (pages, parts) = mpsc::unbounded_channel();
+    let (pages, portions) = mpsc::unbounded_channel();
     let (status, seen) = watch::channel(IDLE);
     let emptied = Arc::<Notify>::default();
     let inlet = Inlet { pages, status, emptied: emptied.clone() };
-    (inlet, Lane { pages: parts, status: seen, number, of, is_whole: false, emptied, lead: None })
+    (
+        inlet,
+        Lane { pages: portions, status: seen, number, of, is_whole: false, emptied, lead: None },
+    )
 }
 
-/// Splits a page and its memory reservation into one part per lane. A `PartMemory` keeps the lane's own bytes reserved,
-/// and those of the aggregates until the last lane drops it. Cloning an aggregate does not copy its data.
+/// Splits a page and its memory reservation into one portion per lane. A `PortionMemory` keeps the lane's own bytes
+/// reserved, and those of the aggregates until the last lane drops it. Cloning an aggregate does not copy its data.
 /// Each item is noted in its lane's lead, so a lane that gets its items already sees those of the others.
 fn divide_page(
     page: Vec<Entry>,
     leads: &[Lead],
     mut memory: Reservation,
-) -> Vec<(Vec<Entry>, PartMemory)> {
+) -> Vec<(Vec<Entry>, PortionMemory)> {
     let lanes = leads.len();
-    let mut parts: Vec<(Vec<Entry>, usize)> = (0..lanes).map(|_| (Vec::new(), 0)).collect();
+    let mut portions: Vec<(Vec<Entry>, usize)> = (0..lanes).map(|_| (Vec::new(), 0)).collect();
     let mut shared = 0;
     for entry in page {
         let mut add = |item: Item| {
             let lane = lane_of(&item, lanes);
             leads[lane].enqueue(item.mark.index);
-            let (entries, size) = &mut parts[lane];
+            let (entries, size) = &mut portions[lane];
             *size += item.record.size();
             entries.push(Entry::Item(item));
         };
@@ -361,18 +365,19 @@ fn divide_page(
                     leads[lane].enqueue(index);
                 }
                 shared += entry.size();
-                parts.iter_mut().for_each(|(entries, _)| entries.push(entry.clone()));
+                portions.iter_mut().for_each(|(entries, _)| entries.push(entry.clone()));
             }
         }
     }
 
     // The reservation includes the handler's needs too, so it is divided in proportion.
-    let all = shared + parts.iter().map(|(_, size)| size).sum::<usize>();
+    let all = shared + portions.iter().map(|(_, size)| size).sum::<usize>();
     let bytes = memory.bytes();
-    let mut part_of = |size| memory.split(bytes.saturating_mul(size) / all.max(1));
-    let shared = (shared > 0).then(|| Arc::new(part_of(shared)));
-    let with_memory = |(entries, size)| (entries, PartMemory::new(part_of(size), shared.clone()));
-    parts.into_iter().map(with_memory).collect()
+    let mut portion_of = |size| memory.split(bytes.saturating_mul(size) / all.max(1));
+    let shared = (shared > 0).then(|| Arc::new(portion_of(shared)));
+    let with_memory =
+        |(entries, size)| (entries, PortionMemory::new(portion_of(size), shared.clone()));
+    portions.into_iter().map(with_memory).collect()
 }
 
 impl Lane {

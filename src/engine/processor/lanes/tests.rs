@@ -130,7 +130,7 @@ async fn an_aggregate_is_shared_by_the_lanes() {
     assert!(entry.size() > message.len() + message.len() / 8, "the keys are accounted for");
     lanes.send(vec![entry], None, false, 0, Reservation::nothing());
     for lane in &mut ends {
-        let Ok(PagePart { entries, .. }) = lane.pages.try_recv() else { panic!("no records") };
+        let Ok(PagePortion { entries, .. }) = lane.pages.try_recv() else { panic!("no records") };
         let [Entry::Aggregate { users: other, .. }] = &entries[..] else { panic!("{entries:?}") };
         assert!(users.shares_all_with(other));
     }

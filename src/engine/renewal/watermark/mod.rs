@@ -183,14 +183,14 @@ impl Watermark {
         let mut start = self.next_index;
         let mut end = self.next_index;
         let mut whole = None;
-        let mut part = None;
+        let mut partial = None;
         for (mark, record) in items {
             if mark.index != end {
-                self.add_range(start, end, whole, part, is_handled);
+                self.add_range(start, end, whole, partial, is_handled);
                 start = mark.index;
                 end = mark.index;
                 whole = None;
-                part = None;
+                partial = None;
             }
             end += 1;
             if mark.index >= ceiling {
@@ -199,26 +199,26 @@ impl Watermark {
             }
             if mark.last {
                 whole = Some((mark.index, record));
-                part = None;
+                partial = None;
             } else {
-                part = Some((mark.index, record));
+                partial = Some((mark.index, record));
             }
         }
-        self.add_range(start, end, whole, part, is_handled);
+        self.add_range(start, end, whole, partial, is_handled);
 
         if let Some(range) = self.done_ranges.remove(&self.next_index) {
             self.advance_to(range.end);
         }
     }
 
-    /// Adds a completed range and merges it with adjacent ones. `whole` is its newest complete record, and `part` its
-    /// newest partial record after that.
+    /// Adds a completed range and merges it with adjacent ones. `whole` is its newest complete record, and `partial`
+    /// its newest partial record after that.
     fn add_range(
         &mut self,
         start: u64,
         mut end: u64,
         whole: Option<(u64, &Record)>,
-        part: Option<(u64, &Record)>,
+        partial: Option<(u64, &Record)>,
         is_handled: bool,
     ) {
         let mut start = start.max(self.next_index);
@@ -229,8 +229,8 @@ impl Watermark {
         if let Some((index, record)) = whole {
             self.done_records.insert(index, DoneRecord::of(record, true));
         }
-        if let Some((index, record)) = part {
-            self.note_part(index, record);
+        if let Some((index, record)) = partial {
+            self.note_partial(index, record);
         }
 
         let mut handled = if is_handled { end - start } else { 0 };
@@ -257,7 +257,7 @@ impl Watermark {
     }
 
     /// Notes a partly completed record. One entry per record is enough: that of its lowest noted item.
-    fn note_part(&mut self, index: u64, record: &Record) {
+    fn note_partial(&mut self, index: u64, record: &Record) {
         let before = self.done_records.range(..=index).next_back();
         if before.is_some_and(|(_, done)| done.is_part_of(record)) {
             return;
@@ -283,12 +283,12 @@ impl Watermark {
         if let Some(record) = newest_whole {
             self.move_checkpoint_to(record);
         }
-        if let Some((index, part)) = open_aggregate {
+        if let Some((index, partial)) = open_aggregate {
             // The entry is that of an early user record, and all items from there to `end` are further ones.
-            let done = part.sub_sequence.map_or(0, |n| n + (end - index));
-            self.partial = Some(Partial { sequence: part.sequence.clone(), done });
+            let done = partial.sub_sequence.map_or(0, |n| n + (end - index));
+            self.partial = Some(Partial { sequence: partial.sequence.clone(), done });
             // The next advance within the aggregate counts from the same entry.
-            self.done_records.insert(index, part);
+            self.done_records.insert(index, partial);
         }
         self.drop_passed_state(has_moved);
     }
@@ -437,7 +437,8 @@ impl Watermark {
         self.attempts.clear();
     }
 
-    /// Marks a bounded read of this shard as complete. `goes_on`: its child shards may hold more records within its bounds.
+    /// Marks a bounded read of this shard as complete. `goes_on`: its child shards may hold more records within its
+    /// bounds.
     pub(crate) fn complete_bounded_read(&mut self, bounds: BoundedRead, goes_on: bool) {
         let resume = self.resume.get_or_insert_default();
         resume.read_from = bounds.start_at.time();
