@@ -1,12 +1,7 @@
 //! Makes a lane's calls within the run's time, and decides whether running out of time counts as an attempt or fails
 //! the run (§what-is-an-attempt).
 //!
-//! A run has its own length (`total`), and knows the `usual` one of the runs that follow; without a deadline both are
-//! `None`. A call is judged by the usual length, since those runs must repeat it. A *lane* is one of a shard's
-//! concurrent queues. A *turn* is a place within the limit on concurrent calls to the handler's *target* function.
-//!
-//! `Stopped` and `CutShort` leave the records to the next run, and do not fail this one. `LastingFailure` fails the
-//! run, but lets the next owner continue at once. `Failed` fails the run, and marks the shard as failed.
+//! A call is judged by the usual length of a run, and not by this run's, since the runs that follow must repeat it.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -75,7 +70,6 @@ impl Caller {
         match (turn, called) {
             (Some(turn), Called::Failed(failure)) if failure.kind == FailureKind::Throttled => {
                 let at = Instant::now();
-                // `end_throttled` lowers the limit to the other running calls, and returns whether there are any.
                 let is_queued = if was_throttled { false } else { turn.end_throttled() };
                 self.throttled = Some(Throttled { at, is_queued });
             }

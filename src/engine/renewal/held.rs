@@ -1,8 +1,4 @@
 //! The state of a held lease, shared by its reader, its processors and its renewal task.
-//!
-//! The *fence* is the moment, 7.5 s after the last applied renewal was sent, at which work must stop because the lease
-//! may soon expire. *Items* are the shard's records, indexed in order, and the *watermark* is the position before which
-//! all are done. Each renewal stores it, and a *flush* asks for one at once.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
