@@ -6,6 +6,10 @@ use super::codec::KEY;
 use crate::aws::{CallErrorKey, CallKind, Meaning, Reaction, SdkFailure};
 use crate::lease::{StoreError, StoreErrorKind};
 
+/// Follows each advice to create a table. A reader whose table was lost would otherwise skip its backlog in silence.
+const EMPTY_TABLE: &str = "with an empty table every shard starts at LEASEHOLD_START_AT (StartAt), whose default, latest, \
+                           skips the records already in the stream: to read those, first set it to trim_horizon or a time";
+
 /// Describes a call for error messages.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call<'a> {
@@ -114,11 +118,11 @@ impl Call<'_> {
                  it is enabled ({failure})"
             ),
             Meaning::Missing => format!(
-                "{wrong_name}: create it (template.yaml does), or set LEASEHOLD_TABLE to one that does"
+                "{wrong_name}: create it (template.yaml does), or set LEASEHOLD_TABLE to one that does; {EMPTY_TABLE}"
             ),
             Meaning::OtherKey => format!(
                 "{wrong_name}: it must have the string key {KEY} and no sort key; set LEASEHOLD_TABLE \
-                 to one that has, or create it (template.yaml does) ({failure})"
+                 to one that has, or create it (template.yaml does); {EMPTY_TABLE} ({failure})"
             ),
             Meaning::Credentials => format!(
                 "{self} found no valid AWS credentials: give the function a role, or set \
@@ -163,6 +167,8 @@ mod tests {
                 StoreErrorKind::Table,
                 "template.yaml does), or set LEASEHOLD_TABLE",
             ),
+            (Meaning::Missing, StoreErrorKind::Table, "starts at LEASEHOLD_START_AT"),
+            (Meaning::OtherKey, StoreErrorKind::Table, "starts at LEASEHOLD_START_AT"),
             (Meaning::Invalid, StoreErrorKind::Row, "row orders:0 of table leases"),
             (Meaning::OtherKey, StoreErrorKind::Table, "string key lease_key and no sort key"),
             (Meaning::Credentials, StoreErrorKind::Table, "AWS_PROFILE"),
