@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
 use super::args::global::GlobalArguments;
+use super::output::hint::PROGRAM;
 use super::output::text::progress;
 use super::program::{Program, ProgramArguments, ProgramSettings};
 use super::session::Session;
@@ -45,7 +46,7 @@ impl Target {
             Self::Setting(HandlerSetting::Jsonl(JsonlOutput::File(path)), _) => {
                 format!("jsonl:{}", path.display())
             }
-            Self::Setting(..) => "no handler (--apply needs --handler or -- PROGRAM)".to_owned(),
+            Self::Setting(..) => format!("no handler; --apply needs --handler or {PROGRAM}"),
         }
     }
 

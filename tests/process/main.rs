@@ -15,6 +15,7 @@ mod invalid_rows;
 mod invoke;
 mod login;
 mod logs;
+mod mfa;
 mod not_found;
 mod order;
 mod otel;

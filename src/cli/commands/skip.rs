@@ -13,7 +13,7 @@ use crate::cli::operator::skip::SkipStore;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, ToolError, skip};
 use crate::cli::output::blockage::{HOW_TO_END_A_CALL, describe, how_to_find_the_cause};
-use crate::cli::output::hint::Hint;
+use crate::cli::output::hint::{Hint, PROGRAM};
 use crate::cli::output::records::record_id;
 use crate::cli::output::text::{confirm, count, plan, report, short_shard, warn, with_progress};
 use crate::cli::session::variables::{FILTER, HANDLER, ON_FAILURE};
@@ -180,8 +180,8 @@ fn redrive_advice(session: &Session, place: &str, bucket_owner: Option<String>) 
         hint = hint.option("--bucket-owner", owner);
     }
     let handler = match session.handler {
-        HandlerSetting::Lambda(_) => "",
-        _ => " with --handler lambda:NAME, or with -- PROGRAM",
+        HandlerSetting::Lambda(_) => String::new(),
+        _ => format!(" with --handler lambda:NAME, or with {PROGRAM}"),
     };
     format!("After the fix, run {}{handler}.", hint.word("--apply"))
 }

@@ -8,6 +8,10 @@ use crate::cli::args::global::GlobalArguments;
 /// How a suggested command begins in a message.
 const OPENING: &str = "`leasehold ";
 
+/// How a local program is given as the handler.
+pub(in crate::cli) const PROGRAM: &str =
+    "-- PROGRAM (--runtime -- cargo run for a Rust handler inside the reader)";
+
 /// The global options of this process, as pairs of flag and value.
 static TYPED: OnceLock<Vec<(&'static str, String)>> = OnceLock::new();
 
@@ -99,7 +103,8 @@ fn option(flag: &str, value: &str) -> String {
     format!("{flag}{separator}{}", quoted(value))
 }
 
-fn quoted(word: &str) -> String {
+/// The word as a POSIX shell takes it.
+pub(in crate::cli) fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@+".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),

@@ -6,6 +6,7 @@ use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_smithy_types::retry::RetryConfig;
 use aws_smithy_types::timeout::TimeoutConfig;
 
+use super::sign_in;
 use crate::aws::reloading_credentials;
 use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::{Exit, ToolError};
@@ -37,13 +38,17 @@ pub(super) async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolE
         loader = loader.endpoint_url(url);
     }
     let aws = loader.load().await;
-    if aws.region().is_none() {
+    let Some(region) = aws.region().cloned() else {
         let text = "no AWS region is given: use --region, AWS_REGION, or a --profile that exists and has one";
         return Err(ToolError::new(Exit::Usage, text));
+    };
+    match with_credentials(aws, http, global.profile.clone()).await {
+        Ok(aws) => Ok(reloading_credentials(aws)),
+        Err(error) => {
+            let text = sign_in::explain(&error, global.profile.as_deref(), &region).await;
+            Err(ToolError::new(Exit::Denied, text))
+        }
     }
-    let aws = with_credentials(aws, http, global.profile.clone()).await;
-    aws.map(reloading_credentials)
-        .map_err(|error| without_credentials(error.to_string(), global.profile.as_deref()))
 }
 
 /// `aws` with the credentials of the stream role, if one is set.
@@ -54,25 +59,4 @@ pub(super) async fn with_stream_role(
     aws_for_streams(role, aws)
         .await
         .map_err(|error| ToolError::new(Exit::Denied, error.to_string()))
-}
-
-/// Adds the remedy for a profile that must sign in. The SDK distinguishes these errors only by their text.
-fn without_credentials(error: String, profile: Option<&str>) -> ToolError {
-    const LOGIN: [&str; 2] = ["Login token", "login/cache"];
-    const SSO: [&str; 3] = ["SSO token", "sso/cache", "UnauthorizedException"];
-    let option = profile.map(|name| format!(" --profile {name}")).unwrap_or_default();
-    let text = if LOGIN.iter().any(|sign| error.contains(sign)) {
-        format!(
-            "the session of `aws login` is missing or cannot be renewed: run `aws login{option}`, then repeat the \
-             command ({error})"
-        )
-    } else if SSO.iter().any(|sign| error.contains(sign)) {
-        format!(
-            "the IAM Identity Center (SSO) session is missing or has expired: run `aws sso login{option}`, then \
-             repeat the command"
-        )
-    } else {
-        error
-    };
-    ToolError::new(Exit::Denied, text)
 }

@@ -7,6 +7,7 @@ mod deployed;
 mod guards;
 mod needs;
 mod settings;
+mod sign_in;
 pub(super) mod survey;
 pub(super) mod variables;
 

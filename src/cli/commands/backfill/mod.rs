@@ -19,7 +19,7 @@ use crate::cli::operator::backfill::{
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
-use crate::cli::output::hint::Hint;
+use crate::cli::output::hint::{Hint, PROGRAM};
 use crate::cli::output::text::{confirm, count, dry_run, plan, report, warn, with_progress};
 use crate::cli::session::Session;
 use crate::cli::target::Target;
@@ -176,8 +176,9 @@ fn target(
     if matches!(session.handler, HandlerSetting::Lambda(_)) {
         return Ok(Target::Setting(session.handler.clone(), None));
     }
-    let text = "backfill needs the reader's handler: use --function or set LEASEHOLD_HANDLER=lambda:NAME, or add \
-                -- PROGRAM (--runtime -- cargo run for a Rust handler inside the reader)";
+    let text = format!(
+        "backfill needs the reader's handler: use --function or set LEASEHOLD_HANDLER=lambda:NAME, or add {PROGRAM}"
+    );
     Err(ToolError::new(Exit::Usage, text))
 }
 

@@ -7,6 +7,7 @@ use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::files::is_same_file;
 use crate::cli::operator::redrive::RedriveSource;
 use crate::cli::operator::{Exit, ToolError};
+use crate::cli::output::hint::PROGRAM;
 use crate::cli::session::Session;
 use crate::cli::target::Target;
 use crate::config::HandlerSetting;
@@ -56,9 +57,11 @@ fn output_file<'a>(
         HandlerSetting::Jsonl(JsonlOutput::File(path)) if is_regular(path) => Ok(Some(path)),
         HandlerSetting::Jsonl(_) | HandlerSetting::Count => Err(ToolError::new(
             Exit::Usage,
-            "a redrive deletes each batch, so it needs a handler that keeps the records: use --handler \
-             lambda:NAME, or jsonl:PATH with a regular file (not standard output, a pipe or a device), or \
-             -- PROGRAM",
+            format!(
+                "a redrive deletes each batch, so it needs a handler that keeps the records: use --handler \
+                 lambda:NAME, or jsonl:PATH with a regular file (not standard output, a pipe or a device), or \
+                 {PROGRAM}"
+            ),
         )),
     }
 }
