@@ -48,6 +48,7 @@ async fn inspect_and_skip_say_how_to_find_the_record_in_a_batch() {
     assert_has(&warnings, "a later one may be the cause");
     let [advice, warnings] = Running::start(laptop.tool("skip 0")).ends(0).await;
     assert_last_line(&advice, "add --edit");
+    assert_has(&advice, "--runtime -- cargo run");
     assert!(!warnings.contains("may be the cause"), "{warnings}");
 }
 
@@ -129,4 +130,27 @@ async fn an_invalid_record_is_given_up_without_a_retry_limit_or_a_restart() {
         assert_eq!(documents.len(), 1, "{file}");
         assert_eq!(documents[0]["requestContext"]["condition"], "RecordInvalid", "{file}");
     }
+}
+
+#[tokio::test]
+async fn a_dry_redrive_groups_the_errors_and_says_how_to_give_a_rust_handler() {
+    let (laptop, _) = Laptop::with_records(&ORDERS).await;
+    let give_up = format!("{DRAIN} --batch-size 1 --retries 0 --on-failure failed");
+    laptop.start(&give_up, &format!("{HANDLER} && exit 7; exit 9")).ends(0).await;
+    let redrive =
+        |options: &str| Running::start(laptop.tool(&format!("redrive --from failed {options}")));
+
+    let [plan, notes] = redrive("--dry-run").ends(0).await;
+    let errors = Vec::from_iter(plan.lines().filter(|line| line.starts_with("Error of ")));
+    let [common, rare] = errors[..] else { panic!("{plan}") };
+    assert!(common.contains("2 batches with 2 records") && common.contains('7'), "{plan}");
+    assert!(rare.contains("1 batch with 1 record") && rare.contains('9'), "{plan}");
+
+    let (_, error) = rare.split_once(": ").unwrap();
+    assert_has(&redrive("--records").ends(0).await[0], &format!("\nError: {error}\n"));
+    let report = json_lines(&redrive("--json").ends(0).await[0]);
+    assert_has(report[0]["batches"][1]["error"].as_str().unwrap(), error);
+
+    assert_has(&notes, "--runtime -- cargo run");
+    assert_last_line(&redrive("--apply").ends(2).await[1], "--runtime -- cargo run");
 }

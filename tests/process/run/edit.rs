@@ -223,3 +223,56 @@ async fn only_the_image_of_a_tables_change_differs_after_its_edit() {
         assert_eq!(Value::from(laptop.delivered_entries()), expected, "{from}");
     }
 }
+
+#[tokio::test]
+async fn a_record_with_a_stray_byte_is_corrected_dropped_or_left() {
+    let mut laptop = Laptop::new(1).await;
+    for payload in [&b"caf\xe9"[..], b"junk\xff", b"\x08\x01", b"coffee\t1\t"] {
+        processes::put(&laptop.world, payload).await;
+    }
+    laptop.give_up().await;
+    laptop.edit_with_sed("s/caf.xe9/café/; /junk/d; s/[[:space:]]*$//");
+    let [_, notes] = laptop.start(&format!("{EDIT} --yes"), HANDLER).ends(0).await;
+    assert_has(&notes, "1 record corrected, 1 dropped");
+    assert_eq!(laptop.delivered(), ["café", "\x08\x01", "coffee\t1\t"]);
+}
+
+#[tokio::test]
+async fn a_signal_removes_a_draft_without_work() {
+    let mut laptop = Laptop::with_failed(&["typo"]).await;
+    laptop.set([("EDITOR", "echo opened; while kill -0 $PPID; do sleep 0.05; done; :")]);
+    for (signal, code) in [("INT", 130), ("TERM", 143)] {
+        let tool = laptop.start(EDIT, HANDLER);
+        tool.prints("opened").await;
+        assert_eq!(laptop.drafts().len(), 1);
+        assert!(kill(signal, tool.pid()));
+        tool.ends(code).await;
+        assert!(laptop.drafts().is_empty() && laptop.edited_files().is_empty());
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn ctrl_c_ends_a_question_and_names_the_edited_draft() {
+    let mut laptop = Laptop::with_failed(&["typo", "junk"]).await;
+    laptop.edit_with_sed("s/typo/fixed/; /junk/d");
+    let mut terminal = on_terminal(&laptop, EDIT, &["sh", "-c", HANDLER]);
+    terminal.prints("Drop 1 record? [y/N]").await;
+    terminal.child.stdin.as_mut().unwrap().write_all(b"\x03").await.unwrap();
+    assert_last_line(&terminal.ends(130).await[0], "your text is kept in");
+    assert_has(&laptop.drafts()[0], "fixed");
+}
+
+#[tokio::test]
+async fn after_the_edit_a_signal_lets_the_call_finish() {
+    let mut laptop = Laptop::with_failed(&["typo"]).await;
+    laptop.edit_with_sed("s/typo/fixed/");
+    let tool = laptop
+        .start(EDIT, &format!("echo > called; until [ -e go ]; do sleep 0.05; done; {HANDLER}"));
+    laptop.written("called").await;
+    assert!(kill("INT", tool.pid()));
+    tool.prints("stopping after the current batch").await;
+    std::fs::write(laptop.path("go"), "").unwrap();
+    tool.prints("1 record applied").await;
+    assert_eq!(laptop.delivered(), ["fixed"]);
+}

@@ -3,6 +3,7 @@
 mod apply;
 mod args;
 mod edit;
+mod errors;
 mod handler;
 mod report;
 mod states;
@@ -84,6 +85,8 @@ pub(super) async fn run(
         original.close().await?;
     }
 
+    let (edited, mut exit_on_signal) = edited.map(|it| (it.path, it.exit_on_signal)).unzip();
+
     // The edits are read back from the disk, so a repeated redrive of their file does exactly what this one does.
     let (from, selection) = match &edited {
         Some(path) => (RedriveSource::File(path.clone()), Selection::default()),
@@ -95,6 +98,7 @@ pub(super) async fn run(
     let may_ask = matches!(from, RedriveSource::File(_)) && arguments.apply && export.is_none();
     if !may_ask {
         target.stop_on_signal(redrive.list.stop.clone())?;
+        drop(exit_on_signal.take());
     }
     let to = arguments.export.as_ref().map_or_else(|| target.name(), |to| format!("{to:?}"));
     progress(format!("Redrive of {}: from {from} to {to}", context.stream_key()));
@@ -111,6 +115,7 @@ pub(super) async fn run(
                 if may_ask {
                     apply::confirm_trial(&redrive.list, &arguments, &target, &settings)?;
                     target.stop_on_signal(redrive.list.stop.clone())?;
+                    drop(exit_on_signal.take());
                 }
                 apply::handle(&mut redrive, &target, settings, &mut report).await
             }
@@ -221,10 +226,15 @@ async fn list(
         if let Some(records) = records.as_ref().filter(|_| !arguments.json) {
             plan("")?;
             plan(format!("Batch {} of {}:", batch.id, batch.shard))?;
+            if let Some(error) = &batch.error {
+                plan(format!("Error: {}", errors::without_identifiers(error, &batch.shard)))?;
+            }
             records.iter().flat_map(record_lines).try_for_each(plan)?;
         }
         report.listed(batch, records.filter(|_| arguments.json).map(json), states);
     }
+    // They come last, because a long list scrolls its beginning away.
+    errors::summary(&batches).iter().try_for_each(plan)?;
     if is_fifo(from) {
         plan("note: a FIFO queue shows only the first batches of each shard; --apply handles all")?;
     }

@@ -50,6 +50,9 @@ struct BatchReport {
     shard: String,
     id: String,
     reason: String,
+    /// The error with which it was given up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
     records: usize,
     delivered: usize,
     kept: Vec<Finding>,
@@ -90,6 +93,7 @@ impl Report {
             shard,
             id,
             reason,
+            error: if self.has_details { batch.error.as_deref().map(Into::into) } else { None },
             records,
             delivered: 0,
             kept: Vec::new(),

@@ -1,6 +1,7 @@
 //! Reads back what `destination/envelope` writes, and the documents of Lambda's event source mapping, and edits them. Pure.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -29,6 +30,8 @@ pub(crate) struct StoredBatch {
     pub(crate) records: usize,
     /// Why it was given up.
     pub(crate) reason: String,
+    /// The error of its last call, if the document has one.
+    pub(crate) error: Option<Arc<str>>,
     /// The receipt that should have been issued for it.
     pub(crate) receipt: Option<ReceiptId>,
     /// Whether Lambda's event source mapping gave it up.
@@ -77,6 +80,7 @@ impl FailureDocument {
             is_of_local_run: json["requestContext"]["requestId"] == LOCAL_RUN,
             records: info["batchSize"].as_u64()?.try_into().ok()?,
             reason: json["requestContext"]["condition"].as_str()?.to_owned(),
+            error: json["leasehold"]["error"].as_str().map(Arc::from),
             receipt: match json["leasehold"].get("receipt") {
                 Some(id) => Some(ReceiptId::parse(id.as_str()?)?),
                 None => None,
@@ -157,7 +161,7 @@ impl FailureDocument {
     }
 
     pub(super) fn error(&self) -> Option<&str> {
-        self.json["leasehold"]["error"].as_str()
+        self.batch.error.as_deref()
     }
 
     pub(super) fn summary(&self, id: &str) -> StoredBatch {

@@ -16,7 +16,7 @@ const MAX_RECORDS: usize = 100;
 const NARROW_DOWN: &str = "`--apply --keep-going` without --edit delivers the healthy records, and saves the others in \
                            a new file";
 
-/// A record that a redrive would deliver, and whose payload is text. It stands for all of its copies.
+/// A record that a redrive would deliver. It stands for all of its copies.
 #[derive(Clone, Debug)]
 pub(crate) struct Editable {
     pub(crate) shard: String,
@@ -45,11 +45,13 @@ impl Editable {
             && self.record.data == *data
     }
 
-    /// The same record with another payload. The error says what is wrong with `text`.
-    pub(crate) fn with_text(&self, text: String) -> Result<Record, String> {
+    /// The same record with another payload. The error says what is wrong with `data`.
+    pub(crate) fn with_data(&self, data: Vec<u8>) -> Result<Record, String> {
         if !self.is_change {
-            return Ok(Record { data: text.into(), ..self.record.clone() });
+            return Ok(Record { data: data.into(), ..self.record.clone() });
         }
+        let text =
+            String::from_utf8(data).map_err(|_| "must be UTF-8, as every DynamoDB change is")?;
         let parse = |json: &str| {
             change::parse(json.trim().into())
                 .map_err(|error| format!("is not a DynamoDB change any more ({error})"))
@@ -103,7 +105,12 @@ impl Redrive<'_> {
                     | RecordState::Dropped
                     | RecordState::FailedAgain => continue,
                 }
-                check_is_text(&record).map_err(|why| refused(&why))?;
+                // A correction would break its digest, and dropping it would lose its healthy user records.
+                if kpl::is_aggregate(&record) {
+                    return Err(refused(&format!(
+                        "it is a KPL aggregate; with --deaggregate, {NARROW_DOWN}"
+                    )));
+                }
                 if found.iter().any(|earlier| earlier.is(&batch.shard, &record)) {
                     continue;
                 }
@@ -174,20 +181,5 @@ impl Redrive<'_> {
             document.set_records(&records).ok()?;
         }
         Some(document)
-    }
-}
-
-/// Fails with the reason if an editor would damage the record's payload.
-fn check_is_text(record: &Record) -> Result<(), String> {
-    if kpl::is_aggregate(record) {
-        return Err(format!("it is a KPL aggregate; with --deaggregate, {NARROW_DOWN}"));
-    }
-    // Protobuf and the like can be valid UTF-8.
-    let is_binary = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r');
-    match std::str::from_utf8(&record.data) {
-        Ok(text) if !text.contains(is_binary) => Ok(()),
-        _ => {
-            Err("its data is binary or compressed; redrive it to a program that corrects it".into())
-        }
     }
 }

@@ -89,7 +89,7 @@ impl Repair {
         let records = redrive.editable().await.unwrap();
         let edit = |(old, new): &(&str, Option<&str>)| {
             let of: &Editable = records.iter().find(|it| text(&it.record) == *old).unwrap();
-            Edit { of, corrected: new.map(|new| of.with_text(new.to_owned()).unwrap()) }
+            Edit { of, corrected: new.map(|new| of.with_data(new.into()).unwrap()) }
         };
         let edited = PathBuf::from(format!("{}-edited", path.display()));
         let edits: Vec<_> = changes.iter().map(edit).collect();
@@ -239,22 +239,19 @@ async fn user_records_of_one_aggregate_are_edited_one_by_one() {
     assert_eq!(repair.counts(), "a=1 b=1 d=1");
 }
 
+fn aggregate() -> Vec<u8> {
+    Aggregate::default().user("key", "text").seal().to_vec()
+}
+
 #[seeded::test]
-async fn records_that_are_no_text_are_refused_with_the_reason() {
-    let aggregate = Aggregate::default().user("key", "text").seal().to_vec();
-    for (payload, reason) in [
-        (b"\xff".to_vec(), "binary"),
-        (b"\x08\x01".to_vec(), "binary"),
-        (aggregate, "KPL aggregate"),
-    ] {
-        let repair = Repair::of([b"text".to_vec(), payload]).await;
-        assert_fails(repair.offered(&repair.original).await, Exit::Refused, reason);
-    }
+async fn a_whole_aggregate_is_refused_with_the_reason() {
+    let repair = Repair::of([b"text".to_vec(), aggregate()]).await;
+    assert_fails(repair.offered(&repair.original).await, Exit::Refused, "KPL aggregate");
 }
 
 #[seeded::test]
 async fn a_refusal_names_the_batch_to_skip_if_there_are_others() {
-    let repair = Repair::of([b"\xff"]).await;
+    let repair = Repair::of([aggregate()]).await;
     assert!(!repair.offered(&repair.original).await.unwrap_err().message.contains("--skip"));
     repair.rewrite(|document| vec![document; 2]);
     assert_fails(repair.offered(&repair.original).await, Exit::Refused, "--skip 1 leaves");

@@ -4,12 +4,15 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write, stderr, stdin, stdout};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use tempfile::TempPath;
 use tokio::process::Command;
 
 use crate::cli::operator::files::decode_text;
 use crate::cli::operator::{Exit, ToolError};
+
+/// The time in which a signal that this process has received ends it.
+const SIGNAL_DELAY: Duration = Duration::from_millis(100);
 
 /// A shell command, to which the file's path is appended.
 pub(super) struct Editor(OsString);
@@ -35,7 +38,11 @@ impl Editor {
         }
         let problem = match command.arg(path).status().await {
             Ok(status) if status.success() => return Ok(()),
-            Ok(status) => format!("failed ({status})"),
+            Ok(status) => {
+                // Ctrl-C reaches the editor too. The tool should then end by its own signal, and not blame the editor.
+                tokio::time::sleep(SIGNAL_DELAY).await;
+                format!("failed ({status})")
+            }
             Err(error) => format!("cannot be started ({error})"),
         };
         let text = format!(
@@ -61,7 +68,7 @@ impl Editor {
 
 /// A text in a temporary file that only its owner can read. It is read by its path, since editors replace files.
 pub(super) struct DraftFile {
-    path: TempPath,
+    path: PathBuf,
     original: String,
 }
 
@@ -71,7 +78,7 @@ impl DraftFile {
             let mut file =
                 tempfile::Builder::new().prefix("leasehold-").suffix(".txt").tempfile()?;
             file.write_all(text.as_bytes())?;
-            io::Result::Ok(file.into_temp_path())
+            io::Result::Ok(file.into_temp_path().keep()?)
         };
         let path = write().map_err(|error| {
             let text = format!("cannot write a temporary file (see TMPDIR): {error}");
@@ -96,12 +103,21 @@ impl DraftFile {
     }
 
     /// Removes the file, unless it holds the operator's work. Returns its path in that case.
-    pub(super) fn keep_if_edited(self) -> Option<PathBuf> {
+    pub(super) fn keep_if_edited(&self) -> Option<&Path> {
         let is_edited = match self.text() {
             Ok(text) => text != self.original && !text.trim().is_empty(),
             Err(_) => self.path.exists(),
         };
-        if is_edited { self.path.keep().ok() } else { None }
+        if is_edited {
+            return Some(&self.path);
+        }
+        self.remove();
+        None
+    }
+
+    pub(super) fn remove(&self) {
+        // The editor may have deleted it.
+        let _ = std::fs::remove_file(&self.path);
     }
 }
 
@@ -118,7 +134,9 @@ mod tests {
     #[test]
     fn a_byte_order_mark_is_not_part_of_the_text() {
         for bytes in [&b"\xef\xbb\xbf1: \xc3\xa9"[..], b"\xff\xfe1\0:\0 \0\xe9\0"] {
-            assert_eq!(saved_as(bytes).text().unwrap(), "1: é");
+            let draft = saved_as(bytes);
+            assert_eq!(draft.text().unwrap(), "1: é");
+            draft.remove();
         }
     }
 

@@ -2,9 +2,13 @@
 
 mod draft;
 mod editor;
+mod interrupt;
 
 use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tokio_util::sync::DropGuard;
 
 use self::editor::{DraftFile, Editor};
 use super::RedriveArguments;
@@ -49,12 +53,20 @@ fn export_advice(arn: &str, has_receipts: bool) -> String {
     format!("--edit needs a file: save one with {export}, and edit that; afterwards, {clearing}")
 }
 
+/// An edit that was saved.
+pub(super) struct Edited {
+    pub(super) path: PathBuf,
+    /// Lets a signal end the process, which it no longer does by itself once anything has listened for it. Keep this
+    /// until another listener has taken over.
+    pub(super) exit_on_signal: DropGuard,
+}
+
 /// Has the collected batches edited, and returns the new file. Returns `None` if no record awaits a redrive.
 pub(super) async fn run(
     context: &StreamContext,
     redrive: &mut Redrive<'_>,
     arguments: &RedriveArguments,
-) -> Result<Option<PathBuf>, ToolError> {
+) -> Result<Option<Edited>, ToolError> {
     let records = with_progress("Reading the records", redrive.editable()).await?;
     if records.is_empty() {
         progress("Nothing to edit: no record of this file is left to deliver.");
@@ -66,17 +78,19 @@ pub(super) async fn run(
     let now = context.store.now().as_millis();
     let path = PathBuf::from(format!("edited-{}-{now}.jsonl", context.stream.name()));
     let file = NewFile::create(&path)?;
-    let draft = DraftFile::create(draft::write(&records))?;
+    let draft = Arc::new(DraftFile::create(draft::write(&records))?);
 
     let work = async {
+        let exit_on_signal = interrupt::exit_on_signal(draft.clone()).await?;
         let edits = edit_until_valid(&editor, &draft, &records).await?;
         confirm_drops(&edits, arguments.yes)?;
         redrive.save_edited(&edits, file).await?;
+        draft.remove();
         progress(summary(&edits, &path));
-        Ok::<_, ToolError>(())
+        Ok::<_, ToolError>(exit_on_signal)
     };
     match work.await {
-        Ok(()) => Ok(Some(path)),
+        Ok(exit_on_signal) => Ok(Some(Edited { path, exit_on_signal })),
         Err(error) => Err(match draft.keep_if_edited() {
             Some(kept) => error.and(format!("your text is kept in {kept:?}")),
             None => error,
@@ -91,10 +105,10 @@ async fn edit_until_valid<'a>(
     records: &'a [Editable],
 ) -> Result<Vec<Edit<'a>>, ToolError> {
     loop {
-        // An editor with its own window shows nothing here, and Ctrl-C leaves the file behind.
+        // An editor with its own window shows nothing here.
         progress(format!("Waiting for the editor to close {:?}.", draft.path()));
         editor.open(draft.path()).await?;
-        match draft::read(&draft.text()?, records) {
+        match draft.text().and_then(|text| draft::read(&text, records)) {
             Err(slip) if slip.exit == Exit::Usage && stdin().is_terminal() => {
                 warn(&slip.message);
                 confirm("Edit again?").map_err(|_| slip)?;
