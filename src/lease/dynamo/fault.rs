@@ -8,7 +8,8 @@ use crate::lease::{StoreError, StoreErrorKind};
 
 /// Follows each advice to create a table. A reader whose table was lost would otherwise skip its backlog in silence.
 const EMPTY_TABLE: &str = "with an empty table every shard starts at LEASEHOLD_START_AT (StartAt), whose default, latest, \
-                           skips the records already in the stream: to read those, first set it to trim_horizon or a time";
+                           skips the records already in the stream: restore a lost table from its backup, or first \
+                           set a time or trim_horizon";
 
 /// Describes a call for error messages.
 #[derive(Clone, Copy, Debug)]
