@@ -197,3 +197,7 @@ struct HandlersPage;
 #[cfg(doctest)]
 #[doc = include_str!("../docs/windows.md")]
 struct WindowsPage;
+
+#[cfg(doctest)]
+#[doc = include_str!("../docs/how-it-works.md")]
+struct HowItWorksPage;

@@ -49,14 +49,14 @@ const SETTINGS: &[SettingDoc] = &[
         "names or ARNs, separated by commas",
         Required,
         "The streams to read; `dynamodb:TABLE` is the [stream of a table](dynamodb-streams.md). Two streams \
-         with the same name (in two regions, say) need two functions, \
+         with the same name (in two regions, say) need two readers, \
          one of them with its own namespace.",
     ),
     text(
         "HANDLER",
         "`lambda:NAME-or-ARN`, a function's ARN, `jsonl:PATH`, `jsonl:-`, `count`",
         Required,
-        "What the ready-made function [does with records](handlers.md). A program with its own handler \
+        "What the ready-made reader [does with records](handlers.md). A program with its own handler \
          rejects this setting.",
     ),
     text(
@@ -97,7 +97,7 @@ const SETTINGS: &[SettingDoc] = &[
         "a [time](#times)",
         Unset,
         "Where reading ends: see [Replay a window](#replay-a-window). The run then ends with the reason \
-         `finished`, a minute later if arrival times are out of order.",
+         `finished`, a minute later if arrival times are out of order. Refused with transactions.",
     ),
     text(
         "ON_GAP",
@@ -164,7 +164,7 @@ const SETTINGS: &[SettingDoc] = &[
         &MAXIMUM_RETRY_ATTEMPTS,
         Is("-1"),
         "Give up a batch after this many retries; `-1` means never. A call that never reached the \
-         function (denied, throttled, not found) does not count as an attempt: its shard waits instead.",
+         handler (denied, throttled, not found) does not count as an attempt: its shard waits instead.",
     ),
     number(
         &MAXIMUM_RECORD_AGE,
@@ -247,7 +247,7 @@ const SETTINGS: &[SettingDoc] = &[
     number(
         &TARGET_TIMEOUT,
         Unset,
-        "The timeout of the function that `lambda:` invokes. When a run has less time left than this, it \
+        "The timeout of a handler function. When a run has less time left than this, it \
          starts no call and releases its shards; a batch that is waiting for more records is delivered \
          before then. After a lost reply, the retry waits for this timeout. A Rust handler's call is \
          dropped, and fails, after this long without progress. Rejected with `count` and `jsonl`.",
@@ -255,14 +255,14 @@ const SETTINGS: &[SettingDoc] = &[
     number(
         &MEMORY,
         Unset,
-        "The memory size from which reads are budgeted. Defaults to the function's memory, or to 512 MiB \
+        "The memory size from which reads are budgeted. Defaults to the reader's memory, or to 512 MiB \
          outside Lambda.",
     ),
     text(
         "MONITORING",
         "`full`, `lean`",
         Is("full"),
-        "With `lean`, the function publishes only the metrics that the template's alarms read: see \
+        "With `lean`, the reader publishes only the metrics that the template's alarms read: see \
          [Lean monitoring](metrics.md#lean-monitoring).",
     ),
 ];

@@ -131,7 +131,7 @@ class Prefixes(unittest.TestCase):
 
     def test_every_documented_deployment_has_its_stacks_name_as_the_prefix(self):
         template = ROOT / "examples/rust-handler/template/README.md"
-        pages = PAGES | {template: template.read_text("utf-8")}
+        pages = PAGES | {template: re.sub(r"\{\{project_name.*?\}\}", "order-counts", template.read_text("utf-8"))}
         found = [(str(page), arguments) for page, text in pages.items() for arguments in deployments(text)]
         self.assertIn(str(ROOT / "README.md"), dict(found))
         self.assertEqual([(page, arguments) for page, arguments in found if not has_own_prefix(arguments)], [])
