@@ -233,7 +233,7 @@ impl Worker {
         each(move |record: Record| {
             let worker = worker.clone();
             let shard = lock(&worker.world).shard_of(&record);
-            let batch = Batch::of_records([record]).shard(&*shard).transactional(is_transactional);
+            let batch = Batch::of_records([record]).shard(&shard).transactional(is_transactional);
             async move { worker.handle(batch.build()).await }
         })
     }

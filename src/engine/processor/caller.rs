@@ -85,6 +85,15 @@ impl Caller {
         context.declared_call_time.max(longest.map(|longest| self.time.remote_allowance(longest)))
     }
 
+    /// The time of a step, if calls consist of several and take over a tenth of the run. Leaving out the last such call
+    /// would cost more progress than its being cut off repeats.
+    pub(super) fn step_of_long_calls(&self, lane: &HeldLane) -> Option<Duration> {
+        let call = self.time.longest()?;
+        let step = self.steps.longest();
+        (call > lane.shard.context.run.total? / 10 && call > 2 * step && !lane.can_stop_calls())
+            .then_some(step)
+    }
+
     /// Whether the next call is likely to finish a step. One with a reserved time is declined instead, if it must be.
     pub(super) fn step_fits(&self, lane: &HeldLane) -> bool {
         self.reserved_time(lane).is_some() || self.steps.next_fits(lane.time_left())
@@ -92,8 +101,8 @@ impl Caller {
 
     /// Whether a batch that could be left to the next owner can be handled without being cut off.
     pub(super) fn flush_fits(&self, lane: &HeldLane) -> bool {
-        let is_stoppable = lane.shard.context.handler.stops_between_records();
-        (is_stoppable && self.time.longest().is_some()) || self.time.surely_fits(lane.time_left())
+        (lane.can_stop_calls() && self.time.longest().is_some())
+            || self.time.surely_fits(lane.time_left())
     }
 
     /// For how long the lane may start work after it was asked to stop.
@@ -128,7 +137,7 @@ impl Caller {
         }
         // A batch that has waited for its batching window is not started only to be cut off.
         if !context.read.batching_window.is_zero()
-            && !context.handler.stops_between_records()
+            && !lane.can_stop_calls()
             && !self.time.may_fit(batch.time_left())
         {
             return (Called::NotStarted, 0);
@@ -141,7 +150,10 @@ impl Caller {
             batch.set_timeout(timeout);
         }
 
-        batch.set_stop_rule(self.stop_rule(lane), self.steps);
+        batch.set_recent_steps(self.steps);
+        if lane.can_stop_calls() {
+            batch.set_stop_rule(self.stop_rule(lane));
+        }
         let began = Instant::now();
         let _watched = call_watch.watch(batch, marks);
         let mut calling =

@@ -33,8 +33,8 @@ pub(super) struct Dispatcher {
 pub(super) struct Finished {
     pub(super) records: usize,
     pub(super) took: Duration,
-    /// Whether it waited for a retry, so that its time says nothing about later batches.
-    pub(super) has_backed_off: bool,
+    /// Whether it waited for a retry or the destination, so that its time says nothing about later batches.
+    pub(super) was_delayed: bool,
 }
 
 impl Drop for Dispatcher {
@@ -76,6 +76,8 @@ impl Dispatcher {
         let Some(stop_at) = lane.shard.context.run.stop_at else {
             return self.start_before(&lead, u64::MAX);
         };
+        // A repeat is better than a record that is given up for its age, without ever having had a call.
+        let due = self.batcher.due_by_age(&self.held);
         // The other lanes would count on a batch that is admitted, even if its call were then left out.
         while caller.step_fits(lane) {
             // Before the decision, so that a move right after it is not missed.
@@ -85,6 +87,7 @@ impl Dispatcher {
                 Admission::Before(limit) => return self.start_before(&lead, limit),
                 Admission::Wait(wait) => tokio::select! {
                     biased;
+                    () = at(due) => return self.start_before(&lead, u64::MAX),
                     () = moved => {}
                     () = at(wait.map(|wait| time.now + wait)) => {}
                 },
@@ -142,9 +145,9 @@ impl Dispatcher {
         Some(Ready::Batch(started))
     }
 
-    pub(super) fn finish(&mut self, Finished { records, took, has_backed_off }: Finished) {
+    pub(super) fn finish(&mut self, Finished { records, took, was_delayed }: Finished) {
         let Some(lead) = &self.lead else { return };
-        lead.finish((!has_backed_off).then_some(records));
+        lead.finish((!was_delayed).then_some(records));
         if let Some(size) = &mut self.short_batch {
             // It grows in steps, because the first few records may be unusually quick.
             let fitting = records as f64 * SHORT_BATCH.div_duration_f64(took);
@@ -153,12 +156,12 @@ impl Dispatcher {
     }
 }
 
-fn time_left(lane: &HeldLane, caller: &Caller, to_release: Duration) -> TimeLeft {
+fn time_left(lane: &HeldLane, caller: &Caller, until_release: Duration) -> TimeLeft {
     TimeLeft {
         now: Instant::now(),
-        to_cancel: lane.time_left().unwrap_or(Duration::MAX),
-        to_release,
-        reserved: caller.reserved_time(lane),
+        until_cancel: lane.time_left().unwrap_or(Duration::MAX),
+        until_release,
+        reserved: caller.reserved_time(lane).or_else(|| caller.step_of_long_calls(lane)),
         slack: lane.shard.context.run.scaled(LANE_SLACK, 50),
     }
 }

@@ -38,6 +38,12 @@ impl HeldLane {
         self.shard.context.read.transactions.is_on()
     }
 
+    /// Whether a call may be asked to stop between records. A handler that wraps `each` must not be: it may drop the
+    /// result, and report records as done that were never started. A transaction's call has a single step.
+    pub(super) fn can_stop_calls(&self) -> bool {
+        self.shard.context.handler.stops_between_records() && !self.is_transactional()
+    }
+
     /// The time until running calls are cancelled, or `None` if the run has no deadline and has not been stopped.
     pub(super) fn time_left(&self) -> Option<Duration> {
         Some(self.shard.context.cancel_at()?.saturating_duration_since(Instant::now()))

@@ -33,8 +33,8 @@ pub(super) struct LaneHost {
     pub(super) item_turn: Option<ItemTurn>,
     /// Set while commits lose to other writers with a `Put` that takes no turn.
     pub(super) long_backoff: Option<Backoff>,
-    /// Whether the current batch has waited after a failure.
-    pub(super) has_backed_off: bool,
+    /// Whether the current batch has waited for a retry, or for the on-failure destination.
+    pub(super) was_delayed: bool,
 }
 
 impl LaneHost {
@@ -94,6 +94,7 @@ impl Host for LaneHost {
         work.cut(before.size);
         let is_given_up = self.giving_up().give_up_if_due(work, before).await?;
         if is_given_up {
+            self.was_delayed = true;
             return Ok(None);
         }
         if !self.caller.step_fits(&self.lane) {
@@ -250,7 +251,7 @@ impl Host for LaneHost {
         wait: Option<Duration>,
         problem: &Problem,
     ) -> Result<(), ProcessEnd> {
-        self.has_backed_off |= wait.is_some();
+        self.was_delayed |= wait.is_some();
         match wait.map(|wait| self.lengthen_if_contended(wait)) {
             Some(wait) => self.blockage.back_off(&self.lane, work, wait, problem).await,
             None => {
@@ -267,6 +268,7 @@ impl Host for LaneHost {
         attempts: Attempts,
         last_call: Option<Failed>,
     ) -> Result<(), ProcessEnd> {
+        self.was_delayed = true;
         self.giving_up().give_up_part(work, reason, attempts, last_call).await
     }
 }

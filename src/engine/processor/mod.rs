@@ -97,7 +97,7 @@ impl Processor {
             caller,
             item_turn: None,
             long_backoff: None,
-            has_backed_off: false,
+            was_delayed: false,
         };
         Self { dispatcher, delivery, host, single_lane, read_to }
     }
@@ -167,8 +167,8 @@ impl Processor {
                 let records = items.len();
                 let began = Instant::now();
                 self.handle(items).await?;
-                let has_backed_off = std::mem::take(&mut self.host.has_backed_off);
-                self.dispatcher.finish(Finished { records, took: began.elapsed(), has_backed_off });
+                let was_delayed = std::mem::take(&mut self.host.was_delayed);
+                self.dispatcher.finish(Finished { records, took: began.elapsed(), was_delayed });
                 true
             }
         };

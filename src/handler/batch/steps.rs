@@ -57,10 +57,14 @@ pub(crate) struct StopRule {
 }
 
 impl Batch {
-    /// Prepares the call that is starting, after these `steps` of its lane. A redrive's batch has no rule.
-    pub(crate) fn set_stop_rule(&self, rule: StopRule, steps: RecentSteps) {
-        *lock(&self.progress.steps) = steps;
+    /// A call without a rule never stops early.
+    pub(crate) fn set_stop_rule(&self, rule: StopRule) {
         let _ = self.progress.stop_rule.set(rule);
+    }
+
+    /// Sets the lane's steps before this call, to which [`Self::done_to`] adds.
+    pub(crate) fn set_recent_steps(&self, steps: RecentSteps) {
+        *lock(&self.progress.steps) = steps;
     }
 
     pub(crate) fn recent_steps(&self) -> RecentSteps {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use leasehold::Aggregate;
+use leasehold::{Aggregate, Discard};
 use leasehold_testkit::seed;
 
 use super::*;
@@ -75,6 +75,32 @@ async fn a_long_first_call_holds_no_other_lane_back() {
     let (summary, handled) = tokio::join!(broker.run(Run::lasting(secs(100))), meanwhile);
     assert!(handled > 7_800, "{handled}");
     assert_eq!(summary.unwrap().records, 10_000);
+}
+
+#[seeded::test]
+async fn one_slow_call_does_not_idle_a_quiet_shard() {
+    let scene = backlog(Keys::Distinct, 1);
+    let started = Started::default();
+    let handler = started.batches(None, |batch| {
+        if batch[0].sequence.to_string() == "1" { secs(27) } else { millis(50) }
+    });
+    let broker = scene.broker().subscribe(subscription(4, 25), handler);
+    let later = async {
+        sleep(secs(40)).await;
+        scene.put(&scene.shard(0), 0..20);
+    };
+    assert_eq!(tokio::join!(broker.run(Run::lasting(secs(60))), later).0.unwrap().records, 21);
+}
+
+/// The hot key's lane reaches about 2,400 records in this run, and the next run would find the rest too old.
+#[seeded::test]
+async fn no_record_is_held_back_until_it_expires() {
+    let scene = backlog(Keys::Hot, 3_500);
+    let started = Started::default();
+    let subscription = subscription(10, 25).maximum_record_age(secs(60)).on_failure(Discard);
+    let broker = scene.broker().subscribe(subscription, started.batches(None, |_| secs(2)));
+    broker.run(Run::lasting(secs(58))).await.unwrap();
+    assert!(started.len() > 3_100, "{}", started.len());
 }
 
 /// Calls are billed, so a lane that is held back waits until its whole batch may start.

@@ -24,18 +24,19 @@ async fn a_kill_repeats_only_the_records_since_the_last_renewal() {
     assert_eq!(started.len() - started.repeats(), 2_000);
 }
 
+async fn marking(batch: Batch) {
+    for done in 1..=batch.len() {
+        sleep(RECORD).await;
+        batch.done_to(done);
+    }
+}
+
 /// Both a renewal and the call's end pass the marked records to the watermark.
 #[seeded::test]
 async fn marks_of_any_handler_are_stored_and_never_stall_the_checkpoint() {
     for lanes in [1, 4] {
         let scene = backlog(Keys::Bursts(3), 4_000);
-        let handler = |batch: Batch| async move {
-            for done in 1..=batch.len() {
-                sleep(RECORD).await;
-                batch.done_to(done);
-            }
-        };
-        let broker = scene.broker().subscribe(subscription(lanes, 1_000), handler);
+        let broker = scene.broker().subscribe(subscription(lanes, 1_000), marking);
         let meanwhile = async {
             sleep(secs(20)).await;
             checkpoint(&scene).await
@@ -104,6 +105,32 @@ async fn one_long_record_does_not_end_the_work_early() {
     });
     let broker = scene.broker().subscribe(subscription(1, 1_000), handler);
     assert_eq!(broker.run(catching_up()).await.unwrap().records, 100);
+}
+
+/// This wrapper drops the result, so an early return would count as done records that were never started.
+#[seeded::test]
+async fn a_handler_that_wraps_each_loses_no_record_at_a_release() {
+    let scene = backlog(Keys::Distinct, 2_000);
+    let started = Started::default();
+    let inner = Arc::new(started.each(RECORD));
+    let wrapper = move |batch: Batch| {
+        let inner = inner.clone();
+        async move { inner.handle(batch).await.map(drop) }
+    };
+    let broker = scene.broker().subscribe(subscription(1, 1_000), wrapper);
+    pause_run(&scene, &broker, secs(10)).await;
+    broker.run(Run::lasting(secs(30))).await.unwrap();
+    broker.run(catching_up()).await.unwrap();
+    assert_eq!(started.len() - started.repeats(), 2_000);
+}
+
+/// A second call of 50 s does not fit, but most of its steps do.
+#[seeded::test]
+async fn lanes_start_a_long_call_that_marks_its_progress() {
+    let scene = backlog(Keys::Distinct, 10_000);
+    let broker = scene.broker().read_ahead(1 << 30).subscribe(subscription(4, 1_000), marking);
+    broker.run(Run::lasting(secs(90))).await.unwrap();
+    assert!(checkpoint(&scene).await > 6_400, "{}", checkpoint(&scene).await);
 }
 
 /// §counted-ahead

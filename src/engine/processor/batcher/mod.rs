@@ -56,6 +56,8 @@ pub(crate) struct Batcher {
     age: Option<BatchAge>,
     behind_ms: Option<u64>,
     size: usize,
+    /// The configured batch size. `size` may fall to one, and skipping items singly would be slow.
+    most_skipped: usize,
     batching_window: Duration,
     age_limit: Option<AgeLimit>,
     flush_at: Option<Instant>,
@@ -149,6 +151,7 @@ impl Batcher {
             age: None,
             behind_ms: None,
             size: context.read.batch_size,
+            most_skipped: context.read.batch_size,
             batching_window: context.read.batching_window,
             age_limit: context
                 .read
@@ -270,12 +273,17 @@ impl Batcher {
         }
     }
 
+    /// When `batch` must wait no longer, if there is a maximum record age.
+    pub(crate) fn due_by_age(&self, batch: &Items) -> Option<Instant> {
+        self.age_limit.as_ref()?.due(batch)
+    }
+
     /// The deadline for dispatching a waiting batch, full or not.
     fn due(&self, BatchAge { read_at, started_at }: BatchAge) -> Option<Instant> {
         let due = match self.batching_window.is_zero() {
             true => started_at.checked_add(BATCH_LINGER),
             false => {
-                let by_age = self.age_limit.as_ref().and_then(|limit| limit.due(&self.batch));
+                let by_age = self.due_by_age(&self.batch);
                 read_at.checked_add(self.batching_window).into_iter().chain(by_age).min()
             }
         };
@@ -293,7 +301,7 @@ impl Batcher {
     fn fill(&mut self) -> Vec<Item> {
         let mut skipped = Vec::new();
         let mut foreign_left = MAX_FOREIGN_ITEMS;
-        while !self.is_complete() && skipped.len() < self.size {
+        while !self.is_complete() && skipped.len() < self.most_skipped {
             if self.move_plain_records() {
                 continue;
             }

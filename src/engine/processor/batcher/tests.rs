@@ -72,6 +72,7 @@ fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
         lane,
         portions: VecDeque::new(),
         received_to: 0,
+        most_skipped: size,
         batch: Items::default(),
         payload: PayloadSize::default(),
         memory: BatchMemory::default(),

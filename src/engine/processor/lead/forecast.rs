@@ -98,9 +98,9 @@ pub(super) enum Outlook {
 pub(crate) struct TimeLeft {
     pub(crate) now: Instant,
     /// Until running calls are cancelled.
-    pub(crate) to_cancel: Duration,
+    pub(crate) until_cancel: Duration,
     /// Until the catch-up ends.
-    pub(crate) to_release: Duration,
+    pub(crate) until_release: Duration,
     /// How long before the cancellation a call must start, if that does not depend on its lane.
     pub(crate) reserved: Option<Duration>,
     /// How much later than predicted a lane may get to its call, as under a CPU quota.
@@ -109,14 +109,14 @@ pub(crate) struct TimeLeft {
 
 impl TimeLeft {
     /// For how long calls of this length may still start, or `None` if it is too late.
-    pub(super) fn to_last_start(&self, call: Duration) -> Option<Duration> {
+    pub(super) fn until_last_start(&self, call: Duration) -> Option<Duration> {
         let reserved = self.reserved.unwrap_or(call + call / 4);
-        let left = self.to_cancel.checked_sub(reserved)?.min(self.to_release);
+        let left = self.until_cancel.checked_sub(reserved)?.min(self.until_release);
         (!left.is_zero()).then_some(left)
     }
 
     /// The time until a lane with such calls begins its catch-up.
-    pub(super) fn to_catch_up(&self, call: Duration) -> Duration {
-        self.to_last_start(call).unwrap_or_default().saturating_sub(catch_up_time(call))
+    pub(super) fn until_catch_up(&self, call: Duration) -> Duration {
+        self.until_last_start(call).unwrap_or_default().saturating_sub(catch_up_time(call))
     }
 }

@@ -7,12 +7,15 @@ use tokio::time::Instant;
 
 use super::forecast::{MeanCall, Outlook, TimeLeft};
 use super::queue::IndexQueue;
+use crate::handler::RecentSteps;
 
 #[derive(Debug)]
 pub(super) struct Positions {
     pub(super) lanes: Vec<LanePosition>,
     /// The mean of all lanes, which stands in for that of a lane in its first call.
     mean: MeanCall,
+    /// The last batches of any lanes.
+    recent: RecentSteps,
     /// The index after the furthest item that a lane has started. The catch-up ends there.
     front: u64,
     /// The same, without the starts that rested on no measurement. Every lane may go this far, whatever a later
@@ -31,6 +34,8 @@ pub(super) struct LanePosition {
     examined: u64,
     pub(super) batch_size: usize,
     mean: MeanCall,
+    /// How many batches it has finished.
+    batches: u64,
     pub(super) has_ended: bool,
 }
 
@@ -83,6 +88,7 @@ impl Positions {
         Self {
             lanes: (0..lanes).map(lane).collect(),
             mean: MeanCall::default(),
+            recent: RecentSteps::default(),
             front: 0,
             agreed: 0,
         }
@@ -96,14 +102,15 @@ impl Positions {
         if lane.mean.is_measured() { lane.mean } else { self.mean }
     }
 
-    /// The lane's *reach*: the first item that it is not expected to handle, or `u64::MAX` if it will empty its queue.
+    /// The lane's reach, or `u64::MAX` if it will empty its queue.
     fn reach(&self, lane: &LanePosition, outlook: Outlook, time: &TimeLeft) -> u64 {
         if lane.has_ended {
             return lane.oldest().unwrap_or(u64::MAX);
         }
         let running = lane.running.map(|running| time.now - running.since);
         let calls = |mean: MeanCall| {
-            let left = time.to_last_start(mean.time).and_then(|left| left.checked_sub(time.slack));
+            let left =
+                time.until_last_start(mean.time).and_then(|left| left.checked_sub(time.slack));
             left.map_or(0.0, |left| mean.calls_within(left, running, outlook))
         };
 
@@ -133,16 +140,19 @@ impl Positions {
         };
         let likely = of_others(Outlook::Likely);
         let has_time = self.reach(lane, Outlook::Cautious, time) >= likely
-            && !time.to_catch_up(self.mean_of(lane).time).is_zero();
+            && !time.until_catch_up(self.mean_of(lane).time).is_zero();
         self.agreed.max(if has_time { of_others(Outlook::Cautious) } else { likely })
     }
 
     /// Decides on a `batch` of a lane that has not been asked to stop.
     pub(super) fn admit(&self, number: usize, batch: Range<u64>, time: &TimeLeft) -> Admission {
-        let call = self.mean_of(&self.lanes[number]).time;
-        // A call with a reserved time is declined if it does not fit. Any other would be cut off. The mean of all lanes
-        // counts too, so that one slow call does not idle its lane for the rest of the run.
-        if time.reserved.is_none() && time.to_last_start(call.min(self.mean.time)).is_none() {
+        // A call with a reserved time is declined if it does not fit, but any other would be cut off. A lane prevents
+        // that by its last two steps, and until it has them, by the other lanes' last batches.
+        let lane = &self.lanes[number];
+        if time.reserved.is_none()
+            && lane.batches < 2
+            && !self.recent.next_fits(Some(time.until_cancel))
+        {
             return Admission::Wait(None);
         }
 
@@ -151,18 +161,19 @@ impl Positions {
         let limit = self.limit(number, time);
         let is_oldest =
             self.others(number).filter_map(LanePosition::oldest).all(|it| it >= batch.start);
-        let to_catch_up = Some(time.to_catch_up(call)).filter(|wait| !wait.is_zero());
-        let may_cut = batch.start < limit && (is_oldest || to_catch_up.is_none());
+        let until_catch_up =
+            Some(time.until_catch_up(self.mean_of(lane).time)).filter(|wait| !wait.is_zero());
+        let may_cut = batch.start < limit && (is_oldest || until_catch_up.is_none());
         if batch.end <= limit || may_cut {
             Admission::Before(limit)
         } else {
-            Admission::Wait(to_catch_up)
+            Admission::Wait(until_catch_up)
         }
     }
 
     /// The index up to which a lane catches up once it has been asked to stop. `None` if it has no time for a call.
     pub(super) fn goal(&self, number: usize, time: &TimeLeft) -> Option<u64> {
-        time.to_last_start(self.mean_of(&self.lanes[number]).time)?;
+        time.until_last_start(self.mean_of(&self.lanes[number]).time)?;
         // The checkpoint cannot pass an item that its lane has left to the next owner.
         let left =
             self.others(number).filter(|lane| lane.has_ended).filter_map(LanePosition::oldest);
@@ -190,12 +201,14 @@ impl Positions {
     pub(super) fn finish(&mut self, number: usize, records: Option<usize>, now: Instant) {
         let lane = &mut self.lanes[number];
         let running = lane.running.take();
+        lane.batches += 1;
         let items = std::mem::take(&mut lane.examined);
         // Of a batch that was cut, the first piece would count all items, and the others none.
         let is_whole = lane.waiting.is_none() && items > 0;
         if is_whole && let Some((running, records)) = running.zip(records) {
             lane.mean.add(records, now - running.since, items);
             self.mean.add(records, now - running.since, items);
+            self.recent.record(now - running.since);
         }
     }
 }
