@@ -446,7 +446,11 @@ impl History {
                 break;
             }
         }
-        // Another run and redrive must find nothing more to apply.
+        // Another run and redrive must find nothing more to apply. Few receipts are spent before the handler is fixed,
+        // so half of the histories clean first.
+        if self.below(2) == 0 {
+            self.clean().await.unwrap();
+        }
         self.run_once(secs(10)).await;
         let transactions = TransactionSettings { tables: Some(vec![COUNTS.to_owned()]) };
         let unconfirmed = Unconfirmed::Delete;
