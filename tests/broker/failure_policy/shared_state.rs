@@ -2,9 +2,11 @@
 
 use anyhow::{Context, anyhow};
 use leasehold::handler::AnyHandler;
+use leasehold::lease::{LeaseKey, LeaseStore};
 use leasehold::{Handler, Record, ResultExt, each, each_with, with};
 
 use super::*;
+use crate::support::STREAM;
 
 const CAUSES: &str = "insert: db error: violates check constraint";
 
@@ -84,7 +86,8 @@ async fn reports_of(handler: AnyHandler, redacts: bool) -> Vec<String> {
 
     let blocking = scene.broker().subscribe(subscription.clone(), handler.clone());
     let error = blocking.run(Run::lasting(secs(60))).await.unwrap_err();
-    let row = scene.table.row(&scene.shard(0)).await;
+    let key = LeaseKey::shard(None, STREAM, &scene.shard(0));
+    let row = scene.table.read(&[key]).await.unwrap().remove(0).unwrap().unwrap();
 
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), [-1]);
@@ -95,7 +98,7 @@ async fn reports_of(handler: AnyHandler, redacts: bool) -> Vec<String> {
     let log = warnings.text();
     let logged = ["batch_failed", "shard_blocked", "records_given_up"]
         .map(|event| log.lines().find(|line| line.contains(event)).expect(event).to_owned());
-    [[error.to_string(), format!("{row:?}"), given_up], logged].concat()
+    [[error.to_string(), format!("{:?}", row["blocked"]), given_up], logged].concat()
 }
 
 /// §no-payload-in-the-log
