@@ -183,6 +183,15 @@ impl Broker {
         self
     }
 
+    /// The subscription to `stream`, and its handler.
+    #[cfg(feature = "lambda")]
+    pub(crate) fn subscription_to(
+        &self,
+        stream: &StreamName,
+    ) -> Option<&(Subscription, Arc<dyn ErasedHandler>)> {
+        self.subscriptions.iter().find(|(subscription, _)| subscription.stream.may_be(stream))
+    }
+
     /// Rejects invalid settings.
     fn check(&self, run: &Run) -> Result<(), Error> {
         let mut invalid = Vec::new();

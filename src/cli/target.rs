@@ -36,7 +36,7 @@ impl Target {
             keeps_aggregates: session.deaggregate_setting() == Some(false),
             reserves_stdout,
         };
-        program.handler(global, &session.aws, settings).map(Self::Program)
+        program.handler(global, &session.aws, &session.variables, settings).map(Self::Program)
     }
 
     pub(super) fn name(&self) -> String {

@@ -36,7 +36,7 @@ pub(super) fn on_gap(text: &str) -> Result<OnGap, String> {
 }
 
 /// A list of distinct streams. Two with the same name would share rows in the lease table.
-pub(super) fn streams(text: &str) -> Result<Vec<StreamName>, String> {
+pub(crate) fn streams(text: &str) -> Result<Vec<StreamName>, String> {
     let items: Vec<_> = text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
     if items.is_empty() {
         return Err("give the streams to read: names or ARNs, separated by commas".to_owned());

@@ -95,6 +95,11 @@ impl AnyHandler {
     pub fn new(handler: impl Handler) -> Self {
         Self(Arc::new(handler))
     }
+
+    #[cfg(feature = "lambda")]
+    pub(crate) fn of_erased(handler: Arc<dyn ErasedHandler>) -> Self {
+        Self(handler)
+    }
 }
 
 impl std::fmt::Debug for AnyHandler {

@@ -3,9 +3,20 @@
 use super::{FailureKind, HandlerError};
 use crate::destination::GivenUp;
 
-/// Makes `lambda::run` take batches instead of ticks. Lambda refuses a variable that begins with an underscore, so a
-/// deployed reader cannot have it.
+/// Makes `lambda::run` and `lambda::serve` take batches instead of ticks. Lambda refuses a variable that begins with an
+/// underscore, so a deployed reader cannot have it.
 pub(crate) const VARIABLE: &str = "_LEASEHOLD_HANDLE_BATCHES";
+
+/// The reader's settings from which `lambda::serve` builds its broker. The others only say how to read, which the tool
+/// does, and some may be valid only together with the tool's flags.
+pub(crate) const READER_SETTINGS: [&str; 3] =
+    ["LEASEHOLD_STREAMS", "LEASEHOLD_TABLE", "LEASEHOLD_NAMESPACE"];
+
+/// The variable in which the tool passes one of [`READER_SETTINGS`]. Under its own name, it would also reach any
+/// `leasehold` command that the program runs.
+pub(crate) fn passed_as(setting: &str) -> String {
+    format!("_{setting}")
+}
 
 const WHOLE_AGGREGATES: &str = "whole-aggregates";
 const WHOLE_BATCHES: &str = "whole-batches";

@@ -8,10 +8,12 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::progress::ProgressReporter;
+use crate::broker::Broker;
+use crate::config::{Config, ConfigError};
 use crate::engine::processor::item::Disposition;
 use crate::engine::unpack;
 use crate::esm::records_of;
-use crate::handler::local::LocalOptions;
+use crate::handler::local::{self, LocalOptions};
 use crate::handler::{AnyHandler, Batch, Handled, Handler, HandlerError, TumblingWindow};
 use crate::lease::item_json;
 use crate::record::Record;
@@ -63,15 +65,49 @@ struct Reply {
     state: Option<Box<RawValue>>,
 }
 
+/// The program's handlers.
+pub(super) enum Handlers {
+    /// One for every stream.
+    Only(AnyHandler),
+    /// Those of a broker, which never runs.
+    OfBroker(Box<Broker>),
+}
+
+impl Handlers {
+    /// The handler of `stream`, and whether aggregates are unpacked for it.
+    fn of(&self, stream: &StreamName) -> Result<(AnyHandler, bool), HandlerError> {
+        let broker = match self {
+            Self::Only(handler) => return Ok((handler.clone(), handler.deaggregate())),
+            Self::OfBroker(broker) => broker,
+        };
+        let (subscription, handler) = broker.subscription_to(stream).ok_or_else(|| {
+            HandlerError::unavailable(format!(
+                "the closure passed to lambda::serve subscribes no handler to {stream}: check --stream and the program"
+            ))
+        })?;
+        let handler = AnyHandler::of_erased(handler.clone());
+        let deaggregates = subscription.read.deaggregate.unwrap_or(handler.deaggregate());
+        Ok((handler, deaggregates))
+    }
+}
+
+/// The settings that the tool has passed. An older tool passes none, so the program's own variables stand in.
+pub(super) fn reader_config() -> Result<Config, ConfigError> {
+    Config::from_vars(local::READER_SETTINGS.into_iter().filter_map(|setting| {
+        let value = std::env::var(local::passed_as(setting)).or_else(|_| std::env::var(setting));
+        Some((setting.to_owned(), value.ok()?))
+    }))
+}
+
 pub(super) async fn serve(
-    handler: AnyHandler,
+    handlers: Handlers,
     options: LocalOptions,
 ) -> Result<(), lambda_runtime::Error> {
-    let handler = Arc::new(handler);
+    let handlers = Arc::new(handlers);
     let service = service_fn(move |event: LambdaEvent<Box<RawValue>>| {
-        let handler = handler.clone();
+        let handlers = handlers.clone();
         async move {
-            let reply = answer(&handler, options, event.payload.get(), &event.context).await;
+            let reply = answer(&handlers, options, event.payload.get(), &event.context).await;
             reply.map_err(|error| Diagnostic {
                 error_type: error.error_type().to_owned(),
                 error_message: error.message().to_owned(),
@@ -82,7 +118,7 @@ pub(super) async fn serve(
 }
 
 async fn answer(
-    handler: &AnyHandler,
+    handlers: &Handlers,
     options: LocalOptions,
     event: &str,
     context: &Context,
@@ -96,8 +132,11 @@ async fn answer(
     };
     let outline: Outline<'_> = serde_json::from_str(event).map_err(|_| unreadable())?;
     let arn = outline.stream_arn().ok_or_else(unreadable)?;
+    let stream = StreamName::parse(arn).map_err(|_| unreadable())?;
+    let (handler, deaggregates) = handlers.of(&stream)?;
+
     let mut records = records_of(event, is_table_stream(arn)).ok_or_else(unreadable)?;
-    if !is_table_stream(arn) && handler.deaggregate() && !options.keeps_aggregates {
+    if !is_table_stream(arn) && deaggregates && !options.keeps_aggregates {
         records = user_records(records)?;
     }
     let batch = outline.batch(records, &context.request_id).ok_or_else(unreadable)?;
@@ -198,14 +237,20 @@ mod tests {
     use crate::esm::EventSource;
     use crate::handler::testing::plain;
     use crate::handler::{Writes, each};
+    use crate::lease::MemoryLeaseStore;
     use crate::record::Aggregate;
-    use crate::time::Timestamp;
+    use crate::source::MemoryStream;
+    use crate::subscription::Subscription;
+    use crate::time::{SystemClock, Timestamp};
 
     /// The reply to the event of `batch`, or the type of the error.
     async fn ask(handler: impl Handler, options: &str, batch: &Batch) -> Value {
+        ask_any(Handlers::Only(AnyHandler::new(handler)), options, batch).await
+    }
+
+    async fn ask_any(handlers: Handlers, options: &str, batch: &Batch) -> Value {
         let event = serde_json::to_string(&EventSource::of(batch, "").event(batch)).unwrap();
-        let handler = AnyHandler::new(handler);
-        match answer(&handler, LocalOptions::parse(options), &event, &Context::default()).await {
+        match answer(&handlers, LocalOptions::parse(options), &event, &Context::default()).await {
             Ok(reply) => json!(reply),
             Err(error) => error.error_type().into(),
         }
@@ -234,6 +279,20 @@ mod tests {
         assert_eq!(ask(failing_on_b(), "on", &batch).await, "Leasehold.Throttled");
         let whole = ask(failing_on_b(), "on,whole-aggregates", &batch).await;
         assert_eq!(whole, json!({ "batchItemFailures": [] }));
+    }
+
+    #[tokio::test]
+    async fn a_brokers_subscription_can_keep_aggregates_whole() {
+        let data = Aggregate::default().user("key", "a").user("key", "b").seal();
+        let batch = Batch::of_records([Record { data, ..plain(1) }]).build();
+        for deaggregates in [false, true] {
+            let stream = MemoryStream::new(batch.stream().clone(), 1, Arc::new(SystemClock));
+            let subscription = Subscription::new("test").deaggregate(deaggregates);
+            let broker = Broker::new(stream, MemoryLeaseStore::new())
+                .subscribe(subscription, failing_on_b());
+            let reply = ask_any(Handlers::OfBroker(broker.into()), "on", &batch).await;
+            assert_eq!(reply == "Leasehold.Throttled", deaggregates, "{reply}");
+        }
     }
 
     #[tokio::test]

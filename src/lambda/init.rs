@@ -83,6 +83,11 @@ impl BrokerInit {
         InvocationError::new("Timeout", text)
     }
 
+    /// Builds the broker once, outside any invocation.
+    pub(super) fn into_broker(self) -> BoxFuture<'static, Result<Broker, Error>> {
+        Box::pin(async move { self.make().await })
+    }
+
     async fn broker(&self) -> Result<&Broker, Error> {
         // Boxed, because the future's type would exceed the compiler's recursion limit.
         self.broker.get_or_try_init(|| -> BoxFuture<'_, _> { Box::pin(self.make()) }).await

@@ -31,6 +31,7 @@ use tokio::time::Instant;
 use tower::util::AndThenLayer;
 use tracing::Instrument;
 
+use self::batches::Handlers;
 use self::deployment::DeploymentDigest;
 use self::event::{EventOptions, InvocationTime};
 use self::init::BrokerInit;
@@ -67,8 +68,7 @@ pub async fn run(handler: impl Handler) -> Result<(), Error> {
     let handler = AnyHandler::new(handler);
     if let Ok(options) = std::env::var(local::VARIABLE) {
         logs::init();
-        let ended = batches::serve(handler, LocalOptions::parse(&options)).await;
-        return ended.map_err(|error| runtime_error("the Lambda runtime ended", error));
+        return serve_batches(Handlers::Only(handler), &options).await;
     }
     serve(move |env| ready(env.broker(handler.clone()))).await
 }
@@ -96,14 +96,29 @@ pub async fn run(handler: impl Handler) -> Result<(), Error> {
 /// error; [`Error::other`] wraps an error of your own. If it never completes, the invocation fails shortly before its
 /// deadline and the process exits, so that the next process starts afresh.
 ///
+/// Under `leasehold run --runtime` or `leasehold redrive --runtime`, the broker never runs and acquires no lease. It is
+/// built only to find the handler for each of the tool's batches. Its [`Environment`] then has the reader's streams,
+/// table and namespace, and the defaults of all other settings.
+///
 /// # Errors
-/// If the process is not running in a Lambda environment.
+/// If the process is not running in a Lambda environment, or if the broker cannot be built under the tool.
 pub async fn serve<M, F>(broker: M) -> Result<(), Error>
 where
     M: Fn(Environment) -> F + Send + Sync + 'static,
     F: Future<Output = Result<Broker, Error>> + Send + 'static,
 {
+    if let Ok(options) = std::env::var(local::VARIABLE) {
+        logs::init();
+        // Built before the first batch, so that a failure ends the tool's command before it touches a record.
+        let broker = BrokerInit::new(batches::reader_config()?, broker).into_broker().await?;
+        return serve_batches(Handlers::OfBroker(broker.into()), &options).await;
+    }
     serve_function(Config::from_env().map(|config| Function::new(config, broker))).await
+}
+
+async fn serve_batches(handlers: Handlers, options: &str) -> Result<(), Error> {
+    let ended = batches::serve(handlers, LocalOptions::parse(options)).await;
+    ended.map_err(|error| runtime_error("the Lambda runtime ended", error))
 }
 
 /// The function of this process.
@@ -121,8 +136,8 @@ async fn serve_function(function: Result<Function, ConfigError>) -> Result<(), E
         return Err(Error::Runtime { message: message.to_owned(), source: None });
     }
     if std::env::var_os(local::VARIABLE).is_some() {
-        let message = "this program reads its streams itself: only a handler that is passed to lambda::run can take \
-                       the batches of leasehold's tool";
+        let message = "this program reads its streams itself: only one that calls lambda::run or lambda::serve can \
+                       take the batches of leasehold's tool";
         return Err(Error::Runtime { message: message.to_owned(), source: None });
     }
     warn_if_panics_abort(cfg!(panic = "abort"));

@@ -1,9 +1,11 @@
 //! The changes to a program's environment. Otherwise it inherits the tool's.
 
+use std::collections::HashMap;
 use std::ffi::OsString;
 
 use super::args::{ProgramArguments, ProgramSettings};
 use crate::cli::args::global::GlobalArguments;
+use crate::config::value::streams;
 use crate::handler::local::{self, LocalOptions};
 
 /// A variable, and its new value or `None` to remove it.
@@ -38,6 +40,7 @@ const LAMBDA_DEFAULTS: [(&str, &str); 6] = [
 pub(super) fn changes(
     global: &GlobalArguments,
     region: &str,
+    variables: &HashMap<String, String>,
     options: &ProgramArguments,
     settings: ProgramSettings,
 ) -> Vec<Change> {
@@ -85,8 +88,34 @@ pub(super) fn changes(
         let ProgramSettings { keeps_aggregates, reports_failures, .. } = settings;
         let local = LocalOptions { keeps_aggregates, ignores_failures: !reports_failures };
         changes.push(set(local::VARIABLE, &local.value()));
+        changes.extend(reader_settings(global, variables));
     }
     changes
+}
+
+/// The values of [`local::READER_SETTINGS`]: the tool's options, or else the reader's `variables`.
+fn reader_settings(global: &GlobalArguments, variables: &HashMap<String, String>) -> [Change; 3] {
+    let [streams, table, namespace] = local::READER_SETTINGS;
+    // A program may choose a handler by its stream's place in the list, so `--stream` must not shorten the list.
+    let other_streams = global
+        .stream
+        .as_ref()
+        .filter(|chosen| !variables.get(streams).is_some_and(|all| includes(all, chosen)));
+
+    [
+        (streams, other_streams),
+        (table, global.table.as_ref()),
+        (namespace, global.namespace.as_ref()),
+    ]
+    .map(|(setting, option)| {
+        (local::passed_as(setting).into(), option.or(variables.get(setting)).map(OsString::from))
+    })
+}
+
+/// Whether the list `all` has each stream of the list `chosen`.
+fn includes(all: &str, chosen: &str) -> bool {
+    let (Ok(all), Ok(chosen)) = (streams(all), streams(chosen)) else { return false };
+    chosen.iter().all(|stream| all.iter().any(|other| other.may_be(stream)))
 }
 
 /// The ARN that a runtime is invoked as: a function in the stream's region and account.

@@ -17,6 +17,7 @@ mod repeats;
 mod reply;
 mod runtime;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,11 +54,12 @@ impl ProgramArguments {
         &self,
         global: &GlobalArguments,
         aws: &SdkConfig,
+        variables: &HashMap<String, String>,
         settings: ProgramSettings,
     ) -> Result<Program, ToolError> {
         let region = aws.region().map(AsRef::as_ref).unwrap_or_default();
-        let launcher =
-            Launcher::new(self, environment::changes(global, region, self, settings), settings)?;
+        let changes = environment::changes(global, region, variables, self, settings);
+        let launcher = Launcher::new(self, changes, settings)?;
         let mut replies = ReplyReader::default();
         replies.ignores_failures = !settings.reports_failures;
         let concurrency =

@@ -10,6 +10,7 @@ mod options;
 mod outage;
 mod recipes;
 mod runtime;
+mod serve;
 mod terminal;
 mod trial;
 mod unix;

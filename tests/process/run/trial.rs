@@ -10,13 +10,14 @@ const TRIAL: &str = "--function reader run --no-follow";
 /// Nothing serves this queue, so a write to it would block the shard.
 const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:failures";
 
-/// Serves the configuration of the function `reader`, and refuses the calls to SQS.
-async fn deploy(laptop: &mut Laptop, more: Value) {
+/// Serves the configuration of the function `reader`, and refuses the calls to SQS. A `null` removes a variable.
+pub(super) async fn deploy(laptop: &mut Laptop, more: Value) {
     let mut variables = json!({
         "LEASEHOLD_STREAMS": STREAM, "LEASEHOLD_TABLE": TABLE, "LEASEHOLD_HANDLER": "lambda:orders",
         "LEASEHOLD_START_AT": "trim_horizon",
     });
     variables.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    variables.as_object_mut().unwrap().retain(|_, value| !value.is_null());
     let configuration = json!({ "Environment": { "Variables": variables } }).to_string();
     let routes =
         axum::Router::new().route("/2015-03-31/functions/reader/configuration", get(configuration));

@@ -74,7 +74,8 @@ async fn run_with(
         keeps_aggregates: config.subscriptions.iter().any(|it| it.read.deaggregate == Some(false)),
         reserves_stdout: dry_run_of(config).is_some() || failures == Some(&FailureTarget::Stdout),
     };
-    let program = options.program.handler(global, &account.aws, program_settings)?;
+    let program =
+        options.program.handler(global, &account.aws, &account.variables, program_settings)?;
     banner::announce(&settings, global.function.as_deref())?;
     let log_settings = LogSettings {
         is_verbose: options.verbose,
