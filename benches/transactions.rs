@@ -83,7 +83,11 @@ async fn broker(kinesis: &Kinesis, dynamo: &Dynamo) {
     let subscription = subscription.pace_reads(false).transaction_tables([handler::TABLE]);
     let broker = Broker::new(kinesis.client(), DynamoLeaseStore::new(dynamo.client(), LEASES));
     let run = Run::lasting(Duration::from_secs(900)).stop_when_caught_up(true);
-    broker.subscribe(subscription, handler::handle).run(run).await.unwrap();
+    broker
+        .subscribe(subscription, leasehold::with(handler::TABLE, handler::handle))
+        .run(run)
+        .await
+        .unwrap();
 }
 
 async fn bare(kinesis: &Kinesis, dynamo: &Dynamo) {
@@ -113,7 +117,8 @@ async fn bare_shard(
         }
         for records in page.records.chunks(BATCH) {
             let batch = Batch::of(records.iter().map(|record| record.data.as_ref())).build();
-            let mut actions = handler::handle(batch).await.unwrap().actions().to_vec();
+            let mut actions =
+                handler::handle(handler::TABLE, batch).await.unwrap().actions().to_vec();
             let to = records[records.len() - 1].sequence_number.clone();
             actions.push(checkpoint(&shard, counter, from.as_deref(), &to));
             dynamo.transact_write_items().set_transact_items(Some(actions)).send().await.unwrap();

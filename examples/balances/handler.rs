@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold::sdk::dynamodb::types::{AttributeValue, TransactWriteItem, Update};
-use leasehold::{Batch, HandlerError, Writes};
+use leasehold::{Batch, Writes};
 use serde::Deserialize;
 
 /// Its key is the string `account`.
@@ -17,7 +17,7 @@ struct Payment {
 }
 
 /// Returns the writes and does not send them. If transactions are off, leasehold fails the batch.
-pub async fn handle(batch: Batch) -> Result<Writes, HandlerError> {
+pub async fn handle(table: &str, batch: Batch) -> anyhow::Result<Writes> {
     // A transaction may name an item only once.
     let mut sums = BTreeMap::<String, i128>::new();
     for record in &batch {
@@ -27,7 +27,7 @@ pub async fn handle(batch: Batch) -> Result<Writes, HandlerError> {
     let mut writes = Writes::new();
     for (account, sum) in sums {
         let update = Update::builder()
-            .table_name(TABLE)
+            .table_name(table)
             .key("account", AttributeValue::S(account))
             .update_expression("ADD balance :sum")
             .expression_attribute_values(":sum", AttributeValue::N(sum.to_string()))

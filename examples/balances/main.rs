@@ -2,7 +2,9 @@
 
 mod handler;
 
+use leasehold::{lambda, with};
+
 #[tokio::main]
 async fn main() -> Result<(), leasehold::Error> {
-    leasehold::lambda::run(handler::handle).await
+    lambda::run(with(handler::TABLE, handler::handle)).await
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold::dynamodb::ItemChange;
 use leasehold::sdk::dynamodb::types::{AttributeValue, TransactWriteItem, Update};
-use leasehold::{Batch, HandlerError, Writes};
+use leasehold::{Batch, Writes};
 use serde::Deserialize;
 
 /// Its key is the string `customer`.
@@ -17,7 +17,7 @@ struct Order {
 }
 
 /// Subtracts each old image, and adds each new one. That covers an order that moves to another customer, too.
-pub async fn handle(batch: Batch) -> Result<Writes, HandlerError> {
+pub async fn handle(table: &str, batch: Batch) -> anyhow::Result<Writes> {
     let mut sums = BTreeMap::<String, i128>::new();
     for record in &batch {
         let change = ItemChange::of(record)?;
@@ -30,7 +30,7 @@ pub async fn handle(batch: Batch) -> Result<Writes, HandlerError> {
     let mut writes = Writes::new();
     for (customer, sum) in sums {
         let update = Update::builder()
-            .table_name(TABLE)
+            .table_name(table)
             .key("customer", AttributeValue::S(customer))
             .update_expression("ADD cents :sum")
             .expression_attribute_values(":sum", AttributeValue::N(sum.to_string()))

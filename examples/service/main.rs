@@ -5,7 +5,7 @@ mod health;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use leasehold::{CancellationToken, Environment, HandlerError, Reason, Record, each};
+use leasehold::{Batch, CancellationToken, Environment, Reason, Record, ResultExt, each_with};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -14,8 +14,8 @@ use self::health::Health;
 /// How often it looks whether a paused stream was resumed.
 const WHILE_PAUSED: Duration = Duration::from_secs(5);
 
-async fn handle(record: Record) -> Result<(), HandlerError> {
-    println!("handled {}: {}", record.sequence, std::str::from_utf8(&record.data)?);
+async fn handle((): (), _: Batch, record: Record) -> anyhow::Result<()> {
+    println!("handled {}: {}", record.sequence, std::str::from_utf8(&record.data).or_invalid()?);
     Ok(())
 }
 
@@ -42,7 +42,7 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
     tracing::info!(address = %listener.local_addr()?, "listening");
     tokio::spawn(axum::serve(listener, health.router()).into_future());
 
-    let broker = env.broker(each(handle))?.observe(move |metrics| health.note(&metrics));
+    let broker = env.broker(each_with((), handle))?.observe(move |metrics| health.note(&metrics));
     while !stop.is_cancelled() {
         let summary = broker.run(env.run().stopped_by(stop.clone())).await?;
         tracing::info!(records = summary.records, reason = ?summary.reason, "the run ended");

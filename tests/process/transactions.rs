@@ -139,7 +139,10 @@ async fn the_rust_example_adds_up_balances() {
     let subscription = Subscription::new(STREAM).start_at(Position::TrimHorizon);
     let broker =
         Broker::new(world.kinesis_client(), DynamoLeaseStore::new(world.dynamo_client(), TABLE))
-            .subscribe(subscription.transaction_tables([balances::TABLE]), balances::handle);
+            .subscribe(
+                subscription.transaction_tables([balances::TABLE]),
+                leasehold::with(balances::TABLE, balances::handle),
+            );
     broker.run(Run::lasting(wait::PATIENCE).stop_when_caught_up(true)).await.unwrap();
     assert_eq!(totals(&world).await, json!({ "alice": 200, "bob": 7 }));
     assert!(world.dynamo_proxy.count("TransactWriteItems") >= 2, "the lost reply causes a resend");

@@ -42,13 +42,13 @@ enum Fault {
 /// The Lambda function of either reader.
 pub async fn function() -> Result {
     if std::env::var_os("LEASEHOLD_TRANSACTION_TABLES").is_some() {
-        return Ok(leasehold::lambda::run(handler::handle).await?);
+        return Ok(leasehold::lambda::run(leasehold::with(handler::TABLE, handler::handle)).await?);
     }
     let dynamo = client::dynamo(&std::env::var("AWS_ENDPOINT_URL_DYNAMODB")?);
     let at_least_once = move |batch: Batch| {
         let request = dynamo.transact_write_items();
         async move {
-            let actions = handler::handle(batch).await?.actions().to_vec();
+            let actions = handler::handle(handler::TABLE, batch).await?.actions().to_vec();
             request.set_transact_items(Some(actions)).send().await?;
             Ok::<_, HandlerError>(())
         }

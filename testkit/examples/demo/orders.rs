@@ -39,7 +39,7 @@ enum Event {
 
 /// The Lambda function.
 pub async fn function() -> Result {
-    Ok(leasehold::lambda::run(handler::handle).await?)
+    Ok(leasehold::lambda::run(leasehold::with(handler::TABLE, handler::handle)).await?)
 }
 
 pub struct OrdersDemo {

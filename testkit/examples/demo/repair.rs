@@ -168,7 +168,7 @@ async fn give_up(kinesis: &Kinesis, reader: &Reader, failures: &Path) -> Result<
         subscription.maximum_retry_attempts(1).on_failure(FailureFile(failures.to_owned()));
     let store = DynamoLeaseStore::new(client::dynamo(&reader.dynamo.url()), TABLE);
     let broker = Broker::new(client::kinesis(&kinesis.url()), store)
-        .subscribe(subscription, handler::handle);
+        .subscribe(subscription, leasehold::with(handler::TABLE, handler::handle));
     Ok(broker.run(Run::lasting(LIMIT).stop_when_caught_up(true)).await?.given_up)
 }
 

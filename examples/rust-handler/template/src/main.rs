@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold::sdk::dynamodb::types::{AttributeValue, TransactWriteItem, Update};
-use leasehold::{Batch, HandlerError, Writes, lambda};
+use leasehold::{Batch, ResultExt, Writes, lambda, with};
 
 #[derive(serde::Deserialize)]
 struct Order {
@@ -11,16 +11,16 @@ struct Order {
     quantity: u32,
 }
 
-async fn count(batch: Batch) -> Result<Writes, HandlerError> {
+async fn count(table: &str, batch: Batch) -> anyhow::Result<Writes> {
     let mut sums = BTreeMap::<String, u64>::new();
     for record in &batch {
-        let order: Order = serde_json::from_slice(&record.data)?;
+        let order: Order = serde_json::from_slice(&record.data).or_invalid()?;
         *sums.entry(order.product).or_default() += u64::from(order.quantity);
     }
     let mut writes = Writes::new();
     for (product, sum) in sums {
         let update = Update::builder()
-            .table_name("counts")
+            .table_name(table)
             .key("id", AttributeValue::S(product))
             .update_expression("ADD sold :sum")
             .expression_attribute_values(":sum", AttributeValue::N(sum.to_string()))
@@ -32,7 +32,7 @@ async fn count(batch: Batch) -> Result<Writes, HandlerError> {
 
 #[tokio::main]
 async fn main() -> Result<(), leasehold::Error> {
-    lambda::run(count).await
+    lambda::run(with("counts", count)).await
 }
 
 #[cfg(test)]
