@@ -378,10 +378,22 @@ interop: built ## Share a lease table with a service built on ruststream-kinesis
 	SHARD_PROCESSOR="$(TARGET)/debug/shard-processor" $(CARGO) test --locked \
 		--manifest-path interop/Cargo.toml --target-dir "$(TARGET)" -- --nocapture
 
+POSTGRES_EXAMPLE := --locked --manifest-path examples/postgres/Cargo.toml --target-dir "$(TARGET)"
+FIND_POSTGRES := tools/find-postgres "$(TARGET)/tools"
+
+# With --all-targets the program has the features of the doc tests, so that both share one build.
+.PHONY: postgres
+postgres: tools ## Test examples/postgres on a real server, and the code of docs/rust-handlers.md (needs pg_ctl or micromamba; builds the AWS SDK again)
+	$(FIND_POSTGRES)
+	$(CARGO) fmt --manifest-path examples/postgres/Cargo.toml --check
+	$(CARGO) build $(POSTGRES_EXAMPLE) --all-targets
+	$(CARGO) test $(POSTGRES_EXAMPLE) --doc
+	POSTGRES_BIN="$$($(FIND_POSTGRES))" $(TEST) --test process examples::postgres -- --ignored
+
 .PHONY: examples
 examples: tools ## Run the examples against local stand-ins, and show what they print (EXAMPLE=python for one)
 	$(CARGO) build $(EVERYTHING) --example rust-handler --example esm-handler --example service
-	$(TEST) --test process examples::$(EXAMPLE) -- --show-output --include-ignored $(if $(filter Linux,$(shell uname)),,--skip python)
+	$(TEST) --test process examples::$(EXAMPLE) -- --show-output --include-ignored --skip postgres $(if $(filter Linux,$(shell uname)),,--skip python)
 
 .PHONY: new-project
 new-project: tools emulator cargo-lambda built ## Follow the Rust tutorial with a compiled project, and build one for Lambda (builds the AWS SDK twice more)

@@ -18,6 +18,7 @@ jobs:
           - simulate NAME=full
           - mutants
           - interop
+          - postgres
           - features FEATURES="test-util kinesis dynamodb-lease dynamodb-streams lambda sqs esm otel cli"
     runs-on: ubuntu-24.04
     timeout-minutes: 60
@@ -30,4 +31,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      # The runner's image has PostgreSQL, but not on the PATH.
+      - if: matrix.target == 'postgres'
+        run: printf '%s\n' /usr/lib/postgresql/*/bin >>"$GITHUB_PATH"
       - run: make ${{ matrix.target }}

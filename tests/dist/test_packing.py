@@ -179,6 +179,10 @@ class Versions(unittest.TestCase):
         package, lock = (json.loads((folder / name).read_bytes()) for name in ("package.json", "package-lock.json"))
         self.assertEqual([part["version"] for part in (package, lock, lock["packages"][""])], [self.crate] * 3)
 
+    def test_the_postgresql_examples_lock_file_has_the_crates_version(self):
+        lock = (ROOT / "examples/postgres/Cargo.lock").read_text("utf-8")
+        self.assertEqual(re.findall(r'name = "leasehold"\nversion = "(.+)"', lock), [self.crate])
+
     def test_the_changelog_begins_with_the_crates_version(self):
         headings = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
         self.assertEqual(headings[0], self.crate)

@@ -1,0 +1,46 @@
+"""The excerpts and template additions of docs/rust-handlers.md. `make postgres` compiles its Rust."""
+
+import re
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+import yaml
+
+from stack import ROOT, Loader
+from test_project import SOURCE, project, project_stack
+
+PAGE = (ROOT / "docs/rust-handlers.md").read_text("utf-8")
+EXAMPLE = ROOT / "examples/postgres/src"
+
+
+def blocks(language: str) -> list[str]:
+    return re.findall(rf"```{language}\n(.+?)```", PAGE, re.S)
+
+
+class RustHandlers(unittest.TestCase):
+    def test_the_postgresql_recipe_is_the_examples(self) -> None:
+        self.assertEqual(blocks("sql"), [(EXAMPLE / "insert.sql").read_text("utf-8")])
+        [excerpt] = blocks("rust,ignore")
+        self.assertIn(excerpt, (EXAMPLE / "lib.rs").read_text("utf-8"))
+
+    def test_the_project_deploys_without_transactions(self) -> None:
+        stack = project_stack(edit=lambda text: text.replace("Default: counts", 'Default: ""'))
+        self.assertFalse(stack.environment.get("LEASEHOLD_TRANSACTION_TABLES"))
+
+    def test_the_additions_fit_the_projects_template(self) -> None:
+        variables, policy = blocks("yaml")
+        text = project.stack(SOURCE, "orders").replace("\nResources:\n", "\nResources:\n" + policy)
+        text = text.replace(" Variables:\n", " Variables:\n" + variables)
+        template = yaml.load(text, Loader)
+        function = template["Resources"]["Function"]["Properties"]
+        names = function["Environment"]["Variables"]
+        self.assertLess({"API_URL", "DATABASE_URL", "LEASEHOLD_STREAMS"}, set(names))
+        self.assertIn(template["Resources"]["HandlerPolicy"]["Properties"]["RoleName"]["Ref"], str(function["Role"]))
+
+        with tempfile.TemporaryDirectory() as folder:
+            file = Path(folder, "template.yaml")
+            file.write_text(text, "utf-8")
+            linted = subprocess.run(["cfn-lint", file], capture_output=True, text=True, check=False)
+        self.assertEqual(linted.returncode, 0, linted.stdout + linted.stderr)
