@@ -7,6 +7,7 @@ use leasehold::{Handler, Record, ResultExt, each, each_with, with};
 
 use super::*;
 use crate::support::STREAM;
+use crate::tumbling::StateTable;
 
 const CAUSES: &str = "insert: db error: violates check constraint";
 
@@ -84,10 +85,13 @@ async fn reports_of(handler: AnyHandler, redacts: bool) -> Vec<String> {
     scene.put(&scene.shard(0), [-1]);
     let subscription = subscription(&letters).redact_errors(redacts);
 
-    let blocking = scene.broker().subscribe(subscription.clone(), handler.clone());
+    // The scene's own table drops the attribute `blocked`.
+    let table = StateTable::new(scene.clock.clone());
+    let broker = Broker::new(scene.stream.clone(), table.clone()).clock(scene.clock.clone());
+    let blocking = broker.subscribe(subscription.clone(), handler.clone());
     let error = blocking.run(Run::lasting(secs(60))).await.unwrap_err();
     let key = LeaseKey::shard(None, STREAM, &scene.shard(0));
-    let row = scene.table.read(&[key]).await.unwrap().remove(0).unwrap().unwrap();
+    let row = table.read(&[key]).await.unwrap().remove(0).unwrap().unwrap();
 
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), [-1]);

@@ -42,7 +42,7 @@ type Faults = dyn Fn(&str, &LeaseKey) -> Fault + Send + Sync;
 
 /// A table that supports windows, and tracks their state rows.
 #[derive(Clone)]
-struct StateTable {
+pub(crate) struct StateTable {
     store: Arc<MemoryLeaseStore>,
     faults: Arc<Faults>,
     /// The key of each write to a state row.
@@ -54,6 +54,11 @@ fn is_state(key: &LeaseKey) -> bool {
 }
 
 impl StateTable {
+    pub(crate) fn new(clock: Arc<TestClock>) -> Self {
+        let store = Arc::new(MemoryLeaseStore::with_clock(clock));
+        Self { store, faults: Arc::new(|_, _| Fault::None), written: Arc::default() }
+    }
+
     async fn row(&self, key: &LeaseKey) -> Option<Attributes> {
         self.store.read(std::slice::from_ref(key)).await.unwrap().remove(0).unwrap()
     }
@@ -203,9 +208,7 @@ struct Site {
 impl Site {
     fn new(shards: usize) -> Self {
         let clock = TestClock::starting_at(EPOCH);
-        let store = Arc::new(MemoryLeaseStore::with_clock(clock.clone()));
-        let table =
-            StateTable { store, faults: Arc::new(|_, _| Fault::None), written: Arc::default() };
+        let table = StateTable::new(clock.clone());
         let stream = MemoryStream::new(name(), shards, clock.clone());
         Self { clock, stream, table, calls: Calls::default() }
     }
