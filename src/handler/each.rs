@@ -144,7 +144,16 @@ async fn handle_records<Fut: Future<Output: IntoHandled>>(
         if index > 0 && batch.done() == index && batch.stop_if_due() {
             return Ok(Handled::NotStarted);
         }
-        match call(record.clone()).await.into_handled()? {
+        let handled = call(record.clone()).await.into_handled();
+        // A lease's holder gives up the first unmarked record at once. After writes that nothing commits, that is a
+        // valid one, so those writes are reported instead.
+        if handled.as_ref().is_err_and(HandlerError::is_invalid)
+            && batch.fencing_token().is_some()
+            && let Some(writes) = writes.take()
+        {
+            Handled::Commit(writes).for_mode(batch.is_transactional())?;
+        }
+        match handled? {
             // This record has failed, whichever numbers are listed: the function has seen no later one.
             Handled::Failed(failed) if !failed.is_empty() => {
                 return Ok(Handled::Failed(failed));
@@ -158,4 +167,36 @@ async fn handle_records<Fut: Future<Output: IntoHandled>>(
         }
     }
     Ok(writes.map_or(Handled::All, Handled::Commit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn write(record: Record) -> Result<Writes, HandlerError> {
+        if record.data == "bad" {
+            Err(HandlerError::invalid("no order"))
+        } else {
+            Ok(Writes::new())
+        }
+    }
+
+    /// §invalid-records
+    #[tokio::test]
+    async fn a_valid_record_is_not_blamed_if_transactions_are_off() {
+        let batch = Batch::of(["good", "bad"]).fencing_token(1).build();
+        let error = each(write).handle(batch).await.unwrap_err();
+        assert!(
+            error.is_unavailable() && error.text().contains("transactions are off"),
+            "{error:?}"
+        );
+
+        for batch in [
+            Batch::of(["bad", "good"]).fencing_token(1),
+            Batch::of(["good", "bad"]).fencing_token(1).transactional(true),
+            Batch::of(["good", "bad"]),
+        ] {
+            assert!(each(write).handle(batch.build()).await.unwrap_err().is_invalid());
+        }
+    }
 }

@@ -295,7 +295,8 @@ impl HandlerError {
 ///   Another run may then handle a record again (delivery is at-least-once).
 /// - A call that hangs holds up its shard, and is logged after a minute. Put a timeout on anything that the handler
 ///   awaits. If the subscription comes from the environment, `LEASEHOLD_TARGET_TIMEOUT_MS` drops and fails a call that
-///   has marked no record with [`Batch::done_to`] for that long.
+///   has marked no record with [`Batch::done_to`] for that long. With transactions or a window, no record can be
+///   marked, so the limit is on the whole call.
 /// - A handler that blocks its thread delays its shard. If all handler threads are blocked, other handlers are delayed
 ///   too. Lease renewals and shutdown are not, unless the run's own runtime is single-threaded: see
 ///   [`Broker::handlers_on`](crate::Broker::handlers_on).
