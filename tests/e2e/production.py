@@ -10,7 +10,7 @@ from emulator import ACCOUNT, ROOT, manual
 PAGE = "docs/production.md"
 PAGES_ACCOUNT = "111122223333"
 PAGES_STACK = "order-counts"
-BAD_ORDER = '{"product":"tea","quantity":"many"}'
+BAD_ORDER = '{"product":"tea","quantity":"two"}'
 
 
 class Update:
@@ -29,13 +29,13 @@ class Update:
     def deploy_while_orders_arrive(self):
         self.aws.step(f"{self.stack}: go to production while orders arrive")
         self.test.assertEqual(self.totals(), self.expected)
+        earlier = self.take_overs()
         [parameters] = re.findall(r"```yaml\n(.+?)```", (ROOT / PAGE).read_text("utf-8"), re.S)
         self.shell.run(f"printf %s {shlex.quote(parameters.replace(PAGES_ACCOUNT, ACCOUNT))} >production.yaml")
         [deploy] = manual.block_with(PAGE, "sam deploy")
         self.shell.run(deploy.replace(PAGES_STACK, self.stack), meanwhile=lambda: self.order("tea"))
-        # This saves the wait for the next tick.
-        self.aws.client("lambda").invoke(FunctionName=self.outputs["FunctionName"], InvocationType="Event")
-        self.order_until_the_new_run_takes_over()
+        self.tick()
+        self.order_until_the_new_run_takes_over(earlier)
         self.assert_exact_totals()
 
         self.test.assertEqual(self.aws.outputs(self.stack), self.outputs)
@@ -49,17 +49,27 @@ class Update:
         self.order("coffee")
         self.put("tea", BAD_ORDER)
         self.assert_exact_totals()
-        [message] = self.aws.client("sqs").receive_message(QueueUrl=self.queue, MaxNumberOfMessages=10)["Messages"]
+        sqs = self.aws.client("sqs")
+        [message] = sqs.receive_message(QueueUrl=self.queue, MaxNumberOfMessages=10)["Messages"]
+        # A redrive refuses a queue with hidden messages.
+        sqs.change_message_visibility(QueueUrl=self.queue, ReceiptHandle=message["ReceiptHandle"], VisibilityTimeout=0)
         self.test.assertEqual(json.loads(message["Body"])["KinesisBatchInfo"]["batchSize"], 1)
+
+    def tick(self):
+        """Saves the wait for the schedule."""
+        self.aws.client("lambda").invoke(FunctionName=self.outputs["FunctionName"], InvocationType="Event")
 
     def lift_the_protection(self):
         table = self.outputs["LeaseTableName"]
         self.aws.client("dynamodb").update_table(TableName=table, DeletionProtectionEnabled=False)
 
-    def order_until_the_new_run_takes_over(self):
+    def take_overs(self):
+        return sum("run_superseded" in message for message in self.aws.log_messages(self.outputs["LogGroupName"]))
+
+    def order_until_the_new_run_takes_over(self, earlier):
         def order_and_look():
             self.order("tea")
-            return any("run_superseded" in message for message in self.aws.log_messages(self.outputs["LogGroupName"]))
+            return self.take_overs() > earlier
 
         self.aws.wait_for("the new run to take over", order_and_look)
 

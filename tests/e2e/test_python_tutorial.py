@@ -1,10 +1,11 @@
-"""Follows the Python tutorial, and takes its stack to production."""
+"""Follows the Python tutorial, takes its stack to production, and follows the runbook on it."""
 
 import contextlib
 import re
 
 import production
 from emulator import ROOT
+from runbook import Runbook
 from tutorial import Tutorial, sections
 
 PAGE = "docs/tutorial-python.md"
@@ -30,7 +31,10 @@ class PythonTutorial(Tutorial):
         self.assertIn("make build", build.command)
         shell = self.deploy_and_repair(page, on_aws)
         stack = production.Update(self, shell, "counts-reader", totals={"coffee": 5, "tea": 6})
+        runbook = Runbook(self, stack)
+        runbook.follow_before_production()
         stack.deploy_while_orders_arrive()
+        runbook.follow_in_production()
         self.clean_up(page, shell, stack)
 
     def test_the_python_tutorial_shows_the_example(self):

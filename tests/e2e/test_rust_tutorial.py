@@ -1,4 +1,4 @@
-"""Follows the Rust tutorial, and takes its stack to production.
+"""Follows the Rust tutorial, takes its stack to production, and follows the runbook on it.
 
 The project's binary is the example `rust-handler`. `make new-project` sets BUILD_PROJECT=1, which compiles it.
 """
@@ -9,6 +9,7 @@ import prebuilt
 import production
 from emulator import LOOPBACK, ROOT, network
 from iac.project import stack as project_template
+from runbook import Runbook
 from tutorial import BUILDS_PROJECT, Tutorial, sections
 
 PAGE = "docs/tutorial.md"
@@ -53,8 +54,10 @@ class RustTutorial(Tutorial):
 
         shell = self.deploy_and_repair(page, on_aws=page.pop("Deploy it to AWS"))
         stack = production.Update(self, shell, "order-counts", totals={"coffee": 5, "tea": 7})
+        runbook = Runbook(self, stack)
+        runbook.follow_before_production()
         stack.deploy_while_orders_arrive()
-        stack.give_up_a_bad_order()
+        runbook.follow_in_production()
         self.clean_up(page, shell, stack)
 
     def check_a_name_with_underscores(self, terminal):

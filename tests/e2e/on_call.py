@@ -1,0 +1,116 @@
+"""Types the commands of the runbook and of the tool's page, and compares their output with the page's."""
+
+import json
+import re
+from dataclasses import dataclass
+
+from emulator import ROOT, EmulatorError, manual
+
+PAGES = ("operations", "tool")
+RUST_STACK = "order-counts"
+PYTHON_STACK = "counts-reader"
+# The pages tell the user of a handler function to make the first two changes. The third is the handler's own error.
+FOR_PYTHON = {
+    RUST_STACK: PYTHON_STACK,
+    " --runtime -- cargo run": "",
+    'invalid type: string "two", expected u32 at line 1 column 33': "TypeError: …",
+}
+# The parts of the pages' output that differ from one run to the next.
+VARYING = re.compile(
+    r"""
+    \d{4}-\d\d-\d\dT[\d:.]+Z            # a time
+    | (?<!shardId-)\b[0-9a-f]{8,}\b     # a sequence number or an id
+    | (?<=LeaseTable-)\w+
+    | \b(\d+m)?\d+s\b                   # a duration
+    | [■·]+
+    | \ +max\ CPU\ \d+%
+    | \d+\ failed\ attempts
+    """,
+    re.VERBOSE,
+)
+LOG_SEARCH = re.compile(r"""aws logs tail (\S+) --since \d+[mhd](?: --filter-pattern '\{ \$\.(\w+) = "(\w+)" \}')?""")
+# These only read, so they are repeated until the stack has reached the state that the page shows.
+OBSERVATION = re.compile(r"leasehold --function \S+ (status|inspect)\b.*")
+
+
+@dataclass
+class Entry:
+    """A step, and the heading above it, such as `tool#status`."""
+
+    anchor: str
+    step: manual.Step
+
+
+def text_of(page):
+    return (ROOT / f"docs/{page}.md").read_text("utf-8")
+
+
+def entries(page, stack):
+    _, *parts = re.split(r"^#+ (.+)\n", text_of(page), flags=re.M)
+    for title, text in zip(parts[::2], parts[1::2], strict=True):
+        anchor = re.sub(r"[^\w -]", "", title).lower().replace(" ", "-")
+        for block in blocks_for(stack, manual.transcripts(text)):
+            yield from (Entry(f"{page}#{anchor}", step) for step in block)
+
+
+def blocks_for(stack, blocks):
+    """A block that names the Python stack is only for that one, and replaces an equal block for the Rust stack."""
+    for_python = [block for block in blocks if PYTHON_STACK in block[0].command]
+    for block in blocks:
+        adapted = [replaced(step, FOR_PYTHON) for step in block]
+        if stack == RUST_STACK:
+            if block not in for_python:
+                yield block
+        elif block in for_python or adapted not in for_python:
+            yield adapted
+
+
+def replaced(step, replacements):
+    lines = [step.command, *step.output]
+    for old, new in replacements.items():
+        lines = [line.replace(old, new) for line in lines]
+    return manual.Step(lines[0], lines[1:])
+
+
+class OnCall:
+    """An operator of one tutorial's stack. `left` has the steps that were not typed yet."""
+
+    def __init__(self, aws, shell, stack):
+        self.aws = aws
+        self.shell = shell
+        self.left = [entry for page in PAGES for entry in entries(page, stack)]
+
+    def take(self, anchor, through=None):
+        """Removes a section's remaining steps, or those up to the first command that contains `through`."""
+        taken = []
+        for entry in [entry for entry in self.left if entry.anchor == anchor]:
+            self.left.remove(entry)
+            taken.append(entry.step)
+            if through and through in entry.step.command:
+                return taken
+        if through or not taken:
+            raise EmulatorError(f"{anchor} has no further command with `{through or ''}`: update tests/e2e/runbook.py")
+        return taken
+
+    def follow(self, anchor, through=None, exit_code=0, replacements=None):
+        for step in self.take(anchor, through):
+            self.type(replaced(step, replacements or {}), exit_code)
+
+    def type(self, shown, exit_code=0):
+        step = manual.Step(shown.command, [VARYING.sub(manual.OMISSION, line) for line in shown.output])
+        if exit_code:
+            self.shell.follow(manual.Step(f"{step.command}; test $? = {exit_code}", step.output))
+        elif LOG_SEARCH.fullmatch(step.command):
+            self.aws.wait_for(f"{step.output} in the log", lambda: step.is_shown_in("\n".join(self.search(step))))
+        elif OBSERVATION.fullmatch(step.command):
+            self.shell.repeat(step)
+        else:
+            self.shell.follow(step)
+
+    def search(self, step):
+        """Does the work of `aws logs tail`, which the AWS CLI 1 lacks. The emulator ignores JSON patterns."""
+        group, field, value = LOG_SEARCH.fullmatch(step.command).groups()
+        lines = [line for line in self.aws.log_messages(group) if line.startswith("{")]
+        if not lines:
+            raise EmulatorError(f"`{step.command}` does not name the reader's log")
+        return [line for line in lines if not field or json.loads(line).get(field) == value]

@@ -1,0 +1,263 @@
+"""Causes the runbook's incidents on a tutorial's stack, repairs each with the pages' commands, and checks the totals.
+
+Every command of docs/operations.md and docs/tool.md must be typed. The emulator has no faithful reshards, and the
+tutorials' handlers never hang, so the commands for those two meet a healthy shard.
+"""
+
+import json
+import re
+
+from emulator import ACCESS_KEY
+from on_call import PYTHON_STACK, OnCall, text_of
+from production import BAD_ORDER
+from terminal import REPEAT_SECONDS
+
+SHARD_ROW = {"lease_key": {"S": "orders:shardId-000000000000"}}
+# The sections whose commands need no incident.
+ROUTINE = (
+    "operations#a-healthy-stack",
+    "operations#buy-time",
+    "operations#nothing-arrives",
+    "operations#reshards",
+    "operations#lagtoohighalarm",
+    "operations#nosuccessfulrunalarm",
+    "operations#unreadshardsalarm",
+    "operations#everythingfilteredalarm",
+    "operations#gapsalarm",
+    "tool#which-stream-which-table",
+    "tool#status",
+    "tool#--json",
+    "tool#inspect-and-skip",
+    "tool#clean",
+    "tool#exit-codes",
+)
+QUERY_WORDS = {"filter", "in", "fields", "sort", "desc", "ispresent", "stats", "sum", "max", "by", "bin"}
+
+
+class Runbook:
+    """`stack` is a `production.Update`, which knows the totals to expect."""
+
+    def __init__(self, test, stack):
+        self.test = test
+        self.aws = test.aws
+        self.stack = stack
+        self.operator = OnCall(self.aws, stack.shell, stack.stack)
+        self.follow = self.operator.follow
+        self.dynamodb = self.aws.client("dynamodb")
+        self.leases = stack.outputs["LeaseTableName"]
+
+    def follow_before_production(self):
+        """The stack has no destination yet, so a bad order blocks its shard."""
+        self.play(self.look_at_a_healthy_stack, self.skip_a_record, self.skip_a_batch)
+
+    def follow_in_production(self):
+        self.play(
+            self.correct_a_given_up_record,
+            self.redrive_a_parked_key,
+            self.take_a_lease_away,
+            self.restore_the_lease_table,
+            self.rebuild_the_lease_table,
+            self.replay_and_undo,
+            self.recreate_the_stream,
+            self.check_the_fields_of_the_queries,
+        )
+        self.test.assertEqual(self.operator.left, [], "no test types these commands")
+
+    def play(self, *incidents):
+        for incident in incidents:
+            self.aws.step(f"runbook: {incident.__name__.replace('_', ' ')}")
+            incident()
+
+    def look_at_a_healthy_stack(self):
+        [install] = self.operator.take("tool#the-operators-tool")
+        self.test.terminal(self.test.checkout, self.test.outside).follow(install)
+        self.stack.tick()
+        for section in ROUTINE:
+            self.follow(section)
+        self.follow("tool#check", through="check")
+        self.check_the_role()
+
+    def check_the_role(self):
+        """The emulator does not check trust policies, so the stack needs no `TrustedPrincipalArn`."""
+        [profile] = re.findall(r"```ini\n(.+?)```", text_of("tool"), re.S)
+        default = f"[default]\naws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {ACCESS_KEY}\n"
+        config = self.test.home / "aws-config"
+        config.write_text(default + profile.replace("ROLE", self.stack.outputs["FunctionRoleArn"]), "utf-8")
+
+        # The emulator's `leasehold` script hides all profiles. The installed tool gets the same endpoint and proxy.
+        environment = self.stack.shell.environment
+        path = f"{self.test.checkout / '.venv/bin'}:{environment['PATH']}"
+        shell = self.test.terminal(self.test.home, environment | {"PATH": path, "AWS_CONFIG_FILE": str(config)})
+        for step in self.operator.take("tool#check"):
+            shell.follow(step)
+
+    def skip_a_record(self):
+        # The tutorial has left this file, and the tool replaces none.
+        self.stack.shell.run("rm -f skipped.jsonl")
+        self.put_a_bad_order_between_good_ones()
+        self.follow("operations#a-blocked-shard")
+        self.follow("operations#skip-the-record")
+        self.assert_the_corrected_order_counts()
+
+    def skip_a_batch(self):
+        self.deploy_without_bisecting()
+        self.follow("operations#deployments")
+        self.put_a_bad_order_between_good_ones()
+        self.aws.wait_for("the shard to be blocked", self.is_blocked, poll_seconds=REPEAT_SECONDS)
+        # A slow machine may cut the batch elsewhere. The totals show that each good order was delivered.
+        any_size = {"3 records": "…", "2 records": "…"}
+        self.follow("operations#skip-a-whole-batch", through="skip", replacements=any_size)
+        self.follow("operations#skip-a-whole-batch", exit_code=1, replacements=any_size)
+        self.follow("tool#correct-a-record", through="--edit")
+        self.assert_the_corrected_order_counts()
+
+    def correct_a_given_up_record(self):
+        self.stack.give_up_a_bad_order()
+        # Only the Rust handler calls a record invalid.
+        reason = {"RecordInvalid": "RetryAttemptsExhausted"} if self.stack.stack == PYTHON_STACK else {}
+        self.follow("operations#redrive", through="--records", replacements=reason)
+        self.follow("tool#correct-a-record")
+        self.assert_the_corrected_order_counts()
+
+    def redrive_a_parked_key(self):
+        """A parked key sends good orders to the queue, where they stand for those of a handler that was fixed."""
+        self.follow("tool#pause-and-resume", through="pause")
+        # Orders of cocoa go on to the queue until the lease table is rebuilt.
+        self.park("tea", "cocoa")
+        self.follow("operations#pausedalarm")
+        self.stack.tick()
+
+        self.give_up_an_order_of("tea")
+        self.follow("operations#redrive")
+        self.test.assertEqual(self.stack.totals(), self.stack.expected)
+
+        self.give_up_an_order_of("tea")
+        self.follow("tool#parked")
+        self.stack.tick()
+        self.stack.order("tea")
+        self.stack.assert_exact_totals()
+
+    def take_a_lease_away(self):
+        self.follow("operations#a-call-that-hangs")
+        self.follow("operations#leaseslostalarm")
+        self.stack.tick()
+        self.stack.assert_exact_totals()
+
+    def restore_the_lease_table(self):
+        # The emulator takes no backup at a deletion. No order is under way, so this one has the last checkpoint.
+        self.dynamodb.create_backup(TableName=self.leases, BackupName="at-the-deletion")
+        self.lose_the_lease_table()
+        self.follow("operations#failedrunsalarm")
+        self.follow("operations#a-lost-lease-table", through="status", exit_code=3)
+        self.follow("operations#a-lost-lease-table")
+        self.follow("operations#restore-the-deleted-table")
+        self.stack.tick()
+        self.stack.assert_exact_totals()
+
+    def rebuild_the_lease_table(self):
+        section = "operations#rebuild-the-positions"
+        self.give_up_an_order_of("cocoa")
+        self.lose_the_lease_table()
+        self.follow(section, through="pause")
+
+        [search] = self.operator.take(section, through="aws logs tail")
+        self.operator.type(search)
+        [shown] = re.findall(r'"checkpoint":"(\d+)"', search.output[0])
+        logged = json.loads(self.operator.search(search)[-1])["checkpoint"]
+        self.follow(section, replacements={shown: logged})
+        self.stack.tick()
+        self.stack.assert_exact_totals()
+
+        self.follow("operations#protect-the-new-table")
+        self.follow("operations#deadlettersalarm")
+
+    def replay_and_undo(self):
+        self.follow("operations#replay")
+        self.stack.tick()
+        self.aws.wait_for("orders to count twice", lambda: self.stack.totals()["tea"] > self.stack.expected["tea"])
+
+        self.stack.shell.run(f"leasehold --function {self.stack.stack} pause --wait")
+        self.accept_the_totals()
+        self.follow("tool#reset")
+        self.stack.tick()
+        self.stack.assert_exact_totals()
+
+    def recreate_the_stream(self):
+        # The pause saves the wait until the run has noticed.
+        self.stack.shell.run(f"leasehold --function {self.stack.stack} pause --wait")
+        kinesis = self.aws.client("kinesis")
+        kinesis.delete_stream(StreamName="orders")
+        kinesis.create_stream(StreamName="orders", ShardCount=1)
+        self.stack.order("tea")
+        self.follow("tool#a-recreated-stream")
+        self.follow("tool#pause-and-resume")
+        self.stack.tick()
+        self.stack.assert_exact_totals()
+
+    def check_the_fields_of_the_queries(self):
+        """The emulator cannot run them. Lambda's own `platform` lines are not in its log."""
+        queries = re.findall(r"```text\n(filter (?!type = \"platform).+?)```", text_of("operations"), re.S)
+        named = set(re.findall(r'(?<![@"\w])[A-Za-z]\w+', " ".join(queries))) - QUERY_WORDS
+        self.test.assertIn("LagMilliseconds", named)
+        self.test.assertEqual(named - {field for line in self.log() for field in line}, set())
+
+    def put_a_bad_order_between_good_ones(self):
+        self.stack.order("coffee")
+        self.stack.put("tea", BAD_ORDER)
+        self.stack.order("coffee")
+
+    def assert_the_corrected_order_counts(self):
+        self.stack.expected["tea"] += 2
+        self.stack.assert_exact_totals()
+
+    def accept_the_totals(self):
+        for product, sold in self.stack.totals().items():
+            self.stack.expected[product] = sold
+
+    def deploy_without_bisecting(self):
+        """SAM would take seconds of CPU time. The deployment to production turns bisecting on again."""
+        client = self.aws.client("lambda")
+        reader = self.stack.outputs["FunctionName"]
+        variables = client.get_function_configuration(FunctionName=reader)["Environment"]["Variables"]
+        variables["LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR"] = "false"
+        client.update_function_configuration(FunctionName=reader, Environment={"Variables": variables})
+        self.stack.tick()
+
+    def park(self, *keys):
+        self.dynamodb.update_item(
+            TableName=self.leases,
+            Key=SHARD_ROW,
+            UpdateExpression="ADD parked :keys",
+            ExpressionAttributeValues={":keys": {"SS": list(keys)}},
+        )
+
+    def give_up_an_order_of(self, parked_key):
+        """The order is expected in the totals, which it reaches only through a redrive."""
+        earlier = self.count("records_given_up")
+        self.stack.order(parked_key)
+        self.aws.wait_for("the order to be given up", lambda: self.count("records_given_up") > earlier)
+
+    def lose_the_lease_table(self):
+        """One order arrives during the outage. An empty table would skip it, and an old one repeat others."""
+        owner = self.aws.wait_for("an owner", lambda: self.row().get("lease_owner"))["S"]
+        self.stack.lift_the_protection()
+        self.dynamodb.delete_table(TableName=self.leases)
+
+        def has_ended():
+            return any(line.get("event") == "run_ended" and line["summary"]["owner"] == owner for line in self.log())
+
+        self.aws.wait_for("the owner's run to end", has_ended)
+        self.stack.order("coffee")
+
+    def is_blocked(self):
+        return "BLOCKED" in self.stack.shell.run(f"leasehold --function {self.stack.stack} status")
+
+    def row(self):
+        return self.dynamodb.get_item(TableName=self.leases, Key=SHARD_ROW, ConsistentRead=True)["Item"]
+
+    def log(self):
+        lines = self.aws.log_messages(self.stack.outputs["LogGroupName"])
+        return [json.loads(line) for line in lines if line.startswith("{")]
+
+    def count(self, event):
+        return sum(line.get("event") == event for line in self.log())
