@@ -136,8 +136,8 @@ counted!(stream_metrics {
     /// The largest lag of any shard, in milliseconds, regardless of its owner or whether it has one. A shard's lag is
     /// the age of its last finished record or, if no records remain, of its last read. Reported once a row shows it.
     lag_ms: Option<u64> = "LagMilliseconds" "Milliseconds", gauge: true;
-    /// The CPU time of the whole process since the last report, as a share of the function's quota. Near 100, the
-    /// function needs more memory. Reported in Lambda, by a run that has acquired a lease.
+    /// The CPU time of the whole process since the last report, as a share of the reader's quota. Near 100, the
+    /// reader needs more memory. Reported in Lambda, by a run that has acquired a lease.
     cpu_percent: Option<u64> = "CpuUtilization" "Percent", gauge: true;
 });
 
