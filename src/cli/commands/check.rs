@@ -239,7 +239,7 @@ fn timeout_warning(setting: Option<Duration>, actual: Duration) -> Option<String
         None => "not set".to_owned(),
     };
     Some(format!(
-        "the target's timeout is {} s, but LEASEHOLD_TARGET_TIMEOUT_MS is {problem}, so a record can be in two calls \
+        "the handler's timeout is {} s, but LEASEHOLD_TARGET_TIMEOUT_MS is {problem}, so a record can be in two calls \
          at once after a hand-over: set it to {} (the stack's TargetTimeoutMs)",
         actual.as_secs(),
         actual.as_millis()

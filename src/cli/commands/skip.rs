@@ -135,7 +135,7 @@ fn require_filter(session: &Session, entry: Option<&Consumption>) -> Result<(), 
                    excludes";
     if session.is_of_function {
         warn(format!(
-            "{problem}; the function has no {FILTER}, so if its code sets one, set {FILTER} here instead of using --function"
+            "{problem}; the reader has no {FILTER}, so if its code sets one, set {FILTER} here instead of using --function"
         ));
         return Ok(());
     }

@@ -47,10 +47,10 @@ impl Blockage {
         let why = match cause {
             BlockedBy::Records => return Ok(()),
             BlockedBy::Throttled => {
-                "the target is throttled; raise its concurrency, or its dependency's limit"
+                "the handler is throttled; raise its concurrency, or its dependency's limit"
             }
             BlockedBy::Unreachable => {
-                "the target or its dependency is unavailable; restore it, or run `leasehold check`"
+                "the handler or its dependency is unavailable; restore it, or run `leasehold check`"
             }
             BlockedBy::Destination => {
                 "the on-failure destination does not accept them; run `leasehold check`"

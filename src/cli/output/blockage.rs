@@ -22,7 +22,7 @@ pub(in crate::cli) fn describe(shard: &str, blockage: Option<&Blockage>) -> Vec<
     match blockage {
         None => vec![format!("{shard} is not blocked; --records N shows its next records.")],
         Some(Blockage::Attempted { attempts, .. }) => vec![format!(
-            "{shard} has {}; its row has no details, so see the function's log for the error.",
+            "{shard} has {}; its row has no details, so see the reader's log for the error.",
             count(*attempts as usize, "failed attempt")
         )],
         Some(Blockage::Reported(Blocked { since, cause, error, records, .. })) => {
@@ -30,8 +30,8 @@ pub(in crate::cli) fn describe(shard: &str, blockage: Option<&Blockage>) -> Vec<
                 BlockedBy::Records => {
                     format!("the handler fails on {}", count(*records as usize, "record"))
                 }
-                BlockedBy::Throttled => "the target is throttled".to_owned(),
-                BlockedBy::Unreachable => "the target or its dependency is unavailable".to_owned(),
+                BlockedBy::Throttled => "the handler is throttled".to_owned(),
+                BlockedBy::Unreachable => "the handler or its dependency is unavailable".to_owned(),
                 BlockedBy::Destination => "the on-failure destination cannot be written".to_owned(),
                 BlockedBy::Table => "a table does not accept the transaction".to_owned(),
                 BlockedBy::FinalCall => "the final call of a window fails".to_owned(),

@@ -106,8 +106,8 @@ pub(super) fn blocked_name(blockage: &BlockedInterval) -> String {
 pub(super) fn blockage(blockage: &BlockedInterval) -> Vec<String> {
     let cause = match blockage.cause.as_str() {
         "records" => "the handler fails on these records",
-        "throttled" => "the target is throttled",
-        "unreachable" => "the target is unreachable",
+        "throttled" => "the handler is throttled",
+        "unreachable" => "the handler is unreachable",
         "destination" => "the on-failure destination fails",
         other => other,
     };

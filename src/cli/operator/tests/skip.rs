@@ -135,7 +135,7 @@ async fn records_are_not_skipped_for_a_throttled_target() {
     site.put(0, "x");
     site.run_failing(HandlerError::throttled("slow down"), true).await;
     let result = site.skip(file(&directory.path().join("skipped")), None).await;
-    assert_fails(result, Exit::Refused, "the target is throttled");
+    assert_fails(result, Exit::Refused, "the handler is throttled");
     assert_eq!(directory.path().read_dir().unwrap().count(), 0);
 }
 

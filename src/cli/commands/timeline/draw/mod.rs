@@ -356,7 +356,7 @@ impl Drawing<'_> {
                 LegendEntry::Paused => "paused by an operator",
                 LegendEntry::Unread { .. } => "unread (records wait in the stream)",
                 LegendEntry::Blocked { is_records: true } => "blocked by failing records",
-                LegendEntry::Blocked { .. } => "blocked by the target or destination",
+                LegendEntry::Blocked { .. } => "blocked by the handler or destination",
                 LegendEntry::Marker(Marker::HandOver) => "handed over",
                 LegendEntry::Marker(Marker::Finished) => "read to its end",
                 LegendEntry::Marker(Marker::Failed) => "failed, or lease lost",
