@@ -311,7 +311,7 @@ resource "aws_cloudwatch_metric_alarm" "paused_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "gaps_alarm" {
   alarm_name          = "${var.name}-GapsAlarm"
-  alarm_description   = "Records expired from the stream before they were read. The WARN line in the log group /aws/lambda/${var.name} names the shard and both positions. ${local.has_source_table ? "Rebuild what depends on them with `leasehold backfill`." : "Only the producer can send them again. Raise the stream's retention."}"
+  alarm_description   = "Records may have expired before they were read. In the log group /aws/lambda/${var.name}, see the warning retention_gap or, with OnGap=fail, the run's error. ${local.has_source_table ? "Rebuild what depends on them with `leasehold backfill`." : "Only the producer can send them again. Raise the stream's retention."}"
   namespace           = "leasehold/${var.name}"
   metric_name         = "Gaps"
   statistic           = "Sum"
@@ -343,7 +343,7 @@ resource "aws_cloudwatch_metric_alarm" "leases_lost_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "stream_throttles_alarm" {
   alarm_name          = "${var.name}-StreamThrottlesAlarm"
-  alarm_description   = "${local.has_source_table ? "DynamoDB Streams" : "Kinesis"} or the lease table has been throttling calls for 15 minutes. If the stream has other consumers, lower ReadShare or raise PollMs. Otherwise raise the table's capacity."
+  alarm_description   = "${local.has_source_table ? "DynamoDB Streams" : "Kinesis"} or a table has been throttling calls for 15 minutes. If the stream has other consumers, lower ReadShare or raise PollMs. Otherwise check the capacity of the lease table and any TransactionTables."
   namespace           = "leasehold/${var.name}"
   metric_name         = "Throttles"
   statistic           = "Sum"

@@ -5,7 +5,6 @@ import unittest
 from fnmatch import fnmatchcase
 
 import yaml
-from samtranslator.plugins.globals.globals import Globals
 
 from stack import ACCOUNT, ROOT, TEMPLATE, Loader, Stack, arn, grants
 
@@ -71,11 +70,12 @@ class Handlers(unittest.TestCase):
         self.assertEqual(Stack().environment.keys() - stack.environment.keys(), {"LEASEHOLD_HANDLER"})
         self.assertNotIn("lambda:InvokeFunction", dict(grants(stack.statements)))
 
-    def test_the_guides_globals_add_variables_and_keep_the_settings(self) -> None:
+    def test_the_guides_variable_is_added_and_keeps_the_settings(self) -> None:
         page = (ROOT / "docs/deploy.md").read_text()
-        addition = yaml.load("Globals:" + page.split("\nGlobals:")[1].split("```")[0], Loader)
+        [addition] = [line for line in page.splitlines(keepends=True) if "BUCKET:" in line]
+        text = (ROOT / "template.yaml").read_text().replace(" Variables:\n", " Variables:\n" + addition)
         own = TEMPLATE["Resources"]["Function"]["Properties"]
-        merged = Globals(addition).merge("AWS::Serverless::Function", own)
+        merged = yaml.load(text, Loader)["Resources"]["Function"]["Properties"]
         self.assertEqual(merged["Environment"]["Variables"], own["Environment"]["Variables"] | {"BUCKET": "archive"})
 
     def test_a_function_in_the_handler_setting_is_the_only_one_that_may_be_invoked(self) -> None:

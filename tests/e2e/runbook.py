@@ -24,6 +24,7 @@ ROUTINE = (
     "operations#unreadshardsalarm",
     "operations#everythingfilteredalarm",
     "operations#gapsalarm",
+    "operations#functionthrottlesalarm",
     "tool#which-stream-which-table",
     "tool#status",
     "tool#--json",
@@ -57,6 +58,7 @@ class Runbook:
             self.take_a_lease_away,
             self.restore_the_lease_table,
             self.rebuild_the_lease_table,
+            self.save_the_records_of_wrong_totals,
             self.replay_and_undo,
             self.recreate_the_stream,
             self.check_the_fields_of_the_queries,
@@ -113,6 +115,7 @@ class Runbook:
 
     def correct_a_given_up_record(self):
         self.stack.give_up_a_bad_order()
+        self.follow("operations#givenuprecordsalarm")
         # Only the Rust handler calls a record invalid.
         reason = {"RecordInvalid": "RetryAttemptsExhausted"} if self.stack.stack == PYTHON_STACK else {}
         self.follow("operations#redrive", through="--records", replacements=reason)
@@ -170,6 +173,12 @@ class Runbook:
 
         self.follow("operations#protect-the-new-table")
         self.follow("operations#deadlettersalarm")
+
+    def save_the_records_of_wrong_totals(self):
+        self.follow("operations#wrong-totals")
+        self.test.assertIn('"sequence":', self.stack.shell.run("head -n 1 affected.jsonl"))
+        self.stack.tick()
+        self.stack.assert_exact_totals()
 
     def replay_and_undo(self):
         self.follow("operations#replay")

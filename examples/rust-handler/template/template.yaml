@@ -1897,8 +1897,8 @@ Resources:
     Properties:
       AlarmDescription: !Sub
         - >-
-          Records expired from the stream before they were read. The WARN line in the log group
-          /aws/lambda/${AWS::StackName} names the shard and both positions. ${Remedy}
+          Records may have expired before they were read. In the log group /aws/lambda/${AWS::StackName}, see
+          the warning retention_gap or, with OnGap=fail, the run's error. ${Remedy}
         - Remedy: !If
             - HasSourceTable
             - Rebuild what depends on them with `leasehold backfill`.
@@ -1936,8 +1936,8 @@ Resources:
     Properties:
       AlarmDescription: !Sub
         - >-
-          ${Service} or the lease table has been throttling calls for 15 minutes. If the stream has other consumers, lower
-          ReadShare or raise PollMs. Otherwise raise the table's capacity.
+          ${Service} or a table has been throttling calls for 15 minutes. If the stream has other consumers, lower
+          ReadShare or raise PollMs. Otherwise check the capacity of the lease table and any TransactionTables.
         - Service: !If [HasSourceTable, DynamoDB Streams, Kinesis]
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: Throttles

@@ -30,7 +30,7 @@ macro_rules! counted {
             lease_writes [];
             /// Rows read from the lease table.
             lease_reads [];
-            /// Calls that Kinesis or the lease table throttled.
+            /// Calls that the stream, the lease table or a transaction's table throttled.
             throttled [] "Throttles" "Count";
             /// Gaps in which records expired from the stream before they were read (§gap-is-counted).
             gaps [] "Gaps" "Count";
