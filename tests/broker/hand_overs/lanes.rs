@@ -141,10 +141,7 @@ async fn steady_calls_repeat_nothing_at_a_deadline() {
         let lanes = rng.choice([1, 2, 4, 10]).unwrap();
         let batch_size = rng.choice([4, 25, 100]).unwrap();
         let keys = rng.choice([Keys::Distinct, Keys::Hot, Keys::Bursts(30)]).unwrap();
-        // First batches start before any call is timed. With bursts and slow calls, they can lie further apart than
-        // these short runs make up for.
-        let slowest = if let Keys::Bursts(_) = keys { 4_000 } else { 6_000 };
-        let call_ms = rng.choice([300, 1_200, 2_500, slowest]).unwrap();
+        let call_ms = rng.choice([300, 1_200, 2_500, 6_000]).unwrap();
         let window = secs(rng.choice([0, 0, 5, 300]).unwrap());
         let source = rng.choice(["backlog", "backlog", "live", "aggregates", "filter"]).unwrap();
         let kind = rng.choice(["function", "batch", "each"]).unwrap();

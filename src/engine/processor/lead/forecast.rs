@@ -80,8 +80,8 @@ impl MeanCall {
     }
 
     /// Stands in for the mean until a call has ended.
-    pub(super) fn assumed(batch_size: usize) -> Self {
-        Self { calls: 1.0, time: ASSUMED_CALL, items: batch_size as f64, ..Self::default() }
+    pub(super) fn assumed() -> Self {
+        Self { calls: 1.0, time: ASSUMED_CALL, ..Self::default() }
     }
 }
 

@@ -108,7 +108,7 @@ impl Positions {
             return lane.oldest().unwrap_or(u64::MAX);
         }
         let running = lane.running.map(|running| time.now - running.since);
-        let calls = |mean: MeanCall| {
+        let calls = |mean: MeanCall, outlook| {
             let left =
                 time.until_last_start(mean.time).and_then(|left| left.checked_sub(time.slack));
             left.map_or(0.0, |left| mean.calls_within(left, running, outlook))
@@ -116,12 +116,12 @@ impl Positions {
 
         let mean = self.mean_of(lane);
         let reach = if mean.is_measured() {
-            lane.left_after(calls(mean), mean.items(lane.batch_size))
+            lane.left_after(calls(mean, outlook), mean.items(lane.batch_size))
         } else {
             // This only keeps the first batches from lying further apart than a whole run could make up for. In a
             // very short run, they must still start side by side.
-            let assumed = MeanCall::assumed(lane.batch_size);
-            lane.left_after(calls(assumed).max(2.0), assumed.items(lane.batch_size))
+            let calls = calls(MeanCall::assumed(), Outlook::Cautious).max(2.0);
+            lane.left_after(calls, lane.batch_size as f64)
         };
         reach.unwrap_or(u64::MAX)
     }
