@@ -3,9 +3,9 @@
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
+use super::call_watch::CallWatch;
 use super::context::Context;
 use super::open_stream::OpenStream;
-use super::pending_calls::CallWatch;
 use super::renewal::held::HeldLease;
 use super::tumbling::keeper::WindowKeeper;
 use crate::handler::TumblingWindow;

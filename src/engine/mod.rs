@@ -5,6 +5,7 @@
 
 pub(crate) mod budget;
 mod call_time;
+mod call_watch;
 pub(crate) mod capacity;
 pub(crate) mod context;
 mod control;
@@ -14,7 +15,6 @@ pub(crate) mod gap;
 mod held_shard;
 pub(crate) mod item_turns;
 mod open_stream;
-mod pending_calls;
 pub(crate) mod processor;
 mod reader;
 pub(crate) mod recovery;

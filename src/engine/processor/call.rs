@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::destination::{FunctionReply, GivenUp};
-use crate::engine::pending_calls::log_pending;
+use crate::engine::call_watch::log_pending;
 use crate::handler::{Batch, ErasedHandler, FailureKind, Handled, HandlerError, Writes};
 pub(crate) use crate::record::describe_records;
 use crate::record::{Record, SequenceNumber};
