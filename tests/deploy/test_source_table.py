@@ -48,6 +48,9 @@ class Template(unittest.TestCase):
                 described = {("dynamodb:DescribeTable", table) for table in tables}
                 self.assertEqual(grants(after.statements), grants(before.statements) | described)
                 after.resources["FunctionRole"] = before.resources["FunctionRole"]
+            # These two descriptions gave wrong advice. CloudFormation updates a description in place.
+            for name in {"GapsAlarm", "StreamThrottlesAlarm"} & before.resources.keys():
+                before.resources[name]["AlarmDescription"] = after.resources[name]["AlarmDescription"]
             self.assertEqual(after.resources, before.resources)
 
     def test_each_form_of_the_source_has_the_same_rows_objects_and_metrics(self):
