@@ -10,7 +10,7 @@ use std::error::Error;
 use std::fmt::{self, Display, Write};
 use std::sync::Arc;
 
-use super::causes::Causes;
+use super::causes::{Causes, first_line};
 use super::{FailureKind, HandlerError, WITHHELD};
 
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
@@ -52,7 +52,7 @@ fn handler_error<E: Display + fmt::Debug + 'static>(error: &E) -> HandlerError {
 }
 
 /// The message that [`HandlerError::type_only`] keeps of an error of type `E`.
-pub(super) fn type_summary<E>() -> String {
+fn type_summary<E>() -> String {
     format!("{} {WITHHELD}", type_name::<E>())
 }
 
@@ -204,11 +204,19 @@ impl HandlerError {
         let error: BoxError = error.into();
         match error.downcast::<ErrorContent>() {
             Ok(content) => Self(*content),
-            Err(other) => handler_error(&other).with_summary(type_summary::<E>()),
+            Err(other) => Self::of_first_lines::<E>(&other, classify(&other)),
         }
     }
 
-    pub(super) fn with_causes(self, causes: Option<Causes>) -> Self {
+    /// Converts the boxed form of an `E`. Its message is cut like a cause's, because it is usually a library's and not
+    /// the handler's own.
+    pub(super) fn of_first_lines<E>(error: &BoxError, class: Classification) -> Self {
+        let text = first_line(error);
+        let causes = Causes::of_sources(&text, &**error);
+        Self::classified(text, class).with_causes(causes).with_summary(type_summary::<E>())
+    }
+
+    fn with_causes(self, causes: Option<Causes>) -> Self {
         Self(ErrorContent { causes: causes.map(Box::new), ..self.0 })
     }
 

@@ -2,8 +2,7 @@
 
 use std::error::Error;
 
-use super::causes::{Causes, first_line};
-use super::convert::{BoxError, Classification, ErrorContent, classify, type_summary};
+use super::convert::{BoxError, Classification, ErrorContent, classify};
 use super::{FailureKind, HandlerError};
 
 /// Declares whether an error is the record's fault or a dependency's.
@@ -57,10 +56,7 @@ fn declare<E: Into<BoxError>>(error: E, fallback: Classification) -> ErrorConten
         Classification::ORDINARY => fallback,
         declared => declared,
     };
-    // The message is cut like a cause's, because it is usually a library's and not the handler's own.
-    let text = first_line(&error);
-    let causes = Causes::of_sources(&text, &*error);
-    HandlerError::classified(text, class).with_causes(causes).with_summary(type_summary::<E>()).0
+    HandlerError::of_first_lines::<E>(&error, class).0
 }
 
 mod sealed {

@@ -26,10 +26,12 @@ async fn store(notes: Notes, batch: Batch, record: Record) -> anyhow::Result<()>
 }
 
 /// Each form of a handler whose error has [`CAUSES`].
-fn violating_handlers() -> [AnyHandler; 4] {
+fn violating_handlers() -> [AnyHandler; 5] {
     type Boxed = Box<dyn std::error::Error + Send + Sync>;
     let violate = || insert(-1).context("insert");
+    let without_context = || Err::<(), _>(anyhow!("{CAUSES}\nDETAIL: secret row"));
     [
+        AnyHandler::new(with((), move |(), _| async move { without_context() })),
         AnyHandler::new(each_with(Notes::default(), store)),
         AnyHandler::new(with((), move |(), _| async move { violate() })),
         AnyHandler::new(with((), move |(), _| async move { violate().map_err(Boxed::from) })),
