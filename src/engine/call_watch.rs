@@ -37,6 +37,27 @@ impl RunningCall {
             at_work => at_work,
         }
     }
+
+    /// A pending call is logged at first, and then once per scheduled run.
+    fn report_if_pending(&mut self, context: &Context) -> Option<PendingCall> {
+        let lasted = self.without_progress();
+        if lasted < PENDING_CALL.max(context.declared_call_time.unwrap_or_default()) {
+            return None;
+        }
+
+        let unfinished = &self.batch[self.batch.done()..];
+        if self.logged_at.is_none_or(|at| at.elapsed() >= LONGEST_RUN) {
+            self.logged_at = Some(Instant::now());
+            log_pending("the handler", unfinished, lasted);
+        }
+        let first = unfinished.first();
+        Some(PendingCall {
+            since: context.store.now() - lasted,
+            first: first.map(|record| record.sequence.clone()),
+            sub_sequence: first.and_then(|record| record.sub_sequence),
+            records: u32::try_from(unfinished.len()).unwrap_or(u32::MAX),
+        })
+    }
 }
 
 impl CallWatch {
@@ -62,27 +83,11 @@ impl CallWatch {
         }
     }
 
-    /// Returns the call that has been pending longest, if any is. Logs it at first, and then once per scheduled run.
+    /// Logs each pending call, and returns the one that has been pending longest.
     pub(super) fn report_pending(&self, context: &Context) -> Option<PendingCall> {
         let mut calls = lock(&self.0);
-        let call = calls.values_mut().max_by_key(|call| call.without_progress())?;
-        let lasted = call.without_progress();
-        if lasted < PENDING_CALL.max(context.declared_call_time.unwrap_or_default()) {
-            return None;
-        }
-
-        let unfinished = &call.batch[call.batch.done()..];
-        if call.logged_at.is_none_or(|at| at.elapsed() >= LONGEST_RUN) {
-            call.logged_at = Some(Instant::now());
-            log_pending("the handler", unfinished, lasted);
-        }
-        let first = unfinished.first();
-        Some(PendingCall {
-            since: context.store.now() - lasted,
-            first: first.map(|record| record.sequence.clone()),
-            sub_sequence: first.and_then(|record| record.sub_sequence),
-            records: u32::try_from(unfinished.len()).unwrap_or(u32::MAX),
-        })
+        let pending = calls.values_mut().filter_map(|call| call.report_if_pending(context));
+        pending.min_by_key(|call| call.since)
     }
 }
 

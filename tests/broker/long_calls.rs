@@ -75,6 +75,20 @@ async fn hanging_call_is_logged_once_pending_and_every_15_minutes() {
     }
 }
 
+/// §hanging-calls
+#[seeded::test]
+async fn each_hanging_lane_is_logged() {
+    let warnings = Warnings::listen();
+    let scene = Scene::new(1);
+    for number in 0..100 {
+        scene.stream.put(&scene.shard(0), &format!("key-{number}"), "order").unwrap();
+    }
+    let subscription = subscription().parallelization_factor(3.try_into().unwrap());
+    let broker = scene.broker().subscribe(subscription, Hanging(None));
+    tokio::time::timeout(secs(100), broker.run(Run::until_stopped())).await.unwrap_err();
+    assert_eq!(warnings.text().matches("call_pending").count(), 3, "{}", warnings.text());
+}
+
 /// §fenced-before-taken
 #[seeded::test]
 async fn a_call_that_wakes_past_the_fence_starts_no_further_record() {
