@@ -64,7 +64,7 @@ pub(super) async fn ended_before(
 
     // Arrival times are approximate, so a record may seem newer than its shard's end, or than a child's record.
     let time = start - ARRIVAL_SKEW;
-    let mut ended = omitted_since(source, &candidates, time).await;
+    let mut ended = omitted_since(source, lineage, &candidates, time).await;
     // DynamoDB Streams cannot list by time, and emulators of Kinesis ignore the filter.
     if ended.is_empty() {
         ended = ancestors_of_older_records(source, first_arrivals, lineage, &selected, time).await;
@@ -75,17 +75,21 @@ pub(super) async fn ended_before(
 /// Those of the `closed` shards that the service no longer lists from `time` on.
 async fn omitted_since<'a>(
     source: &ShardSource<'_>,
+    lineage: &Lineage,
     closed: &BTreeSet<&'a str>,
     time: Timestamp,
 ) -> BTreeSet<&'a str> {
     let Ok(Some(recent)) = source.kinesis.list_shards_since(source.stream, time).await else {
         return BTreeSet::new();
     };
-    let mut omitted = closed.clone();
-    for shard in &recent {
-        omitted.remove(shard.id.as_str());
+    let recent: BTreeSet<_> = recent.iter().map(|shard| shard.id.as_str()).collect();
+
+    // A stale listing also omits shards, because it does not know them yet. Then it lacks one of the newest.
+    let mut newest = lineage.listed().filter(|shard| lineage.children(shard).next().is_none());
+    if newest.any(|shard| !recent.contains(&**shard)) {
+        return BTreeSet::new();
     }
-    omitted
+    closed.iter().copied().filter(|shard| !recent.contains(shard)).collect()
 }
 
 /// The ancestors of shards that are found to have a record from before `time`. The newest shards are tried first,

@@ -15,6 +15,8 @@ enum TimeFilter {
     Applied,
     Ignored,
     Rejected,
+    /// The listing is from before the first reshard.
+    Stale,
 }
 
 /// A stream with one open shard, which knows when the others ended.
@@ -77,6 +79,7 @@ impl KinesisApi for Resharded {
                 shards.retain(|it| self.ended_at.get(&it.id).is_none_or(|at| *at >= time))
             }
             TimeFilter::Ignored => {}
+            TimeFilter::Stale => shards.truncate(1),
             TimeFilter::Rejected => {
                 return Err(SourceError::new(SourceErrorKind::Stream, "no filters"));
             }
@@ -136,6 +139,16 @@ async fn shard_that_ended_within_the_skew_is_read() {
         sleep(SECOND * age).await;
         assert_eq!(stream.recent().await, (String::new(), opened), "{filter:?} after {age} s");
     }
+}
+
+#[seeded::test]
+async fn stale_listing_hides_no_record() {
+    let mut stream = Resharded::new(TimeFilter::Stale);
+    for text in ["a", "b", "c"] {
+        stream.reshard();
+        stream.put(text);
+    }
+    assert_eq!(stream.recent().await.0, "abc");
 }
 
 #[seeded::test]
