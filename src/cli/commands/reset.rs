@@ -111,6 +111,7 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
             );
         }
         warnings.extend(planned.forward_warning());
+        warnings.extend(warnings::incomplete_edit(&survey, &planned.unmoved));
         warnings.extend(snapshot.and_then(|it| warnings::unsaved(&it, &survey, &planned.moves)));
         warnings.extend(consumer.warnings(&survey, &planned.moves));
         warnings.extend(owed_warning);

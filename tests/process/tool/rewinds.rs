@@ -143,6 +143,8 @@ async fn repeated_rewind_without_moves_ends_the_interrupted_edit() {
     put(&world, 1).await;
     world.dynamo.put_row(TABLE, STREAM, [("paused".to_owned(), S("editing".into()))].into()).await;
     tool.fails("resume", 5, "interrupted").await;
-    assert!(tool.ok("reset --to latest --rewind-only --apply").await.contains("Moved 0 shards"));
+    let [plan, warning] = tool.run("reset --to latest --rewind-only --apply", 0).await;
+    assert!(plan.contains("Moved 0 shards"), "{plan}");
+    assert!(warning.contains("INTERRUPTED, and this reset leaves 1 shard unmoved"), "{warning}");
     tool.ok("resume").await;
 }

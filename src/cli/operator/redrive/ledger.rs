@@ -105,8 +105,8 @@ impl<'a> Ledger<'a> {
         Ok(ledger)
     }
 
-    /// Like [`Self::open`], from rows that were read for all batches at once. They may be minutes old, so this ledger is
-    /// only for showing verdicts.
+    /// Like [`Self::open`], from rows that were read for all batches at once. They may be minutes old, so nothing is
+    /// applied by this ledger's verdicts.
     pub(super) async fn preview(
         context: &'a StreamContext,
         list: &Worklist,

@@ -33,12 +33,14 @@ impl Site {
     }
 
     /// Resets all shards with `--rewind-only`, and returns those that stay.
-    async fn rewind(&self, to: ResetTo) -> Vec<String> {
+    pub(super) async fn rewind(&self, to: ResetTo) -> Result<Vec<String>, ToolError> {
         let survey = self.survey().await;
-        let (planned, unmoved) = survey.rewind_only(self.assessed(&[], &to).await).unwrap();
+        let plan = reset::plan(&self.context, &survey, &[], &to).await?;
+        let assessed = effect::assess(&self.context, &survey, plan.moves).await;
+        let (planned, unmoved) = survey.rewind_only(assessed)?;
         let moves: Vec<_> = planned.into_iter().map(|(planned, _)| planned).collect();
-        moves::apply(&self.context, &survey, &moves, &[]).await.unwrap();
-        unmoved
+        moves::apply(&self.context, &survey, &moves, &plan.left_finished).await?;
+        Ok(unmoved)
     }
 }
 
@@ -58,7 +60,7 @@ async fn rewind_only_keeps_a_lagging_shard_in_place() {
     assert_eq!(site.effects(&[], at(time)).await, [Replays, skips(20), Keeps]);
     assert_eq!(site.effects(&[], LATEST).await, [Keeps, skips(21), Keeps]);
     assert_eq!(site.effects(&[], HORIZON).await, [Replays, Replays, Replays]);
-    assert_eq!(site.rewind(at(time)).await, [id(1)]);
+    assert_eq!(site.rewind(at(time)).await.unwrap(), [id(1)]);
     assert_eq!(sorted(site.run(Position::Latest).await), format!("a{}z", "y".repeat(20)));
 }
 
@@ -84,7 +86,7 @@ async fn with_rewind_only_an_unread_child_does_not_inherit_the_time() {
             let change = Change { checkpoint_at: Edit::Remove, ..Change::default() };
             site.table.update(&site.key(0), &Condition::Always, &change).await.unwrap();
         }
-        let unmoved = site.rewind(at(site.clock.wall() - secs(10))).await;
+        let unmoved = site.rewind(at(site.clock.wall() - secs(10))).await.unwrap();
         assert_eq!(unmoved, if reopens_parent { vec![] } else { vec![id(1)] });
         assert_eq!(site.run(Position::Latest).await, "b");
     }

@@ -14,6 +14,10 @@ impl Site {
         reset::plan(&self.context, &self.survey().await, shards, &to).await.unwrap()
     }
 
+    async fn reset_all(&self, to: ResetTo, is_rewind_only: bool) -> Result<(), ToolError> {
+        if is_rewind_only { self.rewind(to).await.map(drop) } else { self.reset(&[], to).await }
+    }
+
     fn delete_rows(&self, shards: std::ops::Range<usize>) {
         for shard in shards {
             self.table.delete(&self.key(shard));
@@ -31,13 +35,12 @@ async fn rewind_writes_only_the_shards_that_it_may_replay() {
 
         site.context.is_transactional = true;
         let table = site.count_calls();
-        site.reset(&[], site.ago(2 * HOUR)).await.unwrap();
-        assert_eq!(
-            table.take().writes,
-            2 + 4 * 2,
-            "the pause, and four rows with their rewind logs"
-        );
-        assert_eq!(site.catch_up().await, "abbb");
+        for is_rewind_only in [false, true] {
+            site.reset_all(site.ago(2 * HOUR), is_rewind_only).await.unwrap();
+            let writes = table.take().writes;
+            assert_eq!(writes, 2 + 4 * 2, "the pause, and four rows with their rewind logs");
+            assert_eq!(site.catch_up().await, "abbb");
+        }
     }
 }
 
@@ -86,17 +89,24 @@ async fn ancestors_without_rows_stay_finished() {
 
 #[seeded::test]
 async fn repeating_an_interrupted_rewind_ends_its_pause() {
-    for (deleted, writes) in [0, 4, 6].into_iter().flat_map(|it| (1..=5).map(move |n| (it, n))) {
+    let cuts = [0, 4, 6].into_iter().flat_map(|it| (1..=5).map(move |n| (it, n)));
+    for ((deleted, writes), is_rewind_only) in cuts.flat_map(|it| [(it, false), (it, true)]) {
         let site = Site::aged("orders", 2).await;
         site.reshard(6, "b");
         site.catch_up().await;
         site.delete_rows(0..deleted);
 
         site.link.loses_replies.store(false, Ordering::SeqCst);
+        // The target stays the same, or `--rewind-only` would not move the first attempt's shards again.
+        let to = site.ago(HOUR);
         site.link.cut_after(writes);
-        assert_fails(site.reset(&[], site.ago(HOUR)).await, Exit::Failed, "stays paused");
+        assert_fails(
+            site.reset_all(to.clone(), is_rewind_only).await,
+            Exit::Failed,
+            "stays paused",
+        );
         site.link.cut_after(usize::MAX);
-        site.reset(&[], site.ago(HOUR)).await.unwrap();
+        site.reset_all(to, is_rewind_only).await.unwrap();
         assert_eq!(site.survey().await.pause, PauseState::Running);
         assert_eq!(site.catch_up().await, "bbb");
     }
