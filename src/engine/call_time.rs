@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::run_settings::RunSettings;
 use super::timing::BATCH_LINGER;
+use crate::handler::with_headroom;
 
 /// How long one lane's calls are expected to take.
 ///
@@ -60,7 +61,7 @@ impl CallTime {
     /// The time to set aside for a call that cannot be cancelled, if the `longest` so far took this long. Half of the
     /// run is always enough, so that an inferred time never stops delivery.
     pub(crate) fn remote_allowance(&self, longest: Duration) -> Duration {
-        self.run.scaled(longest + longest / 4, 2)
+        self.run.scaled(with_headroom(longest), 2)
     }
 
     /// Whether such a call may start.

@@ -11,6 +11,11 @@ use tokio_util::sync::CancellationToken;
 use super::Batch;
 use crate::util::sync::lock;
 
+/// The time to allow for work that has taken `measured` before.
+pub(crate) fn with_headroom(measured: Duration) -> Duration {
+    measured + measured / 4
+}
+
 /// How long a lane's last two successful steps took. A step that has not been made counts as zero.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RecentSteps([Duration; 2]);
@@ -28,7 +33,7 @@ impl RecentSteps {
     /// slow step does not leave the rest of a run unused.
     pub(crate) fn next_fits(self, left: Option<Duration>) -> bool {
         let step = self.0[0].min(self.0[1]);
-        left.is_none_or(|left| step + step / 4 <= left)
+        left.is_none_or(|left| with_headroom(step) <= left)
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::engine::timing::{ASSUMED_CALL, catch_up_time};
+use crate::handler::with_headroom;
 
 /// What is left of a call's weight after each later one.
 const DECAY: f64 = 63.0 / 64.0;
@@ -110,7 +111,7 @@ pub(crate) struct TimeLeft {
 impl TimeLeft {
     /// For how long calls of this length may still start, or `None` if it is too late.
     pub(super) fn until_last_start(&self, call: Duration) -> Option<Duration> {
-        let reserved = self.reserved.unwrap_or(call + call / 4);
+        let reserved = self.reserved.unwrap_or(with_headroom(call));
         let left = self.until_cancel.checked_sub(reserved)?.min(self.until_release);
         (!left.is_zero()).then_some(left)
     }
