@@ -213,3 +213,25 @@ async fn settings_that_cannot_work_are_refused_before_any_call() {
         orders().transaction_tables(["orders"]).filter(filter(r#"{"eventName": ["REMOVE"]}"#));
     scene.broker(filtered, writes).run(until_caught_up()).await.unwrap();
 }
+
+/// §lanes-end-level
+#[seeded::test]
+async fn lanes_repeat_no_change_at_a_deadline() {
+    let scene = Scene::new(1);
+    // One item has a fifth of the changes.
+    for number in 0..4_000 {
+        let id = if number % 5 == 0 { "hot".to_owned() } else { number.to_string() };
+        scene.table.put(json!({ "id": { "S": id } }));
+    }
+    let handler = leasehold::with(scene.clone(), |scene, batch| async move {
+        scene.note(&batch);
+        sleep(secs(2)).await;
+        anyhow::Ok(())
+    });
+    let subscription = orders().batch_size(25).parallelization_factor(10.try_into().unwrap());
+    let broker = scene.broker(subscription, handler);
+    let first = broker.run(Run::lasting(secs(40))).await.unwrap();
+    assert!((1_000..4_000).contains(&first.records), "{first:?}");
+    broker.run(until_caught_up()).await.unwrap();
+    assert_eq!(scene.handled.lock().unwrap().len(), 4_000);
+}

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use leasehold::{Aggregate, Discard};
+use leasehold::destination::{DestinationError, FailedBatch};
+use leasehold::{Aggregate, Destination, Discard};
 use leasehold_testkit::seed;
 
 use super::*;
@@ -118,6 +119,35 @@ async fn lanes_that_are_held_back_keep_their_batch_size() {
     broker.run(Run::lasting(secs(300))).await.unwrap();
     let mean = started.len() / calls.load(Ordering::Relaxed);
     assert!(mean >= 21, "{mean}");
+}
+
+impl Destination for Started {
+    async fn put(&self, failed: &FailedBatch) -> Result<(), DestinationError> {
+        failed.records.iter().for_each(|record| self.add(record));
+        Ok(())
+    }
+}
+
+/// The forecast does not measure a batch that has a parked record, and in this lane every batch has some.
+#[seeded::test]
+async fn a_parked_key_repeats_nothing_at_a_deadline() {
+    let scene = backlog(Keys::Hot, 30_000);
+    let started = Started::default();
+    let handler = leasehold::with(started.clone(), |started, batch| async move {
+        if batch.iter().any(|record| record.partition_key.as_deref() == Some("hot")) {
+            return Err(HandlerError::invalid("no order"));
+        }
+        batch.iter().for_each(|record| started.add(record));
+        sleep(millis(1_200)).await;
+        Ok(())
+    });
+    let subscription = subscription(4, 25).park_failing_keys(true).on_failure(started.clone());
+    let broker = scene.broker().subscribe(subscription, handler);
+    for _ in 0..3 {
+        broker.run(Run::lasting(secs(60))).await.unwrap();
+        assert_eq!(started.len(), checkpoint(&scene).await);
+    }
+    assert!(started.len() > 6_000, "{}", started.len());
 }
 
 fn aggregated_backlog(keys: Keys, records: u64) -> Scene {
