@@ -11,8 +11,8 @@ export interface LeaseholdParameters {
    */
   readonly sourceTable?: string;
   /**
-   * Your function, in this account and region, that is given the records in the event of AWS's own event source
-   * mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or handlerSetting.
+   * Your handler function, in this account and region, which gets the records in the event of AWS's own event
+   * source mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or handlerSetting.
    */
   readonly targetFunctionName?: string;
   /**
@@ -22,8 +22,8 @@ export interface LeaseholdParameters {
    */
   readonly handlerSetting?: string;
   /**
-   * The timeout of your function in milliseconds. A call is started only if this run has that much time left,
-   * since your function goes on even if this one ends. Keep it under half of timeout (under 450000 by default); if
+   * The timeout of your handler function in milliseconds. A call starts only if the run has that much time left,
+   * since the handler goes on even if the reader ends. Keep it under half of timeout (under 450000 by default); if
    * it does not fit into timeout, no record is handled. With handlerSetting=own, it is instead how long a call of
    * your Rust handler may make no progress before it is dropped and retried. A program built on leasehold 0.1.3 or
    * earlier refuses it, so clear it before you roll back to one.
@@ -105,7 +105,7 @@ export interface LeaseholdParameters {
    */
   readonly bisectBatchOnFunctionError?: boolean;
   /**
-   * Whether batchItemFailures in your function's response is honoured. With false, the response is ignored.
+   * Whether batchItemFailures in your handler's response is honoured. With false, the response is ignored.
    * @default true
    */
   readonly reportBatchItemFailures?: boolean;
@@ -121,12 +121,12 @@ export interface LeaseholdParameters {
   readonly errorDetail?: "full" | "type";
   /**
    * Only if a stream belongs to another account or region: the ARNs of all streams in streamName, separated by
-   * commas. The resource policy of another account's stream must allow this function's role.
+   * commas. The resource policy of another account's stream must allow the reader's role.
    */
   readonly streamArn?: string;
   /**
-   * ARN of a role, usually in the streams' account, that the function assumes to read them. The lease table stays
-   * in this account.
+   * ARN of a role, usually in the streams' account, that the reader assumes to read them. The lease table stays in
+   * this account.
    */
   readonly streamRoleArn?: string;
   /**
@@ -196,7 +196,7 @@ export interface LeaseholdParameters {
   readonly scheduleState?: "ENABLED" | "DISABLED";
   /**
    * How long a run may last, in seconds; it releases its shards shortly before. 900 suits a relay; with
-   * relayMs=off use 130 plus your function's timeout.
+   * relayMs=off use 130 plus your handler's timeout.
    * @default 900
    */
   readonly timeout?: number;
@@ -209,7 +209,7 @@ export interface LeaseholdParameters {
    * How long, in milliseconds, a run stands by for shards whose owner is about to release them: one run works, the
    * next takes over. It must be more than the time between two ticks, which a schedule of every minute may let
    * grow to 119 s. "off" lets overlapping runs divide the shards instead; lower timeout with it, or "every minute,
-   * 900 s" runs up to min(number of shards, 15) functions at once.
+   * 900 s" runs up to min(number of shards, 15) invocations at once.
    * @default "130000"
    */
   readonly relayMs?: string;
@@ -259,8 +259,8 @@ export interface LeaseholdParameters {
    */
   readonly memorySize?: number;
   /**
-   * Concurrent executions set aside for the function, which is also the most it can run at once. Leave it at 0 in
-   * a new account: with a quota of 10, Lambda refuses any reservation. A relay needs maxRuns + 4, which is 9 by
+   * Concurrent executions set aside for the reader, which is also the most it can run at once. Leave it at 0 in a
+   * new account: with a quota of 10, Lambda refuses any reservation. A relay needs maxRuns + 4, which is 9 by
    * default, and one more with standby. Multiply that if the shards need several runs (more than two for each MB
    * of memory).
    * @default 0
@@ -278,7 +278,7 @@ export interface LeaseholdParameters {
    */
   readonly notifyOnRecovery?: boolean;
   /**
-   * What the function logs.
+   * What the reader logs.
    * @default "info"
    */
   readonly logLevel?: "error" | "warn" | "info" | "debug" | "trace";
@@ -299,7 +299,7 @@ export interface LeaseholdParameters {
   readonly otelEndpoint?: string;
   /**
    * Name or ARN of a secret in Secrets Manager whose text is the headers for otelEndpoint, as
-   * name=value,name=value. The deployment copies it into the function's environment.
+   * name=value,name=value. The deployment copies it into the reader's environment.
    */
   readonly otelHeadersSecret?: string;
   /**
@@ -313,13 +313,13 @@ export interface LeaseholdParameters {
    */
   readonly otelMetricsTemporality?: "cumulative" | "delta";
   /**
-   * Whether calls of your function also carry their trace in the X-Ray header, which overrides that function's own
-   * sampling.
+   * Whether calls of your handler function also carry their trace in the X-Ray header, which overrides that
+   * function's own sampling.
    * @default false
    */
   readonly otelXRayHeader?: boolean;
   /**
-   * ARN of a layer for the function, such as a collector that runs as an extension.
+   * ARN of a layer for the reader, such as a collector that runs as an extension.
    */
   readonly layerArn?: string;
   /**
@@ -336,8 +336,8 @@ export interface LeaseholdParameters {
    */
   readonly noRunAlarm?: 300 | 900 | 1800 | 3600 | 7200 | 21600 | 86400 | 93600;
   /**
-   * ARN of an IAM role or user that may assume the function's role, to run "leasehold check" with it. That
-   * principal can then do all that the function can. Without one, only Lambda may assume the role.
+   * ARN of an IAM role or user that may assume the reader's role, to run "leasehold check" with it. That principal
+   * can then do all that the reader can. Without one, only Lambda may assume the role.
    */
   readonly trustedPrincipalArn?: string;
   /**
@@ -345,15 +345,15 @@ export interface LeaseholdParameters {
    */
   readonly permissionsBoundaryArn?: string;
   /**
-   * ARNs of managed policies for the function's role, separated by commas, with what your own handler needs.
+   * ARNs of managed policies for the reader's role, separated by commas, with what your own handler needs.
    */
   readonly managedPolicyArns?: string;
   /**
-   * To run the function in a VPC, its private subnets, separated by commas. They need a route to AWS's APIs.
+   * To run the reader in a VPC, its private subnets, separated by commas. They need a route to AWS's APIs.
    */
   readonly subnetIds?: string;
   /**
-   * The function's security groups in the VPC of subnetIds, separated by commas.
+   * The reader's security groups in the VPC of subnetIds, separated by commas.
    */
   readonly securityGroupIds?: string;
   /**

@@ -24,7 +24,7 @@ variable "source_table" {
 }
 
 variable "target_function_name" {
-  description = "Your function, in this account and region, that is given the records in the event of AWS's own event source mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or handler_setting."
+  description = "Your handler function, in this account and region, which gets the records in the event of AWS's own event source mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or handler_setting."
   type        = string
   nullable    = false
   default     = ""
@@ -48,7 +48,7 @@ variable "handler_setting" {
 }
 
 variable "target_timeout_ms" {
-  description = "The timeout of your function in milliseconds. A call is started only if this run has that much time left, since your function goes on even if this one ends. Keep it under half of timeout (under 450000 by default); if it does not fit into timeout, no record is handled. With handler_setting=own, it is instead how long a call of your Rust handler may make no progress before it is dropped and retried. A program built on leasehold 0.1.3 or earlier refuses it, so clear it before you roll back to one."
+  description = "The timeout of your handler function in milliseconds. A call starts only if the run has that much time left, since the handler goes on even if the reader ends. Keep it under half of timeout (under 450000 by default); if it does not fit into timeout, no record is handled. With handler_setting=own, it is instead how long a call of your Rust handler may make no progress before it is dropped and retried. A program built on leasehold 0.1.3 or earlier refuses it, so clear it before you roll back to one."
   type        = string
   nullable    = false
   default     = ""
@@ -234,7 +234,7 @@ variable "bisect_batch_on_function_error" {
 }
 
 variable "report_batch_item_failures" {
-  description = "Whether batchItemFailures in your function's response is honoured. With false, the response is ignored."
+  description = "Whether batchItemFailures in your handler's response is honoured. With false, the response is ignored."
   type        = bool
   nullable    = false
   default     = true
@@ -260,7 +260,7 @@ variable "error_detail" {
 }
 
 variable "stream_arn" {
-  description = "Only if a stream belongs to another account or region: the ARNs of all streams in stream_name, separated by commas. The resource policy of another account's stream must allow this function's role. A list works too."
+  description = "Only if a stream belongs to another account or region: the ARNs of all streams in stream_name, separated by commas. The resource policy of another account's stream must allow the reader's role. A list works too."
   nullable    = false
   default     = ""
 
@@ -271,7 +271,7 @@ variable "stream_arn" {
 }
 
 variable "stream_role_arn" {
-  description = "ARN of a role, usually in the streams' account, that the function assumes to read them. The lease table stays in this account."
+  description = "ARN of a role, usually in the streams' account, that the reader assumes to read them. The lease table stays in this account."
   type        = string
   nullable    = false
   default     = ""
@@ -420,7 +420,7 @@ variable "schedule_state" {
 }
 
 variable "timeout" {
-  description = "How long a run may last, in seconds; it releases its shards shortly before. 900 suits a relay; with relay_ms=off use 130 plus your function's timeout."
+  description = "How long a run may last, in seconds; it releases its shards shortly before. 900 suits a relay; with relay_ms=off use 130 plus your handler's timeout."
   type        = number
   nullable    = false
   default     = 900
@@ -444,7 +444,7 @@ variable "margin_ms" {
 }
 
 variable "relay_ms" {
-  description = "How long, in milliseconds, a run stands by for shards whose owner is about to release them: one run works, the next takes over. It must be more than the time between two ticks, which a schedule of every minute may let grow to 119 s. \"off\" lets overlapping runs divide the shards instead; lower timeout with it, or \"every minute, 900 s\" runs up to min(number of shards, 15) functions at once."
+  description = "How long, in milliseconds, a run stands by for shards whose owner is about to release them: one run works, the next takes over. It must be more than the time between two ticks, which a schedule of every minute may let grow to 119 s. \"off\" lets overlapping runs divide the shards instead; lower timeout with it, or \"every minute, 900 s\" runs up to min(number of shards, 15) invocations at once."
   type        = string
   nullable    = false
   default     = "130000"
@@ -537,7 +537,7 @@ variable "memory_size" {
 }
 
 variable "reserved_concurrency" {
-  description = "Concurrent executions set aside for the function, which is also the most it can run at once. Leave it at 0 in a new account: with a quota of 10, Lambda refuses any reservation. A relay needs max_runs + 4, which is 9 by default, and one more with standby. Multiply that if the shards need several runs (more than two for each MB of memory)."
+  description = "Concurrent executions set aside for the reader, which is also the most it can run at once. Leave it at 0 in a new account: with a quota of 10, Lambda refuses any reservation. A relay needs max_runs + 4, which is 9 by default, and one more with standby. Multiply that if the shards need several runs (more than two for each MB of memory)."
   type        = number
   nullable    = false
   default     = 0
@@ -568,7 +568,7 @@ variable "notify_on_recovery" {
 }
 
 variable "log_level" {
-  description = "What the function logs."
+  description = "What the reader logs."
   type        = string
   nullable    = false
   default     = "info"
@@ -616,7 +616,7 @@ variable "otel_endpoint" {
 }
 
 variable "otel_headers_secret" {
-  description = "Name or ARN of a secret in Secrets Manager whose text is the headers for otel_endpoint, as name=value,name=value. The deployment copies it into the function's environment."
+  description = "Name or ARN of a secret in Secrets Manager whose text is the headers for otel_endpoint, as name=value,name=value. The deployment copies it into the reader's environment."
   type        = string
   nullable    = false
   default     = ""
@@ -652,14 +652,14 @@ variable "otel_metrics_temporality" {
 }
 
 variable "otel_x_ray_header" {
-  description = "Whether calls of your function also carry their trace in the X-Ray header, which overrides that function's own sampling."
+  description = "Whether calls of your handler function also carry their trace in the X-Ray header, which overrides that function's own sampling."
   type        = bool
   nullable    = false
   default     = false
 }
 
 variable "layer_arn" {
-  description = "ARN of a layer for the function, such as a collector that runs as an extension."
+  description = "ARN of a layer for the reader, such as a collector that runs as an extension."
   type        = string
   nullable    = false
   default     = ""
@@ -695,7 +695,7 @@ variable "no_run_alarm" {
 }
 
 variable "trusted_principal_arn" {
-  description = "ARN of an IAM role or user that may assume the function's role, to run \"leasehold check\" with it. That principal can then do all that the function can. Without one, only Lambda may assume the role."
+  description = "ARN of an IAM role or user that may assume the reader's role, to run \"leasehold check\" with it. That principal can then do all that the reader can. Without one, only Lambda may assume the role."
   type        = string
   nullable    = false
   default     = ""
@@ -719,7 +719,7 @@ variable "permissions_boundary_arn" {
 }
 
 variable "subnet_ids" {
-  description = "To run the function in a VPC, its private subnets, separated by commas. They need a route to AWS's APIs. A list works too."
+  description = "To run the reader in a VPC, its private subnets, separated by commas. They need a route to AWS's APIs. A list works too."
   nullable    = false
   default     = ""
 
@@ -730,7 +730,7 @@ variable "subnet_ids" {
 }
 
 variable "security_group_ids" {
-  description = "The function's security groups in the VPC of subnet_ids, separated by commas. A list works too."
+  description = "The reader's security groups in the VPC of subnet_ids, separated by commas. A list works too."
   nullable    = false
   default     = ""
 

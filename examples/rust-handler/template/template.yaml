@@ -59,7 +59,7 @@ Parameters:
     Type: String
     Default: ""
     Description: >-
-      Your function, in this account and region, that is given the records in the event of AWS's own event
+      Your handler function, in this account and region, which gets the records in the event of AWS's own event
       source mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or HandlerSetting.
     AllowedPattern: ^$|^[a-zA-Z0-9_-]{1,64}(:([a-zA-Z0-9_-]{1,128}|\$LATEST))?$
     ConstraintDescription: NAME, NAME:ALIAS, NAME:VERSION or NAME:$LATEST
@@ -77,8 +77,8 @@ Parameters:
     Type: String
     Default: "60000"
     Description: >-
-      The timeout of your function in milliseconds. A call is started only if this run has that much time left, since
-      your function goes on even if this one ends. Keep it under half of Timeout (under 450000 by default); if it does
+      The timeout of your handler function in milliseconds. A call starts only if the run has that much time left, since
+      the handler goes on even if the reader ends. Keep it under half of Timeout (under 450000 by default); if it does
       not fit into Timeout, no record is handled. With HandlerSetting=own, it is instead how long a call of your Rust
       handler may make no progress before it is dropped and retried. A program built on leasehold 0.1.3 or earlier
       refuses it, so clear it before you roll back to one.
@@ -190,7 +190,7 @@ Parameters:
   ReportBatchItemFailures:
     Type: String
     Default: "true"
-    Description: Whether batchItemFailures in your function's response is honoured. With false, the response is ignored.
+    Description: Whether batchItemFailures in your handler's response is honoured. With false, the response is ignored.
     AllowedValues: ["true", "false"]
   ParkFailingKeys:
     Type: String
@@ -208,14 +208,14 @@ Parameters:
     Default: ""
     Description: >-
       Only if a stream belongs to another account or region: the ARNs of all streams in StreamName, separated by
-      commas. The resource policy of another account's stream must allow this function's role.
+      commas. The resource policy of another account's stream must allow the reader's role.
     AllowedPattern: ^(arn:aws[a-z-]*:kinesis:[a-z0-9-]+:[0-9]{12}:stream/[a-zA-Z0-9_.-]{1,128}(,(?!$)|$)){0,5}$
     ConstraintDescription: up to five ARNs such as arn:aws:kinesis:eu-west-1:111122223333:stream/orders
   StreamRoleArn:
     Type: String
     Default: ""
     Description: >-
-      ARN of a role, usually in the streams' account, that the function assumes to read them. The lease table stays in
+      ARN of a role, usually in the streams' account, that the reader assumes to read them. The lease table stays in
       this account.
     AllowedPattern: ^$|^arn:aws[a-z-]*:iam::[0-9]{12}:role/[a-zA-Z0-9_+=,.@/-]+$
     ConstraintDescription: the ARN of an IAM role
@@ -312,7 +312,7 @@ Parameters:
     Default: 900
     Description: >-
       How long a run may last, in seconds; it releases its shards shortly before. 900 suits a relay; with RelayMs=off
-      use 130 plus your function's timeout.
+      use 130 plus your handler's timeout.
     MinValue: 3
     MaxValue: 1800
   MarginMs:
@@ -328,7 +328,7 @@ Parameters:
       How long, in milliseconds, a run stands by for shards whose owner is about to release them: one run works, the
       next takes over. It must be more than the time between two ticks, which a schedule of every minute may let grow
       to 119 s. "off" lets overlapping runs divide the shards instead; lower Timeout with it, or "every minute, 900 s"
-      runs up to min(number of shards, 15) functions at once.
+      runs up to min(number of shards, 15) invocations at once.
     AllowedPattern: ^(off|[1-9][0-9]{3,5})$
     ConstraintDescription: milliseconds (1000 to 999999), or off
   StopWhenCaughtUp:
@@ -390,7 +390,7 @@ Parameters:
     Type: Number
     Default: 0
     Description: >-
-      Concurrent executions set aside for the function, which is also the most it can run at once. Leave it at 0 in a new
+      Concurrent executions set aside for the reader, which is also the most it can run at once. Leave it at 0 in a new
       account: with a quota of 10, Lambda refuses any reservation. A relay needs MaxRuns + 4, which is 9 by default, and
       one more with Standby. Multiply that if the shards need several runs (more than two for each MB of memory).
     MinValue: 0
@@ -411,7 +411,7 @@ Parameters:
   LogLevel:
     Type: String
     Default: info
-    Description: What the function logs.
+    Description: What the reader logs.
     AllowedValues: [error, warn, info, debug, trace]
   LogRetention:
     Type: Number
@@ -437,7 +437,7 @@ Parameters:
     Default: ""
     Description: >-
       Name or ARN of a secret in Secrets Manager whose text is the headers for OtelEndpoint, as name=value,name=value.
-      The deployment copies it into the function's environment.
+      The deployment copies it into the reader's environment.
     AllowedPattern: ^$|^(arn:aws[a-z-]*:secretsmanager:[a-z0-9-]+:[0-9]{12}:secret:)?[\w/+=.@-]{1,519}$
     ConstraintDescription: the name or the ARN of a secret
   OtelSampleRatio:
@@ -455,13 +455,13 @@ Parameters:
     Type: String
     Default: "false"
     Description: >-
-      Whether calls of your function also carry their trace in the X-Ray header, which overrides that function's own
-      sampling.
+      Whether calls of your handler function also carry their trace in the X-Ray header, which overrides that
+      function's own sampling.
     AllowedValues: ["true", "false"]
   LayerArn:
     Type: String
     Default: ""
-    Description: ARN of a layer for the function, such as a collector that runs as an extension.
+    Description: ARN of a layer for the reader, such as a collector that runs as an extension.
     AllowedPattern: ^$|^arn:aws[a-z-]*:lambda:[a-z0-9-]+:[0-9]{12}:layer:[\w-]+:[0-9]+$
     ConstraintDescription: the ARN of a layer, with its version
   LagAlarm:
@@ -483,8 +483,8 @@ Parameters:
     Type: String
     Default: ""
     Description: >-
-      ARN of an IAM role or user that may assume the function's role, to run "leasehold check" with it. That principal
-      can then do all that the function can. Without one, only Lambda may assume the role.
+      ARN of an IAM role or user that may assume the reader's role, to run "leasehold check" with it. That principal
+      can then do all that the reader can. Without one, only Lambda may assume the role.
     AllowedPattern: ^$|^arn:aws[a-z-]*:iam::[0-9]{12}:(role|user)/[a-zA-Z0-9_+=,.@/-]+$
     ConstraintDescription: the ARN of one IAM role or user (not of an account or a session)
   PermissionsBoundaryArn:
@@ -496,19 +496,19 @@ Parameters:
   ManagedPolicyArns:
     Type: String
     Default: ""
-    Description: ARNs of managed policies for the function's role, separated by commas, with what your own handler needs.
+    Description: ARNs of managed policies for the reader's role, separated by commas, with what your own handler needs.
     AllowedPattern: ^(arn:aws[a-z-]*:iam::([0-9]{12}|aws):policy/[a-zA-Z0-9_+=.@/-]+(,(?!$)|$))*$
     ConstraintDescription: ARNs of managed policies, separated by commas
   SubnetIds:
     Type: String
     Default: ""
-    Description: To run the function in a VPC, its private subnets, separated by commas. They need a route to AWS's APIs.
+    Description: To run the reader in a VPC, its private subnets, separated by commas. They need a route to AWS's APIs.
     AllowedPattern: ^(subnet-[0-9a-f]+(,(?!$)|$)){0,16}$
     ConstraintDescription: up to 16 subnet ids, separated by commas
   SecurityGroupIds:
     Type: String
     Default: ""
-    Description: The function's security groups in the VPC of SubnetIds, separated by commas.
+    Description: The reader's security groups in the VPC of SubnetIds, separated by commas.
     AllowedPattern: ^(sg-[0-9a-f]+(,(?!$)|$)){0,5}$
     ConstraintDescription: up to five security group ids, separated by commas
 

@@ -19,7 +19,7 @@ pub(super) struct ReleaseArguments {
     /// Even if the lease has not expired
     #[arg(long)]
     force: bool,
-    /// How long a call of the handler may outlast its lease (default: LEASEHOLD_TARGET_TIMEOUT_MS)
+    /// How long a call of the handler may outlast its lease (default: a handler function's LEASEHOLD_TARGET_TIMEOUT_MS, or else 0)
     #[arg(long, requires = "force", value_name = "SECONDS", value_parser = seconds)]
     grace: Option<Duration>,
 }
