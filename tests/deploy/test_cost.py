@@ -1,5 +1,6 @@
 """docs/cost.md shows what tools/cost.py computes, and that goes by the template and the code as they are."""
 
+import itertools
 import re
 import sys
 import unittest
@@ -80,11 +81,12 @@ class Cost(unittest.TestCase):
         self.assert_says("docs/internals/cost-model.md", by_item())
         self.assert_says("docs/cost.md", of_a_table())
         self.assert_says("docs/cost.md", against_a_mapping())
-        for stack in cost.Stack(10, runs_working=5), cost.Stack(10), cost.Stack(24, 512):
-            self.assert_says("docs/cost.md", f"{stack.total():.2f}")
+        self.assert_says("docs/cost.md", f"{cost.Stack(24, 512).total():.2f}")
+        scaled_out = tuple(f"{cost.Stack(10, runs_working=runs).total():.2f}" for runs in (5, 1))
+        self.assertIn(scaled_out, list(itertools.pairwise(dollars("docs/cost.md"))))
         least, lean, full = (cost.Stack(**given).total() for given in CHOICES.values())
-        self.assertCountEqual(dollars("README.md"), [f"{lean:.0f}", f"{least:.2f}", f"{full - lean:.0f}"])
-        self.assertCountEqual(dollars("docs/comparison.md"), [f"{least:.0f}", f"{full:.0f}"])
+        self.assertEqual(dollars("README.md"), [f"{lean:.0f}", f"{least:.2f}", f"{full - lean:.0f}"])
+        self.assertEqual(dollars("docs/comparison.md"), [f"{least:.0f}", f"{full:.0f}"])
 
     def test_a_silent_tick_takes_longer_with_fan_out(self):
         polling, fan_out = (cost.Stack(memory=1024, idle=100, fan_out=it).usage() for it in (False, True))
