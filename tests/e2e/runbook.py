@@ -1,7 +1,7 @@
 """Causes the runbook's incidents on a tutorial's stack, repairs each with the pages' commands, and checks the totals.
 
-Every command of docs/operations.md and docs/tool.md must be typed. The emulator has no faithful reshards, and the
-tutorials' handlers never hang, so the commands for those two meet a healthy shard.
+Every command in a block of docs/operations.md and docs/tool.md must be typed. The emulator has no faithful reshards,
+and the tutorials' handlers never hang or crash, so the commands for those incidents meet a healthy shard.
 """
 
 import json
@@ -20,6 +20,7 @@ ROUTINE = (
     "operations#nothing-arrives",
     "operations#reshards",
     "operations#lagtoohighalarm",
+    "operations#errorsalarm",
     "operations#nosuccessfulrunalarm",
     "operations#unreadshardsalarm",
     "operations#everythingfilteredalarm",
@@ -94,8 +95,6 @@ class Runbook:
             shell.follow(step)
 
     def skip_a_record(self):
-        # The tutorial has left this file, and the tool replaces none.
-        self.stack.shell.run("rm -f skipped.jsonl")
         self.put_a_bad_order_between_good_ones()
         self.follow("operations#a-blocked-shard")
         self.follow("operations#skip-the-record")
