@@ -78,6 +78,22 @@ async fn a_long_first_call_holds_no_other_lane_back() {
     assert_eq!(summary.unwrap().records, 10_000);
 }
 
+/// With bursts, a lane's first batch lies far ahead, and is admitted when only a few calls have been measured.
+#[seeded::test]
+async fn quick_first_calls_admit_no_batch_out_of_reach() {
+    for length in 40..52 {
+        let scene = backlog(Keys::Bursts(30), 2_000);
+        let started = Started::default();
+        let calls = AtomicUsize::new(0);
+        let handler = started.batches(Some(secs(10)), move |_| {
+            millis(if calls.fetch_add(1, Ordering::Relaxed) < 4 { 1_120 } else { 1_200 })
+        });
+        let broker = scene.broker().subscribe(subscription(4, 4), handler);
+        broker.run(Run::lasting(secs(length))).await.unwrap();
+        assert_eq!(started.len(), checkpoint(&scene).await, "{length} s");
+    }
+}
+
 #[seeded::test]
 async fn one_slow_call_does_not_idle_a_quiet_shard() {
     let scene = backlog(Keys::Distinct, 1);

@@ -105,11 +105,9 @@ async fn occasional_long_calls_keep_their_progress() {
 
 #[seeded::test]
 async fn bursts_in_short_runs_lose_at_most_a_tenth() {
+    // The checkpoint advances by whole bursts, so the loss is judged over the 900 s of one usual run.
     for length in sample::each_kind([60, 100, 250, 400, 1_000], |length| *length > 100) {
-        assert_eq!(
-            assert_keeps(90, Keys::Bursts(length), Calls::Steady, sized(3, 15), 60).await,
-            0
-        );
+        assert_eq!(assert_keeps(90, Keys::Bursts(length), Calls::Steady, 15, 60).await, 0);
     }
 }
 

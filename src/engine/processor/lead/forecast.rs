@@ -13,6 +13,10 @@ const DECAY: f64 = 63.0 / 64.0;
 /// How many standard deviations a likely forecast keeps in reserve.
 const DEVIATIONS: f64 = 2.0;
 
+/// The first calls cannot show how much calls vary, so they are taken to vary by a tenth. Otherwise one quick call
+/// would admit a batch that the slowest lane never reaches. More would cost over a tenth of a short run's progress.
+const ASSUMED_VARIANCE: f64 = 0.01;
+
 /// The mean of the last hundred calls or so. They are weighted by their records, because the full batches of a long
 /// queue matter here, and a run's first batch often has a single record.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,7 +57,8 @@ impl MeanCall {
 
     /// By how many calls a lane may fall short of `count` mean ones: each of them varies, and the mean is inexact.
     fn shortfall(&self, count: f64) -> f64 {
-        DEVIATIONS * (self.variance * (count + count * count / self.calls)).sqrt()
+        let variance_of_mean = (self.variance + ASSUMED_VARIANCE / self.calls) / self.calls;
+        DEVIATIONS * (self.variance * count + variance_of_mean * count * count).sqrt()
     }
 
     /// How many calls a lane starts in the time `left`, if its current one has been `running` for that long.
