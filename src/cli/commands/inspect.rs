@@ -11,8 +11,9 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::output::blockage::{
     HOW_TO_END_A_CALL, describe, describe_pending, how_to_find_the_cause,
 };
+use crate::cli::output::hint::Hint;
 use crate::cli::output::records::{record_json, record_lines};
-use crate::cli::output::text::{progress, say, say_json, with_progress};
+use crate::cli::output::text::{progress, say, say_json, short_shard, with_progress};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
@@ -90,6 +91,11 @@ pub(super) async fn run(session: &Session, arguments: InspectArguments) -> Resul
         let advice = how_to_find_the_cause(session.bisects());
         progress(format!(
             "note: any of the {suspects} blocking records may be the cause; {advice}"
+        ));
+    } else if blockage.is_some_and(|blockage| blockage.require_bad_records(&shard).is_ok()) {
+        let skip = Hint::new("skip").word(&short_shard(&shard));
+        progress(format!(
+            "note: correct the handler, or run {skip} to save this record and continue"
         ));
     }
     if pending.is_some() {

@@ -13,7 +13,7 @@ use crate::cli::operator::skip::SkipStore;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, ToolError, skip};
 use crate::cli::output::blockage::{HOW_TO_END_A_CALL, describe, how_to_find_the_cause};
-use crate::cli::output::hint::{Hint, PROGRAM};
+use crate::cli::output::hint::Hint;
 use crate::cli::output::records::record_id;
 use crate::cli::output::text::{confirm, count, plan, report, short_shard, warn, with_progress};
 use crate::cli::session::variables::{FILTER, HANDLER, ON_FAILURE};
@@ -121,7 +121,7 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
     report(format!("Skipped {skipped} of {shard}."));
     report(advice);
     if can_edit {
-        report("If a record is wrong, add --edit to correct or drop it.");
+        report("If a record is wrong, add --edit before --apply to correct or drop it.");
     }
     Ok(())
 }
@@ -179,11 +179,15 @@ fn redrive_advice(session: &Session, place: &str, bucket_owner: Option<String>) 
     if let Some(owner) = bucket_owner {
         hint = hint.option("--bucket-owner", owner);
     }
-    let handler = match session.handler {
-        HandlerSetting::Lambda(_) => String::new(),
-        _ => format!(" with --handler lambda:NAME, or with {PROGRAM}"),
-    };
-    format!("After the fix, run {}{handler}.", hint.word("--apply"))
+    hint = hint.word("--apply");
+    if matches!(session.handler, HandlerSetting::Lambda(_)) {
+        return format!("After the fix, run {hint}.");
+    }
+    format!(
+        "After the fix, run {} for a Rust handler inside the reader. For another handler, end the command with \
+         --handler lambda:NAME or -- PROGRAM instead.",
+        hint.words(&["--runtime", "--", "cargo", "run"].map(str::to_owned))
+    )
 }
 
 /// How to count the skipped records in their tumbling window, if there is one. A redrive cannot do that.

@@ -31,6 +31,17 @@ async fn a_terminal_shows_no_record_that_may_be_healthy() {
 }
 
 #[tokio::test]
+async fn inspect_suggests_skipping_a_single_record() {
+    let (laptop, _) = Laptop::with_records(&["bad"]).await;
+    let run = laptop.start(FOLLOW, HANDLER);
+    run.prints("the shard is blocked").await;
+    stop(run).await;
+
+    let [_, note] = Running::start(laptop.tool("inspect 0")).ends(0).await;
+    assert_last_line(&note, "skip 0` to save this record");
+}
+
+#[tokio::test]
 async fn inspect_and_skip_say_how_to_find_the_record_in_a_batch() {
     let (laptop, _) = Laptop::with_records(&ORDERS).await;
     processes::set_page_size(&laptop.world, 1_000);
@@ -48,7 +59,7 @@ async fn inspect_and_skip_say_how_to_find_the_record_in_a_batch() {
     assert_has(&warnings, "a later one may be the cause");
     let [advice, warnings] = Running::start(laptop.tool("skip 0")).ends(0).await;
     assert_last_line(&advice, "add --edit");
-    assert_has(&advice, "--runtime -- cargo run");
+    assert_has(&advice, ".jsonl --apply --runtime -- cargo run`");
     assert!(!warnings.contains("may be the cause"), "{warnings}");
 }
 
