@@ -180,13 +180,13 @@ fn redrive_advice(session: &Session, place: &str, bucket_owner: Option<String>) 
         hint = hint.option("--bucket-owner", owner);
     }
     hint = hint.word("--apply");
+    let advice = format!("After the fix, run {hint}");
     if matches!(session.handler, HandlerSetting::Lambda(_)) {
-        return format!("After the fix, run {hint}.");
+        return format!("{advice}.");
     }
+    let for_rust = hint.words(&["--runtime", "--", "cargo", "run"].map(str::to_owned));
     format!(
-        "After the fix, run {} for a Rust handler inside the reader. For another handler, end the command with \
-         --handler lambda:NAME or -- PROGRAM instead.",
-        hint.words(&["--runtime", "--", "cargo", "run"].map(str::to_owned))
+        "{advice} with --handler lambda:NAME or -- PROGRAM. For a Rust handler inside the reader, run {for_rust}."
     )
 }
 
