@@ -28,6 +28,7 @@ FOREIGN_NAMES = {
     "Globals",
     "IteratorAge",
     "ReadProvisionedThroughputExceeded",
+    "ReadThrottleEvents",
     "EventSourceArn",
     "FunctionResponseTypes",
     "UnprocessedKeys",
