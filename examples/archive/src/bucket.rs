@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures_util::{StreamExt, stream};
 use leasehold::sdk::config::SdkConfig;
 use leasehold::sdk::s3::config::timeout::TimeoutConfig;
 use leasehold::sdk::s3::error::{ProvideErrorMetadata, SdkError};
@@ -19,6 +20,11 @@ const CHUNK_BYTES: usize = 5 << 20;
 /// All shards' windows end together, and each join holds a chunk in memory. The wait for a turn counts towards
 /// `TargetTimeoutMs`.
 const CONCURRENT_JOINS: usize = 4;
+
+/// A join makes one concurrent read per 100 parts, and at most 8. Scattered invalid records leave thousands of small
+/// parts, which would take too long one at a time. Full parts are few, and would only take memory.
+const PARTS_PER_READ: usize = 100;
+const MOST_READS: usize = 8;
 
 /// With its retries, a request ends well before `TargetTimeoutMs`. A call that is dropped then would use an attempt.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,6 +66,8 @@ impl Bucket {
         let _turn = self.joins.acquire().await?;
         let mut upload = None;
         let mut chunk = Vec::new();
+        let reads = stream::iter(0..parts.len()).map(|index| self.get(&parts[index]));
+        let mut reads = reads.buffered(parts.len().div_ceil(PARTS_PER_READ).clamp(1, MOST_READS));
         for part in parts {
             // A full chunk waits for this next part, so that the last chunk is never empty.
             if chunk.len() >= CHUNK_BYTES {
@@ -69,7 +77,7 @@ impl Bucket {
                 };
                 upload.add(std::mem::take(&mut chunk)).await?;
             }
-            let Some(bytes) = self.get(part).await? else {
+            let Some(bytes) = reads.next().await.transpose()?.flatten() else {
                 return Ok(Joined::Missing(part.clone()));
             };
             chunk.extend_from_slice(&bytes);

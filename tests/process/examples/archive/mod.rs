@@ -53,6 +53,24 @@ async fn archive_is_exact_after_a_kill_during_a_join() {
     site.assert_exact().await;
 }
 
+#[tokio::test]
+#[ignore = "needs moto and DuckDB (Python): make test"]
+async fn archive_reads_ahead_in_a_join_of_many_parts() {
+    let mut site = Site::open("many-parts").await;
+    until("a window with time for all records", async || now_ms() % 900_000 < 890_000).await;
+    site.put(101, 10).await;
+    site.split().await;
+    let gate = Gate::new();
+    site.s3_proxy.rule(Rule::on("GET").once().hold_request(&gate));
+    let reader = site.reader().env("LEASEHOLD_BATCH_SIZE", "1").spawn().await;
+    let next_read = async {
+        within("a read beside the held one", site.s3_proxy.reached("GET", 2)).await;
+        gate.open();
+    };
+    tokio::join!(run(&reader), next_read);
+    site.assert_exact().await;
+}
+
 /// `tests/mutants/archive.txt` numbers the parts, and expects this test to fail.
 #[tokio::test]
 #[ignore = "needs moto and DuckDB (Python): make test"]
