@@ -1,4 +1,4 @@
-//! Decides whether a handler call fits in what is left of a run (§call-fits-the-run). Pure.
+//! Decides whether a handler call fits in what is left of a run (§call-fits-the-run). Does no I/O.
 //!
 //! A call [`fits`] if the time until calls are cancelled covers its *need*. The first row that applies gives that:
 //!
@@ -11,11 +11,13 @@
 //! A batch that waits for more records could do so until its call is cut off in every run, so it is flushed by a
 //! safer [allowance](CallTime::allowance). The lanes' forecast has no rule of its own, and asks for the same needs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::run_settings::RunSettings;
+use super::target::Target;
 use super::timing::BATCH_LINGER;
 use crate::handler::RecentSteps;
 
@@ -30,6 +32,10 @@ pub(crate) fn step_need(steps: RecentSteps) -> Duration {
     with_headroom(steps.shorter().unwrap_or_default())
 }
 
+pub(crate) fn step_fits(steps: RecentSteps, left: Option<Duration>) -> bool {
+    fits(step_need(steps), left)
+}
+
 fn with_headroom(measured: Duration) -> Duration {
     measured + measured / 4
 }
@@ -42,14 +48,21 @@ fn with_headroom(measured: Duration) -> Duration {
 pub(crate) struct CallTime {
     /// The time that the handler says it needs.
     declared: Option<Duration>,
-    /// The longest recent successful call.
-    longest: Option<Duration>,
-    run: RunSettings,
+    /// Set if calls run in another function. All lanes share it, because such a call cannot be cancelled.
+    remote: Option<Arc<Target>>,
+    /// The longest recent successful call, if there was one.
+    pub(crate) longest: Option<Duration>,
+    pub(crate) steps: RecentSteps,
+    pub(crate) run: RunSettings,
 }
 
 impl CallTime {
-    pub(crate) fn new(declared: Option<Duration>, run: &RunSettings) -> Self {
-        Self { declared, longest: None, run: run.clone() }
+    pub(crate) fn new(
+        declared: Option<Duration>,
+        remote: Option<Arc<Target>>,
+        run: &RunSettings,
+    ) -> Self {
+        Self { declared, remote, longest: None, steps: RecentSteps::default(), run: run.clone() }
     }
 
     /// Records a successful call. An outlier is forgotten over a few dozen calls.
@@ -58,39 +71,35 @@ impl CallTime {
         self.longest = Some(decayed.max(call));
     }
 
-    /// The longest recent successful call, if there was one.
-    pub(crate) fn longest(&self) -> Option<Duration> {
-        self.longest
-    }
-
-    /// What a call of another function needs, if the target's `longest` so far took this long. Half of the run is
-    /// always enough, so that an inferred time never stops delivery.
-    pub(crate) fn remote_need(&self, longest: Option<Duration>) -> Option<Duration> {
-        longest.map(|longest| self.run.scaled(with_headroom(longest), 2))
+    /// What a call of another function needs. Half of the run is always enough, so that an inferred time never stops
+    /// delivery.
+    pub(crate) fn remote_need(&self) -> Option<Duration> {
+        let longest = self.remote.as_ref()?.longest_call()?;
+        Some(self.run.scaled(with_headroom(longest), 2))
     }
 
     /// The need of a call that is declined if it does not fit, or `None` if the lane's steps decide.
-    pub(crate) fn reserved(&self, longest_remote: Option<Duration>) -> Option<Duration> {
-        self.declared.max(self.remote_need(longest_remote))
+    pub(crate) fn reserved(&self) -> Option<Duration> {
+        self.declared.max(self.remote_need())
     }
 
     /// The time to set aside for a flushed batch. An unknown call gets half of the run. If that is not enough the run
     /// fails, so that the call is not cut off silently in run after run. It covers the [reserved](Self::reserved) time,
     /// or every run would decline the batch after a long call on another shard.
-    pub(crate) fn allowance(&self, longest_remote: Option<Duration>) -> Duration {
+    pub(crate) fn allowance(&self) -> Duration {
         let unknown = self.run.total.map_or(Duration::MAX, |total| total / 2);
         let own = self.declared.or(self.longest.map(|longest| 2 * longest)).unwrap_or(unknown);
-        own.max(self.reserved(longest_remote).unwrap_or_default())
+        own.max(self.reserved().unwrap_or_default())
     }
 
     /// When a batch must stop waiting for more records, so that its call still fits.
-    pub(crate) fn flush_at(&self, longest_remote: Option<Duration>) -> Option<Instant> {
+    pub(crate) fn flush_at(&self) -> Option<Instant> {
         let total = self.run.total?;
         let stop_at = self.run.stop_at?;
         let ends = self.run.ends?;
         // The run may hold many more leases by then, and so cancel its calls as early as it can.
         let earliest_cancel = ends.cancel_for(Duration::MAX);
-        let latest_start = earliest_cancel.checked_sub(self.allowance(longest_remote));
+        let latest_start = earliest_cancel.checked_sub(self.allowance());
         let margin = BATCH_LINGER.min(total / 10);
 
         // If the call is too long even to subtract, the batch does not wait at all.
@@ -122,7 +131,7 @@ mod tests {
 
     fn call_time(run_length: Duration, declared: Option<Duration>) -> CallTime {
         let run = Run::lasting(run_length);
-        CallTime::new(declared, &RunSettings::new(&run, run.ends().as_ref()))
+        CallTime::new(declared, None, &RunSettings::new(&run, run.ends().as_ref()))
     }
 
     #[seeded::test]
@@ -137,7 +146,7 @@ mod tests {
             (secs(3), Some(secs(1)), millis(1_250)),
             (secs(3), Some(secs(1 << 40)), Duration::ZERO),
         ] {
-            let flush_at = call_time(time, call).flush_at(None).unwrap();
+            let flush_at = call_time(time, call).flush_at().unwrap();
             assert_eq!(flush_at - Instant::now(), expected, "{time:?} {call:?}");
         }
     }
@@ -149,10 +158,10 @@ mod tests {
         let now = Instant::now();
         for (call, flush_at) in [(secs(5), 85_750), (secs(20), 55_750), (secs(5), 60_750)] {
             time.record(call);
-            assert_eq!(time.flush_at(None), Some(now + Duration::from_millis(flush_at)));
+            assert_eq!(time.flush_at(), Some(now + Duration::from_millis(flush_at)));
         }
         (0..30).for_each(|_| time.record(secs(5)));
-        assert_eq!(time.allowance(None), secs(10), "that was an outlier");
+        assert_eq!(time.allowance(), secs(10), "that was an outlier");
     }
 
     #[seeded::test]
@@ -165,9 +174,12 @@ mod tests {
             (Some(3), Some(8), Some(10)),
             (None, Some(80), Some(50)),
         ] {
-            let time = call_time(secs(100), declared.map(secs));
-            assert_eq!(time.reserved(remote.map(secs)), reserved.map(secs));
-            assert!(Some(time.allowance(remote.map(secs))) >= reserved.map(secs));
+            let target = Arc::<Target>::default();
+            remote.into_iter().for_each(|took| target.record_call(secs(took)));
+            let time =
+                CallTime { remote: Some(target), ..call_time(secs(100), declared.map(secs)) };
+            assert_eq!(time.reserved(), reserved.map(secs));
+            assert!(Some(time.allowance()) >= reserved.map(secs));
         }
 
         let mut steps = RecentSteps::default();

@@ -46,6 +46,9 @@ pub(crate) const LASTING_CONTENTION: Duration = secs(60);
 pub(crate) const MEMORY_WAIT_CHECK: Duration = LASTING_FAILURE;
 /// A handler call is reported as pending after this long without progress, unless the handler declares a longer time.
 pub(crate) const PENDING_CALL: Duration = secs(60);
+/// A call that is cut off sooner than this may only be slow. Of two successive runs of a relay, at least one holds
+/// a shard for this long.
+pub(crate) const LEAST_HANG: Duration = secs(30);
 /// A failure or a wait that continues is logged again after this long.
 pub(crate) const LOG_INTERVAL: Duration = secs(60);
 /// The delay before an acquisition is retried after a transient error.

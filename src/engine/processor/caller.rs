@@ -1,7 +1,7 @@
 //! Makes a lane's calls within the run's time, and decides whether running out of time counts as an attempt or fails
 //! the run (§what-is-an-attempt).
 //!
-//! A call is judged by the usual length of a run, and not by this run's, since the runs that follow must repeat it.
+//! An attempt is judged by the usual length of a run, and not by this run's, since the runs that follow must repeat it.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use super::call::{Called, call, describe_records, handled_together};
 use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
-use crate::engine::call_time::{CallTime, fits, step_need};
+use crate::engine::call_time::{CallTime, fits, step_fits};
 use crate::engine::held_shard::HeldShard;
 use crate::engine::renewal::watermark::Mark;
 use crate::engine::target::CallTurn;
-use crate::engine::timing::{CLOCK_RESOLUTION, LIMIT_LIFETIME, catch_up_time};
-use crate::handler::{Batch, FailureKind, HandlerError, RecentSteps, StopRule};
+use crate::engine::timing::{CLOCK_RESOLUTION, LEAST_HANG, LIMIT_LIFETIME, catch_up_time};
+use crate::handler::{Batch, FailureKind, HandlerError, StopRule};
 use crate::lease::Attempts;
 use crate::report::problem::{Cause, Problem};
 use crate::time::Timestamp;
@@ -25,12 +25,9 @@ use crate::time::Timestamp;
 /// Calls the handler for one lane, and remembers how its calls went.
 pub(super) struct Caller {
     pub(super) time: CallTime,
-    pub(super) steps: RecentSteps,
     /// Whether calls run in another function, where they cannot be cancelled.
     pub(super) is_remote: bool,
     throttled: Option<Throttled>,
-    /// Whether a call of the current batch has found a record invalid.
-    pub(super) had_invalid: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -42,14 +39,11 @@ struct Throttled {
 
 impl Caller {
     pub(super) fn new(shard: &HeldShard) -> Self {
-        let time = CallTime::new(shard.context.declared_call_time, &shard.context.run);
-        Self {
-            time,
-            steps: RecentSteps::default(),
-            is_remote: shard.has_remote_handler(),
-            throttled: None,
-            had_invalid: false,
-        }
+        let context = &shard.context;
+        let is_remote = shard.has_remote_handler();
+        let remote = is_remote.then(|| context.target.clone());
+        let time = CallTime::new(context.declared_call_time, remote, &context.run);
+        Self { time, is_remote, throttled: None }
     }
 
     pub(super) fn begin_batch(&mut self) {
@@ -81,34 +75,20 @@ impl Caller {
         }
     }
 
-    fn longest_remote(&self, lane: &HeldLane) -> Option<Duration> {
-        if self.is_remote { lane.shard.context.target.longest_call() } else { None }
-    }
-
-    /// See [`CallTime::reserved`].
-    pub(super) fn reserved_time(&self, lane: &HeldLane) -> Option<Duration> {
-        self.time.reserved(self.longest_remote(lane))
-    }
-
-    /// See [`CallTime::flush_at`].
-    pub(super) fn flush_at(&self, lane: &HeldLane) -> Option<Instant> {
-        self.time.flush_at(self.longest_remote(lane))
-    }
-
     /// Whether the next call is likely to finish a step. One with a reserved time is declined instead, if it must be.
     pub(super) fn step_fits(&self, lane: &HeldLane) -> bool {
-        self.reserved_time(lane).is_some() || fits(step_need(self.steps), lane.time_left())
+        self.time.reserved().is_some() || step_fits(self.time.steps, lane.time_left())
     }
 
     /// Whether a batch that could be left to the next owner can be handled without being cut off.
     pub(super) fn flush_fits(&self, lane: &HeldLane) -> bool {
-        (lane.can_stop_calls() && self.time.longest().is_some())
-            || fits(self.time.allowance(self.longest_remote(lane)), lane.time_left())
+        (lane.can_stop_calls() && self.time.longest.is_some())
+            || fits(self.time.allowance(), lane.time_left())
     }
 
     /// For how long the lane may start work after it was asked to stop.
     pub(super) fn catch_up_time(&self) -> Duration {
-        catch_up_time(self.steps.longest())
+        catch_up_time(self.time.steps.longest())
     }
 
     /// A call that can stop does so as soon as a release is requested, unless the rest of its batch may have been
@@ -117,7 +97,6 @@ impl Caller {
         let has_window = !lane.shard.context.read.batching_window.is_zero();
         let continues = lane.lanes > 1 || has_window || lane.stop.is_cancelled();
         let catch_up = if continues { self.catch_up_time() } else { Duration::ZERO };
-        let step_fits = |steps, left| fits(step_need(steps), left);
         StopRule { release: lane.release.clone(), catch_up, step_fits }
     }
 
@@ -132,10 +111,7 @@ impl Caller {
     ) -> (Called, usize) {
         let HeldShard { context, lease, call_watch, .. } = &*lane.shard;
         // A remote call cannot be cancelled, and would overlap the next owner's if it outlasted the run.
-        if self.is_remote
-            && let Some(need) = self.time.remote_need(context.target.longest_call())
-            && !fits(need, batch.time_left())
-        {
+        if self.time.remote_need().is_some_and(|need| !fits(need, batch.time_left())) {
             return (Called::NotStarted, 0);
         }
 
@@ -146,7 +122,7 @@ impl Caller {
             batch.set_timeout(timeout);
         }
 
-        batch.set_recent_steps(self.steps);
+        batch.set_recent_steps(self.time.steps);
         if lane.can_stop_calls() {
             batch.set_stop_rule(self.stop_rule(lane));
         }
@@ -161,20 +137,17 @@ impl Caller {
         };
         let took = began.elapsed();
 
-        self.steps = batch.recent_steps();
-        self.had_invalid |= matches!(&called.0, Called::Failed(it) if it.error.is_invalid());
+        self.time.steps = batch.recent_steps();
         // A failed call says nothing about how long the work takes.
         if let Called::Done | Called::Commit(_) = called.0 {
             self.time.record(took);
             // Unless the handler has marked its last step, that ended with the call.
             if batch.done() < batch.len() && !batch.has_stopped() {
-                self.steps.record(batch.at_work());
+                self.time.steps.record(batch.at_work());
             }
             // With a batching window, a lane's second call may well be its last, so its first step counts twice.
-            if !context.read.batching_window.is_zero()
-                && let (Some(first), None) = (self.steps.last(), self.steps.shorter())
-            {
-                self.steps.record(first);
+            if !context.read.batching_window.is_zero() {
+                self.time.steps.repeat_first();
             }
         }
         context.counters.add_handler_time(took);
@@ -249,9 +222,9 @@ impl Caller {
     }
 
     /// Judges a call that was cut off after it had `lasted` for less than half of a usual run. In a
-    /// relay of short runs, no call ever has more. So if the deadline has cut it off after half of this run's time with
-    /// the shard, and an earlier run's did too, the run fails with the `problem`. The next run's first batch has at
-    /// most so many `records`.
+    /// relay of short runs, no call ever has more. So if the deadline has cut it off after [`LEAST_HANG`] and half of
+    /// this run's time with the shard, and an earlier run's did too, the run fails with the `problem`. The next run's
+    /// first batch has at most so many `records`.
     pub(super) fn judge_cut_off(
         lane: &HeldLane,
         lasted: Duration,
@@ -260,11 +233,11 @@ impl Caller {
     ) -> ProcessEnd {
         let HeldShard { context, acquired_at, lease, .. } = &*lane.shard;
         let is_deadline = context.run.ends.is_some_and(|ends| ends.stop <= Instant::now());
-        if !is_deadline || lasted < acquired_at.elapsed() / 2 {
-            return ProcessEnd::CutShort(problem);
-        }
-
-        if lease.watermark().note_cut_off(records, context.store.now()) {
+        // Two runs in a row may acquire a healthy shard just before their deadlines.
+        let seems_to_hang =
+            lasted >= context.run.scaled(LEAST_HANG, 4).max(acquired_at.elapsed() / 2);
+        let now = context.store.now();
+        if is_deadline && seems_to_hang && lease.watermark().note_cut_off(records, now) {
             ProcessEnd::Failed(problem)
         } else {
             ProcessEnd::CutShort(problem)
@@ -306,7 +279,7 @@ impl Caller {
             "the handler did not begin {which}, as only {left_ms} of the {usual_ms} ms that a run has were left"
         );
         // `longest` is set by this lane's first successful call, which has handled what the earlier run left to it.
-        let has_made_call = self.time.longest().is_some();
+        let has_made_call = self.time.longest.is_some();
         match earlier_shortage {
             Some(at) if !has_made_call => ProcessEnd::LastingFailure(no_time(format!(
                 "{problem}, and the run before had too little time too, at {at}: make runs longer, or the \

@@ -12,6 +12,7 @@ use super::held_lane::HeldLane;
 use super::item::Items;
 use super::lanes::{Lane, ReaderStatus};
 use super::lead::{Admission, Lead, TimeLeft};
+use crate::engine::call_time::CallTime;
 use crate::engine::context::Context;
 use crate::engine::timing::{CATCH_UP, LANE_SLACK, OUTAGE, RENEWAL_TICK, SHORT_BATCH};
 use crate::time::at;
@@ -30,14 +31,15 @@ pub(super) struct Dispatcher {
     has_flushed: bool,
 }
 
-/// A batch whose records are all done.
-pub(super) struct Finished {
-    pub(super) records: usize,
-    pub(super) took: Duration,
-    /// Whether it waited for a retry or the destination.
-    pub(super) was_delayed: bool,
-    /// Whether the handler found one of its records invalid.
-    pub(super) had_invalid: bool,
+/// What has held up a batch. If several things have, the last of this list counts.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Delay {
+    #[default]
+    None,
+    /// It waited for a retry or the destination.
+    Failure,
+    /// It had an invalid record.
+    Halving,
 }
 
 impl Drop for Dispatcher {
@@ -142,9 +144,8 @@ impl Dispatcher {
             now: Instant::now(),
             until_cancel: lane.time_left().unwrap_or(Duration::MAX),
             until_release,
-            reserved: caller.reserved_time(lane),
+            reserved: caller.time.reserved(),
             slack: lane.shard.context.run.scaled(LANE_SLACK, 50),
-            most_setback: lane.shard.context.run.scaled(Duration::MAX, 10),
             is_at_tip: self.reader.borrow().is_at_tip(),
         }
     }
@@ -165,14 +166,14 @@ impl Dispatcher {
         Some(Ready::Batch(started))
     }
 
-    pub(super) fn finish(&mut self, finished: Finished, caller: &Caller) {
+    /// Notes that the lane's batch of so many `records` is done.
+    pub(super) fn finish(&mut self, records: usize, took: Duration, delay: Delay, time: &CallTime) {
         let Some(lead) = &self.lead else { return };
-        let Finished { records, took, was_delayed, had_invalid } = finished;
         // Scattered failures go on, so the time of their halving and retries belongs to the forecast.
-        let extra = took.saturating_sub(caller.time.longest().unwrap_or_default());
-        let is_outage = was_delayed && !had_invalid && extra > OUTAGE;
-        let setback = if was_delayed && !is_outage { extra } else { Duration::ZERO };
-        lead.finish((!is_outage).then_some(records), setback, caller.steps);
+        let extra = took.saturating_sub(time.longest.unwrap_or_default());
+        let is_outage = delay == Delay::Failure && extra > OUTAGE;
+        let setback = if delay == Delay::None || is_outage { Duration::ZERO } else { extra };
+        lead.finish((!is_outage).then_some(records), time.run.scaled(setback, 10), time.steps);
         if let Some(size) = &mut self.short_batch {
             // It grows in steps, because the first few records may be unusually quick.
             let fitting = records as f64 * SHORT_BATCH.div_duration_f64(took);

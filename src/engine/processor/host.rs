@@ -12,6 +12,7 @@ use super::caller::Caller;
 use super::delivery::{
     COMMIT_BACKOFF, CallEnd, CommitOutcome, Failed, Host, Prepared, RetryHints, Unfinished, Work,
 };
+use super::dispatcher::Delay;
 use super::end::ProcessEnd;
 use super::give_up::GiveUp;
 use super::held_lane::HeldLane;
@@ -35,8 +36,8 @@ pub(super) struct LaneHost {
     pub(super) item_turn: Option<ItemTurn>,
     /// Set while commits lose to other writers with a `Put` that takes no turn.
     pub(super) long_backoff: Option<Backoff>,
-    /// Whether the current batch has waited for a retry, or for the on-failure destination.
-    pub(super) was_delayed: bool,
+    /// What has held up the current batch.
+    pub(super) delay: Delay,
 }
 
 impl LaneHost {
@@ -47,6 +48,10 @@ impl LaneHost {
 
     fn giving_up(&mut self) -> GiveUp<'_> {
         GiveUp { lane: &self.lane, attempts: &mut self.attempts, blockage: &mut self.blockage }
+    }
+
+    fn note_delay(&mut self, delay: Delay) {
+        self.delay = self.delay.max(delay);
     }
 
     /// Whether the batch is past the age limit, so that its commit is not retried.
@@ -96,7 +101,7 @@ impl Host for LaneHost {
         work.cut(before.size);
         let is_given_up = self.giving_up().give_up_if_due(work, before).await?;
         if is_given_up {
-            self.was_delayed = true;
+            self.note_delay(Delay::Failure);
             return Ok(None);
         }
         if !self.caller.step_fits(&self.lane) {
@@ -241,6 +246,7 @@ impl Host for LaneHost {
     }
 
     fn judge_invalid(&mut self, work: &Work) -> Option<Belief> {
+        self.note_delay(Delay::Halving);
         // The handler may be wrong, so the record must be left where a redrive can find it.
         if !self.lane.policy().keeps_given_up_records() {
             return None;
@@ -268,9 +274,11 @@ impl Host for LaneHost {
         wait: Option<Duration>,
         problem: &Problem,
     ) -> Result<(), ProcessEnd> {
-        self.was_delayed |= wait.is_some();
         match wait.map(|wait| self.lengthen_if_contended(wait)) {
-            Some(wait) => self.blockage.back_off(&self.lane, work, wait, problem).await,
+            Some(wait) => {
+                self.note_delay(Delay::Failure);
+                self.blockage.back_off(&self.lane, work, wait, problem).await
+            }
             None => {
                 self.blockage.note_failure(&self.lane, work, problem);
                 Ok(())
@@ -285,7 +293,7 @@ impl Host for LaneHost {
         attempts: Attempts,
         last_call: Option<Failed>,
     ) -> Result<(), ProcessEnd> {
-        self.was_delayed = true;
+        self.note_delay(Delay::Failure);
         if let (GivenUp::RecordInvalid, Some(index)) = (reason, work.next_index()) {
             lock(&self.lane.shard.invalid_streak).note_given_up(index);
         }

@@ -34,7 +34,7 @@ use self::batcher::Ready;
 use self::blockage::Blockage;
 use self::caller::Caller;
 use self::delivery::{Delivery, Rules, Work};
-use self::dispatcher::{Dispatcher, Finished};
+use self::dispatcher::{Delay, Dispatcher};
 use self::end::ProcessEnd;
 use self::held_lane::HeldLane;
 use self::host::LaneHost;
@@ -97,7 +97,7 @@ impl Processor {
             caller,
             item_turn: None,
             long_backoff: None,
-            was_delayed: false,
+            delay: Delay::None,
         };
         Self { dispatcher, delivery, host, single_lane, read_to }
     }
@@ -112,7 +112,7 @@ impl Processor {
             let LaneHost { lane, attempts, caller, .. } = &mut self.host;
             let window_check = tumbling::next_window_check(lane);
             // A batch may wait for more records for as long as its call still fits in the run.
-            self.dispatcher.batcher.set_flush_at(caller.flush_at(lane));
+            self.dispatcher.batcher.set_flush_at(caller.time.flush_at());
             self.dispatcher.batcher.set_suspects(attempts.awaited_suspects(lane));
 
             let ready = tokio::select! {
@@ -165,11 +165,8 @@ impl Processor {
                 let records = items.len();
                 let began = Instant::now();
                 self.handle(items).await?;
-                let was_delayed = std::mem::take(&mut self.host.was_delayed);
-                let had_invalid = std::mem::take(&mut self.host.caller.had_invalid);
-                let finished =
-                    Finished { records, took: began.elapsed(), was_delayed, had_invalid };
-                self.dispatcher.finish(finished, &self.host.caller);
+                let delay = std::mem::take(&mut self.host.delay);
+                self.dispatcher.finish(records, began.elapsed(), delay, &self.host.caller.time);
                 true
             }
         };
@@ -187,7 +184,7 @@ impl Processor {
             return Ok(());
         }
         // Recovery must cover what the crashed owner did after its last renewal: a lease's duration plus one call.
-        attempts.end_recovery_if_complete(lane, caller.time.longest().unwrap_or_default()).await
+        attempts.end_recovery_if_complete(lane, caller.time.longest.unwrap_or_default()).await
     }
 
     fn skip(&self, items: &[Item]) -> Result<(), ProcessEnd> {

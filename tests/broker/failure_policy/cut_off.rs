@@ -73,3 +73,21 @@ async fn a_signal_and_an_unstarted_call_do_not_count() {
         assert_eq!(relay(1, first_end).await, ([None, None, None], 0));
     }
 }
+
+#[seeded::test]
+async fn a_slow_call_that_two_runs_start_just_before_their_deadlines_fails_neither() {
+    let scene = Scene::new(1);
+    let subscription = subscription(&Letters::default());
+    let broker = scene.broker().subscribe(subscription, scene.notes.handler_after(secs(25)));
+    let run = async |start, lasting| {
+        sleep(secs(start)).await;
+        let run = Run::lasting(secs(lasting)).usually(secs(130)).relay(secs(130));
+        broker.run(run).await.unwrap().records
+    };
+    let late_record = async {
+        sleep(secs(120)).await;
+        scene.put(&scene.shard(0), ["late"]);
+    };
+    let records = tokio::join!(run(0, 130), run(20, 130), run(135, 35), run(160, 130), late_record);
+    assert_eq!(records, (0, 0, 0, 1, ()));
+}

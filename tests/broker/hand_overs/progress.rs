@@ -48,7 +48,9 @@ async fn progress(
     length: u64,
     has_deadline: bool,
 ) -> [usize; 2] {
-    let scene = backlog(keys, 125 * runs * length);
+    // Ten lanes handle 125 records a second at most, and under a third of that in the many runs with uneven calls.
+    let rate = if let Calls::LogNormal = calls { 40 } else { 125 };
+    let scene = backlog(keys, rate * runs * length);
     let started = Started::default();
     let broker = scene.broker().subscribe(subscription(10, 25), handler(&started, calls));
     for _ in 0..runs {
@@ -105,6 +107,17 @@ async fn a_slower_lane_keeps_its_progress_without_repeats() {
     assert_eq!(long_runs(Keys::Hot, Calls::SlowerLane).await, 0);
 }
 
+/// Its mean counts from its first call on. Until that has ended, the others can get slightly too far in some runs.
+#[seeded::test]
+async fn a_slower_lane_is_noticed_in_short_runs() {
+    let mut repeating_runs = 0;
+    for length in 28..40 {
+        let [_, repeats] = progress(Keys::Hot, Calls::SlowerLane, 1, length, true).await;
+        repeating_runs += usize::from(repeats > 0);
+    }
+    assert!(repeating_runs <= 3, "{repeating_runs} of 12");
+}
+
 #[seeded::test]
 async fn occasional_long_calls_keep_their_progress() {
     // The lanes keep time in reserve for such a call, which would weigh more in a shorter run.
@@ -121,9 +134,9 @@ async fn bursts_in_short_runs_lose_at_most_a_tenth() {
 
 #[seeded::test]
 async fn bursts_in_short_runs_keep_their_progress_with_uneven_calls() {
-    // Chance moves the figure by a few points, so the bound lies below the measured one.
-    let runs = sized(15, 60);
-    let repeats = assert_keeps(80, Keys::Bursts(250), Calls::LogNormal, runs, 60).await;
+    // Chance moves the figure of 400 runs by a point or two, and that of the sample by five times as much.
+    let runs = sized(15, 400);
+    let repeats = assert_keeps(sized(80, 85), Keys::Bursts(250), Calls::LogNormal, runs, 60).await;
     // A run advances by about 1,700 records.
     assert!(repeats <= 170 * runs as usize, "over a tenth repeats: {repeats}");
 }

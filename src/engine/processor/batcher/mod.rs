@@ -264,7 +264,7 @@ impl Batcher {
     /// How long to wait for the next page, which may be `coming` and has `room` bytes. An empty batch has no limit.
     fn wait_limit(&self, status: ReaderStatus) -> Wait {
         let Some(age) = self.age else { return Wait::Until(None) };
-        let has_backlog = status.room < usize::MAX;
+        let has_backlog = !status.is_at_tip();
         let may_wait = match self.batching_window.is_zero() {
             true => status.coming,
             // Wait only while the batch holds less than the available room, so that it does not shrink the next page.

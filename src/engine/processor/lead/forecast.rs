@@ -16,9 +16,10 @@ const DECAY: f64 = 63.0 / 64.0;
 const LEAST_ERROR: f64 = 0.03;
 const ERROR_OF_ONE_CALL: f64 = 0.2;
 
-/// Two standard deviations of calls that vary by a tenth either way. A reserve for more uneven calls would cost a
-/// quarter of a short run's progress, and save only a few percent of repeats.
-const SPREAD: f64 = 0.12;
+/// A lane is judged by the mean of all lanes until it has made more than this many calls, unless it is this much slower.
+/// With uneven calls, the first few would always make some lane look slow, and it would hold the others back.
+const OWN_CALLS: f64 = 7.0;
+const SLOWER_LANE: f64 = 1.5;
 
 /// The share of a call by which a running one may be late, however little time is left.
 const LATE_CALL: f64 = 0.2;
@@ -55,6 +56,12 @@ impl MeanCall {
         self.items += (items as f64 - self.items) * share;
     }
 
+    /// Whether a lane's own mean says more about it than that of `all` lanes.
+    pub(super) fn stands_alone(&self, all: Self) -> bool {
+        self.calls > OWN_CALLS
+            || self.time.mul_f64(all.items) > all.time.mul_f64(SLOWER_LANE * self.items)
+    }
+
     /// How many items to expect of a call. A few calls say little about what a filter drops, so they are averaged
     /// with one in which it dropped nothing.
     pub(super) fn items(&self, batch_size: usize) -> f64 {
@@ -77,24 +84,19 @@ impl MeanCall {
         }
         let calls_in = |span: Duration| span.div_duration_f64(self.time);
         let count = calls_in(left);
-        let mut reserve = match outlook {
-            Outlook::Cautious => count / 2.0,
-            Outlook::Likely => self.shortfall(count).min(count / 2.0),
+        let error = match outlook {
+            Outlook::Cautious => 0.5,
+            Outlook::Likely => LEAST_ERROR.max(ERROR_OF_ONE_CALL / self.calls),
         };
+        let mut reserve = error * count;
         if let Some(running) = running {
             reserve = reserve.max(LATE_CALL) + (1.0 - calls_in(running)).max(0.0);
         }
         if time.reserved.is_none() {
             reserve += LATE_STEPS;
         }
-        reserve += calls_in(time.slack + setback.min(time.most_setback));
+        reserve += calls_in(time.slack + setback);
         (count - reserve).ceil().min(calls_in(time.until_cancel) - reserve).max(0.0)
-    }
-
-    /// By how many calls a lane may fall short of `count` mean ones: each of them varies, and the mean is inexact.
-    fn shortfall(&self, count: f64) -> f64 {
-        let error_of_mean = LEAST_ERROR.max(ERROR_OF_ONE_CALL / self.calls);
-        (SPREAD * count.sqrt()).max(error_of_mean * count)
     }
 }
 
@@ -118,8 +120,6 @@ pub(crate) struct TimeLeft {
     pub(crate) reserved: Option<Duration>,
     /// How much later than predicted a lane may get to its call, as under a CPU quota.
     pub(crate) slack: Duration,
-    /// The most time to keep in reserve for a setback.
-    pub(crate) most_setback: Duration,
     /// Whether the lanes' queues hold all that is left of the shard.
     pub(crate) is_at_tip: bool,
 }

@@ -10,13 +10,11 @@ use super::queue::IndexQueue;
 use crate::engine::timing::catch_up_time;
 use crate::handler::RecentSteps;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Positions {
     pub(super) lanes: Vec<LanePosition>,
-    /// The mean of all lanes, which stands in for that of a lane in its first call.
+    /// The mean of all lanes, which stands in for that of a lane in its first calls.
     mean: MeanCall,
-    /// The last steps of any lanes' last batches, which stand in until a lane has made two.
-    steps: RecentSteps,
     /// The most time that halving or retries have added to a batch. That can happen to any lane's last one.
     setback: Duration,
     /// The index after the furthest item that a lane has started. The catch-up ends there.
@@ -90,14 +88,7 @@ pub(crate) enum Admission {
 impl Positions {
     pub(super) fn new(lanes: usize, batch_size: usize) -> Self {
         let lane = |_| LanePosition { batch_size, ..LanePosition::default() };
-        Self {
-            lanes: (0..lanes).map(lane).collect(),
-            mean: MeanCall::default(),
-            steps: RecentSteps::default(),
-            setback: Duration::ZERO,
-            front: 0,
-            agreed: 0,
-        }
+        Self { lanes: (0..lanes).map(lane).collect(), ..Self::default() }
     }
 
     fn others(&self, number: usize) -> impl Iterator<Item = &LanePosition> {
@@ -105,34 +96,30 @@ impl Positions {
     }
 
     fn mean_of(&self, lane: &LanePosition) -> MeanCall {
-        if lane.mean.is_measured() { lane.mean } else { self.mean }
-    }
-
-    fn steps_of(&self, lane: &LanePosition) -> RecentSteps {
-        if lane.steps.shorter().is_some() { lane.steps } else { self.steps }
+        if lane.mean.stands_alone(self.mean) { lane.mean } else { self.mean }
     }
 
     /// The time until the lane begins its catch-up, or `None` if it has.
     fn until_catch_up(&self, lane: &LanePosition, time: &TimeLeft) -> Option<Duration> {
-        let left = time.until_last_start(self.steps_of(lane))?;
+        let left = time.until_last_start(lane.steps)?;
         left.checked_sub(catch_up_time(self.mean_of(lane).time)).filter(|wait| !wait.is_zero())
     }
 
     /// The lane's reach, or `u64::MAX` if it will empty its queue.
     fn reach(&self, lane: &LanePosition, outlook: Outlook, time: &TimeLeft) -> u64 {
         let running = lane.running.map(|running| time.now - running.since);
-        let steps = self.steps_of(lane);
         let mean = self.mean_of(lane);
+        let calls = |mean: MeanCall, outlook| {
+            mean.calls_within(time, lane.steps, running, self.setback, outlook)
+        };
         let reach = if lane.has_ended {
             lane.oldest()
         } else if mean.is_measured() {
-            let calls = mean.calls_within(time, steps, running, self.setback, outlook);
-            lane.left_after(calls, mean.items(lane.batch_size))
+            lane.left_after(calls(mean, outlook), mean.items(lane.batch_size))
         } else {
             // This only keeps the first batches from lying further apart than a whole run could make up for. In a
             // very short run, they must still start side by side.
-            let mean = MeanCall::assumed();
-            let calls = mean.calls_within(time, steps, running, self.setback, Outlook::Cautious);
+            let calls = calls(MeanCall::assumed(), Outlook::Cautious);
             lane.left_after(calls.max(2.0), lane.batch_size as f64)
         };
         reach.unwrap_or(u64::MAX)
@@ -183,7 +170,7 @@ impl Positions {
         // Other lanes count on a batch that is admitted, so its call must fit. One with a reserved time is admitted all
         // the same, and then declined, which reports the lack of time.
         let lane = &self.lanes[number];
-        if time.reserved.is_none() && time.until_last_start(self.steps_of(lane)).is_none() {
+        if time.reserved.is_none() && time.until_last_start(lane.steps).is_none() {
             return Admission::Wait(Duration::MAX);
         }
 
@@ -202,7 +189,7 @@ impl Positions {
     /// The index up to which a lane catches up once it has been asked to stop. `None` if it has no time for a call. A
     /// release that `is_awaited` has no catch-up unless every lane can complete it.
     pub(super) fn goal(&self, number: usize, is_awaited: bool, time: &TimeLeft) -> Option<u64> {
-        time.until_last_start(self.steps_of(&self.lanes[number]))?;
+        time.until_last_start(self.lanes[number].steps)?;
         let may_catch_up = |lane: &LanePosition| {
             // Its last call may start at the last moment.
             let call = self.mean_of(lane).time;
@@ -256,7 +243,6 @@ impl Positions {
         let running = lane.running.take();
         lane.steps = steps;
         self.setback = self.setback.max(setback);
-        steps.last().into_iter().for_each(|step| self.steps.record(step));
         let items = std::mem::take(&mut lane.examined);
         // Of a batch that was cut, the first piece would count all items, and the others none.
         let is_whole = lane.waiting.is_none() && items > 0;
@@ -290,7 +276,6 @@ mod tests {
                 until_release: Duration::from_secs(3),
                 reserved: None,
                 slack: Duration::ZERO,
-                most_setback: Duration::MAX,
                 is_at_tip: false,
             };
             assert_eq!(positions.goal(0, true, &time), Some(goal));
