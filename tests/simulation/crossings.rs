@@ -68,6 +68,13 @@ fn hanging_call_in_short_runs_is_named() {
     assert!(played.count("did not finish") > 0);
 }
 
+/// In this seed, the function's timeout leaves each run time for a single call.
+#[test]
+fn final_call_that_times_out_once_in_each_run_is_named() {
+    let played = assert_holds(Plan::of_deployment(102_638));
+    assert!(played.count("failed on the final call") > 0);
+}
+
 #[test]
 fn crashes_do_not_restart_a_quiet_shards_batching_window() {
     for tumbling_window_ms in [0, 60_000] {

@@ -119,7 +119,7 @@ impl FinalCalls<'_> {
         let slot = self.call_until_done(keeper, &window, crashes).await.map_err(|end| {
             // The lane ends without a crash. As with a batch, the next run makes the call alone, and without a delay.
             keeper.set_unended(crashes.min(1));
-            self.blockage.attach_failure(self.lane, end)
+            self.attach_failure(end)
         })?;
 
         // A blockage in the row normally ends when its records are done. A final call has none, so it is cleared here.
@@ -138,6 +138,22 @@ impl FinalCalls<'_> {
         }
         self.attempts.free_slot(self.lane, slot).await;
         Ok(())
+    }
+
+    /// Adds the final call's failure to the lane's `end`. A slow call may fail only once in each run, and has no stored
+    /// attempts. So the row notes a deadline that leaves no time for a retry, and a run that starts later fails on it.
+    fn attach_failure(&self, end: ProcessEnd) -> ProcessEnd {
+        let is_deadline =
+            self.lane.shard.context.run.stop_at.is_some_and(|at| at <= Instant::now());
+        let has_no_retry = is_deadline && self.blockage.is_failing();
+        match self.blockage.attach_failure(self.lane, end) {
+            ProcessEnd::CutShort(problem)
+                if has_no_retry && Caller::note_no_time(self.lane).is_some() =>
+            {
+                ProcessEnd::LastingFailure(problem)
+            }
+            end => end,
+        }
     }
 
     /// Makes the final call until it succeeds, and returns that call's slot. It has caused so many `crashes` before.
