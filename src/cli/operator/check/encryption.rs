@@ -6,7 +6,7 @@ use aws_sdk_kinesis::types::EncryptionType;
 use crate::cli::operator::streams::describe;
 use crate::source::StreamName;
 
-/// The key that AWS manages. Whoever may read the stream may use it.
+/// The key that AWS manages. Any role that may read the stream may use it.
 const AWS_MANAGED_KEY: &str = "alias/aws/kinesis";
 
 /// The stream's key, unless it has none or AWS manages it. A failure of this call has its own line in the report.
