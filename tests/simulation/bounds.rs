@@ -61,6 +61,8 @@ const TABLE_TIP_READS: u64 = 61;
 // The simulation's own times
 /// A request to a service and its reply, at most.
 const ROUND_TRIP: u64 = 80;
+/// A read of the rows and an acquisition, during which a run does not see another's.
+pub const RACE: u64 = 2 * ROUND_TRIP;
 pub const DESTINATION_WRITE: u64 = 100;
 /// Lambda's report of a crash, and the start of a recovery run.
 pub const CRASH_REPORT: u64 = 2_000;
@@ -131,6 +133,13 @@ impl Bounds<'_> {
         let settings = &self.0.settings;
         let gap = (self.tick_gap() + USEFUL_TIME + self.run_end()).saturating_sub(settings.run_ms);
         gap + settings.margin_ms + 2 * self.call() + TAKE_OVER + 4 * ROUND_TRIP
+    }
+
+    /// How long so much `work` takes if hand-overs interrupt it. A relay's successor has waited for some of its time.
+    pub fn with_hand_overs(self, work: u64) -> u64 {
+        let settings = &self.0.settings;
+        let in_relay = settings.run_ms.saturating_sub(RELAY).max(TICK);
+        work + work * self.hand_over() / if settings.mode == Mode::Relay { in_relay } else { TICK }
     }
 
     /// Promise 3: from a record's arrival to its checkpoint, if no backlog lies before it.
@@ -261,6 +270,11 @@ impl Bounds<'_> {
         2 * (halvings(batch_size as u64) as usize + 1) * batch_size
     }
 
+    /// Promise 5: lanes that have less time than this can make at most two calls each.
+    pub fn late_start(self) -> u64 {
+        3 * self.call() + self.0.settings.margin_ms
+    }
+
     /// Setting records aside, which also cuts their batch in two.
     pub fn setting_aside(self) -> u64 {
         DESTINATION_WRITE + ROUND_TRIP + self.call()
@@ -270,9 +284,10 @@ impl Bounds<'_> {
     pub fn naming(self, flaw: Flaw) -> u64 {
         let failing = match self.attempt(flaw) {
             Some(attempt) => self.isolating(flaw) + 2 * attempt + LASTING_FAILURE + LONGEST_BACKOFF,
-            // A call is pending after a minute. Runs that hold the shard for less cut it off: the first may have had
-            // it for less than half of its time, and the second after that one fails.
-            None => 3 * (PENDING_CALL + RENEWAL + self.hand_over()),
+            // A call is pending after a minute. Runs that hold the shard for less cut it off. The first may have had it
+            // for less than half of its time. After that, every other run at least has it for 30 s, and the second of
+            // those fails.
+            None => 4 * (PENDING_CALL + RENEWAL + self.hand_over()),
         };
         failing + self.delay()
     }

@@ -243,6 +243,9 @@ impl<'a> Deployment<'a> {
 
     fn operate(&mut self, operation: Event) {
         lock(self.world).count_operation();
+        if !matches!(operation, Event::Reshard) {
+            lock(self.world).forgive_crash();
+        }
         let has_shard_limit = self.plan.settings.max_shards.is_some();
         match operation {
             Event::Pause => {

@@ -236,10 +236,16 @@ impl Plan {
     /// Sizes the stack as the manual advises, so that it can keep up.
     fn follow_the_manual(&mut self) {
         let Self { settings, workload, .. } = self;
+        if settings.tumbling_window_ms > 0 {
+            // Each window takes two calls or more, one after the other.
+            workload.call_ms = workload.call_ms.min(settings.tumbling_window_ms / 6);
+        }
         if settings.step_records() < 10 {
             workload.call_ms = workload.call_ms.min(500);
         } else if workload.call_ms > 2_000 {
-            settings.batch_size = settings.batch_size.max(100);
+            // As `transaction_split` advises, because each lease would repeat a long call to learn the limit.
+            settings.batch_size =
+                if settings.has_transactions { 90 } else { settings.batch_size.max(100) };
         }
         if let Some(timeout) = &mut settings.timeout_ms {
             *timeout = (*timeout).max(2 * workload.call_ms);

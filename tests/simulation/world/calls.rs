@@ -95,6 +95,8 @@ impl World {
         let is_rejected =
             matches!(ending, Ending::Unavailable | Ending::Throttled) || oversized.is_some();
         let reached = if oversized.is_some() { 0 } else { finished };
+        self.runs[run].has_longer_calls |=
+            ending == Ending::Hangs && self.plan.settings.form == Form::Function;
         self.note_unsteadiness(shard, &items, ending);
 
         let has_writes = succeeds && self.plan.settings.has_transactions;

@@ -15,6 +15,8 @@ pub struct Faults {
     pub outage_until: u64,
     /// Whether leases may be lost, so that records repeat, and any shard may be reported.
     pub are_disruptive: bool,
+    /// When the last pause ended.
+    pub(super) resumed_at: Option<u64>,
     pub(super) fails_calls: bool,
     throttled_percent: u32,
     unanswered_percent: u32,
@@ -64,7 +66,10 @@ impl World {
         }
 
         self.later(lasting_ms, move |world| match fault {
-            Fault::Paused => world.pause(stream, false),
+            Fault::Paused => {
+                world.pause(stream, false);
+                world.faults.resumed_at = Some(world.now);
+            }
             Fault::TableDown => world.faults.is_table_down = false,
             Fault::Forbidden | Fault::SourceDown => world.faults.source_errors[stream] = None,
             Fault::Failing => world.faults.fails_calls = false,

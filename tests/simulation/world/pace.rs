@@ -21,6 +21,8 @@ pub(super) struct Pace {
     published: usize,
     /// The crashes during which the shard's next record has waited.
     pub(super) crashes: u64,
+    /// Whether the shard has not moved since it was taken over after a crash.
+    pub(super) was_taken_over: bool,
 
     pub(super) is_troubled: bool,
     /// Set while the settings do not let the shard pass its trouble.
@@ -34,6 +36,8 @@ struct Stuck {
     /// `None` for an outage or a final call.
     on: Option<ItemId>,
     flaw: Flaw,
+    /// Whether its last call was a final one.
+    is_final_call: bool,
     lasted: u64,
     /// The time since the shard last moved or was named.
     unexplained: u64,
@@ -61,7 +65,7 @@ impl World {
     }
 
     pub(super) fn grant_time(&mut self, shard: usize, millis: u64) {
-        self.shards[shard].pace.credit += millis;
+        self.shards[shard].pace.credit += self.bounds().with_hand_overs(millis);
     }
 
     pub(super) fn move_position(&mut self, shard: usize, position: usize) {
@@ -74,6 +78,10 @@ impl World {
         }
         if position != state.position {
             pace.crashes = 0;
+            if std::mem::take(&mut pace.was_taken_over) {
+                // *Limits*: records after the new lease's first batch start their batching window again.
+                pace.credit = pace.credit.max(self.plan.settings.batching_window_ms);
+            }
             pace.stuck.take_if(|stuck| stuck.on.is_some_and(|on| self.items[on].index < position));
             pace.stuck.iter_mut().for_each(|stuck| stuck.unexplained = 0);
         }
@@ -108,8 +116,9 @@ impl World {
             (Some(_), Some(item)) if self.items[item].has_failed => {}
             (Some(time), _) => self.grant_time(shard, time),
             (None, _) => {
-                let stuck = Stuck { on: item, flaw, lasted: 0, unexplained: 0 };
-                self.shards[shard].pace.stuck.get_or_insert(stuck);
+                let stuck =
+                    Stuck { on: item, flaw, is_final_call: false, lasted: 0, unexplained: 0 };
+                self.shards[shard].pace.stuck.get_or_insert(stuck).is_final_call = batch.is_empty();
             }
         }
     }
@@ -130,6 +139,14 @@ impl World {
         pace.unexplained_crashes += 1;
         if pace.unexplained_crashes == most + 1 {
             self.violated("says-why", format!("shard {shard} is not named after {most} crashes"));
+        }
+    }
+
+    /// *Limits*: an early release ends the recovery from a crash, so the next one may not be counted either.
+    pub fn forgive_crash(&mut self) {
+        for pace in self.shards.iter_mut().map(|state| &mut state.pace) {
+            pace.caused_crashes = pace.caused_crashes.saturating_sub(1);
+            pace.unexplained_crashes = pace.unexplained_crashes.saturating_sub(1);
         }
     }
 
@@ -222,9 +239,13 @@ impl World {
             let child_start = self.bounds().child_start();
             let is_readable = self.is_readable(shard);
             let is_excused = self.is_excused();
+            let has_next_entry = self.next_entry(shard).is_some();
             let state = &mut self.shards[shard];
             let pace = &mut state.pace;
-            if state.is_named {
+            // In an outage, the age limit may have set aside all that the shard had.
+            let is_idle =
+                !has_next_entry && pace.stuck.as_ref().is_some_and(|it| !it.is_final_call);
+            if state.is_named || is_idle {
                 pace.explain();
             }
 

@@ -6,7 +6,7 @@ use leasehold::lease::OwnerId;
 use leasehold::{Error, Summary};
 
 use super::{EPOCH, World};
-use crate::bounds::CHECK;
+use crate::bounds::{CHECK, RACE};
 use crate::plan::{Control, Mode, Trouble};
 
 #[derive(Clone, Debug)]
@@ -32,6 +32,9 @@ pub struct Run {
     pub has_returned: bool,
     pub has_crashed: bool,
     pub(super) was_signalled: bool,
+    /// Whether a handler function has timed out, which raises the time that all of the run's calls need.
+    pub(super) has_longer_calls: bool,
+    pub(super) first_acquired_at: Option<u64>,
     /// The end of its last freeze, which is `u64::MAX` while that lasts.
     frozen_until: Option<u64>,
 }
@@ -66,6 +69,8 @@ impl World {
             has_returned: false,
             has_crashed: false,
             was_signalled: false,
+            has_longer_calls: false,
+            first_acquired_at: None,
             frozen_until: None,
         };
         self.runs.push(run);
@@ -164,6 +169,15 @@ impl World {
         }
     }
 
+    /// *Limits*: two runs share the work if they acquired their first shards at the same moment, or if the second took
+    /// a stream that was resumed while the first read another.
+    fn may_share(&self, working: &BTreeSet<usize>) -> bool {
+        let starts = || working.iter().filter_map(|run| self.runs[*run].first_acquired_at);
+        let Some((first, last)) = starts().min().zip(starts().max()) else { return false };
+        let follows_pause = self.faults.resumed_at.is_some_and(|at| (first..=last).contains(&at));
+        last - first <= RACE || self.plan.workload.has_second_stream && follows_pause
+    }
+
     /// Checks `back-in-time` for the runs that have not returned, and in a calm period `no-crowd` and `one-run-at-a-time`.
     pub fn check_runs(&mut self, alive: &[usize]) {
         let is_overdue = |run: &&usize| {
@@ -179,9 +193,10 @@ impl World {
             && settings.max_shards.is_none()
             && self.plan.trouble == Trouble::None;
         let working = self.working_runs();
+        let overlaps = working.len() > if self.may_share(&working) { 2 } else { 1 };
         let longest_overlap = self.bounds().overlap();
         let Some(calm) = &mut self.calm else { return };
-        calm.overlap_ms = if is_single && working.len() > 1 { calm.overlap_ms + CHECK } else { 0 };
+        calm.overlap_ms = if is_single && overlaps { calm.overlap_ms + CHECK } else { 0 };
         if calm.overlap_ms > longest_overlap {
             self.violated("one-run-at-a-time", format!("the runs {working:?} are working"));
         }

@@ -52,10 +52,10 @@ impl World {
     /// Stores a final call's result, and checks `one-window`.
     pub(super) fn publish(&mut self, shard: usize, window: WindowCall, lease: usize) {
         let items = self.windows.items_of(window.list);
-        let Some(first) = items.first() else {
+        let Some(&first) = items.first() else {
             return self.violated("one-window", format!("shard {shard} has an empty result"));
         };
-        let key = (shard, window.start, *first);
+        let key = (shard, window.start, first);
         let replaced = self.windows.results.insert(key, items.clone());
         for item in replaced.into_iter().flatten() {
             self.windows.published.remove(&item);
@@ -64,8 +64,10 @@ impl World {
         // The manual tells an operator who moves a checkpoint to delete the results first.
         let was_edited = self.shards[shard].edits.last_at.is_some();
         for item in items {
-            if let Some((_, other, _)) = self.windows.published.insert(item, key)
+            // *Limits*: a replay that gives up a window's first record stores its result under another key.
+            if let Some((_, other, other_first)) = self.windows.published.insert(item, key)
                 && !was_edited
+                && !(other == window.start && self.items[other_first.min(first)].is_set_aside)
             {
                 let text = format!(
                     "{} is in the windows from {other} and {}",
