@@ -105,6 +105,12 @@ fn lanes_end_level_despite_invalid_records() {
     assert_holds(situation(situations::invalid_records_with_a_hot_key));
 }
 
+/// In this seed, first batches lie further ahead than the halving lane can get.
+#[test]
+fn lanes_make_no_hopeless_catch_up_at_a_deadline() {
+    assert_holds(Plan::of_deployment(107_752));
+}
+
 /// Each fault lasts longer than a lease, and than the time between two ticks.
 #[test]
 fn scheduled_runs_recover_from_each_fault_of_the_services() {

@@ -20,6 +20,10 @@ impl RecentSteps {
         self.0 = [self.0[1], Some(step)];
     }
 
+    pub(crate) fn last(self) -> Option<Duration> {
+        self.0[1]
+    }
+
     /// Lets a single step stand for two.
     pub(crate) fn repeat_first(&mut self) {
         self.0[0] = self.0[0].or(self.0[1]);

@@ -15,6 +15,8 @@ pub(super) struct Positions {
     pub(super) lanes: Vec<LanePosition>,
     /// The mean of all lanes, which stands in for that of a lane in its first calls.
     mean: MeanCall,
+    /// The last steps of any lanes' last batches, which stand in until a lane has made two.
+    steps: RecentSteps,
     /// The most time that halving or retries have added to a batch. That can happen to any lane's last one.
     setback: Duration,
     /// The index after the furthest item that a lane has started. The catch-up ends there.
@@ -59,6 +61,12 @@ impl LanePosition {
         self.running.map(|running| running.first).or(self.waiting).or(self.queue.nth(0))
     }
 
+    /// Whether the lane has a chance to finish its items before `index`, with `mean` calls for this `span`.
+    fn may_reach(&self, index: u64, mean: MeanCall, span: Duration) -> bool {
+        let left = self.left_after(span.div_duration_f64(mean.time), mean.items(self.batch_size));
+        mean.time.is_zero() || left.is_none_or(|left| left >= index)
+    }
+
     /// The first item that is left after so many more `calls`, each of which uses up so many `items`.
     fn left_after(&self, mut calls: f64, items: f64) -> Option<u64> {
         if let Some(first) = self.waiting {
@@ -99,9 +107,13 @@ impl Positions {
         if lane.mean.stands_alone(self.mean) { lane.mean } else { self.mean }
     }
 
+    fn steps_of(&self, lane: &LanePosition) -> RecentSteps {
+        if lane.steps.shorter().is_some() { lane.steps } else { self.steps }
+    }
+
     /// The time until the lane begins its catch-up, or `None` if it has.
     fn until_catch_up(&self, lane: &LanePosition, time: &TimeLeft) -> Option<Duration> {
-        let left = time.until_last_start(lane.steps)?;
+        let left = time.until_last_start(self.steps_of(lane))?;
         left.checked_sub(catch_up_time(self.mean_of(lane).time)).filter(|wait| !wait.is_zero())
     }
 
@@ -110,7 +122,7 @@ impl Positions {
         let running = lane.running.map(|running| time.now - running.since);
         let mean = self.mean_of(lane);
         let calls = |mean: MeanCall, outlook| {
-            mean.calls_within(time, lane.steps, running, self.setback, outlook)
+            mean.calls_within(time, self.steps_of(lane), running, self.setback, outlook)
         };
         let reach = if lane.has_ended {
             lane.oldest()
@@ -149,8 +161,8 @@ impl Positions {
         // more would not get the slow lanes there, following it only adds repeats.
         let keeps_agreement = |other: &LanePosition| {
             let left = time.until_cancel.min(time.until_release);
-            let span = left + left / 4 + self.mean_of(other).time;
-            self.may_reach(other, self.agreed, span)
+            let mean = self.mean_of(other);
+            other.may_reach(self.agreed, mean, left + left / 4 + mean.time)
         };
         if limit < self.agreed && self.others(number).all(keeps_agreement) {
             self.agreed
@@ -170,7 +182,7 @@ impl Positions {
         // Other lanes count on a batch that is admitted, so its call must fit. One with a reserved time is admitted all
         // the same, and then declined, which reports the lack of time.
         let lane = &self.lanes[number];
-        if time.reserved.is_none() && time.until_last_start(lane.steps).is_none() {
+        if time.reserved.is_none() && time.until_last_start(self.steps_of(lane)).is_none() {
             return Admission::Wait(Duration::MAX);
         }
 
@@ -186,31 +198,26 @@ impl Positions {
         }
     }
 
-    /// The index up to which a lane catches up once it has been asked to stop. `None` if it has no time for a call. A
-    /// release that `is_awaited` has no catch-up unless every lane can complete it.
+    /// The index up to which a lane catches up once it has been asked to stop. `None` if it has no time for a call. If
+    /// some lane cannot complete the catch-up, the others keep to their limits, or stop if the release `is_awaited`.
     pub(super) fn goal(&self, number: usize, is_awaited: bool, time: &TimeLeft) -> Option<u64> {
-        time.until_last_start(self.lanes[number].steps)?;
+        time.until_last_start(self.steps_of(&self.lanes[number]))?;
         let may_catch_up = |lane: &LanePosition| {
+            // A mean that includes a setback is too high to rule a catch-up out.
+            let mut mean = self.mean_of(lane);
+            mean.time =
+                mean.time.saturating_sub(self.setback).max(lane.steps.longest()).min(mean.time);
             // Its last call may start at the last moment.
-            let call = self.mean_of(lane).time;
-            self.may_reach(lane, self.front, (catch_up_time(call) + call).min(time.until_cancel))
+            let span = catch_up_time(mean.time) + mean.time;
+            lane.may_reach(self.front, mean, span.min(time.until_cancel))
         };
-        // A mean that includes a setback is too high to rule a catch-up out.
-        if is_awaited && self.setback.is_zero() && !self.lanes.iter().all(may_catch_up) {
-            return Some(0);
+        if !self.lanes.iter().all(may_catch_up) {
+            return Some(if is_awaited { 0 } else { self.limit(number, time).min(self.front) });
         }
         // The checkpoint cannot pass an item that its lane has left to the next owner.
         let left =
             self.others(number).filter(|lane| lane.has_ended).filter_map(LanePosition::oldest);
         Some(left.fold(self.front, u64::min))
-    }
-
-    /// Whether the lane has a chance to finish its items before `index`, if it works for this `span`.
-    fn may_reach(&self, lane: &LanePosition, index: u64, span: Duration) -> bool {
-        let mean = self.mean_of(lane);
-        let calls = span.div_duration_f64(mean.time);
-        mean.time.is_zero()
-            || lane.left_after(calls, mean.items(lane.batch_size)).is_none_or(|left| left >= index)
     }
 
     /// Notes that a lane starts `batch`, and holds back the items from `rest` on.
@@ -243,6 +250,7 @@ impl Positions {
         let running = lane.running.take();
         lane.steps = steps;
         self.setback = self.setback.max(setback);
+        steps.last().into_iter().for_each(|step| self.steps.record(step));
         let items = std::mem::take(&mut lane.examined);
         // Of a batch that was cut, the first piece would count all items, and the others none.
         let is_whole = lane.waiting.is_none() && items > 0;
