@@ -23,6 +23,10 @@ const OUTAGE_BACKOFF: u64 = 30_000;
 /// So many invalid records in a row make the next one an ordinary failure.
 pub const INVALID_IN_A_ROW: usize = 10;
 
+// Time, memory and connections
+/// A throttled handler's limit on concurrent calls is dropped after this long.
+const CALL_LIMIT: u64 = 60_000;
+
 // Tumbling windows
 const WINDOW_GRACE: u64 = 60_000;
 const LARGE_STATE_SAVE: u64 = 30_000;
@@ -123,8 +127,17 @@ impl Bounds<'_> {
     /// The end of a run in which no call starts.
     fn run_end(self) -> u64 {
         let settings = &self.0.settings;
-        let declared = if settings.form == Form::Function { settings.timeout_ms } else { None };
-        settings.margin_ms + declared.unwrap_or(0).max(2 * self.call())
+        let hangs = matches!(
+            self.0.trouble,
+            Trouble::Record(Flaw::Hangs) | Trouble::FinalCall(Flaw::Hangs)
+        );
+        let reserved = match settings.form {
+            // §call-fits-the-run: a call that has timed out is the longest seen.
+            Form::Function if hangs => settings.call_limit_ms().map(|limit| limit * 5 / 4),
+            Form::Function => settings.timeout_ms,
+            _ => None,
+        };
+        settings.margin_ms + reserved.unwrap_or(0).max(2 * self.call())
     }
 
     /// How long a hand-over stops a shard: the old run's last call, and the new one's start. If the run that the latest
@@ -150,9 +163,8 @@ impl Bounds<'_> {
         let handling = 2 * self.call();
         let absence = match settings.mode {
             Mode::Relay | Mode::Balanced => 0,
-            Mode::StopsWhenCaughtUp => self.tick_gap(),
             // Runs with a limit on their shards take them in turn.
-            Mode::ExitsWhenIdle => self.working_runs(self.most_shards()) as u64 * self.tick_gap(),
+            Mode::StopsWhenCaughtUp | Mode::ExitsWhenIdle => self.tick_gap() + self.wait_for_room(),
         };
         reading + handling + self.checkpoint_lag() + self.hand_over() + absence + CHECK
     }
@@ -168,6 +180,11 @@ impl Bounds<'_> {
     /// From the end of a parent, which another run may hold, to the start of its child.
     pub fn child_start(self) -> u64 {
         SLOW_SCAN + self.hand_over()
+    }
+
+    /// How much longer a free shard waits if the working runs are at their limit: each tick starts one more.
+    pub fn wait_for_room(self) -> u64 {
+        (self.working_runs(self.most_shards()) as u64 - 1) * self.tick_gap()
     }
 
     /// From a crash to the take-over of its leases by a run that is waiting.
@@ -294,8 +311,10 @@ impl Bounds<'_> {
 
     /// Promise 1: how long a shard may still wait after its trouble was mended.
     pub fn after_mending(self, flaw: Flaw) -> u64 {
+        let is_throttled = self.0.trouble == Trouble::Outage { is_throttled: true };
         match self.attempt(flaw) {
             _ if self.kills_reader(flaw) => LONGEST_CRASH_DELAY,
+            Some(attempt) if is_throttled => attempt + CALL_LIMIT,
             Some(attempt) => attempt + OUTAGE_BACKOFF,
             // The call that hangs lasts until its run ends, and the shard may then rest.
             None => self.0.settings.run_ms + FAILED_SHARD_REST + self.tick_gap(),
@@ -317,9 +336,11 @@ impl Bounds<'_> {
         self.0.settings.run_ms.min(RELAY + IDLE_RUN + TICK)
     }
 
-    /// Promise 7: how long two runs of a relay may both hold shards.
-    pub fn overlap(self) -> u64 {
-        DEPLOYMENT.max(self.run_end()) + self.hand_over() + CHECK
+    /// Promise 7: how long two runs of a relay may both hold shards. A new deployment's tick takes over from one run, so
+    /// if it meets a hand-over, the old successor is left to the next tick.
+    pub fn overlap(self, has_deployment: bool) -> u64 {
+        let next_tick = if has_deployment { self.tick_gap() } else { 0 };
+        next_tick + DEPLOYMENT.max(self.run_end()) + self.hand_over() + CHECK
     }
 
     fn most_shards(self) -> usize {

@@ -183,6 +183,7 @@ impl World {
             let flaw = self.flaw_of(bad).unwrap();
             self.meet_flaw(shard, items, Some(bad), flaw);
             self.items[bad].has_failed = true;
+            items.iter().for_each(|item| self.items[*item].was_in_failed_call = true);
             return Fate { good, ending: self.ending_of(flaw) };
         }
 

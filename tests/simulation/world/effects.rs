@@ -268,10 +268,14 @@ impl World {
             && !ids.iter().any(|id| self.items[*id].was_doubted);
         let is_isolated = ids.len() == 1 || !(settings.isolates_bad_records() || is_believed);
         let has_bad_record = ids.iter().any(|id| self.items[*id].has_failed);
+        // A batch that is given up as a whole can go in pieces: because of the age limit, or with lanes in the next run.
+        let is_rest_of_batch = (settings.max_age_ms.is_some() || settings.lanes > 1)
+            && !settings.isolates_bad_records()
+            && ids.iter().all(|id| self.items[*id].was_in_failed_call);
         // *Limits*: repeated crashes on the same records count as attempts.
         let was_unlucky = self.plan.trouble == Trouble::RandomKills
             && self.shards[self.items[ids[0]].shard].pace.crashes >= 2;
-        is_isolated && has_bad_record || was_unlucky
+        is_isolated && has_bad_record || is_rest_of_batch || was_unlucky
     }
 
     /// Checks `nothing-lost` and `released-in-the-end`, once all runs have ended.

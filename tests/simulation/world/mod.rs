@@ -61,6 +61,8 @@ struct Item {
     flaw: Option<Flaw>,
     /// Whether a call has failed because of it.
     has_failed: bool,
+    /// Whether a call that had it has failed because of any record.
+    was_in_failed_call: bool,
     /// Whether such a call came after too many invalid records in a row.
     was_doubted: bool,
     /// The calls that had it and were not rejected.

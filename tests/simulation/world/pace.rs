@@ -236,7 +236,7 @@ impl World {
     pub fn check_pace(&mut self) {
         for shard in 0..self.shards.len() {
             self.pass_published(shard);
-            let child_start = self.bounds().child_start();
+            let child_start = self.bounds().child_start() + self.bounds().wait_for_room();
             let is_readable = self.is_readable(shard);
             let is_excused = self.is_excused();
             let has_next_entry = self.next_entry(shard).is_some();

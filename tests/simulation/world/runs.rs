@@ -194,7 +194,9 @@ impl World {
             && self.plan.trouble == Trouble::None;
         let working = self.working_runs();
         let overlaps = working.len() > if self.may_share(&working) { 2 } else { 1 };
-        let longest_overlap = self.bounds().overlap();
+        let deployments: BTreeSet<_> =
+            working.iter().map(|run| self.runs[*run].invocation.deployment).collect();
+        let longest_overlap = self.bounds().overlap(deployments.len() > 1);
         let Some(calm) = &mut self.calm else { return };
         calm.overlap_ms = if is_single && overlaps { calm.overlap_ms + CHECK } else { 0 };
         if calm.overlap_ms > longest_overlap {
