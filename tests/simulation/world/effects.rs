@@ -146,6 +146,9 @@ impl World {
             || lease.has_invalid_records && repeats <= self.bounds().repeats_after_halving()
             || workload.has_uneven_calls
             || workload.call_ms >= 6_000 && state.position < lease.first_batches_to
+            || settings.form == Form::Each
+                && settings.margin_ms < 5_000
+                && repeats <= settings.lanes
             || settings.form == Form::Steps && (has_long_calls || repeats <= last_batches);
         // The records of parked keys are passed before or after the rest of their batch.
         let mut repeated = ahead.take(last_repeat.map_or(0, |last| last + 1));
