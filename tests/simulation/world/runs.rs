@@ -56,7 +56,9 @@ pub(super) struct Calm {
     acquisitions: BTreeMap<usize, u64>,
     /// The pauses, deployments, signals and reshards so far.
     operations: u64,
-    /// For how long several runs have held shards.
+    /// The oldest working run, and for how long others have held shards beside it. With long calls in short runs, one
+    /// hand-over can begin before the last has ended.
+    oldest_run: Option<usize>,
     overlap_ms: u64,
 }
 
@@ -198,7 +200,10 @@ impl World {
             working.iter().map(|run| self.runs[*run].invocation.deployment).collect();
         let longest_overlap = self.bounds().overlap(deployments.len() > 1);
         let Some(calm) = &mut self.calm else { return };
-        calm.overlap_ms = if is_single && overlaps { calm.overlap_ms + CHECK } else { 0 };
+        let oldest_run = working.first().copied();
+        let is_same_run = std::mem::replace(&mut calm.oldest_run, oldest_run) == oldest_run;
+        calm.overlap_ms =
+            if is_single && overlaps && is_same_run { calm.overlap_ms + CHECK } else { 0 };
         if calm.overlap_ms > longest_overlap {
             self.violated("one-run-at-a-time", format!("the runs {working:?} are working"));
         }
