@@ -52,11 +52,9 @@ impl Bucket {
 
     pub async fn put(&self, key: &str, body: Vec<u8>) -> anyhow::Result<()> {
         let request = self.client.put_object().bucket(&*self.name).key(key).body(body.into());
-        request
-            .send()
-            .await
-            .map_err(failure)
-            .with_context(|| format!("writing to {}", self.name))?;
+        // TLS and a signed checksum protect the body. Hashing it for the signature would take a seventh of the CPU.
+        let reply = request.customize().disable_payload_signing().send().await;
+        reply.map_err(failure).with_context(|| format!("writing to {}", self.name))?;
         Ok(())
     }
 
@@ -123,7 +121,8 @@ impl<'a> Upload<'a> {
         let number = i32::try_from(self.chunks.len() + 1)?;
         let request = self.bucket.client.upload_part().bucket(&*self.bucket.name).key(self.key);
         let request = request.upload_id(&self.id).part_number(number).body(chunk.into());
-        let reply = request.checksum_algorithm(ChecksumAlgorithm::Crc32).send().await;
+        let request = request.checksum_algorithm(ChecksumAlgorithm::Crc32);
+        let reply = request.customize().disable_payload_signing().send().await;
         let reply = reply.map_err(failure).context("uploading a chunk")?;
 
         let uploaded = CompletedPart::builder().part_number(number).set_e_tag(reply.e_tag);

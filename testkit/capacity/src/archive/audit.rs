@@ -17,8 +17,10 @@ pub struct Audit {
     pub largest: usize,
     /// From a window's end until its object was written.
     pub longest_delay: Duration,
-    /// Windows that have no object or a wrong one, and objects of no window.
-    pub violations: usize,
+    /// Windows that have no object yet, because the reader is behind.
+    pub late: usize,
+    /// Objects that have the wrong lines, or belong to no window.
+    pub wrong: usize,
 }
 
 /// Expects one object for each shard and each window that has ended in the steady state or before.
@@ -46,14 +48,14 @@ pub fn audit(
                     found += 1;
                     let end = Duration::from_millis(end_ms as u64);
                     audit.longest_delay = audit.longest_delay.max(object.written_at - end);
-                    audit.violations += usize::from(!has_lines(object, first, next)?);
+                    audit.wrong += usize::from(!has_lines(object, first, next)?);
                 }
-                None => audit.violations += 1,
+                None => audit.late += 1,
             }
             first.index = next;
         }
     }
-    audit.violations += objects.len() - found;
+    audit.wrong += objects.len() - found;
     Ok(audit)
 }
 

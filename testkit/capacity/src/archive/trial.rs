@@ -53,6 +53,7 @@ impl Figures {
     pub fn keeps_up(&self) -> bool {
         self.outcome == "ok"
             && self.lost_leases == 0
+            && self.audit.late == 0
             && self.backlog_seconds <= MOST_BACKLOG_SECONDS
     }
 }
