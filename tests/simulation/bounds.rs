@@ -312,13 +312,15 @@ impl Bounds<'_> {
     /// Promise 1: how long a shard may still wait after its trouble was mended.
     pub fn after_mending(self, flaw: Flaw) -> u64 {
         let is_throttled = self.0.trouble == Trouble::Outage { is_throttled: true };
-        match self.attempt(flaw) {
+        let wait = match self.attempt(flaw) {
             _ if self.kills_reader(flaw) => LONGEST_CRASH_DELAY,
             Some(attempt) if is_throttled => attempt + CALL_LIMIT,
             Some(attempt) => attempt + OUTAGE_BACKOFF,
             // The call that hangs lasts until its run ends, and the shard may then rest.
             None => self.0.settings.run_ms + FAILED_SHARD_REST + self.tick_gap(),
-        }
+        };
+        // Each half that was split off the failing batch still needs a call.
+        wait + self.halvings_of(flaw) * self.call()
     }
 
     /// How long after the end of a fault reading may still wait. The tick that follows comes on top.
