@@ -292,6 +292,11 @@ impl Bounds<'_> {
         3 * self.call() + self.0.settings.margin_ms
     }
 
+    /// How much longer the checkpoint may wait at a parked record, which is set aside after the rest of its batch.
+    pub fn parked_record(self) -> u64 {
+        self.0.settings.batch_size.div_ceil(self.0.settings.step_records()) as u64 * self.call()
+    }
+
     /// Setting records aside, which also cuts their batch in two.
     pub fn setting_aside(self) -> u64 {
         DESTINATION_WRITE + ROUND_TRIP + self.call()

@@ -52,7 +52,7 @@ impl Bucket {
 
     pub async fn put(&self, key: &str, body: Vec<u8>) -> anyhow::Result<()> {
         let request = self.client.put_object().bucket(&*self.name).key(key).body(body.into());
-        // TLS and a signed checksum protect the body. Hashing it for the signature would take a seventh of the CPU.
+        // TLS and a signed checksum protect the body. Hashing it for the signature can double a join's time.
         let reply = request.customize().disable_payload_signing().send().await;
         reply.map_err(failure).with_context(|| format!("writing to {}", self.name))?;
         Ok(())

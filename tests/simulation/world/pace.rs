@@ -311,7 +311,11 @@ impl World {
         let lateness = self.next_entry(shard).map_or(0, |arrived| clock - arrived.max(reference));
         let unpublished = self.window_passed_at(shard).map_or(0, |at| clock - at);
 
-        if lateness > self.bounds().delay() {
+        let next = state.items.get(state.position).map(|item| &self.items[*item]);
+        let is_parked = next.is_some_and(|item| self.parked_keys.contains(&item.key));
+        let parked_wait = if is_parked { self.bounds().parked_record() } else { 0 };
+
+        if lateness > self.bounds().delay() + parked_wait {
             let check = if is_troubled { "moves-on" } else { "keeps-up" };
             let text = format!("item {} of shard {shard} is {lateness} ms late", state.position);
             self.violated(check, text);

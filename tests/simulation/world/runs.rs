@@ -94,8 +94,11 @@ impl World {
         };
         for failure in failures {
             self.log(format!("run {number} fails: {failure}"));
-            if self.calm.as_ref().is_some_and(|calm| at >= calm.since) {
-                self.violated("calm-runs-succeed", format!("run {number}: {failure}"));
+            match &self.calm {
+                // The run may have met a fault, which it reports at its end.
+                Some(calm) if at < calm.since => continue,
+                Some(_) => self.violated("calm-runs-succeed", format!("run {number}: {failure}")),
+                None => {}
             }
             if let Some(shard) =
                 failure.shard.as_ref().filter(|_| !self.plan.has(Control::HidesSigns))
