@@ -12,7 +12,8 @@ use crate::world::{Invocation, Shared, World, lock};
 
 const STEP_MS: u64 = 50;
 const STORM_MS: u64 = 45_000;
-const LAST_RUN_MS: u64 = 1_200_000;
+/// Parked keys or oversized replies can leave thousands of records that each need a call or a write of their own.
+const LAST_RUN_MS: u64 = 3_600_000;
 const MOST_RUNS: usize = 5;
 
 /// Plays the storm until it ends or has a violation.
