@@ -43,13 +43,20 @@ def oldest_records(objects: list[dict[str, Any]]) -> dict[str, int]:
     return oldest
 
 
+def padded(kinesis: Any, stream: str, sequence: int) -> str:
+    """A key has no leading zeros, but an emulator that writes them compares sequence numbers as text."""
+    shard = kinesis.list_shards(StreamName=stream, MaxResults=1)["Shards"][0]
+    example = shard["SequenceNumberRange"]["StartingSequenceNumber"]
+    return str(sequence).zfill(len(example) if example.startswith("0") else 0)
+
+
 def is_readable(kinesis: Any, stream: str, shard: str, sequence: int) -> bool:
     try:
         iterator = kinesis.get_shard_iterator(
             StreamName=stream,
             ShardId=shard,
             ShardIteratorType="AT_SEQUENCE_NUMBER",
-            StartingSequenceNumber=str(sequence),
+            StartingSequenceNumber=padded(kinesis, stream, sequence),
         )["ShardIterator"]
     except (kinesis.exceptions.ResourceNotFoundException, kinesis.exceptions.InvalidArgumentException):
         return False
