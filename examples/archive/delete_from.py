@@ -43,27 +43,27 @@ def oldest_records(objects: list[dict[str, Any]]) -> dict[str, int]:
     return oldest
 
 
-def padded(kinesis: Any, stream: str, sequence: int) -> str:
+def padded_length(kinesis: Any, stream: str) -> int:
     """A key has no leading zeros, but an emulator that writes them compares sequence numbers as text."""
     shard = kinesis.list_shards(StreamName=stream, MaxResults=1)["Shards"][0]
     example = shard["SequenceNumberRange"]["StartingSequenceNumber"]
-    return str(sequence).zfill(len(example) if example.startswith("0") else 0)
+    return len(example) if example.startswith("0") else 0
 
 
-def is_readable(kinesis: Any, stream: str, shard: str, sequence: int) -> bool:
+def is_readable(kinesis: Any, stream: str, shard: str, sequence: str) -> bool:
     try:
         iterator = kinesis.get_shard_iterator(
             StreamName=stream,
             ShardId=shard,
             ShardIteratorType="AT_SEQUENCE_NUMBER",
-            StartingSequenceNumber=padded(kinesis, stream, sequence),
+            StartingSequenceNumber=sequence,
         )["ShardIterator"]
     except (kinesis.exceptions.ResourceNotFoundException, kinesis.exceptions.InvalidArgumentException):
         return False
     for _ in range(MAX_PAGES):
         page = kinesis.get_records(ShardIterator=iterator, Limit=1)
         if page["Records"]:
-            return int(page["Records"][0]["SequenceNumber"]) == sequence
+            return int(page["Records"][0]["SequenceNumber"]) == int(sequence)
         if not (iterator := page.get("NextShardIterator")):
             break
     return False
@@ -99,9 +99,10 @@ def main() -> None:
     objects = objects_from(s3, arguments.bucket, arguments.stream, arguments.start)
     if reason := refusal(stream, arguments.start, arguments.window, objects):
         sys.exit(f"Nothing was deleted: {reason}.")
+    digits = padded_length(kinesis, arguments.stream)
     # The setting alone proves nothing, because raising it brings no expired record back.
     for shard, sequence in oldest_records(objects).items():
-        if not is_readable(kinesis, arguments.stream, shard, sequence):
+        if not is_readable(kinesis, arguments.stream, shard, str(sequence).zfill(digits)):
             sys.exit(f"Nothing was deleted: the stream no longer has the record {sequence} of {shard}.")
     for found in objects:
         s3.delete_object(Bucket=arguments.bucket, Key=found["Key"])
