@@ -178,56 +178,67 @@ fn aggregated_backlog(keys: Keys, records: u64) -> Scene {
     scene
 }
 
-/// Random workloads, whose calls vary by a tenth either way.
+/// Plays a random workload, whose calls vary by a tenth either way. Describes it if it repeats records or stalls.
+async fn steady_workload(seed: u64) -> Option<String> {
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let lanes = rng.choice([1, 2, 4, 10]).unwrap();
+    let batch_size = rng.choice([4, 25, 100]).unwrap();
+    let keys = rng.choice([Keys::Distinct, Keys::Hot, Keys::Bursts(30)]).unwrap();
+    let call_ms = rng.choice([300, 1_200, 2_500, 6_000]).unwrap();
+    let window = secs(rng.choice([0, 0, 5, 300]).unwrap());
+    let source = rng.choice(["backlog", "backlog", "live", "aggregates", "filter"]).unwrap();
+    let kind = rng.choice(["function", "batch", "each"]).unwrap();
+    let length = millis(call_ms * 15 + rng.u64(20_000..30_000));
+    let workload = format!(
+        "{seed}: {source}, {keys:?}, {kind}, {lanes} x {batch_size}, {call_ms} ms, {window:?}"
+    );
+
+    let scene = match source {
+        "live" => Scene::new(1),
+        "aggregates" => aggregated_backlog(keys, 12_000),
+        _ => backlog(keys, 12_000),
+    };
+    let mut subscription = subscription(lanes, batch_size).batching_window(window);
+    if source == "filter" {
+        subscription = subscription.filter(KEPT.parse().unwrap());
+    }
+    let started = Started::default();
+    let broker = if kind == "each" {
+        scene.broker().subscribe(subscription, started.each(millis(call_ms / 4)))
+    } else {
+        let timeout = (kind == "function").then_some(secs(10));
+        let rng = Mutex::new(rng);
+        let time = move |_: &Batch| millis(call_ms * rng.lock().unwrap().u64(90..=110) / 100);
+        scene.broker().subscribe(subscription, started.batches(timeout, time))
+    };
+
+    let runs = async {
+        for _ in 0..4 {
+            broker.run(Run::lasting(length)).await.expect(&workload);
+        }
+    };
+    if source == "live" {
+        with_traffic(&scene, millis(150), runs).await
+    } else {
+        runs.await
+    }
+    (started.repeats() > 0 || started.len() < 100)
+        .then(|| format!("{workload}: {} of {} repeat", started.repeats(), started.len()))
+}
+
 #[seeded::test]
 async fn steady_calls_repeat_nothing_at_a_deadline() {
     let mut failed = Vec::new();
     for case in 0..sized(16, 200) {
-        let mut rng = fastrand::Rng::with_seed(seed::of_case(case));
-        let lanes = rng.choice([1, 2, 4, 10]).unwrap();
-        let batch_size = rng.choice([4, 25, 100]).unwrap();
-        let keys = rng.choice([Keys::Distinct, Keys::Hot, Keys::Bursts(30)]).unwrap();
-        let call_ms = rng.choice([300, 1_200, 2_500, 6_000]).unwrap();
-        let window = secs(rng.choice([0, 0, 5, 300]).unwrap());
-        let source = rng.choice(["backlog", "backlog", "live", "aggregates", "filter"]).unwrap();
-        let kind = rng.choice(["function", "batch", "each"]).unwrap();
-        let length = millis(call_ms * 15 + rng.u64(20_000..30_000));
-        let workload = format!(
-            "{case}: {source}, {keys:?}, {kind}, {lanes} x {batch_size}, {call_ms} ms, {window:?}"
-        );
-
-        let scene = match source {
-            "live" => Scene::new(1),
-            "aggregates" => aggregated_backlog(keys, 12_000),
-            _ => backlog(keys, 12_000),
-        };
-        let mut subscription = subscription(lanes, batch_size).batching_window(window);
-        if source == "filter" {
-            subscription = subscription.filter(KEPT.parse().unwrap());
-        }
-        let started = Started::default();
-        let broker = if kind == "each" {
-            scene.broker().subscribe(subscription, started.each(millis(call_ms / 4)))
-        } else {
-            let timeout = (kind == "function").then_some(secs(10));
-            let rng = Mutex::new(rng);
-            let time = move |_: &Batch| millis(call_ms * rng.lock().unwrap().u64(90..=110) / 100);
-            scene.broker().subscribe(subscription, started.batches(timeout, time))
-        };
-
-        let runs = async {
-            for _ in 0..4 {
-                broker.run(Run::lasting(length)).await.expect(&workload);
-            }
-        };
-        if source == "live" {
-            with_traffic(&scene, millis(150), runs).await
-        } else {
-            runs.await
-        }
-        if started.repeats() > 0 || started.len() < 100 {
-            failed.push(format!("{workload}: {} of {} repeat", started.repeats(), started.len()));
-        }
+        failed.extend(steady_workload(seed::of_case(case)).await);
     }
     assert!(failed.is_empty(), "{failed:#?}");
+}
+
+/// In these workloads, the filter drops fewer of a lane's last records than usual, and a batch has four.
+#[seeded::test]
+async fn chance_in_a_filter_repeats_nothing_at_a_deadline() {
+    for seed in [3_002_009_018, 3_005_009_111] {
+        assert_eq!(steady_workload(seed).await, None);
+    }
 }

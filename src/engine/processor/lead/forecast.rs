@@ -16,6 +16,9 @@ const DECAY: f64 = 63.0 / 64.0;
 const LEAST_ERROR: f64 = 0.03;
 const ERROR_OF_ONE_CALL: f64 = 0.2;
 
+/// How many standard deviations of a filter's yield are kept in reserve.
+const DEVIATIONS: f64 = 2.0;
+
 /// A lane is judged by the mean of all lanes until it has made more than this many calls, unless it is this much slower.
 /// With uneven calls, the first few would always make some lane look slow, and it would hold the others back.
 const OWN_CALLS: f64 = 7.0;
@@ -40,8 +43,8 @@ pub(super) struct MeanCall {
 
 impl MeanCall {
     /// Stands in for the mean until a call has ended.
-    pub(super) fn assumed() -> Self {
-        Self { calls: 1.0, time: ASSUMED_CALL, ..Self::default() }
+    pub(super) fn assumed(batch_size: usize) -> Self {
+        Self { weight: 0.0, calls: 1.0, time: ASSUMED_CALL, items: batch_size as f64 }
     }
 
     pub(super) fn is_measured(&self) -> bool {
@@ -62,10 +65,18 @@ impl MeanCall {
             || self.time.mul_f64(all.items) > all.time.mul_f64(SLOWER_LANE * self.items)
     }
 
-    /// How many items to expect of a call. A few calls say little about what a filter drops, so they are averaged
-    /// with one in which it dropped nothing.
-    pub(super) fn items(&self, batch_size: usize) -> f64 {
-        self.items.min((self.items * self.calls + batch_size as f64) / (self.calls + 1.0))
+    /// The mean without a `setback` that it may include, but no quicker than a lane's `steps`.
+    pub(super) fn without(self, setback: Duration, steps: RecentSteps) -> Self {
+        Self { time: self.time.saturating_sub(setback).max(steps.longest()).min(self.time), ..self }
+    }
+
+    /// How many items to rely on from so many `calls`. A filter keeps records by chance, so each call's items vary, and
+    /// their mean is inexact.
+    pub(super) fn items_of(&self, calls: f64, batch_size: usize) -> f64 {
+        let unfiltered = self.items.min(batch_size as f64);
+        let variance = self.items * (self.items / unfiltered - 1.0);
+        let deviation = (variance * calls * (1.0 + calls / self.calls)).sqrt();
+        (calls * self.items - DEVIATIONS * deviation).max(calls * unfiltered)
     }
 
     /// How many more calls a lane with these `steps` makes, if its current one has been `running` for that long. The

@@ -63,12 +63,12 @@ impl LanePosition {
 
     /// Whether the lane has a chance to finish its items before `index`, with `mean` calls for this `span`.
     fn may_reach(&self, index: u64, mean: MeanCall, span: Duration) -> bool {
-        let left = self.left_after(span.div_duration_f64(mean.time), mean.items(self.batch_size));
+        let left = self.left_after(span.div_duration_f64(mean.time), mean);
         mean.time.is_zero() || left.is_none_or(|left| left >= index)
     }
 
-    /// The first item that is left after so many more `calls`, each of which uses up so many `items`.
-    fn left_after(&self, mut calls: f64, items: f64) -> Option<u64> {
+    /// The first item that is left after so many more `mean` `calls`.
+    fn left_after(&self, mut calls: f64, mean: MeanCall) -> Option<u64> {
         if let Some(first) = self.waiting {
             if calls < 1.0 {
                 return Some(
@@ -80,7 +80,8 @@ impl LanePosition {
         // The last call counts as a full batch. Earlier batches may have been small only because little was queued,
         // and a filter may drop fewer items than it has so far.
         let last = calls.min(1.0);
-        self.queue.nth(((calls - last) * items + last * self.batch_size as f64).round() as u64)
+        let items = mean.items_of(calls - last, self.batch_size) + last * self.batch_size as f64;
+        self.queue.nth(items.round() as u64)
     }
 }
 
@@ -127,12 +128,12 @@ impl Positions {
         let reach = if lane.has_ended {
             lane.oldest()
         } else if mean.is_measured() {
-            lane.left_after(calls(mean, outlook), mean.items(lane.batch_size))
+            lane.left_after(calls(mean, outlook), mean)
         } else {
             // This only keeps the first batches from lying further apart than a whole run could make up for. In a
             // very short run, they must still start side by side.
-            let calls = calls(MeanCall::assumed(), Outlook::Cautious);
-            lane.left_after(calls.max(2.0), lane.batch_size as f64)
+            let assumed = MeanCall::assumed(lane.batch_size);
+            lane.left_after(calls(assumed, Outlook::Cautious).max(2.0), assumed)
         };
         reach.unwrap_or(u64::MAX)
     }
@@ -204,9 +205,7 @@ impl Positions {
         time.until_last_start(self.steps_of(&self.lanes[number]))?;
         let may_catch_up = |lane: &LanePosition| {
             // A mean that includes a setback is too high to rule a catch-up out.
-            let mut mean = self.mean_of(lane);
-            mean.time =
-                mean.time.saturating_sub(self.setback).max(lane.steps.longest()).min(mean.time);
+            let mean = self.mean_of(lane).without(self.setback, lane.steps);
             // Its last call may start at the last moment.
             let span = catch_up_time(mean.time) + mean.time;
             lane.may_reach(self.front, mean, span.min(time.until_cancel))
