@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use crate::engine::renewal::watermark::Mark;
 use crate::record::Record;
+use crate::time::Timestamp;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
@@ -66,6 +67,12 @@ impl Items {
             Self::Broken { mark, .. } => mark.index + 1,
         };
         self.first_index().unwrap_or(end)..end
+    }
+
+    /// When the first record arrived in the stream, if that is known and it can be handled.
+    pub(crate) fn arrived_at(&self) -> Option<Timestamp> {
+        let Self::Good { records, .. } = self else { return None };
+        records.first()?.arrived_at
     }
 
     pub(crate) fn first_index(&self) -> Option<u64> {

@@ -14,8 +14,8 @@
 //! - it holds memory that the next page needs;
 //! - a later handler call might not finish within this run.
 //!
-//! A lease's first batch has been waiting since its oldest record arrived. Otherwise every owner would start the
-//! batching window again, and owners that last less than a window would never make a call.
+//! A record that arrived before the lease was acquired has been waiting since its arrival. Otherwise every owner would
+//! start the batching window again, and owners that last less than a window would never make a call.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use crate::handler::ErasedHandler;
 use crate::lease::LeaseStore;
 use crate::record::Record;
 use crate::report::counters::Counters;
-use crate::time::at;
+use crate::time::{Timestamp, at};
 
 /// How many items of other lanes are passed over before giving other tasks a chance to run.
 const MAX_FOREIGN_ITEMS: usize = 1_000;
@@ -62,8 +62,8 @@ pub(crate) struct Batcher {
     /// The configured batch size. `size` may fall to one, and skipping items singly would be slow.
     most_skipped: usize,
     batching_window: Duration,
-    /// Whether no batch has been taken yet.
-    is_first: bool,
+    /// When the lease was acquired, by the store's clock.
+    acquired_at: Timestamp,
     max_age: Option<Duration>,
     /// A record's age is judged by its clock.
     store: Arc<dyn LeaseStore>,
@@ -146,7 +146,7 @@ impl Batcher {
             size: context.read.batch_size,
             most_skipped: context.read.batch_size,
             batching_window: context.read.batching_window,
-            is_first: true,
+            acquired_at: context.store.now(),
             max_age: context.read.failure.age,
             store: context.store.clone(),
             flush_at: None,
@@ -255,7 +255,6 @@ impl Batcher {
 
     /// Takes the current batch, full or not.
     fn take_batch(&mut self) -> Items {
-        self.is_first = false;
         self.age = None;
         self.payload = PayloadSize::default();
         std::mem::take(&mut self.batch)
@@ -277,8 +276,9 @@ impl Batcher {
             return Wait::None;
         }
 
-        // While a backlog can fill the first batch, it waits like any other.
-        let counts_from_arrival = self.is_first && !self.batching_window.is_zero() && !has_backlog;
+        // While a backlog can fill the batch, it waits like any other.
+        let is_inherited = self.batch.arrived_at().is_some_and(|at| at <= self.acquired_at);
+        let counts_from_arrival = is_inherited && !self.batching_window.is_zero() && !has_backlog;
         let by_arrival = if counts_from_arrival {
             self.reaches_age(&self.batch, self.batching_window)
         } else {
@@ -289,8 +289,7 @@ impl Batcher {
 
     /// When the oldest record of `batch` reaches this `age`.
     fn reaches_age(&self, batch: &Items, age: Duration) -> Option<Instant> {
-        let Items::Good { records, .. } = batch else { return None };
-        let oldest = self.store.now().since(records.first()?.arrived_at?);
+        let oldest = self.store.now().since(batch.arrived_at()?);
         Some(Instant::now() + age.saturating_sub(oldest))
     }
 
