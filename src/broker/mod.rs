@@ -336,7 +336,7 @@ impl Broker {
                     owner: owner.clone(),
                     read: subscription.settings(),
                     deaggregate: subscription.read.deaggregate.unwrap_or(handler.deaggregate()),
-                    run: settings.for_calls_of(handler.time()),
+                    run: settings.clone(),
                     phases: phases.child(),
                 })
             })

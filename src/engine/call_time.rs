@@ -4,20 +4,18 @@
 //!
 //! | Call | Estimate | Margin | If it does not fit |
 //! |---|---|---|---|
-//! | of a handler that declares its time | that time | none | The handler declines it, and the shards are released. |
-//! | of another function, also with a declared time | the target's longest call | a quarter, up to half of the run in all | It is declined. |
+//! | of a handler that declares its time | that time | none | The shards are released. The handler declines a late call. |
+//! | of another function, also with a declared time | the target's longest call | a quarter, up to half of the run in all | The shards are released. A late call is declined. |
 //! | of a Rust handler, and each record of `each` | the shorter of the last two steps, or with a batching window the only one | a quarter | The lane waits for the release. |
 //!
 //! A batch that waits for more records could do so until its call is cut off in every run, so it is flushed by a
 //! safer [allowance](CallTime::allowance). The lanes' forecast has no rule of its own, and asks for the same needs.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::run_settings::RunSettings;
-use super::target::Target;
 use super::timing::BATCH_LINGER;
 use crate::handler::RecentSteps;
 
@@ -40,87 +38,60 @@ fn with_headroom(measured: Duration) -> Duration {
     measured + measured / 4
 }
 
-/// How long one lane's calls are expected to take.
-///
-/// Each lane learns for itself. Its first call may repeat one that the previous run cut off, so it must not be judged
-/// by other lanes' quick calls.
-#[derive(Clone, Debug)]
-pub(crate) struct CallTime {
-    /// The time that the handler says it needs.
-    declared: Option<Duration>,
-    /// Set if calls run in another function. All lanes share it, because such a call cannot be cancelled.
-    remote: Option<Arc<Target>>,
-    /// The longest recent successful call, if there was one.
-    pub(crate) longest: Option<Duration>,
-    pub(crate) steps: RecentSteps,
-    pub(crate) run: RunSettings,
+/// The longest of a lane's recent calls, after one more `call`. An outlier is forgotten over a few dozen calls.
+pub(crate) fn longest_after(longest: Option<Duration>, call: Duration) -> Duration {
+    call.max(longest.unwrap_or_default() * 7 / 8)
 }
 
-impl CallTime {
-    pub(crate) fn new(
-        declared: Option<Duration>,
-        remote: Option<Arc<Target>>,
-        run: &RunSettings,
-    ) -> Self {
-        Self { declared, remote, longest: None, steps: RecentSteps::default(), run: run.clone() }
-    }
+/// What is known now about the calls of all of a stream's lanes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CallTime<'a> {
+    /// The time that the handler says it needs.
+    pub(crate) declared: Option<Duration>,
+    /// The longest call that ran in another function, where it cannot be cancelled.
+    pub(crate) longest_remote: Option<Duration>,
+    pub(crate) run: &'a RunSettings,
+}
 
-    /// Records a successful call. An outlier is forgotten over a few dozen calls.
-    pub(crate) fn record(&mut self, call: Duration) {
-        let decayed = self.longest.unwrap_or_default() * 7 / 8;
-        self.longest = Some(decayed.max(call));
-    }
-
+impl CallTime<'_> {
     /// What a call of another function needs. Half of the run is always enough, so that an inferred time never stops
     /// delivery.
-    pub(crate) fn remote_need(&self) -> Option<Duration> {
-        let longest = self.remote.as_ref()?.longest_call()?;
-        Some(self.run.scaled(with_headroom(longest), 2))
+    pub(crate) fn remote_need(self) -> Option<Duration> {
+        Some(self.run.scaled(with_headroom(self.longest_remote?), 2))
     }
 
     /// The need of a call that is declined if it does not fit, or `None` if the lane's steps decide.
-    pub(crate) fn reserved(&self) -> Option<Duration> {
+    pub(crate) fn reserved(self) -> Option<Duration> {
         self.declared.max(self.remote_need())
     }
 
-    /// The time to set aside for a flushed batch. An unknown call gets half of the run. If that is not enough the run
-    /// fails, so that the call is not cut off silently in run after run. It covers the [reserved](Self::reserved) time,
-    /// or every run would decline the batch after a long call on another shard.
-    pub(crate) fn allowance(&self) -> Duration {
+    /// When the stream's shards are released. Once no call fits, they are of use only to other runs. A call that needs
+    /// over half of the run may never fit, and the run stays so that it can report that.
+    pub(crate) fn stop_at(self) -> Option<Instant> {
+        let (ends, total) = self.run.ends.zip(self.run.total)?;
+        let need = self.reserved().filter(|need| *need <= total / 2);
+        need.and_then(|need| ends.cancel.checked_sub(need)).into_iter().chain([ends.stop]).min()
+    }
+
+    /// The time to set aside for a flushed batch of a lane with this `longest` call. An unknown call gets half of the
+    /// run. If that is not enough the run fails, so that the call is not cut off silently in run after run. It covers the
+    /// [reserved](Self::reserved) time, or every run would decline the batch after a long call on another shard.
+    pub(crate) fn allowance(self, longest: Option<Duration>) -> Duration {
         let unknown = self.run.total.map_or(Duration::MAX, |total| total / 2);
-        let own = self.declared.or(self.longest.map(|longest| 2 * longest)).unwrap_or(unknown);
+        let own = self.declared.or(longest.map(|longest| 2 * longest)).unwrap_or(unknown);
         own.max(self.reserved().unwrap_or_default())
     }
 
-    /// When a batch must stop waiting for more records, so that its call still fits.
-    pub(crate) fn flush_at(&self) -> Option<Instant> {
-        let total = self.run.total?;
-        let stop_at = self.run.stop_at?;
+    /// When that lane's batch must stop waiting for more records, so that its call still fits.
+    pub(crate) fn flush_at(self, longest: Option<Duration>) -> Option<Instant> {
         let ends = self.run.ends?;
         // The run may hold many more leases by then, and so cancel its calls as early as it can.
-        let earliest_cancel = ends.cancel_for(Duration::MAX);
-        let latest_start = earliest_cancel.checked_sub(self.allowance());
-        let margin = BATCH_LINGER.min(total / 10);
+        let latest_start = ends.cancel_for(Duration::MAX).checked_sub(self.allowance(longest));
+        let margin = self.run.scaled(BATCH_LINGER, 10);
 
         // If the call is too long even to subtract, the batch does not wait at all.
-        let flush_at = latest_start.and_then(|at| at.min(stop_at).checked_sub(margin));
-        Some(flush_at.unwrap_or_else(Instant::now))
-    }
-}
-
-impl RunSettings {
-    /// The settings for a stream whose handler declares this time for a call. Once no call fits, the stream's shards
-    /// are of use only to other runs, so they are released. A call that needs over half of the run may never fit, and
-    /// the run stays so that it can report that.
-    pub(crate) fn for_calls_of(&self, declared: Option<Duration>) -> Self {
-        let mut settings = self.clone();
-        if let Some(call) = declared
-            && self.total.is_some_and(|total| call <= total / 2)
-            && let Some(latest_start) = self.ends.and_then(|ends| ends.cancel.checked_sub(call))
-        {
-            settings.stop_at = self.stop_at.min(Some(latest_start));
-        }
-        settings
+        let flush_at = latest_start.and_then(|at| at.min(ends.stop).checked_sub(margin));
+        Some(flush_at.unwrap_or(self.run.began))
     }
 }
 
@@ -129,9 +100,9 @@ mod tests {
     use super::*;
     use crate::subscription::run::Run;
 
-    fn call_time(run_length: Duration, declared: Option<Duration>) -> CallTime {
-        let run = Run::lasting(run_length);
-        CallTime::new(declared, None, &RunSettings::new(&run, run.ends().as_ref()))
+    fn run_of(length: Duration) -> RunSettings {
+        let run = Run::lasting(length);
+        RunSettings::new(&run, run.ends().as_ref())
     }
 
     #[seeded::test]
@@ -146,7 +117,9 @@ mod tests {
             (secs(3), Some(secs(1)), millis(1_250)),
             (secs(3), Some(secs(1 << 40)), Duration::ZERO),
         ] {
-            let flush_at = call_time(time, call).flush_at().unwrap();
+            let run = &run_of(time);
+            let flush_at =
+                CallTime { declared: call, longest_remote: None, run }.flush_at(None).unwrap();
             assert_eq!(flush_at - Instant::now(), expected, "{time:?} {call:?}");
         }
     }
@@ -154,32 +127,34 @@ mod tests {
     #[seeded::test]
     async fn the_time_of_a_call_is_learnt_from_the_longest_recent_one() {
         let secs = Duration::from_secs;
-        let mut time = call_time(secs(100), None);
+        let time = CallTime { declared: None, longest_remote: None, run: &run_of(secs(100)) };
         let now = Instant::now();
+        let mut longest = None;
         for (call, flush_at) in [(secs(5), 85_750), (secs(20), 55_750), (secs(5), 60_750)] {
-            time.record(call);
-            assert_eq!(time.flush_at(), Some(now + Duration::from_millis(flush_at)));
+            longest = Some(longest_after(longest, call));
+            assert_eq!(time.flush_at(longest), Some(now + Duration::from_millis(flush_at)));
         }
-        (0..30).for_each(|_| time.record(secs(5)));
-        assert_eq!(time.allowance(), secs(10), "that was an outlier");
+        (0..30).for_each(|_| longest = Some(longest_after(longest, secs(5))));
+        assert_eq!(time.allowance(longest), secs(10), "that was an outlier");
     }
 
     #[seeded::test]
     async fn each_kind_of_handler_has_its_need() {
         let secs = Duration::from_secs;
-        for (declared, remote, reserved) in [
-            (None, None, None),
-            (Some(30), None, Some(30)),
-            (Some(30), Some(8), Some(30)),
-            (Some(3), Some(8), Some(10)),
-            (None, Some(80), Some(50)),
+        let run = &run_of(secs(100));
+        for (declared, remote, reserved, stop) in [
+            (None, None, None, 95_000),
+            (Some(30), None, Some(30), 68_500),
+            (Some(30), Some(8), Some(30), 68_500),
+            (Some(3), Some(8), Some(10), 88_500),
+            (None, Some(80), Some(50), 48_500),
+            (Some(60), None, Some(60), 95_000),
         ] {
-            let target = Arc::<Target>::default();
-            remote.into_iter().for_each(|took| target.record_call(secs(took)));
             let time =
-                CallTime { remote: Some(target), ..call_time(secs(100), declared.map(secs)) };
+                CallTime { declared: declared.map(secs), longest_remote: remote.map(secs), run };
             assert_eq!(time.reserved(), reserved.map(secs));
-            assert!(Some(time.allowance()) >= reserved.map(secs));
+            assert!(Some(time.allowance(None)) >= reserved.map(secs));
+            assert_eq!(time.stop_at().unwrap() - run.began, Duration::from_millis(stop));
         }
 
         let mut steps = RecentSteps::default();

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::budget::Budget;
+use crate::engine::call_time::CallTime;
 use crate::engine::capacity::Capacity;
 use crate::engine::item_turns::ItemTurns;
 use crate::engine::recovery::isolation::Isolation;
@@ -88,9 +89,19 @@ impl Context {
         self.phases.cancel_at.get().copied().or_else(planned)
     }
 
-    /// When the run releases its shards, by the store's clock.
+    pub(crate) fn call_time(&self) -> CallTime<'_> {
+        let longest_remote = self.target.longest_call();
+        CallTime { declared: self.declared_call_time, longest_remote, run: &self.run }
+    }
+
+    /// When the run stops reading the stream and releases its shards. A long call of another function makes that earlier.
+    pub(crate) fn stop_at(&self) -> Option<Instant> {
+        self.call_time().stop_at()
+    }
+
+    /// The same by the store's clock.
     pub(crate) fn releases_at(&self) -> Option<Timestamp> {
-        let left = self.run.stop_at?.saturating_duration_since(Instant::now());
+        let left = self.stop_at()?.saturating_duration_since(Instant::now());
         Some(self.store.now() + left)
     }
 

@@ -29,8 +29,6 @@ pub(crate) struct RunSettings {
     pub(crate) total: Option<Duration>,
     /// The usual length of the runs that follow it. It exceeds `total` only in a shorter run, such as a manual one.
     pub(crate) usual: Option<Duration>,
-    /// When it stops reading the stream and releases its shards.
-    pub(crate) stop_at: Option<Instant>,
     /// The planned phases of the whole run's shutdown.
     pub(crate) ends: Option<Ends>,
     pub(crate) seed: u64,
@@ -62,7 +60,6 @@ impl RunSettings {
             is_local: run.is_local,
             total,
             usual: total.map(|total| total.max(run.usual.unwrap_or_default())),
-            stop_at: ends.map(|ends| ends.stop),
             ends: ends.copied(),
             seed: run.seed.unwrap_or(fastrand::u64(..)),
         }
@@ -80,7 +77,7 @@ impl RunSettings {
 
     /// Whether the run continues for longer than a scheduled run could, and so cannot leave work to the next one.
     pub(crate) fn outlasts_others(&self) -> bool {
-        let lasts = |stop_at: Instant| Instant::now() + LONGEST_RUN < stop_at;
-        !self.stop_when_caught_up && self.stop_at.is_none_or(lasts)
+        let lasts = |ends: Ends| Instant::now() + LONGEST_RUN < ends.stop;
+        !self.stop_when_caught_up && self.ends.is_none_or(lasts)
     }
 }

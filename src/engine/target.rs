@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::{Instant, timeout};
 
 use super::timing::{LIMIT_LIFETIME, LIMIT_RAISE, LONGEST_RUN};
@@ -15,7 +16,10 @@ use crate::util::sync::lock;
 /// Calls are unlimited until one is throttled while others are running. The limit is then the number of those others,
 /// and shards queue for it in order, so that a busy one cannot starve the rest.
 #[derive(Debug, Default)]
-pub(crate) struct Target(Mutex<TargetState>);
+pub(crate) struct Target {
+    state: Mutex<TargetState>,
+    lengthened: Notify,
+}
 
 #[derive(Debug, Default)]
 struct TargetState {
@@ -60,7 +64,7 @@ impl Target {
     /// retry of a throttled call, which has had its wait and goes first. Dropping the future gives up the place.
     pub(super) async fn turn(self: &Arc<Self>, was_throttled: bool) -> CallTurn {
         let place = {
-            let mut state = lock(&self.0);
+            let mut state = lock(&self.state);
             if state.queue.is_empty() && state.try_start() {
                 return CallTurn(self.clone());
             }
@@ -80,12 +84,21 @@ impl Target {
     /// Records how long a call was running. It is remembered for two scheduled runs.
     pub(super) fn record_call(&self, took: Duration) {
         if self.longest_call().is_none_or(|longest| took >= longest) {
-            lock(&self.0).longest = Some((took, Instant::now()));
+            lock(&self.state).longest = Some((took, Instant::now()));
+            self.lengthened.notify_waiters();
         }
     }
 
+    /// Completes when there is a new longest call.
+    pub(super) fn lengthened(&self) -> Notified<'_> {
+        self.lengthened.notified()
+    }
+
     pub(super) fn longest_call(&self) -> Option<Duration> {
-        lock(&self.0).longest.filter(|(_, at)| at.elapsed() < 2 * LONGEST_RUN).map(|(took, _)| took)
+        lock(&self.state)
+            .longest
+            .filter(|(_, at)| at.elapsed() < 2 * LONGEST_RUN)
+            .map(|(took, _)| took)
     }
 }
 
@@ -97,7 +110,7 @@ struct QueuePlace<'a> {
 
 impl QueuePlace<'_> {
     fn try_start(&self) -> bool {
-        let mut state = lock(&self.target.0);
+        let mut state = lock(&self.target.state);
         let is_first =
             state.queue.front().is_some_and(|first| Arc::ptr_eq(&first.woken, &self.woken));
         is_first && state.try_start()
@@ -106,7 +119,7 @@ impl QueuePlace<'_> {
 
 impl Drop for QueuePlace<'_> {
     fn drop(&mut self) {
-        let mut state = lock(&self.target.0);
+        let mut state = lock(&self.target.state);
         state.queue.retain(|waiter| !Arc::ptr_eq(&waiter.woken, &self.woken));
         state.wake_first();
     }
@@ -119,7 +132,7 @@ pub(super) struct CallTurn(Arc<Target>);
 impl CallTurn {
     /// Ends a throttled call. Returns whether other calls explain that, in which case they are now the limit.
     pub(super) fn end_throttled(self) -> bool {
-        let mut state = lock(&self.0.0);
+        let mut state = lock(&self.0.state);
         let now = Instant::now();
         let others = state.running - 1;
         if others > 0 {
@@ -132,7 +145,7 @@ impl CallTurn {
     /// Ends a successful call. If others are waiting, a higher limit is tried now and then, but not on a call
     /// that was throttled before: a second throttle would make that one back off, and lose its turn.
     pub(super) fn end_successful(self) {
-        let state = &mut *lock(&self.0.0);
+        let state = &mut *lock(&self.0.state);
         if let Some(limit) = &mut state.limit
             && state.queue.front().is_some_and(|first| !first.was_throttled)
             && limit.changed_at.elapsed() >= LIMIT_RAISE
@@ -145,7 +158,7 @@ impl CallTurn {
 
 impl Drop for CallTurn {
     fn drop(&mut self) {
-        let mut state = lock(&self.0.0);
+        let mut state = lock(&self.0.state);
         state.running -= 1;
         state.wake_first();
     }

@@ -48,7 +48,7 @@ impl Standby {
         // The next standby must be in place before this run ends. For that, this claim has to expire and a new run has
         // to start, which happens within `run.relay`.
         let overlap = run.scaled(run.relay.unwrap_or(Duration::ZERO) + CLAIM_DURATION, 2);
-        if run.stop_at.is_some_and(|stop_at| stop_at <= now + overlap) {
+        if context.stop_at().is_some_and(|stop_at| stop_at <= now + overlap) {
             return if is_renewal { Self::Retiring } else { Self::Off };
         }
 

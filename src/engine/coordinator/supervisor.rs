@@ -91,7 +91,7 @@ async fn run_session(
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
-            () = at(context.run.stop_at) => stop.cancel(),
+            () = planned_stop(&context) => stop.cancel(),
         }
     };
     let reading = async {
@@ -108,7 +108,7 @@ async fn run_session(
         // The stop comes first, so that the shards which workers release are not acquired again.
         biased;
         () = stopped => {
-            let is_early = context.run.stop_at.is_none_or(|stop_at| Instant::now() < stop_at);
+            let is_early = context.stop_at().is_none_or(|stop_at| Instant::now() < stop_at);
             match calls.failure_at_stop(&context.run, is_early) {
                 Some(problem) => Err(problem),
                 None => previous_end.unwrap_or(Ok(Reason::Deadline)),
@@ -132,6 +132,19 @@ async fn run_session(
     }
     stop.cancel();
     end
+}
+
+/// Completes at [`Context::stop_at`].
+async fn planned_stop(context: &Context) {
+    loop {
+        // Before the time is read, so that a call which ends right after that is not missed.
+        let lengthened = context.target.lengthened();
+        tokio::select! {
+            biased;
+            () = at(context.stop_at()) => return,
+            () = lengthened => {}
+        }
+    }
 }
 
 /// Completes when a scheduled run in a relay has been inactive for longer than it could be waiting for a release
@@ -171,7 +184,7 @@ async fn wait_for_restart(session: &mut Coordinator<'_>, run: &Context, end: &Se
             Err(_) => sleep(STREAM_RETRY).await,
         }
         // Too little time is left to use the stream, so one of the other two branches below ends the wait.
-        if run.run.stop_at.is_some_and(|stop_at| stop_at < Instant::now() + USEFUL_TIME) {
+        if run.stop_at().is_some_and(|stop_at| stop_at < Instant::now() + USEFUL_TIME) {
             pending::<()>().await;
         }
     };

@@ -283,7 +283,7 @@ impl Workers {
         // Any call may fail by chance, so one transient failure that leaves no time for a retry is left to the next
         // run. Right after the start it may be all that a very short run has attempted, and that run must not succeed.
         let has_no_time_to_retry =
-            self.context.run.stop_at.is_some_and(|stop_at| stop_at <= now + delay);
+            self.context.stop_at().is_some_and(|stop_at| stop_at <= now + delay);
         let is_first_failure = state.acquire_failure.problem().is_none();
         let has_just_started = now <= self.started + delay;
         let is_excused =

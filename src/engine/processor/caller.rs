@@ -12,21 +12,25 @@ use tokio::time::Instant;
 use super::call::{Called, call, describe_records, handled_together};
 use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
-use crate::engine::call_time::{CallTime, fits, step_fits};
+use crate::engine::call_time::{fits, longest_after, step_fits};
 use crate::engine::held_shard::HeldShard;
 use crate::engine::renewal::watermark::Mark;
 use crate::engine::target::CallTurn;
 use crate::engine::timing::{CLOCK_RESOLUTION, LEAST_HANG, LIMIT_LIFETIME, catch_up_time};
-use crate::handler::{Batch, FailureKind, HandlerError, StopRule};
+use crate::handler::{Batch, FailureKind, HandlerError, RecentSteps, StopRule};
 use crate::lease::Attempts;
 use crate::report::problem::{Cause, Problem};
 use crate::time::Timestamp;
 
 /// Calls the handler for one lane, and remembers how its calls went.
+///
+/// Each lane learns for itself. Its first call may repeat one that the previous run cut off, so it must not be judged
+/// by other lanes' quick calls.
+#[derive(Default)]
 pub(super) struct Caller {
-    pub(super) time: CallTime,
-    /// Whether calls run in another function, where they cannot be cancelled.
-    pub(super) is_remote: bool,
+    /// The longest recent successful call, if there was one.
+    pub(super) longest: Option<Duration>,
+    pub(super) steps: RecentSteps,
     throttled: Option<Throttled>,
 }
 
@@ -38,14 +42,6 @@ struct Throttled {
 }
 
 impl Caller {
-    pub(super) fn new(shard: &HeldShard) -> Self {
-        let context = &shard.context;
-        let is_remote = shard.has_remote_handler();
-        let remote = is_remote.then(|| context.target.clone());
-        let time = CallTime::new(context.declared_call_time, remote, &context.run);
-        Self { time, is_remote, throttled: None }
-    }
-
     pub(super) fn begin_batch(&mut self) {
         self.throttled = None;
     }
@@ -77,18 +73,19 @@ impl Caller {
 
     /// Whether the next call is likely to finish a step. One with a reserved time is declined instead, if it must be.
     pub(super) fn step_fits(&self, lane: &HeldLane) -> bool {
-        self.time.reserved().is_some() || step_fits(self.time.steps, lane.time_left())
+        lane.shard.context.call_time().reserved().is_some()
+            || step_fits(self.steps, lane.time_left())
     }
 
     /// Whether a batch that could be left to the next owner can be handled without being cut off.
     pub(super) fn flush_fits(&self, lane: &HeldLane) -> bool {
-        (lane.can_stop_calls() && self.time.longest.is_some())
-            || fits(self.time.allowance(), lane.time_left())
+        (lane.can_stop_calls() && self.longest.is_some())
+            || fits(lane.shard.context.call_time().allowance(self.longest), lane.time_left())
     }
 
     /// For how long the lane may start work after it was asked to stop.
     pub(super) fn catch_up_time(&self) -> Duration {
-        catch_up_time(self.time.steps.longest())
+        catch_up_time(self.steps.longest())
     }
 
     /// A call that can stop does so as soon as a release is requested, unless the rest of its batch may have been
@@ -111,18 +108,17 @@ impl Caller {
     ) -> (Called, usize) {
         let HeldShard { context, lease, call_watch, .. } = &*lane.shard;
         // A remote call cannot be cancelled, and would overlap the next owner's if it outlasted the run.
-        if self.time.remote_need().is_some_and(|need| !fits(need, batch.time_left())) {
+        if context.call_time().remote_need().is_some_and(|need| !fits(need, batch.time_left())) {
             return (Called::NotStarted, 0);
         }
 
         // A remote call would go on after it was dropped, and overlap its retry. Its function has a timeout of its own.
-        if !self.is_remote
-            && let Some(timeout) = context.read.call_timeout
-        {
+        let is_remote = lane.shard.has_remote_handler();
+        if !is_remote && let Some(timeout) = context.read.call_timeout {
             batch.set_timeout(timeout);
         }
 
-        batch.set_recent_steps(self.time.steps);
+        batch.set_recent_steps(self.steps);
         if lane.can_stop_calls() {
             batch.set_stop_rule(self.stop_rule(lane));
         }
@@ -137,21 +133,21 @@ impl Caller {
         };
         let took = began.elapsed();
 
-        self.time.steps = batch.recent_steps();
+        self.steps = batch.recent_steps();
         // A failed call says nothing about how long the work takes.
         if let Called::Done | Called::Commit(_) = called.0 {
-            self.time.record(took);
+            self.longest = Some(longest_after(self.longest, took));
             // Unless the handler has marked its last step, that ended with the call.
             if batch.done() < batch.len() && !batch.has_stopped() {
-                self.time.steps.record(batch.at_work());
+                self.steps.record(batch.at_work());
             }
             // With a batching window, a lane's second call may well be its last, so its first step counts twice.
             if !context.read.batching_window.is_zero() {
-                self.time.steps.repeat_first();
+                self.steps.repeat_first();
             }
         }
         context.counters.add_handler_time(took);
-        if self.is_remote {
+        if is_remote {
             Self::note_remote_call(lane, batch, &called.0, took);
         }
         called
@@ -236,8 +232,8 @@ impl Caller {
         // Two runs in a row may acquire a healthy shard just before their deadlines.
         let seems_to_hang =
             lasted >= context.run.scaled(LEAST_HANG, 4).max(acquired_at.elapsed() / 2);
-        let now = context.store.now();
-        if is_deadline && seems_to_hang && lease.watermark().note_cut_off(records, now) {
+        let was_cut_off_before = || lease.watermark().note_cut_off(records, context.store.now());
+        if is_deadline && seems_to_hang && was_cut_off_before() {
             ProcessEnd::Failed(problem)
         } else {
             ProcessEnd::CutShort(problem)
@@ -279,7 +275,7 @@ impl Caller {
             "the handler did not begin {which}, as only {left_ms} of the {usual_ms} ms that a run has were left"
         );
         // `longest` is set by this lane's first successful call, which has handled what the earlier run left to it.
-        let has_made_call = self.time.longest.is_some();
+        let has_made_call = self.longest.is_some();
         match earlier_shortage {
             Some(at) if !has_made_call => ProcessEnd::LastingFailure(no_time(format!(
                 "{problem}, and the run before had too little time too, at {at}: make runs longer, or the \

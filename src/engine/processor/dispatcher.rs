@@ -12,7 +12,6 @@ use super::held_lane::HeldLane;
 use super::item::Items;
 use super::lanes::{Lane, ReaderStatus};
 use super::lead::{Admission, Lead, TimeLeft};
-use crate::engine::call_time::CallTime;
 use crate::engine::context::Context;
 use crate::engine::timing::{CATCH_UP, LANE_SLACK, OUTAGE, RENEWAL_TICK, SHORT_BATCH};
 use crate::time::at;
@@ -69,7 +68,7 @@ impl Dispatcher {
     }
 
     /// The next unit of work, or `None` once the reader has ended and nothing is left. Cancel-safe.
-    pub(super) async fn next(&mut self, lane: &HeldLane, caller: &Caller) -> Option<Ready> {
+    pub(super) async fn next(&mut self, lane: &HeldLane) -> Option<Ready> {
         let Some(lead) = self.lead.clone() else { return self.batcher.next().await };
         if self.held.len() == 0 {
             match self.batcher.next().await? {
@@ -79,7 +78,7 @@ impl Dispatcher {
         }
 
         // Without a deadline, only memory bounds the lead.
-        let Some(stop_at) = lane.shard.context.run.stop_at else {
+        let Some(stop_at) = lane.shard.context.stop_at() else {
             return self.start_before(&lead, u64::MAX);
         };
         // A repeat is better than a record that is given up for its age, without ever having had a call.
@@ -90,7 +89,7 @@ impl Dispatcher {
             let batch = self.held.indexes();
             // Only the watermark knows how far other lanes are within their batches.
             let is_oldest = lane.shard.lease.watermark().next_index() >= batch.start;
-            let time = self.time_left(lane, caller, stop_at + CATCH_UP - Instant::now());
+            let time = self.time_left(lane, stop_at + CATCH_UP - Instant::now());
             match lead.admit(batch, is_oldest, &time) {
                 Admission::Before(limit) => return self.start_before(&lead, limit),
                 Admission::Wait(wait) => tokio::select! {
@@ -132,19 +131,19 @@ impl Dispatcher {
             }
         }
 
-        let time = self.time_left(lane, caller, catch_up_left());
+        let time = self.time_left(lane, catch_up_left());
         // A pause, a claimant or a signal waits for the release. Before a deadline, the time has no other use.
-        let is_awaited = lane.shard.context.run.stop_at.is_none_or(|planned| time.now < planned);
+        let is_awaited = lane.shard.context.stop_at().is_none_or(|planned| time.now < planned);
         let goal = lead.goal(is_awaited, &time)?;
         self.start_before(&lead, if is_flushed { goal.max(lead.limit(&time)) } else { goal })
     }
 
-    fn time_left(&self, lane: &HeldLane, caller: &Caller, until_release: Duration) -> TimeLeft {
+    fn time_left(&self, lane: &HeldLane, until_release: Duration) -> TimeLeft {
         TimeLeft {
             now: Instant::now(),
             until_cancel: lane.time_left().unwrap_or(Duration::MAX),
             until_release,
-            reserved: caller.time.reserved(),
+            reserved: lane.shard.context.call_time().reserved(),
             slack: lane.shard.context.run.scaled(LANE_SLACK, 50),
             is_at_tip: self.reader.borrow().is_at_tip(),
         }
@@ -167,13 +166,21 @@ impl Dispatcher {
     }
 
     /// Notes that the lane's batch of so many `records` is done.
-    pub(super) fn finish(&mut self, records: usize, took: Duration, delay: Delay, time: &CallTime) {
+    pub(super) fn finish(
+        &mut self,
+        lane: &HeldLane,
+        caller: &Caller,
+        records: usize,
+        took: Duration,
+        delay: Delay,
+    ) {
         let Some(lead) = &self.lead else { return };
         // Scattered failures go on, so the time of their halving and retries belongs to the forecast.
-        let extra = took.saturating_sub(time.longest.unwrap_or_default());
+        let extra = took.saturating_sub(caller.longest.unwrap_or_default());
         let is_outage = delay == Delay::Failure && extra > OUTAGE;
         let setback = if delay == Delay::None || is_outage { Duration::ZERO } else { extra };
-        lead.finish((!is_outage).then_some(records), time.run.scaled(setback, 10), time.steps);
+        let setback = lane.shard.context.run.scaled(setback, 10);
+        lead.finish((!is_outage).then_some(records), setback, caller.steps);
         if let Some(size) = &mut self.short_batch {
             // It grows in steps, because the first few records may be unusually quick.
             let fitting = records as f64 * SHORT_BATCH.div_duration_f64(took);

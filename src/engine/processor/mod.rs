@@ -23,6 +23,7 @@ mod lead;
 pub(crate) mod parked;
 mod tumbling;
 
+use std::mem::take;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
@@ -74,11 +75,10 @@ impl Processor {
     ) -> Self {
         let context = &shard.context;
         let dispatcher = Dispatcher::new(lane, context);
-        let caller = Caller::new(&shard);
         let delivery = Delivery::new(Rules {
             shard: shard.id.clone(),
             handler: context.handler.clone(),
-            is_remote: caller.is_remote,
+            is_remote: shard.has_remote_handler(),
             policy: context.read.failure.clone(),
             transactions: context.read.transactions.clone(),
             redacts_errors: context.read.redacts_errors,
@@ -94,7 +94,7 @@ impl Processor {
             },
             attempts: AttemptLog { recovery },
             blockage: Blockage::default(),
-            caller,
+            caller: Caller::default(),
             item_turn: None,
             long_backoff: None,
             delay: Delay::None,
@@ -112,7 +112,8 @@ impl Processor {
             let LaneHost { lane, attempts, caller, .. } = &mut self.host;
             let window_check = tumbling::next_window_check(lane);
             // A batch may wait for more records for as long as its call still fits in the run.
-            self.dispatcher.batcher.set_flush_at(caller.time.flush_at());
+            let flush_at = lane.shard.context.call_time().flush_at(caller.longest);
+            self.dispatcher.batcher.set_flush_at(flush_at);
             self.dispatcher.batcher.set_suspects(attempts.awaited_suspects(lane));
 
             let ready = tokio::select! {
@@ -125,7 +126,7 @@ impl Processor {
                         ready => ready,
                     }
                 }
-                ready = self.dispatcher.next(lane, caller) => ready,
+                ready = self.dispatcher.next(lane) => ready,
                 // On a quiet shard no record ends the open window, so the top of the loop has to close it.
                 () = at(window_check) => {
                     lane.behind_ms = self.dispatcher.batcher.behind_ms();
@@ -165,8 +166,8 @@ impl Processor {
                 let records = items.len();
                 let began = Instant::now();
                 self.handle(items).await?;
-                let delay = std::mem::take(&mut self.host.delay);
-                self.dispatcher.finish(records, began.elapsed(), delay, &self.host.caller.time);
+                let LaneHost { lane, caller, delay, .. } = &mut self.host;
+                self.dispatcher.finish(lane, caller, records, began.elapsed(), take(delay));
                 true
             }
         };
@@ -184,7 +185,7 @@ impl Processor {
             return Ok(());
         }
         // Recovery must cover what the crashed owner did after its last renewal: a lease's duration plus one call.
-        attempts.end_recovery_if_complete(lane, caller.time.longest.unwrap_or_default()).await
+        attempts.end_recovery_if_complete(lane, caller.longest.unwrap_or_default()).await
     }
 
     fn skip(&self, items: &[Item]) -> Result<(), ProcessEnd> {

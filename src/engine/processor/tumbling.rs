@@ -143,8 +143,7 @@ impl FinalCalls<'_> {
     /// Adds the final call's failure to the lane's `end`. A slow call may fail only once in each run, and has no stored
     /// attempts. So the row notes a deadline that leaves no time for a retry, and a run that starts later fails on it.
     fn attach_failure(&self, end: ProcessEnd) -> ProcessEnd {
-        let is_deadline =
-            self.lane.shard.context.run.stop_at.is_some_and(|at| at <= Instant::now());
+        let is_deadline = self.lane.shard.context.stop_at().is_some_and(|at| at <= Instant::now());
         let has_no_retry = is_deadline && self.blockage.is_failing();
         match self.blockage.attach_failure(self.lane, end) {
             ProcessEnd::CutShort(problem)

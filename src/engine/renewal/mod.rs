@@ -346,6 +346,8 @@ impl Renewer {
         // `blocked` describes a lasting failure of the next records, and `None` removes it. It and `window` name the
         // position that this write leaves, and are void at any other.
         let position = RowPosition::after(&standing, self.lease.checkpoint());
+        // Waiting runs watch the row from this time on, so it must follow a stop that has become earlier.
+        self.lease.releases_at = context.releases_at();
         // Only on DynamoDB Streams does a finished shard's row get a TTL.
         let profile = context.source.catalog.profile(&context.stream);
         self.lease.extras = ExtraChange {

@@ -37,7 +37,7 @@ pub struct Lease {
     owner: OwnerId,
     /// The row as this owner last saw it.
     row: Row,
-    releases_at: Option<Timestamp>,
+    pub(crate) releases_at: Option<Timestamp>,
     /// The expiry of a renewal whose outcome is unknown. The retry sends the same value, so that
     /// the row shows whether the renewal was applied.
     unsettled: Option<Timestamp>,

@@ -83,3 +83,38 @@ async fn a_pause_waits_for_a_slower_lane_that_can_catch_up() {
     pause_run(&scene, &broker, secs(6)).await;
     assert_eq!((started.len(), checkpoint(&scene).await), (400, 400));
 }
+
+/// Another function, whose timeout is not declared.
+struct UndeclaredFunction;
+
+impl Handler for UndeclaredFunction {
+    async fn handle(&self, _: Batch) -> Result<Handled, HandlerError> {
+        sleep(secs(40)).await;
+        Ok(Handled::All)
+    }
+
+    fn function_arn(&self, _: &str) -> Option<String> {
+        Some("arn:aws:lambda:us-east-1:123456789012:function:handler".to_owned())
+    }
+}
+
+/// §call-fits-the-run
+#[seeded::test]
+async fn a_long_call_brings_the_release_of_all_shards_forward() {
+    let scene = Scene::new(2);
+    scene.put(&scene.shard(0), [1]);
+    let broker = scene.broker().subscribe(subscription(1, 10), UndeclaredFunction);
+    let began = Instant::now();
+    let quiet_shards_release = async |after| {
+        sleep(secs(after)).await;
+        scene.table.row(&scene.shard(1)).await.release.unwrap().at.unwrap()
+    };
+    let announcements = async { (quiet_shards_release(30).await, quiet_shards_release(30).await) };
+    let (summary, (planned, earlier)) =
+        tokio::join!(broker.run(Run::lasting(secs(300))), announcements);
+
+    // The planned stop was at 295 s. Calls are cancelled at 298.5 s, and one needs 50 s.
+    assert_eq!(planned.since(earlier).as_secs(), 46);
+    assert_eq!(began.elapsed().as_secs(), 248);
+    assert_eq!(summary.unwrap().reason, Reason::Deadline);
+}
