@@ -114,6 +114,11 @@ impl Bounds<'_> {
         self.0.workload.call_ms * 21 / 20 + ROUND_TRIP
     }
 
+    /// A full batch.
+    fn batch(self) -> u64 {
+        self.0.settings.batch_size.div_ceil(self.0.settings.step_records()) as u64 * self.call()
+    }
+
     /// The longest time between two ticks.
     fn tick_gap(self) -> u64 {
         TICK + self.0.settings.tick_delay_ms
@@ -196,7 +201,9 @@ impl Bounds<'_> {
     /// of each shard, which runs alone. With bisecting, recovery also halves the batches whose calls it records.
     pub fn recovery(self, shards: usize) -> u64 {
         let halving = if self.halvings_of(Flaw::Kills) > 0 { LEASE + 4 * self.call() } else { 0 };
-        self.checkpoint_lag() + (shards as u64 + 1) * self.call() + halving
+        // Only a call of `each` is cut to one step.
+        let suspect = if self.0.settings.form == Form::Each { self.call() } else { self.batch() };
+        self.checkpoint_lag() + shards as u64 * suspect + self.call() + halving
     }
 
     /// Promise 4: how many crashes it takes to find a batch that kills its process.
@@ -294,7 +301,7 @@ impl Bounds<'_> {
 
     /// How much longer the checkpoint may wait at a parked record, which is set aside after the rest of its batch.
     pub fn parked_record(self) -> u64 {
-        self.0.settings.batch_size.div_ceil(self.0.settings.step_records()) as u64 * self.call()
+        self.batch()
     }
 
     /// Setting records aside, which also cuts their batch in two.

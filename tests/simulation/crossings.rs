@@ -91,6 +91,18 @@ fn quiet_shards_batch_is_flushed_in_time_beside_long_calls() {
     assert_holds(Plan::of_deployment(2387));
 }
 
+/// In this seed, a deployment leaves a failed record, which the next owner retries before its lanes start.
+#[test]
+fn first_batching_window_may_follow_other_batches() {
+    assert_holds(Plan::of_deployment(134_720));
+}
+
+/// In this seed, a function without a declared timeout makes calls of 10 s, and one shard is quiet.
+#[test]
+fn relay_keeps_one_run_if_long_calls_end_runs_early() {
+    assert_holds(Plan::of_deployment(132_277));
+}
+
 #[test]
 fn invalid_key_does_not_block_its_lane() {
     let mut plan = situation(situations::invalid_key_with_lanes);

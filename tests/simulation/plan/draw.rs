@@ -252,7 +252,9 @@ impl Plan {
         }
         if settings.mode == Mode::Balanced {
             let timeout = settings.call_limit_ms().unwrap_or(0);
-            settings.run_ms = settings.run_ms.clamp(130_000 + timeout, 300_000);
+            // With `MaxShards`, up to three runs must be alive at any time.
+            let ticks = if settings.max_shards.is_some() { 2 * bounds::TICK } else { 0 };
+            settings.run_ms = settings.run_ms.min(300_000).max(130_000 + timeout + ticks);
         }
         if settings.max_shards.is_some() && settings.mode != Mode::Balanced {
             // Up to four runs work at once, and only one starts each minute.

@@ -97,7 +97,8 @@ impl World {
         let reached = if oversized.is_some() { 0 } else { finished };
         self.runs[run].has_longer_calls |=
             ending == Ending::Hangs && self.plan.settings.form == Form::Function;
-        self.note_unsteadiness(shard, &items, ending);
+        self.note_lanes(shard, &items);
+        self.note_setbacks(shard, &items, ending);
 
         let has_writes = succeeds && self.plan.settings.has_transactions;
         let writes = has_writes.then(|| oversized.unwrap_or_else(|| self.writes_of(&items)));

@@ -2,35 +2,12 @@
 //! (promise 2), and that nothing takes effect twice (promise 5).
 
 use std::ops::Range;
-use std::time::Duration;
 
 use leasehold::destination::{FailedBatch, GivenUp};
-use leasehold::lease::Row;
 
-use super::calls::{Ending, WindowCall};
-use super::{Item, ItemId, World};
-use crate::plan::{Control, Flaw, Form, OnFailure, STEP_RECORDS, Spread, Trouble};
-
-/// How far a run's estimate of the table's clock may be off.
-const SKEW: Duration = Duration::from_secs(1);
-
-/// One acquisition of a shard.
-#[derive(Default)]
-pub(super) struct Lease {
-    /// Whether the manual lets the next owner repeat what took effect under it.
-    may_repeat: bool,
-    /// Since the lanes were last level: whether a call has failed or had records of half the maximum age, and whether one
-    /// has found an invalid record.
-    is_unsteady: bool,
-    has_invalid_records: bool,
-    /// Whether a whole key's records have begun to be invalid, which makes its lane several times slower.
-    has_slowed_lane: bool,
-    /// When it first had two calls at once, or else was acquired.
-    lanes_began_at: u64,
-    has_lanes: bool,
-    /// The index after the batches that the lanes started before any of their calls had ended.
-    first_batches_to: usize,
-}
+use super::calls::WindowCall;
+use super::{Item, ItemId, SKEW, World};
+use crate::plan::{Control, Flaw, OnFailure, Trouble};
 
 /// What a call does outside the reader.
 #[derive(Clone)]
@@ -102,109 +79,6 @@ impl World {
         if !self.leases[lease.min(earlier)].may_repeat && !self.faults.are_disruptive {
             let text = format!("{}, under the leases {earlier} and {lease}", self.items[item]);
             self.violated("effect-once", text);
-        }
-    }
-
-    pub(super) fn allow_repeats(&mut self, shard: usize) {
-        self.leases[self.shards[shard].lease].may_repeat = true;
-    }
-
-    pub(super) fn lease_acquired(&mut self, run: usize, shard: usize, before: &Row) {
-        if before.owner.is_some() {
-            self.shards[shard].leases_lost += 1;
-            self.shards[shard].pace.was_taken_over = true;
-        }
-        if self.faults.are_disruptive {
-            self.allow_repeats(shard);
-        }
-        self.shards[shard].lease = self.leases.len();
-        self.log(format!("run {run} acquires shard {shard}, as lease {}", self.leases.len()));
-        self.leases.push(Lease { lanes_began_at: self.now, ..Lease::default() });
-        self.runs[run].first_acquired_at.get_or_insert(self.now);
-        self.count_acquisition(shard);
-    }
-
-    /// Lanes and parked keys repeat records in the cases that *Limits* lists.
-    pub(super) fn lease_released(&mut self, run: usize, shard: usize, before: &Row) {
-        let (settings, workload) = (&self.plan.settings, &self.plan.workload);
-        let announced = before.release.as_ref().and_then(|release| release.at);
-        let is_early = announced.is_none_or(|at| self.time() + SKEW < at);
-        let lease = &self.leases[self.shards[shard].lease];
-        let state = &self.shards[shard];
-        let ahead = state.items.iter().skip(state.position).map(|item| &self.items[*item]);
-        let last_repeat = ahead.clone().rposition(|item| item.effect_under.is_some());
-        let repeats = ahead.clone().filter(|item| item.effect_under.is_some()).count();
-        let steps = settings.batch_size.div_ceil(STEP_RECORDS) as u64;
-        let has_long_calls = steps * workload.call_ms > settings.run_ms / 10;
-        // A call of several steps is slower than usual if its batch is larger.
-        let last_batches = settings.lanes * settings.batch_size;
-        let may_end_unevenly = is_early
-            || lease.is_unsteady
-            || lease.has_slowed_lane
-            || self.runs[run].has_longer_calls
-            || self.now - lease.lanes_began_at < self.bounds().late_start()
-            || lease.has_invalid_records && repeats <= self.bounds().repeats_after_halving()
-            || workload.has_uneven_calls
-            || workload.call_ms >= 6_000 && state.position < lease.first_batches_to
-            || settings.form == Form::Each
-                && settings.margin_ms < 5_000
-                && repeats <= settings.lanes
-            || settings.form == Form::Steps && (has_long_calls || repeats <= last_batches);
-        // The records of parked keys are passed before or after the rest of their batch.
-        let mut repeated = ahead.take(last_repeat.map_or(0, |last| last + 1));
-        let is_rearranged =
-            repeats < last_batches && repeated.any(|item| self.parked_keys.contains(&item.key));
-        if settings.lanes > 1 && may_end_unevenly || is_rearranged {
-            self.allow_repeats(shard);
-        }
-        self.log(format!("run {run} releases shard {shard}, with {repeats} to repeat"));
-    }
-
-    pub(super) fn note_unsteadiness(&mut self, shard: usize, items: &[ItemId], ending: Ending) {
-        let settings = &self.plan.settings;
-        let age =
-            items.first().map(|first| self.time().since(self.items[*first].arrived_at) + SKEW);
-        let is_old = age
-            .zip(settings.max_age_ms)
-            .is_some_and(|(age, most)| 2 * age.as_millis() >= most.into());
-        let has_failed = match ending {
-            Ending::Succeeds => false,
-            Ending::Invalid => settings.on_failure != OnFailure::Queue || self.is_doubted(items),
-            _ => true,
-        };
-        let is_of_one_key = matches!(
-            self.plan.trouble,
-            Trouble::Invalid(Spread::OneKey | Spread::OneKeyAndScattered)
-        );
-        let has_first_bad = self.producer.first_bad.is_some_and(|bad| items.contains(&bad));
-        let state = &mut self.shards[shard];
-        let lease = &mut self.leases[state.lease];
-        if state.position >= state.delivered_to {
-            lease.is_unsteady = false;
-            lease.has_invalid_records = false;
-            lease.has_slowed_lane = false;
-        }
-        if !lease.has_lanes && state.at_work.values().any(|(_, calls)| *calls > 1) {
-            lease.has_lanes = true;
-            lease.lanes_began_at = self.now;
-        }
-        lease.has_slowed_lane |= is_of_one_key && has_first_bad;
-        let end = items.last().map_or(0, |last| self.items[*last].index + 1);
-        state.delivered_to = state.delivered_to.max(end);
-        if self.now < lease.lanes_began_at + self.plan.workload.call_ms / 2 {
-            lease.first_batches_to = state.delivered_to;
-        }
-        lease.is_unsteady |= is_old || has_failed;
-        lease.has_invalid_records |= ending == Ending::Invalid;
-    }
-
-    /// A function goes on with a call that was cut off. The reader prevents that at a deadline, if it knows the timeout.
-    pub(super) fn call_cut_off(&mut self, run: usize, shard: usize) {
-        let settings = &self.plan.settings;
-        if settings.form == Form::Function
-            && (settings.timeout_ms.is_none() || self.runs[run].was_signalled)
-        {
-            self.allow_repeats(shard);
         }
     }
 

@@ -7,6 +7,7 @@ mod calls;
 mod edits;
 mod effects;
 mod faults;
+mod leases;
 mod pace;
 mod producer;
 mod replies;
@@ -19,6 +20,7 @@ mod windows;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use leasehold::lease::{Attributes, LeaseKey, Row};
 use leasehold::stream::Shard;
@@ -27,8 +29,8 @@ use leasehold::{Record, SequenceNumber};
 use leasehold_testkit::conflicts::Conflicts;
 
 pub use self::calls::{Call, Ending, Script, WindowCall};
-use self::effects::Lease;
 use self::faults::Faults;
+use self::leases::Lease;
 use self::pace::Pace;
 use self::producer::Producer;
 use self::replies::Seen;
@@ -42,6 +44,9 @@ use crate::plan::{Flaw, Plan};
 
 /// The start of simulated time.
 pub const EPOCH: Timestamp = Timestamp::from_secs(1_800_000_000);
+
+/// How far a run's estimate of the table's clock may be off.
+const SKEW: Duration = Duration::from_secs(1);
 
 /// A position in [`World::items`].
 type ItemId = usize;
@@ -61,10 +66,10 @@ struct Item {
     flaw: Option<Flaw>,
     /// Whether a call has failed because of it.
     has_failed: bool,
-    /// Whether a call that had it has failed because of any record.
-    was_in_failed_call: bool,
     /// Whether such a call came after too many invalid records in a row.
     was_doubted: bool,
+    /// Whether a call that had it has failed because of any record.
+    was_in_failed_call: bool,
     /// The calls that had it and were not rejected.
     tries: u32,
     /// Whether it is handled, filtered, set aside or skipped by an operator. A rewind clears only the first of these two.

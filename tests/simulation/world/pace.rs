@@ -21,12 +21,12 @@ pub(super) struct Pace {
     published: usize,
     /// The crashes during which the shard's next record has waited.
     pub(super) crashes: u64,
-    /// Whether the shard has not moved since it was taken over after a crash.
-    pub(super) was_taken_over: bool,
 
     pub(super) is_troubled: bool,
     /// Set while the settings do not let the shard pass its trouble.
     stuck: Option<Stuck>,
+    /// Whether the last call that failed was a final one.
+    fails_on_final_call: bool,
     /// The crashes that its calls have caused: in all, and since it was last named.
     caused_crashes: u64,
     unexplained_crashes: u64,
@@ -36,8 +36,6 @@ struct Stuck {
     /// `None` for an outage or a final call.
     on: Option<ItemId>,
     flaw: Flaw,
-    /// Whether its last call was a final one.
-    is_final_call: bool,
     lasted: u64,
     /// The time since the shard last moved or was named.
     unexplained: u64,
@@ -78,10 +76,6 @@ impl World {
         }
         if position != state.position {
             pace.crashes = 0;
-            if std::mem::take(&mut pace.was_taken_over) {
-                // *Limits*: records after the new lease's first batch start their batching window again.
-                pace.credit = pace.credit.max(self.plan.settings.batching_window_ms);
-            }
             pace.stuck.take_if(|stuck| stuck.on.is_some_and(|on| self.items[on].index < position));
             pace.stuck.iter_mut().for_each(|stuck| stuck.unexplained = 0);
         }
@@ -109,6 +103,7 @@ impl World {
         flaw: Flaw,
     ) {
         self.shards[shard].pace.is_troubled = true;
+        self.shards[shard].pace.fails_on_final_call = batch.is_empty();
         let is_doubted = self.is_doubted(batch);
         item.into_iter().for_each(|item| self.items[item].was_doubted |= is_doubted);
         let passing = item.and_then(|_| self.bounds().passing(flaw, is_doubted));
@@ -116,9 +111,8 @@ impl World {
             (Some(_), Some(item)) if self.items[item].has_failed => {}
             (Some(time), _) => self.grant_time(shard, time),
             (None, _) => {
-                let stuck =
-                    Stuck { on: item, flaw, is_final_call: false, lasted: 0, unexplained: 0 };
-                self.shards[shard].pace.stuck.get_or_insert(stuck).is_final_call = batch.is_empty();
+                let stuck = &mut self.shards[shard].pace.stuck;
+                stuck.get_or_insert(Stuck { on: item, flaw, lasted: 0, unexplained: 0 });
             }
         }
     }
@@ -243,8 +237,7 @@ impl World {
             let state = &mut self.shards[shard];
             let pace = &mut state.pace;
             // In an outage, the age limit may have set aside all that the shard had.
-            let is_idle =
-                !has_next_entry && pace.stuck.as_ref().is_some_and(|it| !it.is_final_call);
+            let is_idle = !has_next_entry && pace.stuck.is_some() && !pace.fails_on_final_call;
             if state.is_named || is_idle {
                 pace.explain();
             }
