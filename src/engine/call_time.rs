@@ -69,7 +69,11 @@ impl CallTime<'_> {
     /// over half of the run may never fit, and the run stays so that it can report that.
     pub(crate) fn stop_at(self) -> Option<Instant> {
         let (ends, total) = self.run.ends.zip(self.run.total)?;
-        let need = self.reserved().filter(|need| *need <= total / 2);
+        let is_feasible = |need: &Duration| *need <= total / 2;
+        // A run that only catches up may have made its last call, and must then find that it has caught up.
+        let longest = self.longest_remote.filter(|_| !self.run.stop_when_caught_up);
+        let inferred = longest.map(with_headroom).filter(is_feasible);
+        let need = self.declared.max(inferred).filter(is_feasible);
         need.and_then(|need| ends.cancel.checked_sub(need)).into_iter().chain([ends.stop]).min()
     }
 
@@ -147,7 +151,8 @@ mod tests {
             (Some(30), None, Some(30), 68_500),
             (Some(30), Some(8), Some(30), 68_500),
             (Some(3), Some(8), Some(10), 88_500),
-            (None, Some(80), Some(50), 48_500),
+            (None, Some(80), Some(50), 95_000),
+            (Some(30), Some(80), Some(50), 68_500),
             (Some(60), None, Some(60), 95_000),
         ] {
             let time =

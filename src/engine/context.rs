@@ -99,7 +99,7 @@ impl Context {
         self.call_time().stop_at()
     }
 
-    /// The same by the store's clock.
+    /// [`Self::stop_at`] by the store's clock.
     pub(crate) fn releases_at(&self) -> Option<Timestamp> {
         let left = self.stop_at()?.saturating_duration_since(Instant::now());
         Some(self.store.now() + left)

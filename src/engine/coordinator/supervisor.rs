@@ -134,14 +134,18 @@ async fn run_session(
     end
 }
 
-/// Completes at [`Context::stop_at`].
+/// Completes at [`Context::stop_at`], which moves when a function's longest call changes.
 async fn planned_stop(context: &Context) {
     loop {
         // Before the time is read, so that a call which ends right after that is not missed.
         let lengthened = context.target.lengthened();
+        let stop_at = context.stop_at();
+        if stop_at.is_some_and(|stop_at| stop_at <= Instant::now()) {
+            return;
+        }
         tokio::select! {
             biased;
-            () = at(context.stop_at()) => return,
+            () = at(stop_at) => {}
             () = lengthened => {}
         }
     }

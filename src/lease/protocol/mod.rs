@@ -37,6 +37,7 @@ pub struct Lease {
     owner: OwnerId,
     /// The row as this owner last saw it.
     row: Row,
+    /// The time of the release that the next renewal announces.
     pub(crate) releases_at: Option<Timestamp>,
     /// The expiry of a renewal whose outcome is unknown. The retry sends the same value, so that
     /// the row shows whether the renewal was applied.

@@ -118,3 +118,12 @@ async fn a_long_call_brings_the_release_of_all_shards_forward() {
     assert_eq!(began.elapsed().as_secs(), 248);
     assert_eq!(summary.unwrap().reason, Reason::Deadline);
 }
+
+#[seeded::test]
+async fn a_run_that_catches_up_with_a_long_last_call_says_so() {
+    let scene = Scene::new(1);
+    scene.put(&scene.shard(0), [1, 2]);
+    let broker = scene.broker().subscribe(subscription(1, 1), UndeclaredFunction);
+    let summary = broker.run(Run::lasting(secs(110)).stop_when_caught_up(true)).await.unwrap();
+    assert_eq!((summary.reason, checkpoint(&scene).await), (Reason::CaughtUp, 2));
+}

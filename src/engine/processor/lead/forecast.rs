@@ -38,13 +38,13 @@ pub(super) struct MeanCall {
     calls: f64,
     pub(super) time: Duration,
     /// How many queued items a call uses up, including filtered ones.
-    items: f64,
+    pub(super) items: f64,
 }
 
 impl MeanCall {
     /// Stands in for the mean until a call has ended.
-    pub(super) fn assumed(batch_size: usize) -> Self {
-        Self { weight: 0.0, calls: 1.0, time: ASSUMED_CALL, items: batch_size as f64 }
+    pub(super) fn assumed() -> Self {
+        Self { calls: 1.0, time: ASSUMED_CALL, ..Self::default() }
     }
 
     pub(super) fn is_measured(&self) -> bool {
@@ -72,11 +72,12 @@ impl MeanCall {
 
     /// How many items to rely on from so many `calls`. A filter keeps records by chance, so each call's items vary, and
     /// their mean is inexact.
-    pub(super) fn items_of(&self, calls: f64, batch_size: usize) -> f64 {
-        let unfiltered = self.items.min(batch_size as f64);
-        let variance = self.items * (self.items / unfiltered - 1.0);
+    pub(super) fn least_items(&self, calls: f64, batch_size: usize) -> f64 {
+        let kept = self.items.min(batch_size as f64);
+        let variance = self.items * (self.items / kept - 1.0);
         let deviation = (variance * calls * (1.0 + calls / self.calls)).sqrt();
-        (calls * self.items - DEVIATIONS * deviation).max(calls * unfiltered)
+        // Infinitely many calls make the first term NaN, which `max` ignores.
+        (calls * self.items - DEVIATIONS * deviation).max(calls * kept)
     }
 
     /// How many more calls a lane with these `steps` makes, if its current one has been `running` for that long. The

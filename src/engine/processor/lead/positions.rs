@@ -63,12 +63,12 @@ impl LanePosition {
 
     /// Whether the lane has a chance to finish its items before `index`, with `mean` calls for this `span`.
     fn may_reach(&self, index: u64, mean: MeanCall, span: Duration) -> bool {
-        let left = self.left_after(span.div_duration_f64(mean.time), mean);
+        let left = self.left_after(span.div_duration_f64(mean.time), |calls| calls * mean.items);
         mean.time.is_zero() || left.is_none_or(|left| left >= index)
     }
 
-    /// The first item that is left after so many more `mean` `calls`.
-    fn left_after(&self, mut calls: f64, mean: MeanCall) -> Option<u64> {
+    /// The first item that is left after so many more `calls`, given the `items_of` a number of calls.
+    fn left_after(&self, mut calls: f64, items_of: impl Fn(f64) -> f64) -> Option<u64> {
         if let Some(first) = self.waiting {
             if calls < 1.0 {
                 return Some(
@@ -80,8 +80,7 @@ impl LanePosition {
         // The last call counts as a full batch. Earlier batches may have been small only because little was queued,
         // and a filter may drop fewer items than it has so far.
         let last = calls.min(1.0);
-        let items = mean.items_of(calls - last, self.batch_size) + last * self.batch_size as f64;
-        self.queue.nth(items.round() as u64)
+        self.queue.nth((items_of(calls - last) + last * self.batch_size as f64).round() as u64)
     }
 }
 
@@ -128,12 +127,12 @@ impl Positions {
         let reach = if lane.has_ended {
             lane.oldest()
         } else if mean.is_measured() {
-            lane.left_after(calls(mean, outlook), mean)
+            lane.left_after(calls(mean, outlook), |calls| mean.least_items(calls, lane.batch_size))
         } else {
             // This only keeps the first batches from lying further apart than a whole run could make up for. In a
             // very short run, they must still start side by side.
-            let assumed = MeanCall::assumed(lane.batch_size);
-            lane.left_after(calls(assumed, Outlook::Cautious).max(2.0), assumed)
+            let calls = calls(MeanCall::assumed(), Outlook::Cautious);
+            lane.left_after(calls.max(2.0), |calls| calls * lane.batch_size as f64)
         };
         reach.unwrap_or(u64::MAX)
     }
