@@ -56,9 +56,9 @@ pub(super) struct Calm {
     acquisitions: BTreeMap<usize, u64>,
     /// The pauses, deployments, signals and reshards so far.
     operations: u64,
-    /// The oldest working run, and for how long others have held shards beside it. With long calls in short runs, one
-    /// hand-over can begin before the last has ended.
-    oldest_run: Option<usize>,
+    /// The working runs, and for how long they have been too many without one of them ending. With long calls in short
+    /// runs, one hand-over can begin before the last has ended.
+    working: BTreeSet<usize>,
     overlap_ms: u64,
 }
 
@@ -174,13 +174,17 @@ impl World {
         }
     }
 
-    /// *Limits*: two runs share the work if they acquired their first shards at the same moment, or if the second took
-    /// a stream that was resumed while the first read another.
-    fn may_share(&self, working: &BTreeSet<usize>) -> bool {
-        let starts = || working.iter().filter_map(|run| self.runs[*run].first_acquired_at);
-        let Some((first, last)) = starts().min().zip(starts().max()) else { return false };
-        let follows_pause = self.faults.resumed_at.is_some_and(|at| (first..=last).contains(&at));
-        last - first <= RACE || self.plan.workload.has_second_stream && follows_pause
+    /// *Limits*: a run shares the work with another if it acquired its first shard at the same moment, or took a stream
+    /// that was resumed while the other read a second one.
+    fn may_all_share(&self, working: &BTreeSet<usize>) -> bool {
+        let mut starts: Vec<_> =
+            working.iter().filter_map(|run| self.runs[*run].first_acquired_at).collect();
+        starts.sort_unstable();
+        starts.windows(2).all(|pair| {
+            let follows_pause =
+                self.faults.resumed_at.is_some_and(|at| (pair[0]..=pair[1]).contains(&at));
+            pair[1] - pair[0] <= RACE || self.plan.workload.has_second_stream && follows_pause
+        })
     }
 
     /// Checks `back-in-time` for the runs that have not returned, and in a calm period `no-crowd` and `one-run-at-a-time`.
@@ -198,15 +202,15 @@ impl World {
             && settings.max_shards.is_none()
             && self.plan.trouble == Trouble::None;
         let working = self.working_runs();
-        let overlaps = working.len() > if self.may_share(&working) { 2 } else { 1 };
+        let overlaps = !self.may_all_share(&working);
         let deployments: BTreeSet<_> =
             working.iter().map(|run| self.runs[*run].invocation.deployment).collect();
         let longest_overlap = self.bounds().overlap(deployments.len() > 1);
         let Some(calm) = &mut self.calm else { return };
-        let oldest_run = working.first().copied();
-        let is_same_run = std::mem::replace(&mut calm.oldest_run, oldest_run) == oldest_run;
+        let has_none_ended =
+            std::mem::replace(&mut calm.working, working.clone()).is_subset(&working);
         calm.overlap_ms =
-            if is_single && overlaps && is_same_run { calm.overlap_ms + CHECK } else { 0 };
+            if is_single && overlaps && has_none_ended { calm.overlap_ms + CHECK } else { 0 };
         if calm.overlap_ms > longest_overlap {
             self.violated("one-run-at-a-time", format!("the runs {working:?} are working"));
         }
