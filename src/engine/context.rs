@@ -101,8 +101,12 @@ impl Context {
 
     /// [`Self::stop_at`] by the store's clock.
     pub(crate) fn releases_at(&self) -> Option<Timestamp> {
-        let left = self.stop_at()?.saturating_duration_since(Instant::now());
-        Some(self.store.now() + left)
+        self.stop_at().map(|at| self.store_time(at))
+    }
+
+    /// What the store's clock will show `at` that time, or shows now if that has passed.
+    pub(crate) fn store_time(&self, at: Instant) -> Timestamp {
+        self.store.now() + at.saturating_duration_since(Instant::now())
     }
 
     /// This run's load, if it has a CPU quota and has measured its use.

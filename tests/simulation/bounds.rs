@@ -50,6 +50,7 @@ const LASTING_FAILURE: u64 = 5_000;
 const FAILED_SHARD_REST: u64 = 55_000;
 /// §scan-schedule
 const SLOW_SCAN: u64 = 30_000;
+const FREE_ROW_POLL: u64 = 300;
 /// §read-again: a run does not wait for a shard with less time than this.
 const USEFUL_TIME: u64 = 10_000;
 /// §no-crowd: an idle run exits this long after the relay's horizon.
@@ -65,8 +66,8 @@ const TABLE_TIP_READS: u64 = 61;
 // The simulation's own times
 /// A request to a service and its reply, at most.
 const ROUND_TRIP: u64 = 80;
-/// A read of the rows and an acquisition, during which a run does not see another's.
-pub const RACE: u64 = 2 * ROUND_TRIP;
+/// Two reads of a free row and an acquisition, during which a run does not see another's.
+pub const RACE: u64 = FREE_ROW_POLL + 2 * ROUND_TRIP;
 pub const DESTINATION_WRITE: u64 = 100;
 /// Lambda's report of a crash, and the start of a recovery run.
 pub const CRASH_REPORT: u64 = 2_000;

@@ -103,6 +103,12 @@ fn relay_keeps_one_run_if_long_calls_end_runs_early() {
     assert_holds(Plan::of_deployment(132_277));
 }
 
+/// In this seed, a function's timeout ends a run before its announced release, and the standby has seen one before.
+#[test]
+fn standby_that_remembers_a_long_call_keeps_waiting() {
+    assert_holds(Plan::of_deployment(159_508));
+}
+
 #[test]
 fn invalid_key_does_not_block_its_lane() {
     let mut plan = situation(situations::invalid_key_with_lanes);

@@ -13,6 +13,7 @@ use super::standby::Standby;
 use super::succession;
 use super::table::ShardTable;
 use super::workers::Workers;
+use crate::engine::call_time::CallTime;
 use crate::engine::context::Context;
 use crate::engine::failure::FailureTracker;
 use crate::engine::timing::{FINISHED_SCAN, PLAN_INTERVAL};
@@ -175,7 +176,10 @@ impl Planner {
             claim_activity_at: now - claims.active_at.elapsed(),
             owners_changed_at: now - self.owners_changed_at.elapsed(),
         };
-        let stop_at = context.releases_at();
+        // A standby does not leave because it remembers a long call. Another such call would bring the owner's release
+        // forward, and leave its shards without a successor.
+        let declared_time = CallTime { longest_remote: None, ..context.call_time() };
+        let stop_at = declared_time.stop_at().map(|at| context.store_time(at));
 
         let sharing = match run.relay {
             None => Sharing::Balanced,
