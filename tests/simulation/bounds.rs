@@ -246,13 +246,20 @@ impl Bounds<'_> {
         }
     }
 
-    /// A call that has a record with this flaw. `None` if nothing but the run's deadline ends it.
+    /// A call that has a record with this flaw. `None` if nothing but the run's deadline may end it.
     fn attempt(self, flaw: Flaw) -> Option<u64> {
-        match flaw {
-            // A hand-over may cut off every other one.
-            Flaw::Hangs => self.0.settings.call_limit_ms().map(|limit| 2 * limit),
-            _ => Some(self.call()),
+        if flaw != Flaw::Hangs {
+            return Some(self.call());
         }
+        let settings = &self.0.settings;
+        let limit = settings.call_limit_ms()?;
+        // *Limits*: in a relay of short runs, each may hold the shard for only a tick.
+        let is_short = settings.run_ms <= RELAY + limit + settings.margin_ms;
+        let is_relay = settings.mode != Mode::Balanced;
+        let may_never_time_out =
+            settings.form != Form::Function && limit >= TICK && is_relay && is_short;
+        // Otherwise, a hand-over may cut off every other one.
+        (!may_never_time_out).then_some(2 * limit)
     }
 
     /// Halving a batch until the bad record is alone. Each round has a failing call and a good one.
