@@ -30,10 +30,20 @@ struct TargetState {
     longest: Option<(Duration, Instant)>,
 }
 
+/// Why a call asks for a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Request {
+    New,
+    /// It was throttled because of other calls, and has had its wait. It goes first.
+    Queued,
+    /// It was throttled, and has backed off. If it went first too, two such calls could keep all others waiting.
+    BackedOff,
+}
+
 #[derive(Debug)]
 struct Waiter {
     woken: Arc<Notify>,
-    was_throttled: bool,
+    request: Request,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,17 +70,17 @@ impl TargetState {
 }
 
 impl Target {
-    /// Waits until a call may start. It counts as running until the result is dropped. `was_throttled` is set for the
-    /// retry of a throttled call, which has had its wait and goes first. Dropping the future gives up the place.
-    pub(super) async fn turn(self: &Arc<Self>, was_throttled: bool) -> CallTurn {
+    /// Waits until a call may start. It counts as running until the result is dropped. Dropping the future gives up the
+    /// place.
+    pub(super) async fn turn(self: &Arc<Self>, request: Request) -> CallTurn {
         let place = {
             let mut state = lock(&self.state);
             if state.queue.is_empty() && state.try_start() {
                 return CallTurn(self.clone());
             }
             let woken = Arc::new(Notify::new());
-            let at = if was_throttled { 0 } else { state.queue.len() };
-            state.queue.insert(at, Waiter { woken: woken.clone(), was_throttled });
+            let at = if request == Request::Queued { 0 } else { state.queue.len() };
+            state.queue.insert(at, Waiter { woken: woken.clone(), request });
             QueuePlace { target: self, woken }
         };
 
@@ -147,7 +157,7 @@ impl CallTurn {
     pub(super) fn end_successful(self) {
         let state = &mut *lock(&self.0.state);
         if let Some(limit) = &mut state.limit
-            && state.queue.front().is_some_and(|first| !first.was_throttled)
+            && state.queue.front().is_some_and(|first| first.request == Request::New)
             && limit.changed_at.elapsed() >= LIMIT_RAISE
         {
             limit.calls += limit.calls.div_ceil(4);

@@ -317,6 +317,16 @@ impl Bounds<'_> {
         DESTINATION_WRITE + ROUND_TRIP + self.call()
     }
 
+    /// How long a call waits if a throttled handler takes one at a time. Each other lane goes first, and may retry at once.
+    fn turn(self) -> u64 {
+        let lanes = self.most_shards() * self.0.settings.lanes;
+        if self.is_throttled() { 2 * (lanes as u64 - 1) * self.call() } else { 0 }
+    }
+
+    fn is_throttled(self) -> bool {
+        self.0.trouble == Trouble::Outage { is_throttled: true }
+    }
+
     /// Promise 4: how long a shard may stand still before its row or a failed run names it.
     pub fn naming(self, flaw: Flaw) -> u64 {
         let failing = match self.attempt(flaw) {
@@ -326,15 +336,15 @@ impl Bounds<'_> {
             // those fails.
             None => 4 * (PENDING_CALL + RENEWAL + self.hand_over()),
         };
-        failing + self.delay()
+        // It takes two failures, and each may wait for a turn.
+        failing + 2 * self.turn() + self.delay()
     }
 
     /// Promise 1: how long a shard may still wait after its trouble was mended.
     pub fn after_mending(self, flaw: Flaw) -> u64 {
-        let is_throttled = self.0.trouble == Trouble::Outage { is_throttled: true };
         let wait = match self.attempt(flaw) {
             _ if self.kills_reader(flaw) => LONGEST_CRASH_DELAY,
-            Some(attempt) if is_throttled => attempt + CALL_LIMIT,
+            Some(attempt) if self.is_throttled() => attempt + CALL_LIMIT,
             Some(attempt) => attempt + OUTAGE_BACKOFF,
             // The call that hangs lasts until its run ends, and the shard may then rest.
             None => self.0.settings.run_ms + FAILED_SHARD_REST + self.tick_gap(),

@@ -15,7 +15,7 @@ use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::item_turns::ItemTurn;
 use crate::engine::recovery::{CallPlan, CallSlot, CrashTracker};
-use crate::engine::target::CallTurn;
+use crate::engine::target::{CallTurn, Request};
 use crate::engine::timing::{ISOLATION_TIMEOUT, LOG_INTERVAL, RACE_TIME};
 use crate::handler::HandlerError;
 use crate::lease::Attempts;
@@ -83,14 +83,14 @@ impl AttemptLog {
     }
 
     /// Waits until the next call may start, and records it first if recovery requires that. This may shorten the part,
-    /// and then updates its `attempts`. If the last call `was_throttled`, this one goes first in the target's queue.
+    /// and then updates its `attempts`. The `request` decides its place in the target's queue.
     pub(super) async fn prepare_call(
         &mut self,
         lane: &HeldLane,
         work: &mut Work,
         attempts: &mut Attempts,
         blockage: &mut Blockage,
-        was_throttled: bool,
+        request: Request,
     ) -> Result<CallPermit, ProcessEnd> {
         let before = *attempts;
         let mut call = CallPermit { undo: None, slot: None, turn: None, item_turn: None };
@@ -113,7 +113,7 @@ impl AttemptLog {
         // If the call should run alone but another one never ends, a crash would prove nothing, so it is not recorded.
         let record = if slot.is_alone() == plan.is_alone { plan.record } else { None };
         call.slot = Some(slot);
-        call.turn = Some(lane.unless_stopped(lane.shard.context.target.turn(was_throttled)).await?);
+        call.turn = Some(lane.unless_stopped(lane.shard.context.target.turn(request)).await?);
         // Before reading again, the retry of a lost race reserves the DynamoDB items for the last call's duration (at
         // most `RACE_TIME`) plus a commit. This comes last, because other shards wait for those items, and their holder
         // must not wait for a slot or the target.

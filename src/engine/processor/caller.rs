@@ -15,7 +15,7 @@ use super::held_lane::HeldLane;
 use crate::engine::call_time::{fits, longest_after, step_fits};
 use crate::engine::held_shard::HeldShard;
 use crate::engine::renewal::watermark::Mark;
-use crate::engine::target::CallTurn;
+use crate::engine::target::{CallTurn, Request};
 use crate::engine::timing::{CLOCK_RESOLUTION, LEAST_HANG, LIMIT_LIFETIME, catch_up_time};
 use crate::handler::{Batch, FailureKind, HandlerError, RecentSteps, StopRule};
 use crate::lease::Attempts;
@@ -37,8 +37,7 @@ pub(super) struct Caller {
 #[derive(Clone, Copy)]
 struct Throttled {
     at: Instant,
-    /// Whether the retry queues for a turn.
-    is_queued: bool,
+    retry: Request,
 }
 
 impl Caller {
@@ -46,13 +45,9 @@ impl Caller {
         self.throttled = None;
     }
 
-    pub(super) fn was_throttled(&self) -> bool {
-        self.throttled.is_some()
-    }
-
-    /// Whether the last call's retry queues for another turn instead of backing off.
-    pub(super) fn is_queued(&self) -> bool {
-        self.throttled.is_some_and(|throttled| throttled.is_queued)
+    /// How the next call asks for its turn at the target.
+    pub(super) fn request(&self) -> Request {
+        self.throttled.map_or(Request::New, |throttled| throttled.retry)
     }
 
     /// Ends a call's turn at the target. A batch that is throttled again although it had its turn is not competing
@@ -62,9 +57,9 @@ impl Caller {
             self.throttled.take().is_some_and(|throttled| throttled.at.elapsed() < LIMIT_LIFETIME);
         match (turn, called) {
             (Some(turn), Called::Failed(failure)) if failure.kind == FailureKind::Throttled => {
-                let at = Instant::now();
-                let is_queued = if was_throttled { false } else { turn.end_throttled() };
-                self.throttled = Some(Throttled { at, is_queued });
+                let is_queued = !was_throttled && turn.end_throttled();
+                let retry = if is_queued { Request::Queued } else { Request::BackedOff };
+                self.throttled = Some(Throttled { at: Instant::now(), retry });
             }
             (Some(turn), Called::Done | Called::Commit(_)) => turn.end_successful(),
             _ => {}

@@ -21,6 +21,7 @@ use crate::destination::GivenUp;
 use crate::engine::invalid_streak::Belief;
 use crate::engine::item_turns::ItemTurn;
 use crate::engine::renewal::commit_slot::Committed;
+use crate::engine::target::Request;
 use crate::handler::{Batch, Writes};
 use crate::lease::{Attempts, CancelReason, Cancellation};
 use crate::report::problem::Problem;
@@ -128,9 +129,8 @@ impl Host for LaneHost {
         };
 
         let Self { lane, attempts, blockage, caller, .. } = self;
-        let call = attempts
-            .prepare_call(lane, work, &mut before, blockage, caller.was_throttled())
-            .await?;
+        let call =
+            attempts.prepare_call(lane, work, &mut before, blockage, caller.request()).await?;
         let mut batch = work.batch(|records| lane.batch_of(records));
         // A broken aggregate never reaches the handler.
         if let Some(window) = window
@@ -214,7 +214,7 @@ impl Host for LaneHost {
         self.item_turn = None;
         self.attempts.finish_call(&self.lane, work, call, end).await;
         RetryHints {
-            is_queued: self.caller.is_queued(),
+            is_queued: self.caller.request() == Request::Queued,
             is_halved: self.blockage.needs_halving(&self.lane, work),
         }
     }

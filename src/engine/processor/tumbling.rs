@@ -17,6 +17,7 @@ use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::held_shard::HeldShard;
 use crate::engine::recovery::{CallSlot, crash_delay};
+use crate::engine::target::Request;
 use crate::engine::timing::{HANDLER_BACKOFF, IDLE_WINDOW_CHECK};
 use crate::engine::tumbling::keeper::WindowKeeper;
 use crate::engine::tumbling::schedule::WindowProgress;
@@ -200,7 +201,7 @@ impl FinalCalls<'_> {
         window: &TumblingWindow,
     ) -> Result<Option<BatchFailure>, ProcessEnd> {
         let shard = self.lane.shard.clone();
-        let turn = self.lane.unless_stopped(shard.context.target.turn(false)).await?;
+        let turn = self.lane.unless_stopped(shard.context.target.turn(Request::New)).await?;
         self.lane.check_lease()?;
         if self.lane.stop.is_cancelled() {
             return Err(ProcessEnd::Stopped);

@@ -52,6 +52,30 @@ async fn shards_take_turns_at_a_throttled_target() {
     }
 }
 
+/// Each call outlasts the backoff of the one before, so some retry is always ready.
+#[seeded::test]
+async fn retries_of_slow_throttled_calls_keep_no_shard_waiting() {
+    const SHARDS: usize = 4;
+    let (scene, letters) = (Scene::new(SHARDS), Letters::default());
+    (0..SHARDS).for_each(|shard| scene.put(&scene.shard(shard), [1]));
+    let calls: Arc<Mutex<Vec<String>>> = Arc::default();
+    let seen = calls.clone();
+    let handler = move |batch: Batch| {
+        seen.lock().unwrap().push(batch.shard().to_owned());
+        async {
+            sleep(secs(10)).await;
+            Err::<(), _>(HandlerError::throttled("the database is busy"))
+        }
+    };
+    let broker = scene.broker().subscribe(subscription(&letters), handler);
+    broker.run(Run::lasting(secs(60))).await.unwrap_err();
+
+    let calls = calls.lock().unwrap();
+    for shard in (0..SHARDS).map(|shard| scene.shard(shard)) {
+        assert!(calls.iter().filter(|it| **it == shard).count() >= 2, "{shard}: {calls:?}");
+    }
+}
+
 #[seeded::test]
 async fn time_spent_on_bad_records_grows_linearly() {
     for (bad, limit) in [(10, 30), (40, 120)] {

@@ -117,6 +117,14 @@ impl World {
         }
     }
 
+    /// A throttled call limits the calls of all shards, which may wait for their turns before they meet the outage.
+    pub(super) fn queue_all_shards(&mut self) {
+        for pace in self.shards.iter_mut().map(|state| &mut state.pace) {
+            let stuck = Stuck { on: None, flaw: Flaw::Fails, lasted: 0, unexplained: 0 };
+            pace.stuck.get_or_insert(stuck);
+        }
+    }
+
     /// A call of this shard has killed its process.
     pub fn killed_by_call(&mut self, run: usize, shard: usize) {
         self.run_crashed(run);
