@@ -75,6 +75,12 @@ fn final_call_that_times_out_once_in_each_run_is_named() {
     assert!(played.count("failed on the final call") > 0);
 }
 
+/// In this seed, each run has time for a single timeout, which halves the batch and counts no attempt.
+#[test]
+fn batch_that_is_halved_once_in_each_run_is_named() {
+    assert_holds(Plan::of_deployment(190_836));
+}
+
 #[test]
 fn crashes_do_not_restart_a_quiet_shards_batching_window() {
     for tumbling_window_ms in [0, 60_000] {

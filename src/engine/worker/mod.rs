@@ -131,9 +131,12 @@ impl Worker {
             // This process did not crash during the last call: it only lost the lease.
             attempts.unended = attempts.unended.saturating_sub(1);
         }
-        // A single crash can have many causes, but a second one points to the records.
-        let has_failed_before =
-            progress.attempts.is_some_and(|attempts| attempts.tries > 0 || attempts.unended > 1);
+        // A single crash can have many causes, but a second one points to the records. Halving counts no attempt.
+        let halves = self.context.read.policy_for_unended_calls().bisect;
+        let has_failed_before = progress.attempts.is_some_and(|attempts| {
+            let was_halved = halves && attempts.size.is_some() && attempts.unended == 0;
+            attempts.tries > 0 || attempts.unended > 1 || was_halved
+        });
 
         // The idle exit counts from the arrival of the checkpoint's record, or else from the stream's first opening.
         let last_arrival = self.taken.row.passed_at().unwrap_or(self.stream.opened_at);
