@@ -4,9 +4,11 @@
 //!
 //! | Call | Estimate | Margin | If it does not fit |
 //! |---|---|---|---|
-//! | of a handler that declares its time | that time | none | The shards are released. The handler declines a late call. |
-//! | of another function, also with a declared time | the target's longest call | a quarter, up to half of the run in all | The shards are released. A late call is declined. |
+//! | of a handler that declares its time | that time | none | The handler declines it. |
+//! | of another function, also with a declared time | the target's longest call | a quarter, up to half of the run in all | It is declined. |
 //! | of a Rust handler, and each record of `each` | the shorter of the last two steps, or with a batching window the only one | a quarter | The lane waits for the release. |
+//!
+//! In the first two cases, the run normally [releases its shards](CallTime::stop_at) before it comes to that.
 //!
 //! A batch that waits for more records could do so until its call is cut off in every run, so it is flushed by a
 //! safer [allowance](CallTime::allowance). The lanes' forecast has no rule of its own, and asks for the same needs.

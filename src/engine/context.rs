@@ -104,7 +104,7 @@ impl Context {
         self.stop_at().map(|at| self.store_time(at))
     }
 
-    /// What the store's clock will show `at` that time, or shows now if that has passed.
+    /// Converts `at` to the store's clock. A past time becomes now.
     pub(crate) fn store_time(&self, at: Instant) -> Timestamp {
         self.store.now() + at.saturating_duration_since(Instant::now())
     }

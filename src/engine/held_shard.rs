@@ -36,6 +36,8 @@ pub(super) struct HeldShard {
     pub(super) records: Counter,
     /// Whether an earlier owner has failed on, or crashed during, the first records.
     pub(super) has_failed_before: bool,
+    /// Whether it may have halved them. That counts no attempt, and a crash or a cut-off call leaves the same mark.
+    pub(super) was_halved: bool,
     pub(super) activity: Mutex<ShardActivity>,
     pub(super) call_watch: CallWatch,
     pub(super) invalid_streak: Mutex<InvalidStreak>,

@@ -34,7 +34,7 @@ struct TargetState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Request {
     New,
-    /// It was throttled because of other calls, and has had its wait. It goes first.
+    /// It was throttled because of other calls. It retries without a backoff, and goes first.
     Queued,
     /// It was throttled, and has backed off. If it went first too, two such calls could keep all others waiting.
     BackedOff,
@@ -157,8 +157,9 @@ impl CallTurn {
     pub(super) fn end_successful(self) {
         let state = &mut *lock(&self.0.state);
         if let Some(limit) = &mut state.limit
-            && state.queue.front().is_some_and(|first| first.request == Request::New)
             && limit.changed_at.elapsed() >= LIMIT_RAISE
+            && !state.queue.is_empty()
+            && state.queue.iter().all(|waiter| waiter.request == Request::New)
         {
             limit.calls += limit.calls.div_ceil(4);
             limit.changed_at = Instant::now();

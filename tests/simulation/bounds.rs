@@ -318,9 +318,11 @@ impl Bounds<'_> {
     }
 
     /// How long a call waits if a throttled handler takes one at a time. Each other lane goes first, and may retry at once.
+    /// A call that is throttled alone does not renew the limit.
     fn turn(self) -> u64 {
         let lanes = self.most_shards() * self.0.settings.lanes;
-        if self.is_throttled() { 2 * (lanes as u64 - 1) * self.call() } else { 0 }
+        let round = 2 * (lanes as u64 - 1) * self.call();
+        if self.is_throttled() { round.min(CALL_LIMIT + 2 * self.call()) } else { 0 }
     }
 
     fn is_throttled(self) -> bool {

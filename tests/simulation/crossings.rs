@@ -78,7 +78,8 @@ fn final_call_that_times_out_once_in_each_run_is_named() {
 /// In this seed, each run has time for a single timeout, which halves the batch and counts no attempt.
 #[test]
 fn batch_that_is_halved_once_in_each_run_is_named() {
-    assert_holds(Plan::of_deployment(190_836));
+    let played = assert_holds(Plan::of_deployment(190_836));
+    assert!(played.count("the call timed out") > 0);
 }
 
 #[test]

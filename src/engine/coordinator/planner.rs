@@ -179,7 +179,7 @@ impl Planner {
         // A standby does not leave because it remembers a long call. Another such call would bring the owner's release
         // forward, and leave its shards without a successor.
         let declared_time = CallTime { longest_remote: None, ..context.call_time() };
-        let stop_at = declared_time.stop_at().map(|at| context.store_time(at));
+        let waits_until = declared_time.stop_at().map(|at| context.store_time(at));
 
         let sharing = match run.relay {
             None => Sharing::Balanced,
@@ -206,7 +206,8 @@ impl Planner {
         Situation {
             now,
             me: &context.owner,
-            stop_at,
+            stop_at: context.releases_at(),
+            waits_until,
             total: run.total,
             max_shards: workers.limit(),
             sharing,

@@ -99,6 +99,7 @@ impl Blockage {
             earlier.is_some()
                 || problem.is_of_crashes()
                 || (index == 0 && lane.shard.has_failed_before)
+                || (index == 0 && lane.shard.was_halved && cause == BlockedBy::Records)
         };
         if !is_inherited && !self.is_lasting(lane) {
             return;

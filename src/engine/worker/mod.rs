@@ -131,12 +131,11 @@ impl Worker {
             // This process did not crash during the last call: it only lost the lease.
             attempts.unended = attempts.unended.saturating_sub(1);
         }
-        // A single crash can have many causes, but a second one points to the records. Halving counts no attempt.
-        let halves = self.context.read.policy_for_unended_calls().bisect;
-        let has_failed_before = progress.attempts.is_some_and(|attempts| {
-            let was_halved = halves && attempts.size.is_some() && attempts.unended == 0;
-            attempts.tries > 0 || attempts.unended > 1 || was_halved
-        });
+        // A single crash can have many causes, but a second one points to the records.
+        let has_failed_before =
+            progress.attempts.is_some_and(|attempts| attempts.tries > 0 || attempts.unended > 1);
+        let was_halved = self.context.read.policy_for_unended_calls().bisect
+            && progress.attempts.is_some_and(|it| it.size.is_some() && it.unended == 0);
 
         // The idle exit counts from the arrival of the checkpoint's record, or else from the stream's first opening.
         let last_arrival = self.taken.row.passed_at().unwrap_or(self.stream.opened_at);
@@ -154,6 +153,7 @@ impl Worker {
             is_closed: self.is_closed,
             records: Counter::default(),
             has_failed_before,
+            was_halved,
             activity: ShardActivity { last_arrival, tip: None, confirmed_to: None }.into(),
             call_watch: Default::default(),
             invalid_streak: Default::default(),

@@ -166,7 +166,7 @@ impl World {
             Trouble::Outage { is_throttled } if has_begun => {
                 self.meet_flaw(shard, items, None, Flaw::Fails);
                 if is_throttled {
-                    self.queue_all_shards();
+                    self.queue_shards_beside(shard);
                 }
                 return whole(match is_throttled {
                     _ if self.plan.has(Control::HidesOutage) => Ending::Fails,

@@ -117,11 +117,13 @@ impl World {
         }
     }
 
-    /// A throttled call limits the calls of all shards, which may wait for their turns before they meet the outage.
-    pub(super) fn queue_all_shards(&mut self) {
-        for pace in self.shards.iter_mut().map(|state| &mut state.pace) {
-            let stuck = Stuck { on: None, flaw: Flaw::Fails, lasted: 0, unexplained: 0 };
-            pace.stuck.get_or_insert(stuck);
+    /// A throttled call limits all calls of its process, so its other shards may wait before they meet the outage.
+    pub(super) fn queue_shards_beside(&mut self, throttled: usize) {
+        for shard in 0..self.shards.len() {
+            if self.holder_of(shard) == self.holder_of(throttled) {
+                let stuck = Stuck { on: None, flaw: Flaw::Fails, lasted: 0, unexplained: 0 };
+                self.shards[shard].pace.stuck.get_or_insert(stuck);
+            }
         }
     }
 

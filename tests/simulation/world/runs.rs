@@ -138,7 +138,7 @@ impl World {
         self.runs[run].frozen_until = Some(self.now);
     }
 
-    fn holder_of(&self, shard: usize) -> Option<usize> {
+    pub(super) fn holder_of(&self, shard: usize) -> Option<usize> {
         let owner = self.shards[shard].row.owner.as_ref()?;
         owner.as_str().strip_prefix("run-")?.split_once('/')?.0.parse().ok()
     }
@@ -177,13 +177,12 @@ impl World {
     /// *Limits*: a run shares the work with another if it acquired its first shard at the same moment, or took a stream
     /// that was resumed while the other read a second one.
     fn may_all_share(&self, working: &BTreeSet<usize>) -> bool {
-        let mut starts: Vec<_> =
-            working.iter().filter_map(|run| self.runs[*run].first_acquired_at).collect();
-        starts.sort_unstable();
-        starts.windows(2).all(|pair| {
+        let starts = || working.iter().filter_map(|run| self.runs[*run].first_acquired_at);
+        let first = starts().min().unwrap_or(0);
+        starts().all(|start| {
             let follows_pause =
-                self.faults.resumed_at.is_some_and(|at| (pair[0]..=pair[1]).contains(&at));
-            pair[1] - pair[0] <= RACE || self.plan.workload.has_second_stream && follows_pause
+                self.faults.resumed_at.is_some_and(|at| (first..=start).contains(&at));
+            start - first <= RACE || self.plan.workload.has_second_stream && follows_pause
         })
     }
 

@@ -46,6 +46,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) me: &'a OwnerId,
     /// When this run releases its shards, or `None` if it has no deadline.
     pub(crate) stop_at: Option<Timestamp>,
+    /// The same, if no long call brings it forward.
+    pub(crate) waits_until: Option<Timestamp>,
     /// The run's planned duration at its start.
     pub(crate) total: Option<Duration>,
     pub(crate) max_shards: Option<usize>,
@@ -130,7 +132,7 @@ impl Situation<'_> {
     /// Whether a wait until `at` leaves the run enough time for useful work.
     fn leaves_useful_time(&self, at: Timestamp) -> bool {
         let enough = self.total.map_or(USEFUL_TIME, |total| USEFUL_TIME.min(total / 4));
-        self.stop_at.is_none_or(|stop| at + enough < stop)
+        self.waits_until.is_none_or(|stop| at + enough < stop)
     }
 }
 

@@ -78,6 +78,7 @@ impl World {
             now,
             me: &self.me,
             stop_at: Some(self.stop_at),
+            waits_until: Some(self.stop_at),
             total: Some(secs(65.0)),
             max_shards: self.max_shards,
             sharing,
