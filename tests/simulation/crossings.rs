@@ -75,6 +75,12 @@ fn final_call_that_times_out_once_in_each_run_is_named() {
     assert!(played.count("failed on the final call") > 0);
 }
 
+/// In this seed, a run has time for one timeout, and its deadline cuts off the retry.
+#[test]
+fn final_call_that_times_out_and_is_then_cut_off_is_named() {
+    assert!(assert_holds(Plan::of_deployment(206_259)).count("did not finish the final call") > 0);
+}
+
 /// In this seed, each run has time for a single timeout, which halves the batch and counts no attempt.
 #[test]
 fn batch_that_is_halved_once_in_each_run_is_named() {

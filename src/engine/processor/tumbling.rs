@@ -170,6 +170,7 @@ impl FinalCalls<'_> {
         }
 
         let mut backoff = Backoff::between(HANDLER_BACKOFF);
+        let mut spent = Duration::ZERO;
         loop {
             // Queued lease writes get the CPU first.
             self.lane
@@ -184,7 +185,7 @@ impl FinalCalls<'_> {
                 keeper.set_unended(crashes.saturating_add(u32::from(slot.is_alone() == is_alone)));
                 self.lane.unless_stopped(self.lane.shard.lease.flush()).await?;
             }
-            let Some(failure) = self.final_call(window).await? else { return Ok(slot) };
+            let Some(failure) = self.final_call(window, &mut spent).await? else { return Ok(slot) };
 
             // A call that has returned clears the suspicion, unless it was rejected before its work.
             crashes = if failure.is_rejection() { crashes } else { 0 };
@@ -195,10 +196,12 @@ impl FinalCalls<'_> {
         }
     }
 
-    /// Makes one final call, and returns its failure if it fails. `Err` means that no more calls may be made.
+    /// Makes one final call, and returns its failure if it fails. `Err` means that no more calls may be made. Its time is
+    /// added to what this run has `spent` on the window's final calls.
     async fn final_call(
         &mut self,
         window: &TumblingWindow,
+        spent: &mut Duration,
     ) -> Result<Option<BatchFailure>, ProcessEnd> {
         let shard = self.lane.shard.clone();
         let turn = self.lane.unless_stopped(shard.context.target.turn(Request::New)).await?;
@@ -209,14 +212,18 @@ impl FinalCalls<'_> {
 
         // Each attempt gets a new batch, because a timeout cancels the batch's token.
         let batch = self.lane.batch_of(Vec::new()).with_window(window.clone());
-        match self.caller.call(self.lane, &batch, &[], ready(())).await.0 {
+        let (called, _) = self.caller.call(self.lane, &batch, &[], ready(())).await;
+        *spent += batch.at_work();
+        match called {
             Called::Done => {
                 turn.end_successful();
                 Ok(None)
             }
             Called::Failed(failure) => Ok(Some(failure)),
             Called::Cancelled if self.lane.cancelled() == ProcessEnd::Lost => Err(ProcessEnd::Lost),
-            Called::Cancelled => Err(self.judge_cancelled_final_call(window, batch.at_work())),
+            Called::Cancelled => {
+                Err(self.judge_cancelled_final_call(window, batch.at_work(), *spent))
+            }
             // Windows exclude transactions, so a commit cannot occur: returned writes fail the call.
             Called::NotStarted | Called::Commit(_) => {
                 Err(self.caller.judge_declined(self.lane, &batch, &self.describe(window)))
@@ -254,8 +261,14 @@ impl FinalCalls<'_> {
         self.lane.unless_stopped(sleep(wait)).await
     }
 
-    /// Judges a cancelled final call. It fails the run when a batch's call would.
-    fn judge_cancelled_final_call(&self, window: &TumblingWindow, lasted: Duration) -> ProcessEnd {
+    /// Judges a cancelled final call. It fails the run when a batch's call would. Earlier attempts leave no count in the
+    /// row, so all the time that was `spent` decides whether it seems to hang.
+    fn judge_cancelled_final_call(
+        &self,
+        window: &TumblingWindow,
+        lasted: Duration,
+        spent: Duration,
+    ) -> ProcessEnd {
         let text = format!(
             "the handler did not finish {} before the run ended, and had {} ms for that",
             self.describe(window),
@@ -267,7 +280,7 @@ impl FinalCalls<'_> {
             )));
         }
         let problem = no_time(format!("{text}; the next run will repeat it"));
-        Caller::judge_cut_off(self.lane, lasted, self.lane.shard.context.read.batch_size, problem)
+        Caller::judge_cut_off(self.lane, spent, self.lane.shard.context.read.batch_size, problem)
     }
 
     fn describe(&self, window: &TumblingWindow) -> String {
