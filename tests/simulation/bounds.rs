@@ -51,6 +51,8 @@ const FAILED_SHARD_REST: u64 = 55_000;
 /// §scan-schedule
 const SLOW_SCAN: u64 = 30_000;
 const FREE_ROW_POLL: u64 = 300;
+/// §pause: a run notices a pause, and its end, within this time.
+pub const PAUSE_NOTICE: u64 = 5_000;
 /// §read-again: a run does not wait for a shard with less time than this.
 const USEFUL_TIME: u64 = 10_000;
 /// §no-crowd: an idle run exits this long after the relay's horizon.

@@ -36,6 +36,8 @@ struct Deployment<'a> {
     now: u64,
     events: BTreeMap<u64, Vec<Event>>,
     deployment: u32,
+    /// Whether no tick has started the last deployment yet.
+    is_newly_deployed: bool,
     is_producing: bool,
 }
 
@@ -57,6 +59,7 @@ impl<'a> Deployment<'a> {
             now: 0,
             events: BTreeMap::new(),
             deployment: 0,
+            is_newly_deployed: false,
             is_producing: true,
             plan,
         };
@@ -225,6 +228,9 @@ impl<'a> Deployment<'a> {
         match event {
             Event::Tick => {
                 self.schedule(self.tick_at(self.now / TICK + 1), Event::Tick);
+                if std::mem::take(&mut self.is_newly_deployed) {
+                    lock(self.world).forgive_crash();
+                }
                 self.invoke(false);
             }
             Event::RecoveryRun => self.invoke(true),
@@ -243,7 +249,7 @@ impl<'a> Deployment<'a> {
 
     fn operate(&mut self, operation: Event) {
         lock(self.world).count_operation();
-        if !matches!(operation, Event::Reshard) {
+        if matches!(operation, Event::Pause | Event::Signal) {
             lock(self.world).forgive_crash();
         }
         let has_shard_limit = self.plan.settings.max_shards.is_some();
@@ -263,6 +269,7 @@ impl<'a> Deployment<'a> {
             Event::Reshard => lock(self.world).reshard(),
             _ => {
                 self.deployment += 1;
+                self.is_newly_deployed = true;
                 lock(self.world).log("a new version is deployed".to_owned());
             }
         }

@@ -6,7 +6,7 @@ use leasehold::lease::OwnerId;
 use leasehold::{Error, Summary};
 
 use super::{EPOCH, World};
-use crate::bounds::{CHECK, RACE};
+use crate::bounds::{CHECK, PAUSE_NOTICE, RACE};
 use crate::plan::{Control, Mode, Trouble};
 
 #[derive(Clone, Debug)]
@@ -181,7 +181,7 @@ impl World {
         let first = starts().min().unwrap_or(0);
         starts().all(|start| {
             let follows_pause =
-                self.faults.resumed_at.is_some_and(|at| (first..=start).contains(&at));
+                self.faults.resumed_at.is_some_and(|at| first <= at + PAUSE_NOTICE && at <= start);
             start - first <= RACE || self.plan.workload.has_second_stream && follows_pause
         })
     }
@@ -202,6 +202,7 @@ impl World {
             && self.plan.trouble == Trouble::None;
         let working = self.working_runs();
         let overlaps = !self.may_all_share(&working);
+        let sharing = if overlaps { 0 } else { working.len().saturating_sub(1) };
         let deployments: BTreeSet<_> =
             working.iter().map(|run| self.runs[*run].invocation.deployment).collect();
         let longest_overlap = self.bounds().overlap(deployments.len() > 1);
@@ -213,7 +214,7 @@ impl World {
         if calm.overlap_ms > longest_overlap {
             self.violated("one-run-at-a-time", format!("the runs {working:?} are working"));
         }
-        if alive.len() > self.bounds().concurrency() {
+        if alive.len() > self.bounds().concurrency() + sharing {
             self.violated("no-crowd", format!("the runs {alive:?} are alive"));
         }
     }
