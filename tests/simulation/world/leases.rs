@@ -10,6 +10,7 @@ use crate::plan::{Form, OnFailure, STEP_RECORDS, Spread, Trouble};
 #[derive(Default)]
 pub(super) struct Lease {
     pub(super) may_repeat: bool,
+    run: Option<usize>,
     acquired_at: u64,
     /// When it first had two calls at once.
     lanes_began_at: Option<u64>,
@@ -45,10 +46,13 @@ impl World {
         if self.faults.are_disruptive {
             self.allow_repeats(shard);
         }
+        if self.runs[run].first_acquired_at.is_none() {
+            self.runs[run].first_acquired_at = Some(self.now);
+            self.runs[run].predecessor = self.leases[self.shards[shard].lease].run;
+        }
         self.shards[shard].lease = self.leases.len();
         self.log(format!("run {run} acquires shard {shard}, as lease {}", self.leases.len()));
-        self.leases.push(Lease { acquired_at: self.now, ..Lease::default() });
-        self.runs[run].first_acquired_at.get_or_insert(self.now);
+        self.leases.push(Lease { run: Some(run), acquired_at: self.now, ..Lease::default() });
         self.count_acquisition(shard);
     }
 

@@ -35,6 +35,8 @@ pub struct Run {
     /// Whether a handler function has timed out, which raises the time that all of the run's calls need.
     pub(super) has_longer_calls: bool,
     pub(super) first_acquired_at: Option<u64>,
+    /// The run that last held its first shard.
+    pub(super) predecessor: Option<usize>,
     /// The end of its last freeze, which is `u64::MAX` while that lasts.
     frozen_until: Option<u64>,
 }
@@ -73,6 +75,7 @@ impl World {
             was_signalled: false,
             has_longer_calls: false,
             first_acquired_at: None,
+            predecessor: None,
             frozen_until: None,
         };
         self.runs.push(run);
@@ -174,15 +177,22 @@ impl World {
         }
     }
 
-    /// *Limits*: a run shares the work with another if it acquired its first shard at the same moment, or took a stream
-    /// that was resumed while the other read a second one.
+    /// Whether *Limits* lets each of the `working` runs share the relay with the one that started first.
     fn may_all_share(&self, working: &BTreeSet<usize>) -> bool {
-        let starts = || working.iter().filter_map(|run| self.runs[*run].first_acquired_at);
-        let first = starts().min().unwrap_or(0);
-        starts().all(|start| {
-            let follows_pause =
-                self.faults.resumed_at.is_some_and(|at| first <= at + PAUSE_NOTICE && at <= start);
-            start - first <= RACE || self.plan.workload.has_second_stream && follows_pause
+        let runs = || working.iter().map(|run| &self.runs[*run]);
+        let first = runs().filter_map(|run| run.first_acquired_at).min().unwrap_or(0);
+        runs().all(|run| {
+            let start = run.first_acquired_at.unwrap_or(first);
+            let follows_pause = self.plan.workload.has_second_stream
+                && self
+                    .faults
+                    .resumed_at
+                    .is_some_and(|at| first <= at + PAUSE_NOTICE && at <= start);
+            let ended = run.predecessor.filter(|it| !working.contains(it)).map(|it| &self.runs[it]);
+            let follows_early_end = ended.is_some_and(|ended| {
+                ended.was_signalled || ended.invocation.deployment < run.invocation.deployment
+            });
+            start - first <= RACE || follows_pause || follows_early_end
         })
     }
 
