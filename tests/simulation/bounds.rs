@@ -398,12 +398,14 @@ impl Bounds<'_> {
         }
     }
 
-    /// How often a shard may be acquired within `time`: three times in the length of a run. In balanced mode, each tick
-    /// and each run's end may move it. Until they notice one of the `operations`, all runs may take it in turn.
+    /// How often a shard may be acquired within `time`: three times in the length of a run. With `MaxShards`, each run's end
+    /// may move it to another, and in balanced mode each tick too. Until they notice one of the `operations`, all runs may
+    /// take it in turn.
     pub fn acquisitions(self, time: u64, operations: u64) -> u64 {
         let settings = &self.0.settings;
         let regular = match settings.mode {
             Mode::Balanced => 2 * time / TICK,
+            _ if settings.max_shards.is_some() => 1 + (3 * time / settings.run_ms).max(time / TICK),
             _ => 3 * time / settings.run_ms,
         };
         2 + regular + operations * self.concurrency() as u64
