@@ -48,6 +48,7 @@ impl World {
         }
         if self.runs[run].first_acquired_at.is_none() {
             self.runs[run].first_acquired_at = Some(self.now);
+            self.runs[run].resumed_at = self.faults.resumed_at;
             self.runs[run].predecessor = self.leases[self.shards[shard].lease].run;
         }
         self.shards[shard].lease = self.leases.len();

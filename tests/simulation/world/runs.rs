@@ -35,6 +35,8 @@ pub struct Run {
     /// Whether a handler function has timed out, which raises the time that all of the run's calls need.
     pub(super) has_longer_calls: bool,
     pub(super) first_acquired_at: Option<u64>,
+    /// When a stream was last resumed before that.
+    pub(super) resumed_at: Option<u64>,
     /// The run that last held its first shard.
     pub(super) predecessor: Option<usize>,
     /// The end of its last freeze, which is `u64::MAX` while that lasts.
@@ -75,6 +77,7 @@ impl World {
             was_signalled: false,
             has_longer_calls: false,
             first_acquired_at: None,
+            resumed_at: None,
             predecessor: None,
             frozen_until: None,
         };
@@ -184,10 +187,7 @@ impl World {
         runs().all(|run| {
             let start = run.first_acquired_at.unwrap_or(first);
             let follows_pause = self.plan.workload.has_second_stream
-                && self
-                    .faults
-                    .resumed_at
-                    .is_some_and(|at| first <= at + PAUSE_NOTICE && at <= start);
+                && run.resumed_at.is_some_and(|at| first <= at + PAUSE_NOTICE);
             let ended = run.predecessor.filter(|it| !working.contains(it)).map(|it| &self.runs[it]);
             let follows_early_end = ended.is_some_and(|ended| {
                 ended.was_signalled || ended.invocation.deployment < run.invocation.deployment
