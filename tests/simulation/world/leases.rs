@@ -1,5 +1,7 @@
 //! Follows each lease, to decide whether *Limits* lets the next owner repeat what took effect under it (promise 5).
 
+use std::mem::replace;
+
 use leasehold::lease::Row;
 
 use super::calls::Ending;
@@ -16,6 +18,7 @@ pub(super) struct Lease {
     lanes_began_at: Option<u64>,
     /// The index after the batches that the lanes started before any of their calls had ended.
     first_batches_to: usize,
+    has_met_invalid_record: bool,
     setbacks: Setbacks,
 }
 
@@ -32,7 +35,8 @@ struct Setbacks {
     /// Records of half the maximum age.
     has_old_records: bool,
     has_invalid_records: bool,
-    /// A whole key's records have begun to be invalid, which makes its lane several times slower.
+    /// A whole key's records have begun to be invalid, or the lease has first met them. Their lane is several times slower
+    /// than any measurement has shown.
     has_invalid_key: bool,
 }
 
@@ -151,11 +155,13 @@ impl World {
         );
         let has_first_bad = self.producer.first_bad.is_some_and(|bad| items.contains(&bad));
 
-        let setbacks = &mut self.leases[self.shards[shard].lease].setbacks;
+        let Lease { has_met_invalid_record, setbacks, .. } =
+            &mut self.leases[self.shards[shard].lease];
+        let is_first_invalid = ending == Ending::Invalid && !replace(has_met_invalid_record, true);
         setbacks.has_failure |= has_failed;
         setbacks.has_old_records |= is_old;
         setbacks.has_invalid_records |= ending == Ending::Invalid;
-        setbacks.has_invalid_key |= is_of_one_key && has_first_bad;
+        setbacks.has_invalid_key |= is_of_one_key && (has_first_bad || is_first_invalid);
     }
 
     /// A function goes on with a call that was cut off. The reader prevents that at a deadline, if it knows the timeout.
