@@ -142,6 +142,12 @@ fn lanes_make_no_hopeless_catch_up_at_a_deadline() {
     assert_holds(Plan::of_deployment(107_752));
 }
 
+/// The lanes have time for three calls, and the hot one needs four.
+#[test]
+fn first_lane_to_finish_expects_the_others_last_call_to_need_time() {
+    assert_holds(Plan::of_deployment(603_089));
+}
+
 /// Each fault lasts longer than a lease, and than the time between two ticks.
 #[test]
 fn scheduled_runs_recover_from_each_fault_of_the_services() {

@@ -121,8 +121,11 @@ impl Positions {
     fn reach(&self, lane: &LanePosition, outlook: Outlook, time: &TimeLeft) -> u64 {
         let running = lane.running.map(|running| time.now - running.since);
         let mean = self.mean_of(lane);
+        // By its last call, the lane will have made the two steps that give it a need.
+        let mut steps = self.steps_of(lane);
+        steps.repeat_first();
         let calls = |mean: MeanCall, outlook| {
-            mean.calls_within(time, self.steps_of(lane), running, self.setback, outlook)
+            mean.calls_within(time, steps, running, self.setback, outlook)
         };
         let reach = if lane.has_ended {
             lane.oldest()
