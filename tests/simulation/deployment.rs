@@ -88,6 +88,8 @@ impl<'a> Deployment<'a> {
         self.play_until(|history| lock(history.world).has_drained())?;
         // The leases of the last crash must have been taken over.
         self.play_until(|history| !lock(history.world).is_excused())?;
+        // The tick that ends a pause's excuse has only just started its run.
+        self.play_for(self.bounds().take_over())?;
 
         self.events.clear();
         self.processes.runs().into_iter().for_each(|run| self.processes.signal(run));
