@@ -323,7 +323,7 @@ chaos: released ## Kill, freeze and cut off the release binary for CHAOS_SECONDS
 		$(TEST) --test chaos -- --nocapture
 
 # An earlier release, by its commit or tag.
-OLD ?= 5c3bfa17
+OLD ?= 352aa735
 OLD_BUILD := $(TARGET)/old
 OLD_RELEASED := $(OLD_BUILD)/shard-processor-$(OLD)
 
