@@ -65,11 +65,19 @@ class Docs(unittest.TestCase):
         self.assertEqual(set(ROOT.glob("docs/*.md")) - linked, {book.SUMMARY})
 
     def test_the_readme_opens_with_the_leases_real_durations(self):
-        opening = PAGES[ROOT / "README.md"].split("\n\n")[1]
+        opening = PAGES[ROOT / "README.md"].partition("\n## ")[0]
         source = (ROOT / "src/lease/mod.rs").read_text("utf-8")
         seconds = re.findall(r"const (?:LEASE_\w+|RENEWAL_INTERVAL): Duration = Duration::from_secs\((\d+)\)", source)
         self.assertEqual(len(seconds), 2)
         self.assertEqual(set(re.findall(r"(\d+) s\b", opening)), set(seconds))
+
+    def test_the_readme_opens_with_the_demo_as_it_was_measured(self):
+        opening = PAGES[ROOT / "README.md"].partition("\n## ")[0]
+        measured = PAGES[ROOT / "docs/internals/measurements.md"]
+        [command] = re.findall(r"^make demo .+", opening, re.M)
+        [accounts] = re.findall(rf"`{re.escape(command)}` adds up .+ to (\d+) accounts", measured)
+        wrong = re.findall(r"^\| (?:exactly|at-least)-once \| .+ \| (\d+) \|", measured, re.M)
+        self.assertEqual(re.findall(r"(\d+) of (\d+)", opening), [(count, accounts) for count in wrong])
 
     def test_make_targets_exist(self):
         targets = re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text("utf-8"), re.M)
