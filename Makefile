@@ -87,7 +87,7 @@ OPTIMISED := --config profile.dev.opt-level=2 --config profile.dev.package.lease
 
 # tools/run_checks.py lists the steps, each of which is a target here.
 .PHONY: test
-test: git-checkout ## All that CI runs (18 min on two cores the first time)
+test: git-checkout ## All that CI runs
 	@tools/bootstrap python
 	@.venv/bin/python tools/run_checks.py
 
