@@ -17,7 +17,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 RELEASES = ROOT / "tests/compatibility"
-GUIDE = ROOT / "docs/upgrading.md"
+GUIDE = ROOT / "CHANGELOG.md"
 # The templates from which a user's can descend. Each release's folder has them under the same paths.
 SOURCES = ("examples/rust-handler/template/template.yaml", "template.yaml")
 # tools/iac/project.py writes this line.

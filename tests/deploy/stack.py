@@ -34,7 +34,7 @@ PARAMETERS = TEMPLATE["Parameters"]
 
 
 FROZEN = ROOT / "tests/compatibility"
-# An update from the first release needs the steps of docs/upgrading-from-0.1.0.md.
+# An update from the first release needs the steps in CHANGELOG.md.
 RELEASES = sorted({path.parent.name for path in FROZEN.glob("*/template.yaml")} - {"0b73da8"})
 
 

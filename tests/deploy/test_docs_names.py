@@ -12,7 +12,7 @@ from stack import METRICS, ROOT, SETTINGS
 from test_docs import PAGES, mentions
 
 # These pages also name what earlier releases had.
-HISTORY = {"CHANGELOG.md", "upgrading.md", "upgrading-from-0.1.0.md"}
+HISTORY = {"CHANGELOG.md", "upgrading.md"}
 MANUAL = {
     page: text for page, text in PAGES.items() if page == ROOT / "README.md" or page.is_relative_to(ROOT / "docs")
 }
