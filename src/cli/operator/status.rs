@@ -1,4 +1,4 @@
-//! What `status` shows of a survey. Pure. The fields are those of `--json`, which docs/tool.md describes.
+//! What `status` shows of a survey. Pure. The fields are those of `--json`, which docs/internals/tool.md lists.
 
 use serde::{Serialize, Serializer};
 

@@ -61,7 +61,7 @@ async fn held_shard_is_shown_and_refused_until_released() {
     for field in [&status, shard].into_iter().flat_map(|object| object.as_object().unwrap().keys())
     {
         assert!(
-            include_str!("../../../docs/tool.md").contains(&format!("| `{field}` |")),
+            include_str!("../../../docs/internals/tool.md").contains(&format!("| `{field}` |")),
             "{field}"
         );
     }
