@@ -239,7 +239,7 @@ freeze: tools built rustdoc ## Record this build's API, interface and templates 
 	mkdir tests/compatibility/$(RELEASE)
 	$(API_COMPATIBILITY) >tests/compatibility/$(RELEASE)/api.txt
 	$(COMPATIBILITY) tests/compatibility/interface.py >tests/compatibility/$(RELEASE)/interface.txt
-	tar -c template.yaml examples/rust-handler/template/template.yaml | tar -x -C tests/compatibility/$(RELEASE)
+	python3 tools/frozen.py $(RELEASE)
 
 .PHONY: reference
 reference: ## Generate the tables in docs/settings.md and docs/metrics.md from the code

@@ -4,11 +4,15 @@ No offline tool evaluates Rules, so this module does. lifecycle.py compares the 
 """
 
 import re
+import sys
 from pathlib import Path
 
 import yaml
 
 ROOT = Path(__file__).resolve().parents[2]
+sys.path.append(str(ROOT / "tools"))
+from frozen import Frozen
+
 ACCOUNT, REGION = "123456789012", "us-east-1"
 STACK_UUID = "5f0b1d4e-7c0a-4c56-9d6e-2b3f8a1c9e70"
 REQUIRED = {"StreamName": "orders", "TargetFunctionName": "handle"}
@@ -33,14 +37,14 @@ TEMPLATE = yaml.load((ROOT / "template.yaml").read_text(), Loader)
 PARAMETERS = TEMPLATE["Parameters"]
 
 
-FROZEN = ROOT / "tests/compatibility"
+FROZEN = Frozen()
 # An update from the first release needs the steps in CHANGELOG.md.
-RELEASES = sorted({path.parent.name for path in FROZEN.glob("*/template.yaml")} - {"0b73da8"})
+RELEASES = sorted(set(FROZEN.releases("template.yaml")) - {"0b73da8"})
 
 
 def released(path, release):
     """A file as it was in an earlier release."""
-    return (FROZEN / release / path).read_text("utf-8")
+    return FROZEN.read(f"{release}/{path}")
 
 
 class Refused(Exception):

@@ -3,13 +3,15 @@
 import os
 import re
 import resource
+import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
 import unittest
 from pathlib import Path
 
-from stack import ROOT, released
+from stack import FROZEN, ROOT, released
 from test_project import SOURCE
 
 sys.path.append(str(ROOT / "tools"))
@@ -66,8 +68,8 @@ class Upgrade(unittest.TestCase):
             **options,
         )
 
-    def assert_becomes(self, before, after, release):
-        done = self.upgrade(before)
+    def assert_becomes(self, before, after, release, **options):
+        done = self.upgrade(before, **options)
         self.assertEqual((done.returncode, done.stderr), (0, ""))
         self.assertIn(f"leasehold {release} ", done.stdout)
         self.assertEqual(self.template.read_bytes().decode().splitlines(True), after.splitlines(True))
@@ -83,7 +85,7 @@ class Upgrade(unittest.TestCase):
         self.assertEqual(rendered((ROOT / PROJECT).read_text("utf-8"), NAME), CURRENT)
 
     def test_a_project_of_each_release_gets_the_changes_and_keeps_its_edits(self):
-        releases = {path.relative_to(ROOT).parts[2] for path in ROOT.glob(f"tests/compatibility/*/{PROJECT}")}
+        releases = set(FROZEN.releases(PROJECT))
         self.assertLessEqual({"v0.1.3", "v0.1.4"}, releases)
         for release in releases - {"v0.1.2"}:
             with self.subTest(release):
@@ -142,9 +144,28 @@ class Upgrade(unittest.TestCase):
         env = os.environ | {"PATH": str(programs)}
         self.assert_refused(generated("v0.1.3"), "needs git", env=env)
 
-        (programs / "git").write_text("#!/bin/sh\nexit 1\n")
-        (programs / "git").chmod(0o755)
-        self.assert_refused(generated("v0.1.3"), "git merge-file failed", env=env)
+        git = shlex.quote(shutil.which("git"))
+        for broken in "apply", "merge-file":
+            (programs / "git").write_text(f'#!/bin/sh\n[ "$1" = {broken} ] && exit 1\nexec {git} "$@"\n')
+            (programs / "git").chmod(0o755)
+            self.assert_refused(generated("v0.1.3"), f"git {broken} failed", env=env)
+
+    def test_it_needs_no_history_and_ignores_the_users_line_ends_and_git_settings(self):
+        checkout = self.template.parent.with_name("leasehold")
+        checkout.unlink()
+        patterns = "Cargo.toml", "template.yaml", PROJECT, "tools/*.py", "tests/compatibility/**/template.yaml*"
+        for file in (file for pattern in patterns for file in ROOT.glob(pattern)):
+            copy = checkout / file.relative_to(ROOT)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            copy.write_bytes(file.read_bytes().replace(b"\n", b"\r\n"))
+
+        settings = checkout / "gitconfig"
+        settings.write_text("[core]\nautocrlf = true\nwhitespace = indent-with-non-tab\n[apply]\nwhitespace = fix\n")
+        project_folder = self.template.parent
+        subprocess.run(["git", "init", "--quiet"], cwd=project_folder, check=True)
+        (project_folder / ".gitattributes").write_text("* working-tree-encoding=UTF-16\n")
+        env = os.environ | {"GIT_CONFIG_GLOBAL": str(settings), "TMPDIR": str(project_folder)}
+        self.assert_becomes(edited(generated("v0.1.3")), edited(CURRENT), "0.1.3", env=env)
 
     def test_a_small_stack_is_refused(self):
         self.assert_refused(generated("v0.1.2"), "From a project's small stack")
