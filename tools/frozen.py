@@ -6,8 +6,6 @@
 unified diff. upgrade_template.py uses this module, so it needs only Python 3.9 and git, and no history.
 """
 
-from __future__ import annotations
-
 import difflib
 import hashlib
 import os

@@ -1,7 +1,7 @@
 """Merges this release's changes into the template.yaml in the current folder, and keeps that file's own edits.
 
 The file may be a generated project's, or a copy of leasehold's template. Users run this without .venv, so it needs
-only the standard library and git.
+only git and the standard library of Python 3.9, which a Mac has.
 """
 
 import argparse
@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import traceback
 from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
@@ -58,7 +59,7 @@ def released_templates(name: str) -> list[Template]:
 def differing_lines(one: str, other: str) -> int:
     first = Counter(one.splitlines())
     second = Counter(other.splitlines())
-    return (first - second).total() + (second - first).total()
+    return sum((first - second).values()) + sum((second - first).values())
 
 
 def origin(text: str, known: list[Template]) -> Template:
@@ -70,7 +71,7 @@ def origin(text: str, known: list[Template]) -> Template:
 
     closest = min(known, key=lambda template: differing_lines(text, template.text))
     kept = Counter(text.splitlines()) & Counter(closest.text.splitlines())
-    if kept.total() < len(closest.text.splitlines()) / 2:
+    if sum(kept.values()) < len(closest.text.splitlines()) / 2:
         raise UpgradeError(
             "template.yaml is not leasehold's full stack. If the project is from before 0.1.3, see "
             f'"From a project\'s small stack" in {GUIDE}'
@@ -145,6 +146,10 @@ def main() -> int:
         return upgrade(Path("template.yaml"))
     except (UpgradeError, FrozenError, OSError, UnicodeDecodeError) as error:
         print(f"error: {error}", file=sys.stderr)
+        return 2
+    except Exception:
+        # Python would exit with 1, which means that the merge was made and has conflicts.
+        traceback.print_exc()
         return 2
 
 

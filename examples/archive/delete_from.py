@@ -3,6 +3,8 @@
 Pause the reader first, and reset it to the same time afterwards: see docs/archive.md.
 """
 
+from __future__ import annotations
+
 import argparse
 import re
 import sys

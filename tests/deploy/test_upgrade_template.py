@@ -28,6 +28,17 @@ CURRENT = project.stack(SOURCE, NAME)
     for step in block
     if "upgrade_template" in step.command
 ]
+# Removes what Python 3.10 added to the classes that the command uses. ruff checks its syntax and annotations.
+LIBRARY_OF_3_9 = """
+import collections, dataclasses, pathlib
+
+if hasattr(collections.Counter, "total"):
+    del collections.Counter.total
+write_text = pathlib.Path.write_text
+pathlib.Path.write_text = lambda path, data, encoding=None, errors=None: write_text(path, data, encoding, errors)
+dataclass = dataclasses.dataclass
+dataclasses.dataclass = lambda cls=None, *, frozen=False, order=False: dataclass(cls, frozen=frozen, order=order)
+"""
 
 
 def generated(release):
@@ -166,6 +177,21 @@ class Upgrade(unittest.TestCase):
         (project_folder / ".gitattributes").write_text("* working-tree-encoding=UTF-16\n")
         env = os.environ | {"GIT_CONFIG_GLOBAL": str(settings), "TMPDIR": str(project_folder)}
         self.assert_becomes(edited(generated("v0.1.3")), edited(CURRENT), "0.1.3", env=env)
+
+    def python_with(self, startup):
+        """The variables with which python3 first runs this code."""
+        folder = self.template.with_name("startup")
+        folder.mkdir()
+        (folder / "sitecustomize.py").write_text(startup)
+        return os.environ | {"PYTHONPATH": str(folder)}
+
+    def test_it_works_with_the_library_of_python_3_9(self):
+        env = self.python_with(LIBRARY_OF_3_9)
+        self.assert_becomes(edited(generated("v0.1.3")), edited(CURRENT), "0.1.3", env=env)
+
+    def test_a_crash_does_not_exit_as_a_conflict_does(self):
+        env = self.python_with("import shutil\ndel shutil.copymode\n")
+        self.assert_refused(generated("v0.1.3"), "AttributeError", env=env)
 
     def test_a_small_stack_is_refused(self):
         self.assert_refused(generated("v0.1.2"), "From a project's small stack")
