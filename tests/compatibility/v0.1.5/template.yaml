@@ -112,7 +112,7 @@ Parameters:
   ParallelizationFactor:
     Type: Number
     Default: 1
-    Description: Batches of one shard that are handled at once. Records of one partition key stay in order.
+    Description: Batches of one shard that are handled at once. Records of one partition key stay in order. With KPL aggregates, that needs Deaggregate=true.
     MinValue: 1
     MaxValue: 10
   Filter:
@@ -192,7 +192,7 @@ Parameters:
   ParkFailingKeys:
     Type: String
     Default: "false"
-    Description: Whether, once a record is given up, later records of its partition key follow it to OnFailure.
+    Description: Whether, once a record is given up, later records of its partition key follow it to OnFailure. With KPL aggregates, that needs Deaggregate=true.
     AllowedValues: ["true", "false"]
   ErrorDetail:
     Type: String
