@@ -133,7 +133,7 @@ class Upgrade(unittest.TestCase):
     def test_a_write_that_fails_halfway_leaves_the_template_whole(self):
         # With its longer line ends, only the last file that is written exceeds the limit.
         before = edited(generated("v0.1.3")).replace("\n", "\r\n")
-        limit = len(edited(CURRENT).encode()) + 100
+        limit = len(edited(CURRENT).encode()) + CURRENT.count("\n") - 100
         done = self.upgrade(before, preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (limit, limit)))
         self.assertEqual(done.returncode, 2)
         self.assertIn("File too large", done.stderr)
