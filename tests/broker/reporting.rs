@@ -82,5 +82,8 @@ async fn every_observer_receives_the_metrics() {
     let broker =
         scene.noting(Position::TrimHorizon).observe(observe("one")).observe(observe("two"));
     broker.run(scene.once()).await.unwrap();
-    assert_eq!(*observed.lock().unwrap(), [("one", Some(7)), ("two", Some(7))]);
+    // Each observer has its own thread, so either may be first.
+    let mut observed = observed.lock().unwrap().clone();
+    observed.sort_unstable();
+    assert_eq!(observed, [("one", Some(7)), ("two", Some(7))]);
 }
