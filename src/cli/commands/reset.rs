@@ -1,17 +1,18 @@
 //! `reset`: moves the position of shards, to replay or to skip.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use tokio::time::sleep;
 
 use crate::cli::args::age::{OrAge, position, stream_now};
 use crate::cli::args::parse::{NamedRecord, record, shard};
 use crate::cli::operator::moves::Unwritten;
 use crate::cli::operator::reset::{ResetPlan, ResetTo};
+use crate::cli::operator::reset_request::{ResetRequest, ResetTarget};
 use crate::cli::operator::snapshot::{Snapshot, UnknownField};
 use crate::cli::operator::survey::{Recreation, Survey};
-use crate::cli::operator::{Exit, StreamContext, ToolError, effect, reset};
+use crate::cli::operator::{Exit, StreamContext, ToolError, effect};
 use crate::cli::output::text::{plan, report, reserve_stdout, say_json, warn, with_progress};
 use crate::cli::reposition::{
     Consent, ConsumerSettings, ForwardMove, Plan, finish, owed, warnings,
@@ -27,8 +28,7 @@ const RESET_USAGE: &str = "leasehold reset [OPTIONS] [STREAM] --to <POSITION>
        leasehold reset [OPTIONS] [STREAM] --after <SEQUENCE[.SUB]>
        leasehold reset [OPTIONS] [STREAM] --restore <FILE>";
 
-const SEARCHING: &str =
-    "Looking for records that would be skipped, until a minute past the position";
+const SEARCHING: &str = "Looking for records that would be skipped";
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("position").required(true)), override_usage = RESET_USAGE)]
@@ -87,6 +87,10 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
     let snapshot = arguments.restore.as_deref().map(Snapshot::load).transpose()?;
     let (survey, ResetPlan { moves, left_finished }) =
         find_moves(context, &arguments, snapshot.as_ref()).await?;
+    // Only the search shows which shards `--rewind-only` moves, and a dry run prints its plan before it refuses.
+    if arguments.apply && !arguments.rewind_only {
+        survey.allows(&moves)?;
+    }
     let assessment = async {
         match arguments.rewind_only {
             true => effect::rewind_only(context, &survey, moves).await,
@@ -137,30 +141,6 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
     if applied.is_some() { Ok(()) } else { printed }
 }
 
-/// Where the shards are to go.
-enum Target<'a> {
-    Saved(&'a Snapshot),
-    Named(ResetTo),
-}
-
-impl Target<'_> {
-    async fn plan(
-        &self,
-        context: &StreamContext,
-        survey: &Survey,
-        shards: &[String],
-    ) -> Result<ResetPlan, ToolError> {
-        match self {
-            Self::Saved(snapshot) if shards.is_empty() => snapshot.plan(survey),
-            Self::Saved(snapshot) => snapshot.moves_of(survey, shards).map(ResetPlan::from),
-            Self::Named(to) => {
-                let search = reset::plan(context, survey, shards, to);
-                with_progress("Finding the position", search).await
-            }
-        }
-    }
-}
-
 async fn find_moves(
     context: &StreamContext,
     arguments: &ResetArguments,
@@ -175,10 +155,11 @@ async fn find_moves(
         ))?;
     }
     let target = match snapshot {
-        Some(snapshot) => Target::Saved(snapshot),
-        None => Target::Named(named_target(arguments, &survey)?),
+        Some(snapshot) => ResetTarget::Saved(snapshot),
+        None => ResetTarget::Named(named_target(arguments, &survey)?),
     };
-    let found = target.plan(context, &survey, shards).await?;
+    let request = ResetRequest { context, target, shards };
+    let found = with_progress("Finding the position", request.plan(&survey)).await?;
     if let Some(snapshot) = snapshot {
         for expired in snapshot.expired(&survey).filter(|_| shards.is_empty()) {
             warn(format!("{expired} cannot be restored: it is no longer in the stream"));
@@ -191,21 +172,14 @@ async fn find_moves(
         return Ok((survey, found));
     }
 
-    let wait = effect::late_record_wait(context, &survey, &found.moves);
-    let wait = with_progress(SEARCHING, wait).await?;
-    if wait.is_zero() {
-        return Ok((survey, found));
-    }
-    let seconds = wait.as_millis().div_ceil(1_000);
-    plan(format!("Waiting {seconds} s for records that may still arrive before the position."))?;
-    sleep(wait).await;
-    let target = match target {
-        Target::Named(to) => Target::Named(to.fixed(&survey)),
-        saved @ Target::Saved(_) => saved,
+    let announce = |wait: Duration| {
+        let seconds = wait.as_millis().div_ceil(1_000);
+        plan(format!(
+            "Waiting {seconds} s for records that may still arrive before the position: arrival times can step back \
+             by a minute."
+        ))
     };
-    let survey = read_survey(context, arguments).await?;
-    let found = target.plan(context, &survey, shards).await?;
-    Ok((survey, found))
+    with_progress(SEARCHING, request.wait_for_late_records(survey, found, announce)).await
 }
 
 async fn read_survey(

@@ -196,7 +196,7 @@ pub(crate) async fn rewind_only(
 ///
 /// # Errors
 /// As [`rewind_only`], and if a shard is held. That is refused anyway, and the operator should not have to wait for it.
-pub(crate) async fn late_record_wait(
+pub(super) async fn late_record_wait(
     context: &StreamContext,
     survey: &Survey,
     moves: &[Move],

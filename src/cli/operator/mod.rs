@@ -39,6 +39,7 @@ pub(crate) mod receipts;
 pub(crate) mod recreated;
 pub(crate) mod redrive;
 pub(crate) mod reset;
+pub(crate) mod reset_request;
 mod retry;
 mod seek;
 pub(crate) mod skip;

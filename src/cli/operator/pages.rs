@@ -22,7 +22,7 @@ const RETRY_LIMITS: RetryLimits =
 pub(super) enum Visited {
     /// The visitor has had enough, after this many pages.
     Stopped(usize),
-    /// The shard has no further records yet.
+    /// The shard has no further records, or only those that arrived during this read.
     AtTip,
     /// The shard is closed, and has no further records.
     Ended,
@@ -44,6 +44,7 @@ pub(super) async fn visit(
     let share = context.profile().quota.default_share(READ_SHARE);
     let viewer = Viewer::new(api, &context.stream, share, now, RETRY_LIMITS);
     let mut view = viewer.open(shard, start).expecting(expected);
+    let mut began_at = None;
     for pages in 1..=MAX_PAGES {
         let page = match view.next(|_, _| {}).await {
             Err(error) if matches!(error.kind(), InvalidPosition | Trimmed) => {
@@ -57,7 +58,9 @@ pub(super) async fn visit(
         if page.phase == ShardPhase::Ended {
             return Ok(Visited::Ended);
         }
-        if page.tip == Tip::Confirmed {
+        // A busy shard never shows its tip, so reading past the time of the first page counts too.
+        let began_at = *began_at.get_or_insert(page.at);
+        if page.tip == Tip::Confirmed || page.read_to.is_some_and(|to| to.covers(began_at)) {
             return Ok(Visited::AtTip);
         }
     }

@@ -27,7 +27,7 @@ pub(crate) enum ResetTo {
 
 impl ResetTo {
     /// The same target, with `latest` replaced by the time that it has in this survey.
-    pub(crate) fn fixed(self, survey: &Survey) -> Self {
+    pub(super) fn fixed(self, survey: &Survey) -> Self {
         match self {
             Self::Position(Position::Latest) => {
                 Self::Position(Position::AtTimestamp(survey.latest()))

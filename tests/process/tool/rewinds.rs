@@ -163,3 +163,21 @@ async fn rewind_only_plans_again_after_its_wait() {
     assert!(printed.contains(" s for records that may still arrive"), "{printed}");
     assert!(printed.contains("Moved 1 shard"), "{printed}");
 }
+
+#[tokio::test]
+async fn held_shard_is_refused_before_the_stream_is_read() {
+    let world = world(1).await;
+    put(&world, 1).await;
+    let lease = [
+        ("lease_owner".to_owned(), S("run".into())),
+        ("lease_expiry".to_owned(), N((now_ms() + 600_000).to_string())),
+        ("lease_counter".to_owned(), N("1".into())),
+    ];
+    world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), lease.into()).await;
+    let tool = Tool::of(&world);
+    tool.fails("reset --to latest --apply", 5, "pause --wait").await;
+    assert_eq!(world.kinesis_proxy.count("GetRecords"), 0);
+
+    let plan = tool.fails("reset --to latest", 5, "pause --wait").await;
+    assert!(plan.contains("SKIPS 1 unhandled record"), "{plan}");
+}

@@ -4,6 +4,7 @@ use super::*;
 use crate::cli::operator::effect::MoveEffect::{self, Keeps, Replays, Skips};
 use crate::cli::operator::files::NewFile;
 use crate::cli::operator::moves::Move;
+use crate::cli::operator::reset_request::{ResetRequest, ResetTarget};
 use crate::cli::operator::snapshot::Snapshot;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{effect, moves, reset};
@@ -34,15 +35,11 @@ impl Site {
 
     /// Resets all shards with `--rewind-only`, and returns those that stay.
     pub(super) async fn rewind(&self, to: ResetTo) -> Result<Vec<String>, ToolError> {
-        let mut survey = self.survey().await;
-        let mut plan = reset::plan(&self.context, &survey, &[], &to).await?;
-        let wait = effect::late_record_wait(&self.context, &survey, &plan.moves).await?;
-        if !wait.is_zero() {
-            sleep(wait).await;
-            let to = to.fixed(&survey);
-            survey = self.survey().await;
-            plan = reset::plan(&self.context, &survey, &[], &to).await?;
-        }
+        let survey = self.survey().await;
+        let target = ResetTarget::Named(to);
+        let request = ResetRequest { context: &self.context, target, shards: &[] };
+        let plan = request.plan(&survey).await?;
+        let (survey, plan) = request.wait_for_late_records(survey, plan, |_| Ok(())).await?;
         let (planned, unmoved) = effect::rewind_only(&self.context, &survey, plan.moves).await?;
         let moves: Vec<_> = planned.into_iter().map(|(planned, _)| planned).collect();
         let unwritten = Unwritten { finished: &plan.left_finished, unmoved: &unmoved };
@@ -73,7 +70,7 @@ async fn rewind_only_keeps_a_lagging_shard_in_place() {
 
 impl Site {
     /// Puts a record whose arrival time is `time`.
-    fn put_at(&self, letter: &str, time: Timestamp) -> SequenceNumber {
+    pub(super) fn put_at(&self, letter: &str, time: Timestamp) -> SequenceNumber {
         self.clock.skew(time.as_millis() - self.clock.wall().as_millis());
         let sequence = self.put(0, letter);
         self.clock.skew(0);
