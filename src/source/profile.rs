@@ -38,6 +38,7 @@ impl SourceProfile {
             call_interval: READ_INTERVAL,
             bytes_per_second: 2 * 1024 * 1024,
             page_records: 10_000,
+            full_page_bytes: None,
             is_shared: true,
         },
         least_children: 2,
@@ -55,6 +56,8 @@ impl SourceProfile {
             call_interval: READ_INTERVAL,
             bytes_per_second: 5 * 1024 * 1024,
             page_records: 1_000,
+            // A page ends before the change that would take it past 1 MB, and an item may have 400 KB.
+            full_page_bytes: Some(512 * 1024),
             is_shared: false,
         },
         least_children: 1,
@@ -105,6 +108,8 @@ pub(crate) struct ReadQuota {
     pub(crate) bytes_per_second: usize,
     /// The most records that a read may request.
     pub(crate) page_records: u32,
+    /// From this size on, a page may have ended at the service's limit. `None` if the lag of a reply shows that.
+    pub(crate) full_page_bytes: Option<usize>,
     /// Whether all readers share the quota. Otherwise the service limits the number of readers.
     #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the tool uses it"))]
     pub(crate) is_shared: bool,

@@ -455,6 +455,22 @@ async fn the_first_batch_of_an_old_backlog_is_full() {
 }
 
 #[seeded::test]
+async fn a_backlog_fills_its_batches_while_records_arrive() {
+    let scene = backlog(6_000, 4_000);
+    sleep(secs(600)).await;
+    let produce = async {
+        for _ in 0..30 {
+            more(&scene, secs(1)).await;
+        }
+    };
+    let target = Target::default();
+    let subscription = subscription(60).batch_size(1_000);
+    let broker = scene.broker().read_ahead(1 << 30).subscribe(subscription, target.clone());
+    tokio::join!(broker.run(Run::lasting(secs(40))), produce).0.unwrap();
+    assert_eq!(target.calls.lock().unwrap()[..6], [(1_000, true); 6]);
+}
+
+#[seeded::test]
 async fn batching_window_does_not_slow_a_backlog() {
     const RECORDS: usize = 100_000;
     for lanes in [1, 10] {

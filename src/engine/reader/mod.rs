@@ -29,6 +29,7 @@ use super::timing::{MEMORY_WAIT_CHECK, READ_INTERVAL};
 use crate::record::{Record, SequenceNumber};
 use crate::report::problem::Problem;
 use crate::source::bound::{PageBound, PageBytes};
+use crate::source::profile::TipEvidence;
 use crate::source::tracker::tip::ReadTo;
 use crate::source::{
     CursorFactory, Opening, Retrieved, ShardCursor, ShardPhase, SourceError, StreamFacts, Tip,
@@ -76,6 +77,9 @@ pub(super) struct Reader {
     /// The lag that the latest page reported, and whether the shard had more.
     behind_ms: Option<u64>,
     has_backlog: bool,
+    /// Whether more records from before `began_at` may follow, although no page says so. Without a reported lag, a short
+    /// or empty page in the middle of a backlog looks like the tip.
+    may_be_behind: bool,
     /// When the latest page arrived, or reading began.
     last_page_at: Instant,
     last_page_bytes: usize,
@@ -129,6 +133,7 @@ impl Reader {
             limit: 0,
             behind_ms: None,
             has_backlog: false,
+            may_be_behind: context.source.catalog.profile(&context.stream).tip != TipEvidence::Lag,
             last_page_at: Instant::now(),
             last_page_bytes: 0,
             failures: ReadFailures::new(shard.clone()),
@@ -345,13 +350,17 @@ impl Reader {
         let is_complete = self.preparer.until.is_some_and(|until| until.is_complete());
         let next_page_at = if is_complete { None } else { more };
         self.has_backlog = next_page_at.is_some();
+        // A busy shard never shows its tip, so reading past the start time counts too. A closed one is read to its end.
+        let has_caught_up = is_at_tip
+            || (phase == ShardPhase::Open && read_to.is_some_and(|to| to.covers(self.began_at)));
+        self.may_be_behind &= !(has_caught_up || is_complete);
 
         // The reservation was an estimate, and records may have been dropped since.
         let total = entries.iter().map(Entry::size).sum();
         let spare_bytes = reservation.settle(self.page_cost().of(PageBytes { total, ..size }));
         // A partly filled batch waits for more records only if the next page comes soon or, with a batching window,
         // while it holds less than `room`: it must not take the memory of a backlog's next page.
-        let room = if self.has_backlog { spare_bytes } else { usize::MAX };
+        let room = if self.has_backlog || self.may_be_behind { spare_bytes } else { usize::MAX };
         let is_on_its_way = next_page_at.is_some_and(|at| at <= Instant::now() + READ_INTERVAL);
         self.lanes.send(entries, behind_ms, is_on_its_way, room, reservation);
 
@@ -380,9 +389,6 @@ impl Reader {
             });
         }
 
-        // A busy shard never shows its tip, so reading past the start time counts too. A closed one is read to its end.
-        let has_caught_up = is_at_tip
-            || (phase == ShardPhase::Open && read_to.is_some_and(|to| to.covers(self.began_at)));
         if has_caught_up && self.shard.context.run.stop_when_caught_up {
             return Ok(Some(ReadEnd::CaughtUp));
         }

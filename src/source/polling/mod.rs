@@ -234,7 +234,9 @@ impl Poller {
             self.backoff.reset();
         }
         self.due = self.stream.pace.due(self.called, facts);
-        let has_more = (continuation.has_next() && facts.has_more()) || facts.is_truncated;
+        let is_large = self.stream.profile.quota.full_page_bytes.is_some_and(|it| payload >= it);
+        let has_more =
+            (continuation.has_next() && (facts.has_more() || is_large)) || facts.is_truncated;
         page.more = has_more.then_some(self.due);
         self.follow(continuation, facts, movement.advances);
         page

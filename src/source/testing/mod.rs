@@ -22,6 +22,7 @@ const LAGLESS: SourceProfile = SourceProfile {
         call_interval: Duration::from_millis(250),
         bytes_per_second: 1 << 20,
         page_records: 1_000,
+        full_page_bytes: None,
         is_shared: true,
     },
     least_children: 1,
