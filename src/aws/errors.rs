@@ -126,6 +126,7 @@ const CODES: &[(&str, Meaning)] = &[
     ("KMS.DisabledException", Meaning::Key),
     ("KMS.InvalidKeyUsageException", Meaning::Key),
     ("KMS.InvalidStateException", Meaning::Key),
+    ("KMS.KMSInvalidStateException", Meaning::Key),
     ("KMS.NotFoundException", Meaning::Key),
     ("KMS.OptInRequired", Meaning::Key),
     ("KMS.ThrottlingException", Meaning::Throttled),
@@ -218,6 +219,9 @@ const fn rule(code: &'static str, pattern: Pattern, meaning: Meaning) -> Message
     MessageRule { code, pattern, meaning }
 }
 
+/// How DynamoDB begins a validation error about the KMS key of a table.
+pub(crate) const KEY_ERROR_PREFIX: &str = "KMS ";
+
 /// Ambiguous codes, which the message decides.
 const MESSAGE_RULES: &[MessageRule] = &[
     // "KMS key access denied error: ...", "... is not authorized to perform: kms:Decrypt on resource ...":
@@ -226,6 +230,9 @@ const MESSAGE_RULES: &[MessageRule] = &[
     rule("AccessDeniedException", Pattern::Kms, Meaning::Key),
     rule("AuthorizationError", Pattern::Kms, Meaning::Key),
     rule("NotAuthorized", Pattern::Kms, Meaning::Key),
+    // "KMS key disabled error: ...", "KMS validation error: ...": a table's key is disabled, or is being deleted. Other
+    // messages with this code may quote a request, so only their start counts.
+    rule("ValidationException", Pattern::Prefix(KEY_ERROR_PREFIX), Meaning::Key),
     // Clock skew, or a delayed request: "Signature expired: 20260101T000000Z is now earlier than ...", "Signature not
     // yet current: ..."
     rule("AccessDenied", Pattern::Prefix("Signature "), Meaning::Credentials),
@@ -422,7 +429,19 @@ mod tests {
                 "The ciphertext refers to a key that may not be used (arn:aws:kms:eu-west-1:1:key/2).",
                 Meaning::Key,
             ),
+            (
+                "ValidationException",
+                "KMS key disabled error: com.amazonaws.services.kms.model.DisabledException: ...",
+                Meaning::Key,
+            ),
+            (
+                "ValidationException",
+                "KMS validation error: com.amazonaws.services.kms.model.NotFoundException: ...",
+                Meaning::Key,
+            ),
+            ("KMS.KMSInvalidStateException", "the key is pending deletion", Meaning::Key),
             // Names that contain "kms".
+            ("ValidationException", "Invalid UpdateExpression: near KMS", Meaning::Invalid),
             (
                 "AccessDeniedException",
                 "User: arn:aws:sts::1:assumed-role/kms/KMS-reader is not authorized to perform: \

@@ -23,6 +23,8 @@ pub(crate) use self::http::region_of;
 pub(crate) use self::http::{SendTime, was_refused};
 pub(crate) use self::http::{http_client, http_client_for_long_calls};
 pub(crate) use date::{DateSeen, DateWatch};
+#[cfg(feature = "dynamodb-lease")]
+pub(crate) use errors::KEY_ERROR_PREFIX;
 pub(crate) use errors::{CallKind, Meaning, Reaction};
 pub(crate) use failure::{CallErrorKey, SdkFailure, causes};
 #[cfg(feature = "environment")]

@@ -285,6 +285,37 @@ async fn check_probes_each_kind_of_action_and_writes_nothing() {
 }
 
 #[tokio::test]
+async fn a_disabled_key_uses_no_attempt_and_fails_check() {
+    let key = "arn:aws:kms:us-east-1:123456789012:key/1234abcd-12ab-34cd-56ef-1234567890ab";
+    let message = format!(
+        "KMS key disabled error: com.amazonaws.services.kms.model.DisabledException: {key} is disabled. (Service: \
+         AWSKMS; Status Code: 400; Error Code: DisabledException; Request ID: {}; Proxy: null)",
+        "0".repeat(36)
+    );
+    let reasons = json!([{ "Code": "ValidationError", "Message": message }, { "Code": "None" }]);
+    let cancelled = Error::new(400, "TransactionCanceledException", "cancelled");
+    for error in [Error::validation(&message), cancelled.with("CancellationReasons", reasons)] {
+        let world = payments().await;
+        world.dynamo_proxy.clear();
+        let disabled = world.dynamo_proxy.rule(Rule::on("TransactWriteItems").answer(error));
+        let (code, output) = tool(&world, &[], &["check"]).await;
+        assert!(code == Some(4) && output.contains(key), "{code:?}: {output}");
+
+        let reply = json!({ "TransactItems": [add_one("all")] });
+        let script = format!("cat >/dev/null; echo '{reply}'");
+        let run = "run --since trim_horizon --no-follow --retries 0 --on-failure discard -- sh -c";
+        let arguments = Vec::from_iter(run.split(' ').chain([script.as_str()]));
+        let enable = async {
+            disabled.hit(disabled.hits() + 3).await;
+            disabled.remove();
+        };
+        let ((code, output), ()) = tokio::join!(tool(&world, &[], &arguments), enable);
+        assert!(code == Some(0) && output.contains("3 records handled, 0 given up"), "{output}");
+        assert!(output.contains(key) && output.contains("enabled"), "{output}");
+    }
+}
+
+#[tokio::test]
 async fn a_redrive_commits_the_writes_and_splits_what_does_not_fit() {
     let (world, target) = (payments().await, counting().await);
     let failed = given_up(&world, &["a", "b", "c"]);

@@ -12,7 +12,7 @@ use super::codec::{self, KEY};
 use super::expression::Expression;
 use super::fault::Call;
 use super::{DynamoLeaseStore, SIGNING_A_WRITE};
-use crate::aws::{Meaning, SdkFailure};
+use crate::aws::{KEY_ERROR_PREFIX, Meaning, SdkFailure};
 use crate::lease::{
     Annotation, CancelReason, Cancellation, LeaseKey, StoreError, StoreErrorKind, Transacted,
     Transaction, Writes,
@@ -136,15 +136,24 @@ fn rejected(
             let remedy = format!("create {}, or correct LEASEHOLD_TRANSACTION_TABLES", tables());
             (CancelReason::Unusable, format!("names a missing table: {remedy}"))
         }
-        Meaning::Key => {
-            let remedy = format!("give the role kms:Decrypt on the keys of {}", tables());
-            (CancelReason::Unusable, format!("cannot use a table's key: {remedy}"))
-        }
+        Meaning::Key => return Ok(unusable_key(writes, &failure.to_string())),
         _ => (CancelReason::Unusable, "was refused".to_owned()),
     };
     let mut cancellation = cancellation(reason, format!("{call} {what} ({failure})"));
     cancellation.meaning = Some(failure.meaning);
     Ok(Transacted::Cancelled(cancellation))
+}
+
+/// `cause` names the key. It comes early, because a row drops the later part of a long message.
+fn unusable_key(writes: &Writes, cause: &str) -> Transacted {
+    let text = format!(
+        "a transaction cannot use a table's key ({cause}): check that it is enabled, and give the role kms:Decrypt on \
+         the keys of {}",
+        tables_of(writes)
+    );
+    let mut cancellation = cancellation(CancelReason::Unusable, text);
+    cancellation.meaning = Some(Meaning::Key);
+    Transacted::Cancelled(cancellation)
 }
 
 /// The tables of a handler's writes, for a message.
@@ -203,6 +212,11 @@ fn by_reasons(call: &Call<'_>, writes: &Writes, reasons: &[CancellationReason]) 
     let has_failed = |found: &CancellationReason| found.code() == Some("ConditionalCheckFailed");
     if reasons.iter().skip(own).any(has_failed) {
         return Transacted::Refused;
+    }
+    // No write can succeed until the key is back, whatever else is wrong with it.
+    let mut messages = reasons.iter().filter_map(CancellationReason::message);
+    if let Some(message) = messages.find(|message| message.starts_with(KEY_ERROR_PREFIX)) {
+        return unusable_key(writes, message);
     }
     let cancellations = reasons.iter().enumerate().filter_map(|(index, found)| {
         let code = found.code()?;
