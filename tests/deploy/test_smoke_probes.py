@@ -9,14 +9,14 @@ import sys
 import unittest
 from unittest.mock import Mock, patch
 
-from botocore.exceptions import ClientError
+from botocore.exceptions import ClientError, EventStreamError
 
 from stack import ROOT
 
 sys.path.append(str(ROOT / "tools"))
 from smoke import stack, target
 from smoke.cloud import Cloud, Unexpected
-from smoke.probes import PROBES, cpu
+from smoke.probes import PROBES, cpu, fan_out
 
 TWICE = "Transaction request cannot include multiple operations on one item"
 
@@ -50,6 +50,33 @@ class Probes(unittest.TestCase):
         with self.assertRaisesRegex(Unexpected, r"with the reasons \['None', 'ValidationError'\]"):
             reasons = [{"Code": "None"}, {"Code": "ValidationError"}]
             self.item_twice("TransactionCanceledException", CancellationReasons=reasons)
+
+    def one_subscription(self, conflict):
+        """The verdict if a subscription within 5 s of another is refused as a `call`, by an `event`, or not at all."""
+        slept, calls = [], []
+
+        def events(number, is_conflict):
+            while not (is_conflict and conflict == "event") and number == len(calls):
+                yield {"SubscribeToShardEvent": {"Records": []}}
+            raise EventStreamError({"Error": {"Code": "ResourceInUseException"}}, "SubscribeToShard")
+
+        def subscribe(**_):
+            since = sum(slept) - calls[-1] if calls else 60
+            calls.append(sum(slept))
+            if since < 1 or (since < 5 and conflict == "call"):
+                code = "LimitExceededException" if since < 1 else "ResourceInUseException"
+                raise ClientError({"Error": {"Code": code}}, "SubscribeToShard")
+            return {"EventStream": events(len(calls), since < 5)}
+
+        test = scenario(Mock(subscribe_to_shard=subscribe))
+        test.outputs["LEASEHOLD_CONSUMER"] = "consumer"
+        with patch.object(fan_out, "children", return_value=["a", "b"]), patch("time.sleep", slept.append):
+            return PROBES["one-subscription"](test)
+
+    def test_a_second_subscription_may_be_refused_as_a_call_or_by_an_event(self):
+        self.assertIn("call", self.one_subscription("call"))
+        self.assertIn("event", self.one_subscription("event"))
+        self.assertRaises(Unexpected, self.one_subscription, None)
 
     def cpu_quota(self, share, longest_stop):
         test = scenario(Mock(get_function_configuration=Mock(return_value={"MemorySize": 128})))

@@ -132,6 +132,7 @@ struct Subscriber {
     polled_until: Instant,
     /// The name and start time of the call that has not produced a page yet.
     unanswered: Option<(&'static str, Instant)>,
+    /// When the first refusal since the last event came. Kinesis may also accept a call, and refuse it by its first event.
     refused_since: Option<Instant>,
     /// When the first transient failure since the last pushed page occurred.
     failing_since: Option<Instant>,
@@ -183,6 +184,7 @@ impl Subscriber {
         let Some(live) = &mut self.live else { return self.subscribe().await.map(|()| None) };
         live.wait_for_event(&mut *self.buffer).await?;
         self.unanswered = None;
+        self.refused_since = None;
         // Before the wait for room: an idle event says nothing about the time after it arrived.
         let at = self.poller.tracker.now(None);
         let bound = match bound {
@@ -241,7 +243,6 @@ impl Subscriber {
         let call = format!("SubscribeToShard on shard {} of stream {name}", self.shard);
         self.live = Some(LiveSubscription::new(events, call));
         self.due = Instant::now() + EXCLUSIVE;
-        self.refused_since = None;
         Ok(())
     }
 
@@ -329,7 +330,11 @@ impl Subscriber {
         let recently = Instant::now().checked_sub(EXCLUSIVE);
         let consumer = self.stream.registration.active_arn(&self.stream_arn, recently).await?;
         let since = *self.refused_since.get_or_insert_with(Instant::now);
-        if consumer.is_some() && since.elapsed() >= LASTING_REFUSAL { Err(error) } else { Ok(()) }
+        if consumer.is_none() || since.elapsed() < LASTING_REFUSAL {
+            return Ok(());
+        }
+        let text = format!("{error}; give each application its own consumer (LEASEHOLD_CONSUMER)");
+        Err(SourceError::new(error.kind(), text))
     }
 
     fn poll_for_lack_of_memory(&mut self) {

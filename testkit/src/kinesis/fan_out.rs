@@ -56,6 +56,9 @@ pub struct Behaviour {
     pub event_records: usize,
     /// Whether a subscription that is taken over ends with an error, or simply ends. AWS documents both.
     pub reports_takeover: bool,
+    /// Whether a call for a shard that has a subscription gets status 200, and both then end with an error. AWS does not
+    /// document that, but one source has recorded it.
+    pub conflict_ends_both: bool,
 }
 
 impl Default for Behaviour {
@@ -66,6 +69,7 @@ impl Default for Behaviour {
             tick: Duration::from_millis(50),
             event_records: 1_000,
             reports_takeover: true,
+            conflict_ends_both: false,
         }
     }
 }
@@ -223,7 +227,9 @@ impl FanOut {
     ) -> Result<CancellationToken, Value> {
         let (mut state, at) = (self.state(), Instant::now());
         let key = (consumer.to_owned(), shard.to_owned());
-        let is_accepted = state.latest.get(&key).is_none_or(|(began, _)| at - *began >= EXCLUSIVE);
+        let ends_both = state.behaviour.conflict_ends_both;
+        let is_accepted =
+            ends_both || state.latest.get(&key).is_none_or(|(began, _)| at - *began >= EXCLUSIVE);
         let (shard, position) = (shard.to_owned(), asked.clone());
         state.calls.push(SubscribeCall { at, shard: shard.clone(), position, is_accepted });
         if !is_accepted {
@@ -233,7 +239,11 @@ impl FanOut {
         if let Some((_, previous)) = state.latest.insert(key, (at, token.clone())) {
             previous.cancel();
         }
-        *state.open.entry(shard).or_default() += 1;
+        let open = state.open.entry(shard).or_default();
+        if ends_both && *open > 0 {
+            token.cancel();
+        }
+        *open += 1;
         Ok(token)
     }
 }

@@ -1,7 +1,7 @@
 //! Renewals, take-overs and faults of a subscription.
 
 use leasehold::Error;
-use leasehold_testkit::kinesis::fan_out::EventFault;
+use leasehold_testkit::kinesis::fan_out::{EventFault, Events};
 use serde_json::json;
 
 use super::*;
@@ -66,12 +66,17 @@ async fn next_owner_waits_five_seconds_without_a_warning() {
 
 /// Subscribes as a stale owner would. Returns whether Kinesis accepts the call.
 async fn take_over(scene: &Pushed) -> bool {
+    subscribe(scene).await.is_some()
+}
+
+/// Another client's subscription, which lasts until it is dropped.
+async fn subscribe(scene: &Pushed) -> Option<Events> {
     let input = json!({
         "ConsumerARN": scene.service.register(1, "ACTIVE"),
         "ShardId": scene.shard(0),
         "StartingPosition": {"Type": "TRIM_HORIZON"},
     });
-    scene.service.fan_out.subscribe(scene.service.backend(), &input).await.is_ok()
+    scene.service.fan_out.subscribe(scene.service.backend(), &input).await.ok()
 }
 
 #[seeded::test]
@@ -113,6 +118,35 @@ async fn run_fails_if_it_can_never_subscribe() {
     };
     let Err(Error::Failed { failures, .. }) = result else { panic!("{result:?}") };
     assert!(messages(&failures).contains("ResourceInUseException"), "{failures:?}");
+}
+
+#[seeded::test]
+async fn conflict_that_is_reported_as_an_event_fails_the_run_only_if_it_lasts() {
+    for (seconds, handled) in [(7, 30), (60, 0)] {
+        let scene = Pushed::new(1);
+        scene.service.fan_out.behave(|it| it.conflict_ends_both = true);
+        let mut _held = subscribe(&scene).await;
+        let rival = async {
+            for _ in 0..2 * seconds {
+                sleep(Duration::from_millis(500)).await;
+                if !scene.service.fan_out.is_subscribed(&scene.shard(0)) {
+                    _held = subscribe(&scene).await;
+                }
+            }
+            _held = None;
+        };
+        let broker = scene.noting(subscription());
+        let (result, ..) =
+            tokio::join!(broker.run(Run::lasting(secs(40))), rival, scene.produce(0..30));
+        assert_eq!(scene.notes.all(), texts(0..handled));
+        if handled > 0 {
+            result.unwrap();
+            continue;
+        }
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains("ResourceInUseException"), "{error}");
+        assert!(error.contains("LEASEHOLD_CONSUMER"), "{error}");
+    }
 }
 
 #[seeded::test]

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from botocore.exceptions import EventStreamError
+from botocore.exceptions import ClientError, EventStreamError
 
 from ..cloud import error_code, expect
 from ..scenario import Scenario
@@ -17,6 +17,8 @@ Event = dict[str, Any]
 
 # Kinesis refuses a second subscription to a shard for 5 s.
 COOLDOWN_SECONDS = 6
+# It throttles a second call for a shard within a second.
+CALL_INTERVAL_SECONDS = 1.2
 MAX_EVENTS = 20
 # How long a continuation number is kept as a shard's bookmark.
 CONTINUATION_SECONDS = 240
@@ -46,13 +48,27 @@ def idle_events(test: Scenario) -> str:
     return f"at most {longest:.1f} s apart"
 
 
-def one_subscription(test: Scenario) -> None:
+def refusal(test: Scenario, shard: str) -> tuple[str | None, str]:
+    """The code with which a subscription is refused, if it is, and the form of that refusal."""
+    try:
+        with contextlib.closing(subscribe(test, shard)) as stream:
+            list(itertools.islice(stream, 3))
+    except ClientError as error:
+        form = "by an event, after status 200" if isinstance(error, EventStreamError) else "as a call"
+        return error.response["Error"]["Code"], form
+    return None, ""
+
+
+def one_subscription(test: Scenario) -> str:
     shard = children(test)[1]
     with subscription(test, shard) as first:
-        equal(error_code(subscribe, test=test, shard=shard), "ResourceInUseException")
+        time.sleep(CALL_INTERVAL_SECONDS)
+        code, form = refusal(test, shard)
+        equal(code, "ResourceInUseException")
         with subscription(test, shard) as second, contextlib.suppress(EventStreamError):
             expect(next(second, None), "the later subscription got no event")
             expect(len(list(first)) < MAX_EVENTS, "the earlier subscription went on")
+    return f"refused {form}"
 
 
 def continuation(test: Scenario) -> None:
