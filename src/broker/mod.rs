@@ -103,6 +103,16 @@ impl Broker {
         }
     }
 
+    #[cfg(feature = "cli")]
+    pub(crate) fn store(&self) -> &dyn LeaseStore {
+        &*self.store
+    }
+
+    #[cfg(feature = "cli")]
+    pub(crate) fn subscriptions(&self) -> impl Iterator<Item = &Subscription> {
+        self.subscriptions.iter().map(|(subscription, _)| subscription)
+    }
+
     /// Sets the broker's clock.
     pub fn clock(mut self, clock: SharedClock) -> Self {
         self.clock = clock;

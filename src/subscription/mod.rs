@@ -74,6 +74,8 @@ const EMPTY_WINDOW: &str = "it must lie after LEASEHOLD_START_AT (Subscription::
 pub(crate) struct ReadSettings {
     pub(crate) namespace: Option<String>,
     pub(crate) start_at: Position,
+    /// Whether `start_at` was given to the tool as an age, and so is later each time that the command is repeated.
+    pub(crate) starts_at_age: bool,
     /// The exclusive end of a bounded read, by arrival time.
     pub(crate) until: Option<Timestamp>,
     pub(crate) on_gap: OnGap,
@@ -99,6 +101,7 @@ impl Default for ReadSettings {
         Self {
             namespace: None,
             start_at: Position::Latest,
+            starts_at_age: false,
             until: None,
             on_gap: OnGap::Continue,
             batch_size: 100,

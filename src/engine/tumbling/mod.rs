@@ -5,5 +5,5 @@
 //! states that are too large for the shard's row. The calls themselves are made in `processor/tumbling.rs`.
 
 pub(super) mod keeper;
-pub(super) mod schedule;
+pub(crate) mod schedule;
 pub(super) mod storage;

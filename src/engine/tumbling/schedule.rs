@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 const STATE_LIMIT: usize = 1024 * 1024;
 
 /// How long after its end a window stays open for late records, unless a record of a later window is handled.
-const GRACE: Duration = ARRIVAL_SKEW;
+pub(crate) const GRACE: Duration = ARRIVAL_SKEW;
 
 /// A window that has had a call, but not yet its final one.
 #[derive(Clone, Debug, PartialEq, Eq)]

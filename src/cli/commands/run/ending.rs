@@ -1,5 +1,6 @@
 //! The last line of a run, and its exit code.
 
+use super::windows::OpenWindows;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::hint::Hint;
 use crate::cli::output::text::{count, progress, short_shard};
@@ -19,6 +20,7 @@ pub(super) struct Tally {
     given_up: u64,
     /// The shards that other readers held throughout the last run.
     left: u64,
+    pub(super) open_windows: Option<OpenWindows>,
 }
 
 /// Why the command ends.
@@ -90,10 +92,15 @@ impl Tally {
                 "the run ended"
             }
         };
-        match self.left {
-            0 => why.to_owned(),
-            left => format!("{why}, except for {} of other readers", count(left as usize, "shard")),
+        let mut text = why.to_owned();
+        if self.left > 0 {
+            text +=
+                &format!(", except for {} of other readers", count(self.left as usize, "shard"));
         }
+        if let Some(windows) = &self.open_windows {
+            text += &format!("; {windows}");
+        }
+        text
     }
 }
 

@@ -7,6 +7,7 @@ mod ending;
 mod failures;
 mod logs;
 mod settings;
+mod windows;
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use self::ending::{Ending, Tally, tool_error};
 use self::failures::FailureTarget;
 use self::logs::LogSettings;
 use self::settings::{Overrides, Settings};
+use self::windows::OpenWindows;
 use crate::broker::Broker;
 use crate::cli::args::age::{OrAge, stream_now};
 use crate::cli::args::global::GlobalArguments;
@@ -205,6 +207,7 @@ async fn consume(
         })?;
         tally.add(&summary);
         if summary.reason != Reason::Paused {
+            tally.open_windows = OpenWindows::after(broker, &summary).await;
             return Ok(summary.reason);
         }
         if !was_paused || summary.records > 0 {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::args::RunArguments;
 use super::failures::{FailureTarget, default_path};
+use crate::cli::args::age::OrAge;
 use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::{Exit, ToolError};
 use crate::config::{Config, FunctionConfig};
@@ -141,6 +142,10 @@ impl Settings {
             defaults.map(variable).into_iter().chain(kept.clone()).chain(given),
         )
         .map_err(|error| ToolError::new(Exit::Usage, error.to_string()))?;
+
+        for subscription in &mut function.config.subscriptions {
+            subscription.read.starts_at_age = matches!(options.start_at, Some(OrAge::Age(_)));
+        }
 
         let shares_rows = has_function && has_same_rows(&function.config, variables);
         if has_function && !shares_rows && options.read_share.is_none() {

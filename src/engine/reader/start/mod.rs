@@ -20,6 +20,8 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StartTerms {
     pub(crate) start_at: Position,
+    /// Whether `start_at` was given as an age.
+    pub(crate) starts_at_age: bool,
     /// Records that arrived at or after this time are excluded.
     pub(crate) until: Option<Timestamp>,
     /// Whether aggregates are unpacked, in which case a shard may resume inside one.
@@ -205,7 +207,15 @@ fn stored_or_initial(row: &Row, inherited: Inherited, terms: &StartTerms) -> Sta
         Inherited::Since(time) if is_ahead(time, terms.now) => Inherited::Nothing,
         inherited => inherited,
     };
-    match (inherited, terms.start_at) {
+    // A repeated command counts its age from a later time. That must not skip the records which it has yet to handle.
+    let start_at = match (terms.start_at, row.since) {
+        (Position::AtTimestamp(time), Some(stored)) if terms.starts_at_age && stored < time => {
+            let is_horizon = stored == Timestamp::default();
+            if is_horizon { Position::TrimHorizon } else { Position::AtTimestamp(stored) }
+        }
+        (start_at, _) => start_at,
+    };
+    match (inherited, start_at) {
         (Inherited::Beginning, _) => StartPosition::at_horizon(Origin::Parent),
         (Inherited::Since(time), _) => StartPosition::at_time(time, Origin::Parent),
         (Inherited::Nothing, Position::TrimHorizon) => StartPosition::at_horizon(Origin::StartAt),

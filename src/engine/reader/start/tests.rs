@@ -8,6 +8,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 fn terms(start_at: Position) -> StartTerms {
     StartTerms {
         start_at,
+        starts_at_age: false,
         until: None,
         deaggregate: true,
         opened_at: OPENED,
