@@ -21,16 +21,22 @@ const loaded = await import(pathToFileURL(file));
 const handler = loaded[name] ?? loaded.default?.[name];
 if (typeof handler !== "function") throw new Error(`${file} exports no function ${name}`);
 
-// A handler with three parameters may report through the callback, and so may a wrapper, which declares none.
-// As on Lambda, it is done when nothing is left to wait for.
+// As on Lambda, a handler that returns no promise is done when nothing is left to wait for, such as a timer or a request.
 function invoke(event, context) {
-  if (handler.length === 1 || handler.length === 2) return handler(event, context);
   let finish;
   return new Promise((resolve, reject) => {
-    process.once("beforeExit", (finish = () => resolve(null)));
-    const result = handler(event, context, (error, value) => (error == null ? resolve(value) : reject(error)));
+    let reply = null;
+    process.once("beforeExit", (finish = () => resolve(reply)));
+    const done = (error, value) => (error == null ? resolve(value) : reject(error));
+    const fail = (error) => reject(error ?? "handled");
+    Object.assign(context, { callbackWaitsForEmptyEventLoop: true, done, succeed: resolve, fail });
+    const callback = (error, value) => {
+      if (error == null && context.callbackWaitsForEmptyEventLoop) reply = value;
+      else done(error, value);
+    };
+    const result = handler(event, context, callback);
     if (result?.then) result.then(resolve, reject);
-    else if (handler.length === 0 && result?.constructor === Object) resolve(result);
+    else if (handler.length < 3 && result?.constructor === Object) reply = result;
   }).finally(() => process.off("beforeExit", finish));
 }
 
@@ -41,6 +47,10 @@ for (;;) {
     awsRequestId: next.headers["lambda-runtime-aws-request-id"],
     invokedFunctionArn: next.headers["lambda-runtime-invoked-function-arn"],
     functionName: process.env.AWS_LAMBDA_FUNCTION_NAME,
+    functionVersion: process.env.AWS_LAMBDA_FUNCTION_VERSION,
+    memoryLimitInMB: process.env.AWS_LAMBDA_FUNCTION_MEMORY_SIZE,
+    logGroupName: process.env.AWS_LAMBDA_LOG_GROUP_NAME,
+    logStreamName: process.env.AWS_LAMBDA_LOG_STREAM_NAME,
     getRemainingTimeInMillis: () => next.headers["lambda-runtime-deadline-ms"] - Date.now(),
   };
   process.env._X_AMZN_TRACE_ID = next.headers["lambda-runtime-trace-id"];
@@ -50,8 +60,8 @@ for (;;) {
   } catch (error) {
     console.error(error);
     // As on Lambda, only an Error's name counts.
-    const errorType = typeof error?.stack === "string" ? error.name : typeof error;
-    [outcome, reply] = ["error", JSON.stringify({ errorType, errorMessage: error?.message ?? String(error) })];
+    const [errorType, trace] = typeof error?.stack === "string" ? [error.name, error.stack.split("\n")] : [typeof error, []];
+    [outcome, reply] = ["error", JSON.stringify({ errorType, errorMessage: error?.message ?? String(error), trace })];
   }
   await text(await call("POST", `${context.awsRequestId}/${outcome}`, reply));
 }

@@ -8,6 +8,8 @@ import os
 import sys
 import time
 import traceback
+import uuid
+from decimal import Decimal
 from types import SimpleNamespace
 
 if not os.environ.get("AWS_LAMBDA_RUNTIME_API"):
@@ -15,7 +17,7 @@ if not os.environ.get("AWS_LAMBDA_RUNTIME_API"):
 api = http.client.HTTPConnection(os.environ["AWS_LAMBDA_RUNTIME_API"])
 
 
-def call(path: str, body: str | None = None) -> tuple[http.client.HTTPMessage, bytes]:
+def call(path: str, body: bytes | None = None) -> tuple[http.client.HTTPMessage, bytes]:
     sys.stdout.flush()
     api.request("GET" if body is None else "POST", f"/2018-06-01/runtime/invocation/{path}", body)
     response = api.getresponse()
@@ -30,8 +32,31 @@ def context_of(headers: http.client.HTTPMessage) -> SimpleNamespace:
         function_name=os.environ["AWS_LAMBDA_FUNCTION_NAME"],
         function_version=os.environ["AWS_LAMBDA_FUNCTION_VERSION"],
         memory_limit_in_mb=os.environ["AWS_LAMBDA_FUNCTION_MEMORY_SIZE"],
-        get_remaining_time_in_millis=lambda: deadline - int(time.time() * 1000),
+        log_group_name=os.environ["AWS_LAMBDA_LOG_GROUP_NAME"],
+        log_stream_name=os.environ["AWS_LAMBDA_LOG_STREAM_NAME"],
+        identity=SimpleNamespace(cognito_identity_id=None, cognito_identity_pool_id=None),
+        client_context=None,
+        tenant_id=None,
+        get_remaining_time_in_millis=lambda: max(0, deadline - int(time.time() * 1000)),
+        log=lambda message: sys.stdout.write(str(message)),
     )
+
+
+def encode(reply: object) -> bytes:
+    """As on Lambda, bytes are text, and a Decimal is a number with all its digits."""
+    if isinstance(reply, bytes):
+        return reply
+    # `json` cannot write a number as it is given. So it writes a marked string, whose quotes are then removed.
+    mark = uuid.uuid4().hex
+
+    def convert(value: object) -> str:
+        if isinstance(value, Decimal):
+            return f"{mark}{value}{mark}"
+        if isinstance(value, bytes):
+            return value.decode()
+        raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
+
+    return json.dumps(reply, default=convert).replace(f'"{mark}', "").replace(f'{mark}"', "").encode()
 
 
 # As on Lambda, the root logger has a handler, so that a function only needs to set the level.
@@ -48,8 +73,9 @@ while True:
     context = context_of(headers)
     os.environ["_X_AMZN_TRACE_ID"] = headers.get("Lambda-Runtime-Trace-Id", "")
     try:
-        outcome, reply = "response", json.dumps(handler(json.loads(event), context))
+        outcome, reply = "response", encode(handler(json.loads(event), context))
     except Exception as error:
         traceback.print_exc()
-        outcome, reply = "error", json.dumps({"errorType": type(error).__name__, "errorMessage": str(error)})
+        document = {"errorType": type(error).__name__, "errorMessage": str(error), "requestId": context.aws_request_id}
+        outcome, reply = "error", encode(document)
     call(f"{context.aws_request_id}/{outcome}", reply)

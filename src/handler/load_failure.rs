@@ -10,7 +10,7 @@ use crate::util::json::{self, Text};
 ///
 /// A record can cause `ModuleNotFoundError` through a late import, and `Runtime.ExitError` or `Extension.Crash` through
 /// a crash.
-const TYPES: [&str; 13] = [
+const TYPES: [&str; 12] = [
     // Python and Node.
     "Runtime.ImportModuleError",
     "Runtime.UserCodeSyntaxError",
@@ -19,8 +19,6 @@ const TYPES: [&str; 13] = [
     "Runtime.BuiltInModuleConflict",
     "Runtime.MalformedStreamingHandler",
     "Runtime.CallbackHandlerDeprecated",
-    // .NET's loader.
-    "LambdaValidationException",
     // Lambda itself.
     "Runtime.InvalidEntrypoint",
     "Runtime.InvalidWorkingDir",
@@ -52,6 +50,7 @@ pub(super) fn is_load_failure(error_type: Option<&str>, document: &[u8]) -> bool
         || is_from_python(document)
         || is_from_node(document)
         || is_from_java(error_type, document)
+        || is_from_dotnet(error_type, document)
 }
 
 /// Python's runtime gives each error a `requestId`, which is empty until an event has arrived.
@@ -76,6 +75,14 @@ fn is_from_java(error_type: &str, document: &[u8]) -> bool {
         }
         _ => false,
     }
+}
+
+/// A handler in another language may give its own error the name that .NET's loader uses. Python's documents have a
+/// `requestId`, and Node's a `trace`.
+fn is_from_dotnet(error_type: &str, document: &[u8]) -> bool {
+    error_type == "LambdaValidationException"
+        && member(document, "requestId").is_none()
+        && member(document, "trace").is_none()
 }
 
 fn member<'a>(document: &'a [u8], name: &str) -> Option<&'a [u8]> {

@@ -17,8 +17,9 @@ use crate::esm::{EventSource, base64_len};
 use crate::record::Record;
 use crate::source::is_table_stream;
 use crate::time::Timestamp;
+use crate::util::truncate::cut;
 
-/// How much of the last error's text is written, in characters.
+/// How much of the last error's text is written, in bytes.
 const ERROR_SHOWN: usize = 1_000;
 
 /// Size limits for a failure document, in bytes of UTF-8.
@@ -173,7 +174,7 @@ impl Documents<'_> {
             }),
             leasehold: Extension {
                 namespace: batch.namespace.as_deref(),
-                error: batch.error.as_deref().map(excerpt),
+                error: batch.error.as_deref().map(|error| cut(error, ERROR_SHOWN)),
                 start_sub_sequence_number: sub_sequence(first),
                 end_sub_sequence_number: sub_sequence(last),
                 payload_omitted: payload.is_none(),
@@ -289,7 +290,7 @@ struct Extension<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     namespace: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<&'a str>,
+    error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     start_sub_sequence_number: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -298,11 +299,6 @@ struct Extension<'a> {
     payload_omitted: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     receipt: Option<&'a str>,
-}
-
-/// The beginning of a text.
-fn excerpt(text: &str) -> &str {
-    text.char_indices().nth(ERROR_SHOWN).map_or(text, |(at, _)| &text[..at])
 }
 
 /// A time as the ESM writes it: always with three digits for the milliseconds.

@@ -169,11 +169,13 @@ fn the_version_is_the_one_that_ran_or_that_the_arn_names() {
 }
 
 #[test]
-fn a_long_error_is_cut() {
+fn a_long_error_keeps_its_start_and_its_end() {
     let mut batch = failed([record(1, "")]);
-    batch.error = Some("ä".repeat(50_000).into());
+    batch.error = Some(format!("first {} last", "ä".repeat(50_000)).into());
     let document = document(&batch);
-    assert_eq!(document["leasehold"]["error"].as_str().unwrap().chars().count(), ERROR_SHOWN);
+    let error = document["leasehold"]["error"].as_str().unwrap();
+    assert!(error.starts_with("first ") && error.ends_with(" last"), "{error}");
+    assert!(error.len() <= ERROR_SHOWN, "{}", error.len());
 }
 
 #[test]

@@ -11,8 +11,10 @@ use crate::handler::load_failure::is_load_failure;
 use crate::handler::{FailureKind, HandlerError, WITHHELD, WritesFault};
 use crate::util::json;
 
-/// The most characters of a function's error that are shown.
-const SHOWN: usize = 300;
+/// The characters that are shown of a long error's start and of its end. A wrapper such as Powertools' batch processor
+/// puts the cause last. Together with the error's type they fit in a lease row.
+const SHOWN_FIRST: usize = 200;
+const SHOWN_LAST: usize = 250;
 
 /// How messages identify the function.
 #[derive(Clone, Copy, Debug)]
@@ -154,12 +156,12 @@ fn whole_error_type(payload: &[u8]) -> Option<Cow<'_, str>> {
     Some(json::text(written)?.text()?.decoded())
 }
 
-/// The start of one string in an error document. Other members are skipped without being parsed, because they may have
+/// An excerpt of one string in an error document. Other members are skipped without being parsed, because they may have
 /// megabytes.
 fn error_field(payload: &[u8], key: &str) -> Option<String> {
     let written = json::member(payload, key).ok()??;
     match json::text(written)?.text() {
-        Some(text) => Some(excerpt_of(text.chars())),
+        Some(text) => Some(excerpt_of(|| text.chars())),
         // A truncated message may end with half a surrogate pair, so it is shown with its escapes.
         None => Some(excerpt(String::from_utf8_lossy(written).trim_matches('"'))),
     }
@@ -179,18 +181,22 @@ pub(super) fn unfit(function: &str, unfit: &Unfit) -> HandlerError {
     error.payload_free()
 }
 
-/// The start of `text`, on one line.
+/// The start and the end of `text`, on one line.
 fn excerpt(text: &str) -> String {
-    excerpt_of(text.chars())
+    excerpt_of(|| text.chars())
 }
 
-fn excerpt_of(mut text: impl Iterator<Item = char>) -> String {
-    let plain = |c: char| if c.is_control() { ' ' } else { c };
-    let mut shown: String = text.by_ref().take(SHOWN).map(plain).collect();
-    if text.next().is_some() {
-        shown.push('…');
+/// The text may have megabytes, so it is read twice instead of being copied. The excerpt does not give its length, so
+/// that errors which differ only in their middle are grouped.
+fn excerpt_of<I: Iterator<Item = char>>(chars: impl Fn() -> I) -> String {
+    let omitted = chars().count().saturating_sub(SHOWN_FIRST + SHOWN_LAST);
+    let mut plain = chars().map(|c| if c.is_control() { ' ' } else { c });
+    let mut shown: String = plain.by_ref().take(SHOWN_FIRST).collect();
+    if omitted > 0 {
+        shown.push_str(" … ");
     }
-    shown
+    shown.extend(plain.skip(omitted));
+    shown.trim_end().to_owned()
 }
 
 #[cfg(test)]
@@ -337,6 +343,8 @@ mod tests {
         for document in [
             json!({ "errorType": "KeyError", "errorMessage": "'quantity'", "requestId": "1-2" }),
             json!({ "errorType": "KeyError", "requestId": null }),
+            json!({ "errorType": "LambdaValidationException", "requestId": "1-2" }),
+            json!({ "errorType": "LambdaValidationException", "trace": [] }),
             json!({ "errorType": "KeyError", "cause": { "requestId": "" } }),
             json!({ "errorType": "Error", "trace": [quoted] }),
             json!({ "errorType": "Error", "trace": [file] }),
@@ -436,10 +444,15 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_cut() {
-        let payload = format!(r#"{{"errorMessage":"{}"}}"#, "ä".repeat(5_000));
-        let text = failed("orders", "Unhandled", None, payload.as_bytes()).text().to_owned();
-        assert!(text.chars().count() < 350 && text.ends_with('…'), "{text}");
+    fn a_long_message_keeps_its_start_and_its_end() {
+        for length in [400, 440, 460, 5_000] {
+            let message = format!("first\n{}\nKeyError: 'a'\n", "ä".repeat(length));
+            let error = failed_with(&json!({ "errorMessage": message }));
+            let text = error.root_error();
+            assert!(text.starts_with("first ä") && text.ends_with("ä KeyError: 'a'"), "{text}");
+            assert!(text.chars().count() < 460, "{text}");
+            assert_eq!(text.contains('…'), length > 400, "{text}");
+        }
     }
 
     #[test]

@@ -3,12 +3,14 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests may panic, as tests may")]
 
 mod bad_record;
+mod bootstrap;
 mod edit;
 mod first_bug;
 mod handlers;
 mod options;
 mod outage;
 mod recipes;
+mod repeating;
 mod runtime;
 mod serve;
 mod terminal;
