@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Filter;
 use super::changes::{IS_ON, top_fields};
-use super::leaf::Number;
+use super::leaf::{Leaf, Number};
 use super::pattern::{Child, Node, Rule, matches_one};
 
 /// The members of `dynamodb` that hold an item's attributes, and the others.
@@ -19,16 +19,20 @@ const TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "SS", "NS", "BS", "M",
 
 /// Describes the rules that match no change, or every one.
 pub(super) fn warnings(patterns: &[Node]) -> Vec<String> {
-    let is_unknown_event = |(name, child): &(String, Child)| {
-        let matches = |rules| {
-            ["INSERT", "MODIFY", "REMOVE"].iter().any(|&kind| matches_one(rules, kind.into()))
-        };
-        name == "eventName" && matches!(child, Child::Rules(rules) if !matches(rules))
-    };
     let all = [
         (
-            top_fields(patterns).any(is_unknown_event),
+            patterns.iter().any(|pattern| events(pattern).is_empty()),
             "a filter pattern on eventName can never match, because a change is an INSERT, a MODIFY or a REMOVE",
+        ),
+        (
+            patterns.iter().any(|pattern| needs_image_of(pattern, "REMOVE", "NewImage")),
+            "a filter pattern on dynamodb.NewImage can never match a REMOVE, which has no new image: filter on \
+             OldImage or Keys",
+        ),
+        (
+            patterns.iter().any(|pattern| needs_image_of(pattern, "INSERT", "OldImage")),
+            "a filter pattern on dynamodb.OldImage can never match an INSERT, which has no old image: filter on \
+             NewImage or Keys",
         ),
         (
             patterns.iter().any(compares_attribute_with_number),
@@ -42,11 +46,33 @@ pub(super) fn warnings(patterns: &[Node]) -> Vec<String> {
              {\"userIdentity\":{\"type\":[{\"exists\":false}]}}",
         ),
     ];
+    // The alternatives of a pattern repeat the fields that they share.
+    let mut of_conditions = conditions(patterns);
+    let of_values: BTreeSet<_> = of_conditions.iter().filter_map(Condition::type_warning).collect();
+    of_conditions.dedup_by(|one, other| one.path == other.path && one.effect() == other.effect());
     all.into_iter()
         .filter(|(applies, _)| IS_ON && *applies)
         .map(|(_, text)| text.to_owned())
-        .chain(conditions(patterns).iter().filter_map(Condition::warning))
+        .chain(of_conditions.iter().filter_map(Condition::path_warning))
+        .chain(of_values)
         .collect()
+}
+
+/// The kinds of change that a pattern's conditions on `eventName` admit.
+fn events(pattern: &Node) -> Vec<&'static str> {
+    let admits = |event: &&'static str| {
+        pattern.fields().iter().all(|(name, child)| match child {
+            Child::Rules(rules) if name == "eventName" => matches_one(rules, (*event).into()),
+            _ => true,
+        })
+    };
+    ["INSERT", "MODIFY", "REMOVE"].into_iter().filter(admits).collect()
+}
+
+/// Whether a pattern admits only this kind of change, and requires a value in this image.
+fn needs_image_of(pattern: &Node, event: &str, image: &str) -> bool {
+    let needs_image = |it: &Condition<'_>| it.rules.is_some() && it.path.first() == Some(&image);
+    events(pattern) == [event] && conditions(std::slice::from_ref(pattern)).iter().any(needs_image)
 }
 
 fn compares_attribute_with_number(pattern: &Node) -> bool {
@@ -82,9 +108,7 @@ fn conditions(patterns: &[Node]) -> Vec<Condition<'_>> {
     for (_, child) in top_fields(patterns).filter(|(name, _)| name == "dynamodb") {
         collect(Vec::new(), child, &mut found);
     }
-    // The alternatives of a pattern repeat the fields that they share.
     found.sort_by(|one, other| one.path.cmp(&other.path).then(one.effect().cmp(other.effect())));
-    found.dedup_by(|one, other| one.path == other.path && one.effect() == other.effect());
     found
 }
 
@@ -98,7 +122,32 @@ impl<'a> Condition<'a> {
         if self.rules.is_some() { "can never match" } else { "always matches" }
     }
 
-    fn warning(&self) -> Option<String> {
+    /// The warning if the path is right, and no rule matches a value of its type. `N` and `NS` have one of their own.
+    fn type_warning(&self) -> Option<String> {
+        let rules = self.rules?;
+        let path = self.corrected_path().filter(|path| *path == self.path)?;
+        let name = *path.last()?;
+        let matches = |value| matches_one(rules, Leaf::Bool(value));
+        let (can_match, value, example) = match name {
+            "N" | "NS" => return None,
+            "BOOL" => (matches(true) || matches(false), "true or false, without quotes", "true"),
+            "NULL" => (matches(true), "always true", "true"),
+            "ApproximateCreationDateTime" | "SizeBytes" => {
+                (rules.iter().any(Rule::can_match_number), "a number, without quotes", "100")
+            }
+            _ => (rules.iter().any(Rule::can_match_text), "a string, in quotes", "\"100\""),
+        };
+        (!can_match).then(|| {
+            format!(
+                "a filter pattern on dynamodb.{} can never match, because its value is {value}, as in \
+                 {{\"{name}\": [{example}]}}",
+                path.join(".")
+            )
+        })
+    }
+
+    /// The warning if the path leads to no value.
+    fn path_warning(&self) -> Option<String> {
         let written = [&["dynamodb"], &self.path[..]].concat().join(".");
         let remedy = match self.corrected_path() {
             Some(path) if path == self.path => return None,
@@ -285,5 +334,47 @@ mod tests {
         assert!(filter.view_type_warnings("KEYS_ONLY")[0].contains("view type is KEYS_ONLY"));
         assert_eq!(filter.view_type_warnings("OLD_IMAGE").len(), 1);
         assert_eq!(filter.view_type_warnings("NEW_IMAGE").len(), 0);
+    }
+
+    #[test]
+    fn a_value_of_another_type_than_its_descriptors_is_reported() {
+        for (path, wrong, right) in [
+            ("NewImage.paid.BOOL", r#""true""#, "true"),
+            ("NewImage.paid.BOOL", r#"{"prefix":"t"}"#, r#"{"anything-but":"x"}"#),
+            ("NewImage.note.NULL", "null", "true"),
+            ("NewImage.note.NULL", "false", r#"{"exists":true}"#),
+            ("NewImage.zip.S", "10115", r#""10115""#),
+            ("Keys.id.B", "null", r#""YQ==""#),
+            ("OldImage.a.M.tags.SS", "true", r#""true""#),
+            ("NewImage.a.L.S", r#"{"numeric":[">",1]}"#, r#"1,"1""#),
+            ("SizeBytes", r#""100""#, "100"),
+            ("SequenceNumber", "100", r#""100""#),
+        ] {
+            let pattern = |value| format!(r#"{{"dynamodb.{path}":[{value}]}}"#);
+            assert_eq!(filter(&pattern(right)).warnings(), [""; 0], "{path}");
+            let both = format!(r#"{{"$or":[{},{}]}}"#, pattern(right), pattern(wrong));
+            for pattern in [pattern(wrong), both] {
+                let warnings = filter(&pattern).warnings();
+                let start = format!("a filter pattern on dynamodb.{path} can never match");
+                assert!(matches!(&warnings[..], [one] if one.starts_with(&start)), "{pattern}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_image_that_the_event_lacks_is_reported() {
+        for (events, image, rule, warnings) in [
+            (r#""REMOVE""#, "NewImage", r#""a""#, 1),
+            (r#""INSERT""#, "OldImage", r#"{"exists":true}"#, 1),
+            (r#"{"anything-but":["INSERT","MODIFY"]}"#, "NewImage", r#""a""#, 1),
+            (r#""REMOVE""#, "OldImage", r#""a""#, 0),
+            (r#""REMOVE""#, "NewImage", r#"{"exists":false}"#, 0),
+            (r#""REMOVE","MODIFY""#, "NewImage", r#""a""#, 0),
+        ] {
+            let pattern = format!(r#"{{"eventName":[{events}],"dynamodb.{image}.id.S":[{rule}]}}"#);
+            assert_eq!(filter(&pattern).warnings().len(), warnings, "{pattern}");
+        }
+        let either = r#"{"$or":[{"eventName":["REMOVE"]},{"dynamodb.NewImage.id.S":["a"]}]}"#;
+        assert_eq!(filter(either).warnings(), [""; 0]);
     }
 }
