@@ -165,3 +165,34 @@ async fn a_wrapper_is_put_as_it_is_with_one_warning() {
     }
     assert_eq!(stored(&tool).await[0].1, event.to_string());
 }
+
+#[tokio::test]
+async fn the_command_in_a_wrappers_warning_extracts_the_payloads() {
+    let world = world(1).await;
+    let tool = Tool::of(&world);
+    crate::processes::put(&world, b"{}").await;
+    let tailed = tool.ok("tail --since trim_horizon --no-follow --json").await;
+    let inspected = tool.ok("inspect 0 --records 1 --json").await;
+    let record = json!({ "kinesis": { "data": "e30=" } });
+    for wrapped in [
+        format!("[{}]", tailed.trim()),
+        tailed,
+        inspected,
+        json!({ "Records": [record] }).to_string(),
+        json!([record]).to_string(),
+        record.to_string(),
+    ] {
+        let input = file(&wrapped);
+        let path = input.path().display();
+        let [_, warning] = tool.run(&format!("put orders {path} --format json --dry-run"), 0).await;
+        let command = warning.split('`').find(|part| part.starts_with("jq ")).expect(&wrapped);
+        let mut pasted = child::command("sh");
+        pasted.args(["-c", &format!("{command} <\"$0\"")]).arg(input.path());
+        let output = wait::output(pasted).await;
+        // The tests do not require jq. Without it, the shell exits with 127, and only the warning is checked.
+        if output.status.code() == Some(127) {
+            continue;
+        }
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "{}\n", "{wrapped}: {output:?}");
+    }
+}

@@ -2,18 +2,22 @@
 
 use serde_json::Value;
 
+// The commands accept single records and arrays of them.
 const LAMBDA_EVENT: &str = "looks like Lambda's Kinesis event, and becomes the payload as it is: \
-                            `jq -r '(.Records[]? // .).kinesis.data | @base64d'` extracts the payloads";
+                            `jq -r '[.Records? // .] | flatten[] | .kinesis.data | @base64d'` extracts the payloads";
+const OWN_OUTPUT: &str = "looks like a record as leasehold prints it in JSON, and becomes the payload as it is: \
+                          `jq -r '[.] | flatten[] | .text // (.data | @base64d)'` extracts the payloads";
 const API_ENTRY: &str = "looks like input for PutRecords, and becomes the payload as it is: put only each Data, or \
                          use `aws kinesis put-records`";
 
-/// The warning for a payload that is a Lambda event for Kinesis, a `PutRecords` request, or one of their records.
+/// The warning for a payload that is a Lambda event for Kinesis, a `PutRecords` request, or one of their records, or
+/// a record as `tail --json` or `inspect --json` prints it.
 ///
 /// Other services' events, such as S3's, also have `Records`, but are usual payloads.
 pub(super) fn warning(data: &[u8]) -> Option<&'static str> {
     // Nearly every record ends here, unparsed.
     let text = std::str::from_utf8(data).ok()?;
-    if !text.contains("\"kinesis\"") && !text.contains("\"PartitionKey\"") {
+    if !["\"kinesis\"", "\"PartitionKey\"", "\"sub_sequence\""].iter().any(|it| text.contains(it)) {
         return None;
     }
 
@@ -22,6 +26,10 @@ pub(super) fn warning(data: &[u8]) -> Option<&'static str> {
     let first = records.get(0).unwrap_or(records);
     if first["kinesis"]["data"].is_string() {
         return Some(LAMBDA_EVENT);
+    }
+    let has_payload = first["text"].is_string() || first["data"].is_string();
+    if has_payload && first["shard"].is_string() && first.get("sub_sequence").is_some() {
+        return Some(OWN_OUTPUT);
     }
     (first.get("Data").is_some() && first["PartitionKey"].is_string()).then_some(API_ENTRY)
 }
