@@ -6,6 +6,7 @@ use crate::cli::args::age::{OrAge, position, stream_now};
 use crate::cli::args::parse::trimmed;
 use crate::cli::operator::moves::Unwritten;
 use crate::cli::operator::survey::Survey;
+use crate::cli::operator::table::RawTable;
 use crate::cli::operator::{ToolError, import};
 use crate::cli::output::text::{count, plan, with_progress};
 use crate::cli::reposition::{Consent, ConsumerSettings, finish, move_lines, owed};
@@ -52,7 +53,7 @@ impl ImportArguments {
 pub(super) async fn run(session: &Session, arguments: ImportArguments) -> Result<(), ToolError> {
     let ImportArguments { from, start_at, overwrite, apply, yes, .. } = arguments;
     let context = session.context()?;
-    let table = session.table(&from);
+    let table = RawTable::in_its_region(&session.aws, &from);
     let items = table.scan().await?;
     let survey = Survey::read(context).await?;
     let now = stream_now(survey.stream_time(), SystemClock.wall());

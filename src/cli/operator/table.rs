@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 
 use async_trait::async_trait;
+use aws_config::SdkConfig;
 use aws_sdk_dynamodb::Client;
 use aws_sdk_dynamodb::types::AttributeValue;
 
 use super::context::{RowScan, ScanLimit, ScannedRows};
 use super::survey::Recreation;
-use super::{Exit, ToolError};
+use super::{Exit, ToolError, in_region};
 use crate::lease::{Checkpoint, LeaseKey, row_of_item};
 use crate::time::Timestamp;
 
@@ -22,6 +23,13 @@ pub(crate) struct RawTable {
 }
 
 impl RawTable {
+    /// A table that is given by its name or its ARN. The SDK would use its own region even where the ARN names another.
+    pub(crate) fn in_its_region(aws: &SdkConfig, name: &str) -> Self {
+        let region = name.strip_prefix("arn:").and_then(|rest| rest.split(':').nth(2));
+        let aws = in_region(aws, region.filter(|region| !region.is_empty()));
+        Self { client: Client::new(&aws), name: name.to_owned() }
+    }
+
     /// All items, read consistently.
     pub(crate) async fn scan(&self) -> Result<Vec<TableItem>, ToolError> {
         let request = self.client.scan().table_name(&self.name).consistent_read(true);

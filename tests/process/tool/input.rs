@@ -232,3 +232,25 @@ async fn every_help_fits_the_terminal() {
         }
     }
 }
+
+#[tokio::test]
+async fn import_reads_a_table_in_the_region_of_its_arn() {
+    const KCL: &str = "arn:aws:dynamodb:eu-west-1:123456789012:table/kcl";
+    let dynamodb = async |headers: HeaderMap, body: String| {
+        let is_abroad = headers["authorization"].to_str().unwrap().contains("/eu-west-1/");
+        let lease = json!({
+            "leaseKey": { "S": SHARD }, "checkpoint": { "S": "TRIM_HORIZON" }, "leaseCounter": { "N": "1" },
+        });
+        let (status, reply) = match (body.contains(KCL), is_abroad) {
+            (true, true) => (StatusCode::OK, json!({ "Items": [lease] })),
+            (false, false) => (StatusCode::OK, json!({ "Responses": { TABLE: [] }, "Items": [] })),
+            _ => (StatusCode::BAD_REQUEST, json!({ "__type": "ResourceNotFoundException" })),
+        };
+        (status, reply.to_string())
+    };
+    let world = world(1).await;
+    let url = serve(axum::Router::new().fallback(dynamodb)).await;
+    let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_DYNAMODB", url);
+    let plan = tool.ok(&format!("import --from {KCL}")).await;
+    assert!(plan.contains("add --apply to move 1 shard"), "{plan}");
+}
