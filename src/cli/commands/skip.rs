@@ -130,7 +130,9 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
     if !yes {
         confirm(&format!("Skip {skipped} of {shard}?"))?;
     }
-    let skipping = skip::skip(context, &survey, &blockage, &next, store, timeout);
+    let function = session.handler_arn(&survey.description.arn);
+    let skipping =
+        skip::skip(context, &survey, &blockage, &next, function.as_deref(), store, timeout);
     with_progress(format!("Waiting for the owner to release {shard}"), skipping).await?;
     report(format!("Skipped {skipped} of {shard}."));
     report(advice);

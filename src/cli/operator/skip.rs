@@ -15,7 +15,8 @@ use super::retry::retry;
 use super::survey::Survey;
 use super::write::write_row_and_window;
 use super::{Exit, StreamContext, ToolError, edits, receipts};
-use crate::destination::{AnyDestination, FailedBatch, put_batch};
+use crate::destination::{AnyDestination, FailedBatch, FunctionReply, put_batch};
+use crate::handler::FunctionName;
 use crate::lease::attribute::RowPosition;
 use crate::lease::extras::{ExtraChange, FullRow};
 use crate::lease::receipt::{ReceiptId, ReceiptWrite};
@@ -60,18 +61,20 @@ struct OperatorClaim<'a> {
     id: OwnerId,
 }
 
-/// Saves these records, which were read by `survey`, and moves their shard past them.
+/// Saves these records, which were read by `survey`, and moves their shard past them. `function` is the ARN of the
+/// function that fails on them, if it is known.
 pub(crate) async fn skip(
     context: &StreamContext,
     survey: &Survey,
     blockage: &Blockage,
     next: &NextRecords,
+    function: Option<&str>,
     store: SkipStore,
     timeout: Duration,
 ) -> Result<(), ToolError> {
     let shard = next.shard.as_str();
     let claim = OperatorClaim { context, shard, id: OwnerId::unique(OPERATOR_PREFIX) };
-    let batch = skipped_batch(context, survey, blockage, next);
+    let batch = skipped_batch(context, survey, blockage, next, function);
     let receipt = receipts::has_receipts(context, survey).then(ReceiptId::unique);
     let save = async {
         let row = claim.wait_for_release(&survey.editable(shard)?, timeout).await?;
@@ -104,15 +107,26 @@ fn skipped_batch(
     survey: &Survey,
     why: &Blockage,
     next: &NextRecords,
+    function: Option<&str>,
 ) -> FailedBatch {
     let error = match why {
         Blockage::Reported(blocked) => format!("skipped by an operator: {}", blocked.error),
         Blockage::Attempted { .. } => "skipped by an operator".to_owned(),
     };
     let attempts = survey.editable(&next.shard).ok().and_then(|row| row.progress().attempts);
+    // Parsers of the mapping's documents require a response with a version. The row does not show which version an alias
+    // led to, so the alias stands for it.
+    let qualifier = function.and_then(|arn| FunctionName::parse(arn)?.qualifier());
+    let reply = qualifier.map(|qualifier| FunctionReply {
+        executed_version: Some(qualifier.into()),
+        function_error: Some("Unhandled".into()),
+    });
     FailedBatch {
         error: Some(error.into()),
-        attempts: attempts.map_or(0, |attempts| attempts.all()),
+        // Blocking records have failed at least once, even if their row has no count.
+        attempts: attempts.map_or(0, |attempts| attempts.all()).max(1),
+        function: function.map(Into::into),
+        reply,
         ..failed_batch(context, &survey.description.arn, &next.shard, next.records.clone())
     }
 }

@@ -27,7 +27,7 @@ pub(in crate::cli) struct Account {
 impl Account {
     pub(in crate::cli) async fn open(global: &GlobalArguments) -> Result<Self, ToolError> {
         let aws = connect(global).await?;
-        let Deployed { mut variables, stack } = match &global.function {
+        let Deployed { mut variables, stack, .. } = match &global.function {
             Some(function) => deployed::find(&aws, function).await?,
             None => undeployed(),
         };

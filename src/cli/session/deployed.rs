@@ -14,6 +14,7 @@ use crate::handler::FunctionName;
 pub(in crate::cli) struct Deployed {
     pub(in crate::cli) variables: HashMap<String, String>,
     pub(in crate::cli) stack: StackFunction,
+    pub(in crate::cli) arn: Option<String>,
 }
 
 /// The function's name, if `--function` has that of its stack.
@@ -41,8 +42,9 @@ pub(in crate::cli) async fn find(aws: &SdkConfig, function: &str) -> Result<Depl
         }
         result => (result?, StackFunction::default()),
     };
+    let arn = configuration.function_arn;
     let Some(environment) = configuration.environment else {
-        return Ok(Deployed { variables: HashMap::new(), stack });
+        return Ok(Deployed { variables: HashMap::new(), stack, arn });
     };
     // Fail if the variables are unreadable: the command could miss a namespace and work on the wrong rows.
     if let Some(error) = environment.error {
@@ -50,7 +52,7 @@ pub(in crate::cli) async fn find(aws: &SdkConfig, function: &str) -> Result<Depl
         let text = format!("the variables of function {function} cannot be read: {reason}");
         return Err(ToolError::new(Exit::Denied, text));
     }
-    Ok(Deployed { variables: environment.variables.unwrap_or_default(), stack })
+    Ok(Deployed { variables: environment.variables.unwrap_or_default(), stack, arn })
 }
 
 /// The function is looked up in the caller's account only: the names in another account's variables would be taken

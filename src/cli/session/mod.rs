@@ -29,6 +29,7 @@ use crate::cli::output::text::progress;
 use crate::config::{ConfigError, FunctionConfig, HandlerSetting};
 use crate::destination::{DestinationArn, OnFailure};
 use crate::environment;
+use crate::handler::FunctionName;
 use crate::lease::{DynamoLeaseStore, LeaseStore, MemoryLeaseStore};
 use crate::source::StreamName;
 use crate::subscription::transactions::TransactionSettings;
@@ -56,6 +57,8 @@ pub(super) struct Session {
     /// Whether the variables are those of a deployed function.
     pub(super) is_of_function: bool,
     pub(super) stack: StackFunction,
+    /// The ARN of the function that `--function` names.
+    reader_arn: Option<String>,
 }
 
 impl Session {
@@ -63,7 +66,7 @@ impl Session {
         global: &GlobalArguments,
         needs: &Needs<'_>,
     ) -> Result<Self, ToolError> {
-        let (aws, Deployed { mut variables, stack }) = match &global.function {
+        let (aws, Deployed { mut variables, stack, arn }) = match &global.function {
             Some(function) => {
                 let aws = connect(global).await?;
                 let deployed = deployed::find(&aws, function).await?;
@@ -82,7 +85,8 @@ impl Session {
             Some(aws) => aws,
             None => connect(global).await?,
         };
-        Self::with_clients(global, aws, Deployed { variables, stack }, settings, lease_table).await
+        let deployed = Deployed { variables, stack, arn };
+        Self::with_clients(global, aws, deployed, settings, lease_table).await
     }
 
     async fn with_clients(
@@ -92,7 +96,7 @@ impl Session {
         settings: FunctionConfig,
         lease_table: String,
     ) -> Result<Self, ToolError> {
-        let Deployed { variables, stack } = deployed;
+        let Deployed { variables, stack, arn: reader_arn } = deployed;
         let FunctionConfig { config, handler, target_timeout } = settings;
         let client = aws_sdk_dynamodb::Client::new(&aws);
         let store: Arc<dyn LeaseStore> = match lease_table.is_empty() {
@@ -126,6 +130,7 @@ impl Session {
             variables,
             is_of_function: global.function.is_some(),
             stack,
+            reader_arn,
         })
     }
 
@@ -142,6 +147,14 @@ impl Session {
         Err(ToolError::new(Exit::Usage, text))
     }
 
+    /// The ARN of the function whose code handles the stream's records, if it is known: a target, or else the reader.
+    pub(super) fn handler_arn(&self, stream_arn: &str) -> Option<String> {
+        let HandlerSetting::Lambda(target) = &self.handler else { return self.reader_arn.clone() };
+        // A target that is given by name is in the reader's account, and the stream may be in another.
+        let neighbour = self.reader_arn.as_deref().unwrap_or(stream_arn);
+        FunctionName::parse(target)?.arn(self.aws.region().map(AsRef::as_ref), neighbour)
+    }
+
     pub(super) fn table(&self, name: &str) -> RawTable {
         RawTable { client: aws_sdk_dynamodb::Client::new(&self.aws), name: name.to_owned() }
     }
@@ -151,7 +164,7 @@ impl Session {
 fn undeployed() -> Deployed {
     let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
-    Deployed { variables, stack: StackFunction::default() }
+    Deployed { variables, stack: StackFunction::default(), arn: None }
 }
 
 /// The settings that matter to the tool, checked as the function checks them, and the table. Others are not looked

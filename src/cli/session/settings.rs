@@ -123,7 +123,7 @@ mod tests {
             .http_client(crate::sdk::http_client())
             .endpoint_url("http://127.0.0.1:1")
             .build();
-        let deployed = Deployed { variables, stack: Default::default() };
+        let deployed = Deployed { variables, stack: Default::default(), arn: None };
         Session::with_clients(&global, aws, deployed, function, table).await.unwrap()
     }
 

@@ -41,6 +41,12 @@ impl<'a> FunctionName<'a> {
         self.region
     }
 
+    /// Its alias or version.
+    #[cfg(feature = "cli")]
+    pub(crate) fn qualifier(&self) -> Option<&'a str> {
+        self.qualifier
+    }
+
     /// Its name and qualifier alone, which Lambda looks up in the caller's account and region.
     pub(crate) fn local(&self) -> String {
         let name = self.name;
@@ -57,7 +63,7 @@ impl<'a> FunctionName<'a> {
 
     /// The full ARN. Missing parts come from the client's `region` and from the stream's ARN, because a stream that is
     /// given by name is in the caller's account.
-    pub(super) fn arn(&self, region: Option<&str>, stream_arn: &str) -> Option<String> {
+    pub(crate) fn arn(&self, region: Option<&str>, stream_arn: &str) -> Option<String> {
         let of_stream = |part| stream_arn.split(':').nth(part).filter(|part| !part.is_empty());
         let partition = self.partition.or_else(|| of_stream(1))?;
         let region = self.region.or(region).or_else(|| of_stream(3))?;

@@ -105,6 +105,63 @@ async fn changes_are_shown_as_plain_json() {
 }
 
 #[tokio::test]
+async fn a_filter_that_cannot_match_is_reported_by_check_and_by_a_run() {
+    let Orders { tool, .. } = &Orders::start().await;
+    let pattern = r#"{"eventName": ["REMOVE"], "dynamodb.NewImage.paid.BOOL": ["true"]}"#;
+    let tool = tool.clone().with("LEASEHOLD_FILTER", pattern).with("LEASEHOLD_IDLE_EXIT_MS", 1_000);
+    for line in ["check", "run -- true"] {
+        let [_, warnings] = tool.run(line, 0).await;
+        assert_eq!(warnings.matches("can never match").count(), 2, "{line}: {warnings}");
+    }
+}
+
+/// Powertools has a model of a table's failure document, in which the function and its version must be strings.
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn powertools_reads_the_document_of_a_skip() {
+    const PARSE: &str = "import sys
+from aws_lambda_powertools.utilities.parser.models import DynamoDBStreamLambdaOnFailureDestinationModel as Model
+print(Model.model_validate_json(open(sys.argv[1]).read()).request_context.function_arn)";
+    const READER: &str = "arn:aws:lambda:us-east-1:123456789012:function:reader";
+
+    for (handler, option, function) in [
+        ("lambda:totals", "", ":function:totals"),
+        ("lambda:totals:live", "", ":function:totals:live"),
+        ("count", "--function reader", READER),
+    ] {
+        let Orders { world, table, tool, .. } = &Orders::start().await;
+        let shard = table.open_shards().remove(0);
+        let sequence = AttributeValue::S(table.put(order("a", 1)));
+        let blocked = [
+            ("since", AttributeValue::N(crate::processes::now_ms().to_string())),
+            ("cause", AttributeValue::S("records".into())),
+            ("first", sequence.clone()),
+            ("last", sequence),
+            ("records", AttributeValue::N("1".into())),
+        ];
+        let blocked = AttributeValue::M(blocked.map(|(name, it)| (name.to_owned(), it)).into());
+        let row = [("blocked".to_owned(), blocked)];
+        world.dynamo.put_row(TABLE, &format!("orders@dynamodb:{shard}"), row.into()).await;
+
+        let variables =
+            json!({ "LEASEHOLD_STREAMS": table.stream_arn(), "LEASEHOLD_TABLE": TABLE });
+        let reader = json!({ "FunctionArn": READER, "Environment": { "Variables": variables } });
+        let lambda = serve(axum::Router::new().fallback(async move || axum::Json(reader))).await;
+        let tool = tool.clone().with("AWS_ENDPOINT_URL_LAMBDA", lambda);
+        let directory = tempfile::tempdir().unwrap();
+        let saved = directory.path().join("skipped.jsonl");
+        let skip = format!("{option} skip {shard} --output {}", saved.display());
+        tool.with("LEASEHOLD_HANDLER", handler).ok(skip.trim()).await;
+
+        let mut parse = child::command(concat!(env!("CARGO_MANIFEST_DIR"), "/.venv/bin/python"));
+        parse.args(["-c", PARSE]).arg(saved);
+        let output = wait::output(parse).await;
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(printed.trim_end().ends_with(function), "{handler}: {output:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_filter_that_drops_every_change_is_explained() {
     let Orders { table, tool, .. } = &Orders::start().await;
     table.report_view_type("KEYS_ONLY");

@@ -234,7 +234,7 @@ async fn a_skip_issues_a_receipt_even_if_its_reply_is_lost() {
     let next = next_records(&site.context, &survey, &id(0), 10, None, true).await.unwrap();
     bank.inject(|_| Fault::LostReply);
     let store = SkipStore::Destination(AnyDestination::new(bank.clone()));
-    skip::skip(&site.context, &survey, &blockage, &next, store, secs(60)).await.unwrap();
+    skip::skip(&site.context, &survey, &blockage, &next, None, store, secs(60)).await.unwrap();
     assert!(site.survey().await.blockage(&id(0)).unwrap().is_none());
     site.pay(&bank, subscription(), fixed()).await;
     assert_eq!((site.receipts().len(), bank.histogram()), (1, vec![]));

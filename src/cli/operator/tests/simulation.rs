@@ -271,7 +271,7 @@ impl History {
         let limit = (self.below(2) == 0).then(|| 1 + self.below(5) as usize);
         let next = blocking_records(context, &survey, shard, &blockage, limit, true).await?;
         let store = SkipStore::Destination(AnyDestination::new(self.bank.clone()));
-        skip::skip(context, &survey, &blockage, &next, store, secs(30)).await?;
+        skip::skip(context, &survey, &blockage, &next, None, store, secs(30)).await?;
         self.see("skipped", true);
         Ok(())
     }

@@ -45,7 +45,7 @@ impl Site {
         let blockage = survey.blockage(&shard)?.expect("the shard is blocked");
         blockage.require_bad_records(&shard)?;
         let next = blocking_records(&self.context, &survey, &shard, &blockage, limit, true).await?;
-        skip::skip(&self.context, &survey, &blockage, &next, store, secs(60)).await?;
+        skip::skip(&self.context, &survey, &blockage, &next, None, store, secs(60)).await?;
         Ok(next.records.len())
     }
 

@@ -48,7 +48,7 @@ impl Site {
         let next =
             blocking_records(&self.context, &survey, &shard, &blockage, None, true).await.unwrap();
         let store = SkipStore::Destination(AnyDestination::new(crate::Discard));
-        skip::skip(&self.context, &survey, &blockage, &next, store, secs(60)).await.unwrap();
+        skip::skip(&self.context, &survey, &blockage, &next, None, store, secs(60)).await.unwrap();
     }
 
     /// The warning that a reset of the first shard begins a window of this length in its middle.
