@@ -7,6 +7,7 @@ mod observers;
 mod report;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -77,6 +78,7 @@ pub struct Broker {
     capacity: Capacity,
     isolation: Isolation,
     item_turns: ItemTurns,
+    warned_of_store: Arc<AtomicBool>,
     subscriptions: Vec<(Subscription, Arc<dyn ErasedHandler>)>,
     /// One per subscription. Subscriptions that share a handler share its target.
     targets: Vec<Arc<Target>>,
@@ -96,6 +98,7 @@ impl Broker {
             capacity: Capacity::default(),
             isolation: Isolation::default(),
             item_turns: ItemTurns::default(),
+            warned_of_store: Arc::default(),
             subscriptions: Vec::new(),
             targets: Vec::new(),
             observers: Vec::new(),
@@ -340,6 +343,7 @@ impl Broker {
                     capacity: self.capacity.clone(),
                     isolation: self.isolation.clone(),
                     item_turns: self.item_turns.clone(),
+                    warned_of_store: self.warned_of_store.clone(),
                     target: target.clone(),
                     stream: subscription.stream.clone(),
                     invocation: run.name.as_str().into(),

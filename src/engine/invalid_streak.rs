@@ -1,11 +1,12 @@
 //! Decides whether to believe a handler that declares a record invalid (§invalid-records). Pure.
 //!
-//! A streak counts in the shard's order, whatever the lanes. A lane whose only key sends invalid records has no success
-//! of its own, although the handler is sound.
+//! A *streak* is ten invalid records of one lane with no success of any lane between them, in the shard's order. A burst
+//! with many keys is thus spread over the lanes. A lane whose only key sends invalid records has no success of its own,
+//! although the handler is sound.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, VecDeque};
 
-use super::renewal::watermark::Mark;
+use super::renewal::watermark::Watermark;
 
 /// A handler that finds so many records in a row invalid is probably at fault itself. Believing it would move the
 /// whole stream to the destination at full speed.
@@ -17,128 +18,119 @@ pub(crate) enum Belief {
     Believed,
     /// It is an ordinary failure.
     Doubted,
-    /// A streak precedes it, but other lanes have earlier records that may yet succeed. It waits for them, and is then
+    /// A streak precedes it, but other lanes have records that may yet succeed. It waits for them, and is then
     /// retried without an attempt.
     Undecided,
 }
 
-/// The successes and the invalid records of one lease, by item index, from the last success before the watermark on.
+/// The lane, the item index and the partition key of a record that was declared invalid.
+pub(super) type Suspect<'a> = (usize, u64, Option<&'a str>);
+
+/// The invalid records of one lease. The handler's count of [successes](Watermark::successes) serves as their clock.
 #[derive(Debug, Default)]
 pub(super) struct InvalidStreak {
-    successes: BTreeSet<u64>,
-    invalid: BTreeSet<u64>,
-    /// Set if a streak was found, and no record has succeeded since: the records given up meanwhile. When a handler starts
-    /// to reject everything, a slow lane's records still lie between the earlier successes of the others. Those must not
-    /// vouch for all of them.
-    since_streak: Option<usize>,
+    /// Each lane's last [`MOST_IN_A_ROW`] records that were given up, oldest first.
+    given_up: BTreeMap<usize, VecDeque<GivenUp>>,
+    /// The successes when a streak was last found. Until there is another, earlier ones vouch for nothing: when a handler
+    /// starts to reject everything, a slow lane's records still lie between them. A lease begins in that state, because
+    /// the successes that it inherits may be those of another deployment.
+    successes_at_streak: u64,
+}
+
+#[derive(Debug)]
+struct GivenUp {
+    index: u64,
+    key: Option<String>,
+    successes: u64,
 }
 
 impl InvalidStreak {
-    /// Judges a call whose first record is the item `index`. It `can_wait` if other lanes have earlier items.
-    pub(super) fn judge(&mut self, index: u64, can_wait: bool) -> Belief {
-        let last_success = self.successes.range(..index).next_back().copied().unwrap_or(0);
-        let follows_streak = self.invalid.range(last_success..index).count() >= MOST_IN_A_ROW;
-        if follows_streak {
-            self.since_streak.get_or_insert(0);
+    /// Returns whether to believe a call with this first record, and notes any streak.
+    pub(super) fn judge(&mut self, (lane, index, key): Suspect<'_>, watermark: &Watermark) -> bool {
+        let last_ten = self.given_up.get(&lane).filter(|it| it.len() == MOST_IN_A_ROW);
+        let Some((first, last_ten)) = last_ten.map(|it| (&it[0], it)) else { return true };
+        let successes = watermark.successes();
+        if !watermark.has_success_between(first.index, index) {
+            self.successes_at_streak = successes;
+            return false;
         }
-
-        if !follows_streak && self.since_streak < Some(MOST_IN_A_ROW) {
-            Belief::Believed
-        } else if can_wait {
-            Belief::Undecided
-        } else {
-            Belief::Doubted
-        }
+        // Older successes vouch only for a key that keeps failing. Other keys suggest that the handler has changed since.
+        let is_same_key = key.is_some() && last_ten.iter().any(|it| it.key.as_deref() == key);
+        successes > first.successes || (is_same_key && successes > self.successes_at_streak)
     }
 
-    pub(super) fn note_given_up(&mut self, index: u64) {
-        self.invalid.insert(index);
-        self.since_streak = self.since_streak.map(|count| count + 1);
-    }
-
-    /// Notes handled items, which may have been noted before, and forgets what no item from `oldest` on depends on.
-    pub(super) fn note_successes(&mut self, marks: &[Mark], oldest: u64) {
-        let (Some(first), Some(last)) = (marks.first(), marks.last()) else { return };
-        if !self.successes.insert(last.index) {
-            return;
+    pub(super) fn note_given_up(&mut self, (lane, index, key): Suspect<'_>, watermark: &Watermark) {
+        let last_ten = self.given_up.entry(lane).or_default();
+        if last_ten.len() == MOST_IN_A_ROW {
+            last_ten.pop_front();
         }
-        self.since_streak = None;
-        // Of consecutive items, the last stands for all.
-        if last.index - first.index >= marks.len() as u64 {
-            self.successes.extend(marks.iter().map(|mark| mark.index));
-        }
-
-        if let Some(&needed) = self.successes.range(..oldest).next_back() {
-            self.successes = self.successes.split_off(&needed);
-            self.invalid = self.invalid.split_off(&needed);
-        }
+        let key = key.map(str::to_owned);
+        last_ten.push_back(GivenUp { index, key, successes: watermark.successes() });
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::renewal::watermark::{Completion, Mark};
+    use crate::handler::Batch;
 
-    fn succeed(streak: &mut InvalidStreak, indexes: impl IntoIterator<Item = u64>, oldest: u64) {
-        let marks: Vec<_> = indexes.into_iter().map(|index| Mark { index, last: true }).collect();
-        streak.note_successes(&marks, oldest);
-    }
+    #[derive(Default)]
+    struct Shard(InvalidStreak, Watermark);
 
-    /// Gives up these items for as long as the handler is believed, and returns how many that were.
-    fn believed(streak: &mut InvalidStreak, indexes: impl IntoIterator<Item = u64>) -> usize {
-        let give_up = |index: &u64| {
-            let is_believed = streak.judge(*index, true) == Belief::Believed;
-            if is_believed {
-                streak.note_given_up(*index);
-            }
-            is_believed
-        };
-        indexes.into_iter().take_while(give_up).count()
+    impl Shard {
+        fn complete(&mut self, indexes: impl IntoIterator<Item = u64>, completion: Completion) {
+            let batch = Batch::of(["record"]).build();
+            let items = indexes.into_iter().map(|index| (Mark { index, last: true }, &batch[0]));
+            self.1.mark_done(items, completion);
+        }
+
+        /// Gives up these items of `lane` for as long as the handler is believed, and returns how many that were.
+        fn believed(&mut self, lane: usize, indexes: impl IntoIterator<Item = u64>) -> usize {
+            let give_up = |index: &u64| {
+                let is_believed = self.0.judge((lane, *index, Some("key")), &self.1);
+                if is_believed {
+                    self.0.note_given_up((lane, *index, Some("key")), &self.1);
+                    self.complete([*index], Completion::GivenUp);
+                }
+                is_believed
+            };
+            indexes.into_iter().take_while(give_up).count()
+        }
     }
 
     #[test]
     fn successes_of_other_lanes_end_a_streak() {
-        let mut streak = InvalidStreak::default();
+        let mut shard = Shard::default();
         let odd = || (1..100).step_by(2);
-        assert_eq!(believed(&mut streak, odd()), 10);
-        assert_eq!(streak.judge(21, true), Belief::Undecided, "the even items may yet succeed");
+        assert_eq!(shard.believed(1, odd()), 10);
+        shard.complete((0..100).step_by(2), Completion::Handled);
+        assert_eq!(shard.believed(1, odd().skip(10)), 40);
+    }
 
-        succeed(&mut streak, (0..100).step_by(2), 0);
-        assert_eq!(believed(&mut streak, odd().skip(10)), 40);
+    #[test]
+    fn inherited_successes_count_only_after_an_own_one() {
+        let mut shard = Shard::default();
+        let odd = || (1..100).step_by(2);
+        shard.complete((0..100).step_by(2), Completion::Inherited);
+        assert_eq!(shard.believed(1, odd()), 10);
+        shard.complete([100], Completion::Handled);
+        assert_eq!(shard.believed(1, odd().skip(10)), 40);
     }
 
     #[test]
     fn a_later_success_does_not_end_a_streak() {
-        let mut streak = InvalidStreak::default();
-        assert_eq!(believed(&mut streak, 0..20), 10);
-        succeed(&mut streak, [30], 10);
-        assert_eq!(streak.judge(10, false), Belief::Doubted);
+        let mut shard = Shard::default();
+        assert_eq!(shard.believed(0, 0..20), 10);
+        shard.complete([30], Completion::Handled);
+        assert_eq!(shard.believed(0, [10]), 0);
     }
 
     #[test]
-    fn a_streak_in_a_fast_lane_brakes_a_slow_one() {
-        let mut streak = InvalidStreak::default();
-        succeed(&mut streak, (0..1_000).step_by(2), 1);
-        assert_eq!(believed(&mut streak, (1_000..2_000).step_by(2)), 10);
-        assert_eq!(believed(&mut streak, (1..1_000).step_by(2)), 10);
-        assert_eq!(streak.judge(21, false), Belief::Doubted);
-    }
-
-    /// The fast lane waits for the slow one, whose next successes lie between its records.
-    #[test]
-    fn a_streak_in_a_fast_lane_lets_a_slow_one_pass_a_bad_record() {
-        let mut streak = InvalidStreak::default();
-        assert_eq!(believed(&mut streak, (1..100).step_by(2)), 10);
-        assert_eq!(streak.judge(0, false), Belief::Believed);
-    }
-
-    #[test]
-    fn passed_items_are_forgotten() {
-        let mut streak = InvalidStreak::default();
-        for index in (0..1_000).step_by(4) {
-            streak.note_given_up(index);
-            succeed(&mut streak, [index + 1, index + 3], index);
-        }
-        assert!(streak.successes.len() + streak.invalid.len() <= 4, "{streak:?}");
+    fn a_streak_in_a_fast_lane_brakes_a_slow_one_after_ten() {
+        let mut shard = Shard::default();
+        shard.complete((0..1_000).step_by(2), Completion::Handled);
+        assert_eq!(shard.believed(0, (1_000..2_000).step_by(2)), 10);
+        assert_eq!(shard.believed(1, (1..1_000).step_by(2)), 10);
     }
 }

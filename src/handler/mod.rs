@@ -158,8 +158,8 @@ impl HandlerError {
     /// content. [`ResultExt::or_invalid`] declares the same of another error.
     ///
     /// A batch of several records is halved without a wait or an attempt, and a record that fails alone goes to the
-    /// on-failure destination at once. After ten such records in a row, this is an ordinary failure until a record
-    /// succeeds, so that a bad deployment cannot drain the stream. It is always an ordinary failure without a
+    /// on-failure destination at once. After ten such records in a row in one lane, this is an ordinary failure until
+    /// a record succeeds, so that a bad deployment cannot drain the stream. It is always an ordinary failure without a
     /// destination, with [`Discard`](crate::Discard), in a window's final call, a redrive or a backfill.
     ///
     /// A function behind `lambda:` or `esm` reports the same with an error whose type is named `LeaseholdInvalid`.

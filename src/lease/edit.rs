@@ -81,8 +81,8 @@ impl<T> From<Option<T>> for Edit<T> {
 }
 
 impl Edit<Value> {
-    /// Applies the edit to the attribute `name` of `row`.
-    pub(super) fn apply(self, name: &str, row: &mut Attributes) {
+    /// Applies the edit to the attribute `name` of `row`, as a store does with an [annotation](super::Annotation).
+    pub fn apply(self, name: &str, row: &mut Attributes) {
         let before = row.remove(name);
         let after = match (self, before) {
             (Self::Add(Value::Set(new)), Some(Value::Set(mut all))) => {

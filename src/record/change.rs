@@ -96,7 +96,8 @@ pub(crate) fn has_key_value(record: &Record, name: Option<&str>, values: &[Strin
     )
 }
 
-/// The whole primary key as `{"NAME":"VALUE",…}`, ordered by name.
+/// The whole primary key as `{"NAME":"VALUE",…}`, ordered by name. Parked keys and the lanes' stored positions depend on
+/// its exact text.
 fn item_key(keys: &BTreeMap<Cow<'_, str>, KeyValue<'_>>) -> Result<String, serde_json::Error> {
     let texts = keys
         .iter()
@@ -151,6 +152,8 @@ mod tests {
         let long = |end: &str| key(&format!(r#"{{"pk":{{"B":"{}{end}"}}}}"#, "A".repeat(2_000)));
         assert_eq!(long("a").len(), 36);
         assert_ne!(long("a"), long("b"));
+        let digest = key(&format!(r#"{{"id":{{"S":"{}"}}}}"#, "x".repeat(300)));
+        assert_eq!(digest, "md5:9aa2f259fd099f8a6fe8744bce6cb135");
     }
 
     #[test]

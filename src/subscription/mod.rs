@@ -279,7 +279,7 @@ impl Subscription {
     /// Sets how many batches of a shard are handled concurrently (`ParallelizationFactor`): 1 to 10; 1 by default.
     ///
     /// Records with the same partition key stay in order. With a factor above 1, records without a key are unordered.
-    /// The checkpoint stays before the oldest record that is not done.
+    /// The checkpoint stays before the oldest record that is not done, and each lane's position is stored with it.
     ///
     /// The records of a KPL aggregate keep their order only if it is [unpacked](Self::deaggregate).
     pub fn parallelization_factor(mut self, batches: NonZeroUsize) -> Self {

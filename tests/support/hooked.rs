@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use leasehold::lease::{
-    Attributes, Change, Condition, LeaseKey, LeaseStore, Row, StoreError, Update,
+    Annotation, Attributes, Change, Condition, LeaseKey, LeaseStore, Row, StoreError, Update,
 };
 use leasehold::time::Timestamp;
 
@@ -96,8 +96,18 @@ impl<S: LeaseStore> LeaseStore for Hooked<S> {
         condition: &Condition,
         change: &Change,
     ) -> Result<Update, StoreError> {
+        self.update_annotated(key, condition, change, &[]).await
+    }
+
+    async fn update_annotated(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+        annotations: &[Annotation],
+    ) -> Result<Update, StoreError> {
         (self.before)(&StoreCall::Update(key, condition, change)).met().await?;
-        let update = self.store.update(key, condition, change).await?;
+        let update = self.store.update_annotated(key, condition, change, annotations).await?;
         if let Update::Applied(row) = &update
             && !key.is_streams()
         {

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold::lease::{
-    Attributes, Change, Condition, Edit, LeaseKey, LeaseStore, MemoryLeaseStore, OwnerId, Row,
-    StoreError, StoreErrorKind, Update, Value,
+    Annotation, Attributes, Change, Condition, Edit, LeaseKey, LeaseStore, MemoryLeaseStore,
+    OwnerId, Row, StoreError, StoreErrorKind, Update, Value,
 };
 use leasehold::stream::{MemoryStream, StreamName};
 use leasehold::time::{SharedClock, TestClock, Timestamp};
@@ -63,6 +63,8 @@ pub struct Table {
     unread: Arc<Mutex<BTreeMap<String, StoreErrorKind>>>,
     terse: Arc<std::sync::atomic::AtomicBool>,
     down: Arc<std::sync::atomic::AtomicBool>,
+    /// Whether this clone drops annotations.
+    is_plain: bool,
     /// Whether reads of the stream's own row are throttled, and how many of them were.
     stream_row: Arc<Mutex<(bool, usize)>>,
     /// Every write that was applied, in order.
@@ -91,9 +93,29 @@ impl Table {
             unread: Arc::default(),
             terse: Arc::default(),
             down: Arc::default(),
+            is_plain: false,
             stream_row: Arc::default(),
             applied: Arc::default(),
         }
+    }
+
+    /// The same table, as a custom store without `update_annotated` or an older release writes it.
+    pub fn without_annotations(&self) -> Self {
+        Self { is_plain: true, ..self.clone() }
+    }
+
+    /// One attribute of a shard's row.
+    pub async fn attribute(&self, shard: &str, name: &str) -> Option<Value> {
+        let key = LeaseKey::shard(None, STREAM, shard);
+        self.store.read(&[key]).await.unwrap().remove(0).unwrap()?.remove(name)
+    }
+
+    /// Sets one attribute of a shard's row, ignoring the lease protocol.
+    pub async fn set_attribute(&self, shard: &str, name: &'static str, value: Value) {
+        let key = LeaseKey::shard(None, STREAM, shard);
+        let edits = [(name, Edit::Set(value))];
+        let change = Change::default();
+        self.store.update_annotated(&key, &Condition::Always, &change, &edits).await.unwrap();
     }
 
     /// Decides the fate of each later write to a shard's row.
@@ -322,6 +344,16 @@ impl LeaseStore for Table {
         condition: &Condition,
         change: &Change,
     ) -> Result<Update, StoreError> {
+        self.update_annotated(key, condition, change, &[]).await
+    }
+
+    async fn update_annotated(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+        annotations: &[Annotation],
+    ) -> Result<Update, StoreError> {
         self.answers()?;
         if key.is_streams() {
             let delay = self.opening.lock().unwrap().take();
@@ -349,7 +381,8 @@ impl LeaseStore for Table {
             WriteFault::Pass | WriteFault::LoseReply(_) => {}
         }
         self.travel().await;
-        let update = self.store.update(key, condition, change).await?;
+        let annotations = if self.is_plain { &[] } else { annotations };
+        let update = self.store.update_annotated(key, condition, change, annotations).await?;
         if let Update::Applied(row) = &update {
             let row = Row::try_from(row).expect("the row is valid");
             let (key, change) = (key.clone(), change.clone());

@@ -15,12 +15,15 @@ use super::end::ProcessEnd;
 use super::held_lane::HeldLane;
 use crate::engine::item_turns::ItemTurn;
 use crate::engine::recovery::{CallPlan, CallSlot, CrashTracker};
+use crate::engine::renewal::watermark::of_first_record;
 use crate::engine::target::{CallTurn, Request};
 use crate::engine::timing::{ISOLATION_TIMEOUT, LOG_INTERVAL, RACE_TIME};
 use crate::handler::HandlerError;
 use crate::lease::Attempts;
+use crate::record::Record;
 use crate::report::problem::{Cause, Problem, Signature};
 use crate::time::with_reminders;
+use crate::util::sync::lock;
 
 /// What a call holds from its preparation until its result is noted.
 pub(super) struct CallPermit {
@@ -50,27 +53,16 @@ pub(super) struct AttemptLog {
 impl AttemptLog {
     /// The part's attempts: those that this run has counted, or else an earlier owner's. `None` if `work` is done.
     pub(super) fn get(&self, lane: &HeldLane, work: &Work) -> Option<Attempts> {
-        let stored = lane.shard.lease.watermark().attempts(work.next_index()?);
-        Some(work.attempts().unwrap_or_else(|| self.storable(lane, stored, false)))
+        let stored =
+            lane.shard.lease.watermark().attempts_for(work.next_index()?, lane.grouping(work));
+        Some(work.attempts().unwrap_or(stored))
     }
 
     pub(super) fn set(&self, lane: &HeldLane, work: &mut Work, attempts: Attempts) {
         work.set_attempts(attempts);
         if let Some(index) = work.next_index() {
-            let storable = self.storable(lane, attempts, work.is_scattered);
-            lane.shard.lease.watermark().set_attempts(index, storable);
-        }
-    }
-
-    /// The attempts as another run can interpret them. If the batch's records are not consecutive, because of lanes or
-    /// parked keys, they can only describe its first record.
-    fn storable(&self, lane: &HeldLane, attempts: Attempts, is_scattered: bool) -> Attempts {
-        // Recovery sends all records through one lane.
-        let is_consecutive = !is_scattered && (self.recovery.is_some() || lane.lanes == 1);
-        if is_consecutive {
-            attempts
-        } else {
-            Attempts { size: attempts.size.map(|_| 1), ..attempts }
+            let storable = storable(work, attempts);
+            lane.shard.lease.watermark().set_attempts(index, storable, lane.grouping(work));
         }
     }
 
@@ -147,12 +139,13 @@ impl AttemptLog {
 
     /// Asks recovery what to do before the part's call, and may shorten the part. Without recovery the plan is empty.
     fn plan_call(&mut self, lane: &HeldLane, work: &mut Work, before: Attempts) -> CallPlan {
-        self.recovery.take_if(|recovery| recovery.has_expired());
+        self.recovery
+            .take_if(|recovery| recovery.has_expired() && !lock(&lane.shard.crashes).is_extended);
         let Some(recovery) = &mut self.recovery else { return CallPlan::default() };
         let context = &lane.shard.context;
         // Only records that are handled together can be blamed together.
         work.cut(u32::try_from(work.together(&*context.handler)).ok());
-        let policy = context.read.policy_for_unended_calls();
+        let policy = lane.shard.crash_policy(lane.grouping(work));
         recovery.plan_call(&policy, before, work.records().len(), lane.spare_time())
     }
 
@@ -206,13 +199,14 @@ impl AttemptLog {
     ) -> impl Future<Output = ()> + use<> {
         let is_alone = call.slot.as_ref().is_some_and(CallSlot::is_alone);
         let undo = if is_alone { call.undo } else { None };
-        let before = undo.map(|undo| self.storable(lane, undo.attempts, work.is_scattered));
+        let before = undo.map(|undo| Attempts { unended: 0, ..storable(work, undo.attempts) });
+        let grouping = lane.grouping(work);
         let shard = lane.shard.clone();
         let recorded = work.next_index().zip(before);
         async move {
             let Some((index, before)) = recorded else { return };
             sleep(ISOLATION_TIMEOUT).await;
-            shard.lease.watermark().set_attempts(index, Attempts { unended: 0, ..before });
+            shard.lease.watermark().set_attempts(index, before, grouping);
             shard.lease.flush().await;
         }
     }
@@ -272,6 +266,18 @@ impl AttemptLog {
         self.recovery.iter_mut().for_each(CrashTracker::yield_priority);
     }
 
+    /// Notes that the lane has come to `record`. Recovery lasts for a certain time, which counts from the first record
+    /// or, if it is extended, from the first after the inherited positions.
+    pub(super) fn note_arrival(&mut self, lane: &HeldLane, record: &Record) {
+        let Some(recovery) = &mut self.recovery else { return };
+        let mut crashes = lock(&lane.shard.crashes);
+        crashes.recovering_at = Some(Instant::now());
+        crashes.is_extended &= lane.shard.inherited.reaches(record);
+        if !crashes.is_extended {
+            recovery.begin();
+        }
+    }
+
     /// Ends recovery once it has covered all that the crashed owner could have reached, given the `longest` call.
     /// Stores the checkpoint first, so that recovery after a later crash starts from there.
     pub(super) async fn end_recovery_if_complete(
@@ -282,9 +288,15 @@ impl AttemptLog {
         if self.recovery.as_ref().is_some_and(|recovery| recovery.is_complete(longest)) {
             lane.unless_stopped(lane.shard.lease.flush()).await?;
             self.recovery = None;
+            lock(&lane.shard.crashes).recovering_at = Some(Instant::now());
         }
         Ok(())
     }
+}
+
+/// The attempts as another run can interpret them. It would not pick the same records out of a batch with parked keys.
+fn storable(work: &Work, attempts: Attempts) -> Attempts {
+    if work.is_scattered { of_first_record(attempts) } else { attempts }
 }
 
 /// Logs that `what` has crashed several processes, and returns that as a problem.

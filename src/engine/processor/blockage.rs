@@ -14,6 +14,7 @@ use crate::handler::FailureKind;
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::record::SequenceNumber;
 use crate::report::problem::{Cause, Problem};
+use crate::util::sync::lock;
 use crate::util::truncate::{ONE_NAME, cut};
 
 /// The failures of a lane since it last made progress.
@@ -104,6 +105,8 @@ impl Blockage {
         if !is_inherited && !self.is_lasting(lane) {
             return;
         }
+        // Recovery cannot pass a record that keeps failing, and the next owner's other lanes must not wait for it.
+        lock(&lane.shard.crashes).is_extended &= problem.is_of_crashes();
 
         let blocked = Blocked {
             since: earlier

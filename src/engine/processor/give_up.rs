@@ -22,8 +22,10 @@ use crate::destination::{
 use crate::engine::failure::Operation;
 use crate::engine::held_shard::HeldShard;
 use crate::engine::renewal::commit_slot::Committed;
+use crate::engine::renewal::watermark::Completion;
 use crate::engine::timing::{LONGEST_RUN, REJECTION_BACKOFF};
 use crate::lease::Attempts;
+use crate::lease::lanes::Grouping;
 use crate::lease::receipt::{ReceiptId, ReceiptWrite};
 use crate::record::Record;
 use crate::report::problem::{Cause, Problem};
@@ -66,6 +68,7 @@ impl GiveUp<'_> {
 
         let index_after = work.marks().last().map(|last| last.index + 1);
         let count = work.records().len();
+        let is_consecutive = self.lane.grouping(work) == Grouping::Consecutive;
         let last_call = work.last_call.take();
         self.give_up_part(work, reason, before, last_call).await?;
 
@@ -73,9 +76,9 @@ impl GiveUp<'_> {
         let rest = without_first(before, count);
         match (rest.size, work.next_index(), index_after) {
             (Some(1..), Some(_), _) => self.attempts.set(self.lane, work, rest),
-            // The batch is over. Only with one lane does the next one start at the shard's next item.
-            (Some(1..), None, Some(index)) if self.lane.lanes == 1 => {
-                self.lane.shard.lease.watermark().set_attempts(index, rest);
+            // The batch is over. Only after consecutive records does the next one start at the shard's next item.
+            (Some(1..), None, Some(index)) if is_consecutive => {
+                self.lane.shard.lease.watermark().set_attempts(index, rest, Grouping::Consecutive);
             }
             _ => {}
         }
@@ -236,7 +239,7 @@ impl GiveUp<'_> {
 
     /// How the lane ends after a write that was cancelled when it had `lasted` this long.
     fn judge_cancelled(&self, failed: &FailedBatch, lasted: Duration) -> ProcessEnd {
-        let end = self.lane.cancelled();
+        let end = self.lane.shard.cancelled();
         if end != ProcessEnd::Stopped {
             return end;
         }
@@ -267,7 +270,7 @@ impl GiveUp<'_> {
         if !are_parked {
             return Err(self.too_many_keys(records, count, watermark.parked().len()));
         }
-        watermark.mark_done(work.marks().iter().copied().zip(records));
+        watermark.mark_done(work.marks().iter().copied().zip(records), Completion::GivenUp);
         Ok(())
     }
 

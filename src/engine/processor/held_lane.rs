@@ -14,6 +14,7 @@ use crate::engine::item_turns::ItemTurn;
 use crate::engine::renewal::commit_slot::{CommitRequest, Committed};
 use crate::handler::{Batch, BatchContext, BatchParts, Release};
 use crate::lease::Cancellation;
+use crate::lease::lanes::Grouping;
 use crate::record::Record;
 use crate::subscription::failure::FailurePolicy;
 
@@ -21,7 +22,7 @@ pub(super) struct HeldLane {
     pub(super) shard: Arc<HeldShard>,
     /// Ends the lane after its current batch, so that the shard can be released.
     pub(super) stop: CancellationToken,
-    /// Times the catch-up that follows `stop`.
+    /// Times the flush that follows `stop`.
     pub(super) release: Release,
     /// The number of lanes among which the current batch's page was divided.
     pub(super) lanes: usize,
@@ -55,24 +56,28 @@ impl HeldLane {
         Some(self.time_left()?.saturating_sub(call))
     }
 
-    /// Whether other lanes' records, or those of parked keys, may lie between the records of `work`.
+    /// Whether the next record of `work` lies within the lead that earlier owners have left.
+    pub(super) fn is_within_inherited(&self, work: &Work) -> bool {
+        work.next_record().is_some_and(|record| self.shard.inherited.reaches(record))
+    }
+
+    /// How the rest of `work` was picked from the shard's records.
+    pub(super) fn grouping(&self, work: &Work) -> Grouping {
+        match self.lanes {
+            1 if self.is_within_inherited(work) => Grouping::Unfinished,
+            1 => Grouping::Consecutive,
+            _ => Grouping::OneLane,
+        }
+    }
+
+    /// Whether other lanes' records, finished ones or those of parked keys may lie between the records of `work`.
     pub(super) fn is_interleaved(&self, work: &Work) -> bool {
-        work.is_scattered || self.lanes > 1
+        work.is_scattered || self.grouping(work) != Grouping::Consecutive
     }
 
     /// Fails unless the lease still allows work. Needed after every wait, since the process may have been frozen.
     pub(super) fn check_lease(&self) -> Result<(), ProcessEnd> {
-        if self.shard.lease.may_work() { Ok(()) } else { Err(self.cancelled()) }
-    }
-
-    /// Why work on the shard was cancelled: the run is over, or else the lease was lost or not renewed in time.
-    pub(super) fn cancelled(&self) -> ProcessEnd {
-        let run_is_over = self.shard.context.phases.cancel.is_cancelled();
-        if run_is_over && !self.shard.lease.is_lost() {
-            ProcessEnd::Stopped
-        } else {
-            ProcessEnd::Lost
-        }
+        if self.shard.lease.may_work() { Ok(()) } else { Err(self.shard.cancelled()) }
     }
 
     /// Waits for `future`, unless the lane must end first. A future that is ready wins.
@@ -80,12 +85,7 @@ impl HeldLane {
         &self,
         future: impl Future<Output = T>,
     ) -> Result<T, ProcessEnd> {
-        tokio::select! {
-            biased;
-            value = future => Ok(value),
-            () = self.shard.lease.cancelled() => Err(self.cancelled()),
-            () = self.stop.cancelled() => Err(ProcessEnd::Stopped),
-        }
+        self.shard.unless_stopped(&self.stop, future).await
     }
 
     /// Builds the handler's batch. Its `deadline` is the planned one, and `ending` lets it see an earlier stop of the
@@ -141,7 +141,7 @@ impl HeldLane {
             biased;
             // The reply is dropped only if the lease ends while the outcome is unknown, and then the other arm fires.
             Ok(outcome) = outcome => Ok(outcome),
-            () = self.shard.lease.cancelled() => Err(self.cancelled()),
+            () = self.shard.lease.cancelled() => Err(self.shard.cancelled()),
         }
     }
 }

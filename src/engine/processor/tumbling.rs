@@ -220,7 +220,9 @@ impl FinalCalls<'_> {
                 Ok(None)
             }
             Called::Failed(failure) => Ok(Some(failure)),
-            Called::Cancelled if self.lane.cancelled() == ProcessEnd::Lost => Err(ProcessEnd::Lost),
+            Called::Cancelled if self.lane.shard.cancelled() == ProcessEnd::Lost => {
+                Err(ProcessEnd::Lost)
+            }
             Called::Cancelled => {
                 Err(self.judge_cancelled_final_call(window, batch.at_work(), *spent))
             }

@@ -357,10 +357,19 @@ impl Reader {
 
         // The reservation was an estimate, and records may have been dropped since.
         let total = entries.iter().map(Entry::size).sum();
-        let spare_bytes = reservation.settle(self.page_cost().of(PageBytes { total, ..size }));
+        let mut bytes = self.page_cost().of(PageBytes { total, ..size });
+        if self.lanes.used() > 1 {
+            bytes += entries.iter().map(Entry::tracking_size).sum::<usize>();
+        }
+        let spare_bytes = reservation.settle(bytes);
         // A partly filled batch waits for more records only if the next page comes soon or, with a batching window,
         // while it holds less than `room`: it must not take the memory of a backlog's next page.
-        let room = if self.has_backlog || self.may_be_behind { spare_bytes } else { usize::MAX };
+        // Nor must it keep other lanes waiting at the bound of their lead.
+        let room = match self.has_backlog || self.may_be_behind {
+            _ if self.shard.is_too_far_ahead(self.preparer.next_index) => 0,
+            true => spare_bytes,
+            false => usize::MAX,
+        };
         let is_on_its_way = next_page_at.is_some_and(|at| at <= Instant::now() + READ_INTERVAL);
         self.lanes.send(entries, behind_ms, is_on_its_way, room, reservation);
 

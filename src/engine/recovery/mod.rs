@@ -14,6 +14,9 @@
 //! for one. The next run thus starts with it, and a slow batch gets a whole run.
 //!
 //! A tumbling window's final call has a count of its own, with the same effects. It is never given up.
+//!
+//! The row counts only the calls of the records after its checkpoint. A lane may crash far beyond those, so after a
+//! [second crash](RecentCrashes), recovery goes on until it has passed every lane's position.
 
 pub(super) mod isolation;
 
@@ -24,11 +27,13 @@ use tokio_util::sync::DropGuard;
 
 use self::isolation::Ticket;
 pub(crate) use self::isolation::{CallSlot, Isolation};
-use super::context::Context;
+use super::held_shard::HeldShard;
 use super::processor::lanes::Lanes;
-use super::timing::{CRASH_DELAY, ISOLATION_TIMEOUT, LONGEST_RUN};
+use super::timing::{CRASH_DELAY, ISOLATION_TIMEOUT, LONGEST_RUN, SECOND_CRASH};
+use crate::lease::lanes::Grouping;
 use crate::lease::{Attempts, LEASE_DURATION, Taken};
 use crate::subscription::failure::FailurePolicy;
+use crate::util::sync::lock;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 /// What to do before a call. By default it starts at once, beside others, and nothing is stored first.
@@ -46,6 +51,29 @@ pub(super) fn crash_delay(crashes: u32, spare: Option<Duration>) -> Option<Durat
     let doublings = crashes.checked_sub(2)?.min(10);
     let longest = spare.map_or(ISOLATION_TIMEOUT, |spare| ISOLATION_TIMEOUT.min(spare / 2));
     Some(CRASH_DELAY.saturating_mul(1 << doublings).min(longest))
+}
+
+/// The crashes in close succession of a shard's owners, which are stored with its lanes' positions.
+#[derive(Debug, Default)]
+pub(super) struct RecentCrashes {
+    /// Set after the second one, until recovery has passed the inherited positions or is blocked. Extending it after every
+    /// crash would idle the other lanes for as long as the slowest needs to catch up.
+    pub(super) is_extended: bool,
+    /// When this owner was last in recovery.
+    pub(super) recovering_at: Option<Instant>,
+}
+
+impl RecentCrashes {
+    /// Continues from the `stored` count, after a lease that may have expired.
+    pub(super) fn after(stored: u32, had_expired: bool) -> Self {
+        let is_extended = stored.saturating_add(had_expired.into()) >= 2;
+        Self { is_extended, recovering_at: had_expired.then(Instant::now) }
+    }
+
+    pub(super) fn to_store(&self) -> u32 {
+        let is_recent = self.recovering_at.is_some_and(|at| at.elapsed() < SECOND_CRASH);
+        if self.is_extended { 2 } else { is_recent.into() }
+    }
 }
 
 /// The recovery of one shard. It handles one batch at a time until it is dropped.
@@ -69,27 +97,31 @@ pub(super) struct CrashTracker {
 
 impl CrashTracker {
     /// Starts recovery if the previous owner may have crashed: its lease `had_expired`, or the row counts a crash.
-    /// `attempts` are the first batch's. Unlike the row's, they omit a call during which this run lost the lease.
+    /// `grouping` is that of the first batch, if recovery starts.
     pub(super) fn start(
-        context: &Context,
+        shard: &HeldShard,
         taken: &Taken,
-        attempts: Attempts,
+        grouping: Grouping,
         lanes: &Lanes,
     ) -> Option<Self> {
         // A lease that was released in good order may still count an earlier owner's crashes.
         let stored = taken.row.progress().attempts.unwrap_or_default();
-        if !taken.had_expired && stored.unended == 0 {
+        let is_extended = lock(&shard.crashes).is_extended;
+        if !taken.had_expired && stored.unended == 0 && !is_extended {
             return None;
         }
 
-        let policy = context.read.policy_for_unended_calls();
+        let context = &shard.context;
+        let policy = shard.crash_policy(grouping);
+        // Unlike the row's, these omit a call during which this run lost the lease.
+        let attempts = shard.lease.watermark().attempts(0);
         let batch_size = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);
         // Without a retry limit the culprit is never given up, so it need not be found exactly, and one lane's time is
         // enough. The page limit bounds the records that are still queued in the single lane when recovery ends.
-        let (crashed_lanes, page_limit) = match policy.retries {
-            None => (1, batch_size),
-            Some(_) => (context.read.lanes.get(), batch_size.saturating_mul(10)),
-        };
+        // An extended one also reads the finished lead, and so needs larger pages.
+        let crashed_lanes = if policy.retries.is_some() { context.read.lanes.get() } else { 1 };
+        let batches = if policy.retries.is_some() || is_extended { 10 } else { 1 };
+        let page_limit = batch_size.saturating_mul(batches);
 
         // A batch `may_have_crashed` if it counts a crash, or is being bisected. Other shards wait for such a batch, or
         // their calls would crash with it. After two crashes it is delayed instead, so that they progress.

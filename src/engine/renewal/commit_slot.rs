@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use tokio::sync::{Notify, oneshot};
 
-use super::watermark::{Mark, Watermark};
+use super::watermark::{Completion, Mark, Watermark};
 use crate::engine::item_turns::ItemTurn;
 use crate::handler::Batch;
 use crate::lease::{Cancellation, ReceiptWrite, Writes};
@@ -33,11 +33,15 @@ pub(crate) struct CommitRequest {
 impl CommitRequest {
     /// Advances `watermark` to what the transaction stores.
     pub(super) fn apply_to(&self, watermark: &mut Watermark) {
-        if let Committed::Receipt(_, keys) = &self.what {
-            // The shard's only processor has checked that the keys are within the limit.
-            watermark.park(keys.clone(), usize::MAX);
+        let items = self.marks.iter().copied().zip(&self.batch);
+        match &self.what {
+            Committed::Writes(_) => watermark.mark_done(items, Completion::Handled),
+            Committed::Receipt(_, keys) => {
+                // The shard's only processor has checked that the keys are within the limit.
+                watermark.park(keys.clone(), usize::MAX);
+                watermark.mark_done(items, Completion::GivenUp);
+            }
         }
-        watermark.mark_done(self.marks.iter().copied().zip(&self.batch));
     }
 }
 

@@ -42,15 +42,7 @@ impl<'a> WindowStorage<'a> {
         stop: &CancellationToken,
     ) -> Result<(), ProcessEnd> {
         let lease = &self.shard.lease;
-        let loaded = tokio::select! {
-            biased;
-            // Work on a lease is cancelled when it is lost, and also when the run shuts down.
-            () = lease.cancelled() => {
-                return Err(if lease.is_lost() { ProcessEnd::Lost } else { ProcessEnd::Stopped });
-            }
-            () = stop.cancelled() => return Err(ProcessEnd::Stopped),
-            loaded = self.read_window(taken) => loaded,
-        };
+        let loaded = self.shard.unless_stopped(stop, self.read_window(taken)).await?;
         let (progress, rows) = loaded.map_err(|error| {
             let remedy = match error.kind() {
                 // The stored window is malformed.

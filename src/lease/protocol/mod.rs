@@ -53,6 +53,8 @@ pub struct Lease {
     pub(crate) inherited: Extras,
     /// Sent with the next renewal or release, and with its retries.
     pub(crate) extras: ExtraChange,
+    /// Whether the row had the lanes' positions after this owner's last write. A custom store may drop them.
+    pub(crate) keeps_lanes: bool,
 }
 
 impl Lease {
@@ -86,6 +88,13 @@ impl Lease {
         self.row.clone_from(row);
         // Writes still in flight are conditional on an older counter, and can no longer apply.
         self.sent.clear();
+    }
+
+    /// Notes the result of a write that was applied.
+    fn kept(&mut self, FullRow { row, extras }: FullRow) -> Hold {
+        self.saw(&row);
+        self.keeps_lanes = extras.lanes.is_some_and(|lanes| row.counter == Some(lanes.counter));
+        Hold::Kept(Box::new(row))
     }
 
     fn sends(&mut self, change: &Change) {
@@ -255,6 +264,7 @@ pub async fn acquire<S: LeaseStore + ?Sized>(
             committing: None,
             inherited: extras,
             extras: ExtraChange::default(),
+            keeps_lanes: false,
         };
         return Ok(Acquire::Taken(Box::new(Taken { lease, row, had_expired, was_own })));
     }
@@ -375,20 +385,22 @@ async fn write<S: LeaseStore + ?Sized>(
             owner_write(lease, if may_be_ahead { &no_progress } else { standing }, &parks)?;
         let change = complete(lease, stored);
         lease.sends(&change);
-        match rows::write(store, &lease.key, &condition, &change, &lease.extras).await? {
-            Update::Applied(row) => {
-                lease.saw(&row);
-                return Ok(Hold::Kept(Box::new(row)));
-            }
-            Update::Refused(Some(row)) => {
+        // Set here, because a rewrite has another counter than the first attempt.
+        if let Edit::Set(lanes) = &mut lease.extras.lanes {
+            lanes.value.counter = next(lease.row.counter);
+        }
+        let annotations = lease.extras.annotations();
+        let update = rows::update(store, &lease.key, &condition, &change, &annotations).await?;
+        match update.try_map(|found| rows::decode(store, &lease.key, &found))? {
+            Update::Applied(full) => return Ok(lease.kept(full)),
+            Update::Refused(Some(FullRow { row, extras })) => {
                 let given_back = matches!(change.owner, Edit::Remove) && row.owner.is_none();
                 let ours = row.is_owned_by(&lease.owner);
                 if ours && !lease.explains(&row) {
                     return Ok(Hold::Lost(Some(Box::new(row))));
                 }
                 if (ours || given_back) && change.shown_by(&row) {
-                    lease.saw(&row);
-                    return Ok(Hold::Kept(Box::new(row)));
+                    return Ok(lease.kept(FullRow { row, extras }));
                 }
                 if !ours {
                     return Ok(Hold::Lost(Some(Box::new(row))));

@@ -214,7 +214,7 @@ async fn settings_that_cannot_work_are_refused_before_any_call() {
     scene.broker(filtered, writes).run(until_caught_up()).await.unwrap();
 }
 
-/// §lanes-end-level
+/// §lane-positions
 #[seeded::test]
 async fn lanes_repeat_no_change_at_a_deadline() {
     let scene = Scene::new(1);

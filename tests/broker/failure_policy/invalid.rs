@@ -111,7 +111,7 @@ async fn three_among_300_cost_a_function_under_a_second() {
 
 #[seeded::test]
 async fn a_bad_deployment_blocks_the_shard_after_ten_records_in_a_row() {
-    for (lanes, batch_size) in [(1, 100), (1, 1), (3, 100)] {
+    for (lanes, batch_size) in [(1, 100), (1, 1), (3, 100), (10, 100)] {
         let scene = scene_with(&payloads(300, |_| true));
         let letters = Letters::default();
         let warnings = Warnings::listen();
@@ -122,7 +122,6 @@ async fn a_bad_deployment_blocks_the_shard_after_ten_records_in_a_row() {
         let error = broker.run(Run::lasting(secs(900))).await.unwrap_err();
 
         assert!(error.to_string().contains("10 records in a row were invalid"), "{error}");
-        // Other lanes may have given up later records before the tenth.
         let given_up = letters_in_order(&letters).len();
         assert!((10..=10 * lanes).contains(&given_up), "{given_up} in {lanes} lanes");
         assert!(warnings.text().contains("shard_blocked"));
@@ -172,9 +171,78 @@ async fn a_key_of_invalid_records_does_not_block_a_backlog() {
     }
 }
 
+#[seeded::test]
+async fn ten_lanes_set_a_burst_of_thirty_keys_aside_at_once() {
+    let settings: [fn(Subscription) -> Subscription; 3] =
+        [advised, |defaults| defaults, |it| it.maximum_retry_attempts(2)];
+    for configure in settings {
+        let all = payloads(600, |n| (300..330).contains(&n));
+        let scene = scene_with(&all);
+        let letters = Letters::default();
+        let broker =
+            scene.broker().subscribe(configure(with_ten_lanes(&letters)), per_batch(&scene.notes));
+        let began = Instant::now();
+        broker.run(scene.once()).await.unwrap();
+
+        assert!(began.elapsed() < secs(2), "{:?}", began.elapsed());
+        let mut given_up = letters.texts();
+        given_up.sort_by(|one, other| one.0.cmp(&other.0));
+        assert_eq!((given_up, scene.notes.all().len()), (each_alone(&all[300..330]), 570));
+    }
+}
+
+/// Leaves a shard whose other lanes have finished 800 records, between the 200 of a key whose calls found an outage.
+async fn with_inherited_successes(letters: &Letters) -> Scene {
+    let scene = Scene::new(1);
+    for (n, text) in payloads(1_000, |n| n % 5 == 1).into_iter().enumerate() {
+        scene.stream.put(&scene.shard(0), ["a", "b", "c", "d", "e"][n % 5], text).unwrap();
+    }
+    let handler = |batch: Batch| {
+        let is_bad = batch[0].data.starts_with(b"bad");
+        ready(if is_bad { Err(HandlerError::unavailable("down")) } else { Ok(()) })
+    };
+    let broker = scene.broker().subscribe(with_ten_lanes(letters), handler);
+    broker.run(Run::lasting(secs(30))).await.unwrap_err();
+    scene
+}
+
+/// Without retries, an ordinary failure would give up whole batches.
+#[seeded::test]
+async fn inherited_successes_count_once_a_call_has_succeeded() {
+    let letters = Letters::default();
+    let scene = with_inherited_successes(&letters).await;
+    let subscription = with_ten_lanes(&letters).maximum_retry_attempts(0);
+    let broker = scene.broker().subscribe(subscription, per_batch(&scene.notes));
+    let later = sleep(secs(10)).map(|()| scene.stream.put(&scene.shard(0), "a", "valid"));
+    tokio::join!(broker.run(Run::lasting(secs(60))), later).0.unwrap();
+
+    let reasons = letters_in_order(&letters).into_iter().map(|(_, reason)| reason);
+    assert_eq!(Vec::from_iter(reasons), [GivenUp::RecordInvalid; 200]);
+}
+
+#[seeded::test]
+async fn the_brake_wins_if_no_call_of_the_new_owner_can_succeed() {
+    let letters = Letters::default();
+    let scene = with_inherited_successes(&letters).await;
+    let broker = scene.broker().subscribe(with_ten_lanes(&letters), per_batch(&scene.notes));
+    let error = broker.run(Run::lasting(secs(60))).await.unwrap_err();
+    assert!(error.to_string().contains("10 records in a row were invalid"), "{error}");
+    assert_eq!(letters.texts().len(), 10);
+}
+
 /// The hot key's records lie between those that the other lanes handled while the handler was sound.
 #[seeded::test]
 async fn a_handler_that_turns_bad_is_braked_although_lanes_have_a_lead() {
+    assert_braked_with_a_lead(200).await;
+}
+
+/// Only the hot key's lane has records left, so no other lane meets a streak.
+#[seeded::test]
+async fn a_handler_that_turns_bad_is_braked_in_the_lagging_lane_of_a_quiet_shard() {
+    assert_braked_with_a_lead(0).await;
+}
+
+async fn assert_braked_with_a_lead(later_records: usize) {
     let scene = Scene::new(1);
     let put = |numbers: std::ops::Range<usize>| {
         for n in numbers {
@@ -190,12 +258,12 @@ async fn a_handler_that_turns_bad_is_braked_although_lanes_have_a_lead() {
         if Instant::now() < turns_bad_at { Ok(()) } else { Err(HandlerError::invalid("no order")) }
     };
     let broker = scene.broker().subscribe(with_ten_lanes(&letters), handler);
-    let later = sleep(secs(6)).map(|()| put(4_000..4_200));
+    let later = sleep(secs(6)).map(|()| put(4_000..4_000 + later_records));
     let (result, ()) = tokio::join!(broker.run(Run::lasting(secs(600))), later);
 
     assert!(result.unwrap_err().to_string().contains("10 records in a row were invalid"));
     let given_up = letters_in_order(&letters).len();
-    assert!(given_up <= 110, "{given_up}");
+    assert!(given_up <= 100, "{given_up}");
 }
 
 #[seeded::test]

@@ -183,8 +183,7 @@ fn four_lanes() -> Subscription {
     Subscription::new(name()).start_at(HORIZON).batch_size(5).parallelization_factor(four)
 }
 
-/// §done-stays-done: the failing record's lane is stuck in every run, so the other lanes' work
-/// cannot be checkpointed.
+/// §done-stays-done: the shard's first record fails in every run, so there is no checkpoint to store positions with.
 #[seeded::test]
 async fn blocked_runs_do_not_repeat_other_lanes_work() {
     let scene = Scene::new(1);
@@ -206,7 +205,7 @@ async fn blocked_runs_do_not_repeat_other_lanes_work() {
     assert_eq!(scene.notes.take().len(), 200);
 }
 
-/// At shutdown, slow lanes catch up with the others (§done-stays-done), and no lane overtakes a
+/// A shutdown repeats nothing (§done-stays-done), and no lane overtakes a
 /// record that it leaves to the next run (§in-order). Tested with and without a filter, at the tip
 /// and in a backlog.
 #[seeded::test]
@@ -258,8 +257,7 @@ async fn shutdown_with_busy_lanes_repeats_nothing_and_keeps_order() {
             assert!(before < Some(n), "seed {seed}: {n} of {key} came after {before:?}");
         }
         assert_eq!(once.len(), if has_filter { 10_000 } else { 15_000 }, "seed {seed}");
-        // With a backlog, the runs are too short for the slow lanes to catch up.
-        assert!(has_backlog || begun.len() == once.len(), "seed {seed}");
+        assert_eq!(begun.len(), once.len(), "seed {seed}");
     }
 }
 
@@ -336,4 +334,66 @@ async fn all_lanes_resume_once_the_failed_batch_succeeds() {
         () = sleep(Duration::from_millis(10_500)) => {}
     }
     assert_eq!(calls.load(Ordering::SeqCst), 10);
+}
+
+/// Plays runs that have time for two failing calls each, until the record "bad" is given up. It is the last of its
+/// lane's first batch, which has 20. Returns the number of runs, and the records that were given up.
+async fn give_up_in_short_runs(policy: fn(Subscription) -> Subscription) -> (usize, Vec<String>) {
+    let scene = Scene::new(1);
+    let shard = scene.shard(0);
+    scene.stream.put(&shard, "a", "first").unwrap();
+    for n in 1..=20 {
+        scene.stream.put(&shard, "b", if n == 20 { "bad" } else { "beside" }).unwrap();
+        scene.stream.put(&shard, "a", "other").unwrap();
+    }
+    let letters = Letters::default();
+    let subscription = policy(four_lanes().batch_size(20).on_failure(letters.clone()));
+    let handler = |batch: Batch| async move {
+        if !texts(&batch).contains(&"bad".to_owned()) {
+            return Ok(());
+        }
+        sleep(secs(10)).await;
+        Err(HandlerError::new("no stock"))
+    };
+    let broker = scene.broker().read_ahead(1 << 30).subscribe(subscription, handler);
+    for runs in 1..30 {
+        let _ = broker.run(Run::lasting(secs(24))).await;
+        if !letters.texts().is_empty() {
+            return (runs, letters_in_order(&letters).into_iter().map(|(text, _)| text).collect());
+        }
+    }
+    panic!("nothing was given up");
+}
+
+/// §attempts-persist: the row's attempts can name only the batch's first record.
+#[seeded::test]
+async fn a_lanes_attempts_and_halving_continue_in_the_next_run() {
+    let (runs, given_up) = give_up_in_short_runs(|it| it.maximum_retry_attempts(5)).await;
+    assert_eq!((runs, given_up.len()), (3, 20));
+    assert!(!given_up.contains(&"other".to_owned()));
+
+    let bisecting = |it: Subscription| it.maximum_retry_attempts(0).bisect_batch_on_error(true);
+    assert_eq!(give_up_in_short_runs(bisecting).await, (3, vec!["bad".to_owned()]));
+}
+
+/// The exhausted batch had consecutive records, and the first lane's next batch has later ones of its key.
+#[seeded::test]
+async fn attempts_of_one_lane_give_up_no_untried_record_of_several() {
+    let scene = Scene::new(1);
+    for n in 0..60 {
+        scene.stream.put(&scene.shard(0), ["a", "b"][n % 2], n.to_string()).unwrap();
+    }
+    let letters = Letters::default();
+    let broker = |lanes, poison| {
+        let subscription = subscription(&letters)
+            .batch_size(10)
+            .parallelization_factor(NonZeroUsize::new(lanes).unwrap())
+            .maximum_retry_attempts(0);
+        scene.broker().read_ahead(1 << 30).subscribe(subscription, failing_on(&scene.notes, poison))
+    };
+    letters.fail(Some(DestinationErrorKind::Unavailable));
+    broker(1, &["15"]).run(Run::lasting(secs(10))).await.unwrap_err();
+    letters.fail(None);
+    broker(4, &[]).run(scene.once()).await.unwrap();
+    assert_eq!(letters.texts(), [(vec!["10".to_owned()], 1, GivenUp::RetryAttemptsExhausted)]);
 }

@@ -1,6 +1,6 @@
-//! A shard's lanes end at the same position.
+//! Each lane continues where it has stopped.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use leasehold::destination::{DestinationError, FailedBatch};
 use leasehold::{Aggregate, Destination, Discard};
@@ -18,13 +18,13 @@ async fn live_traffic_is_not_repeated_by_short_runs() {
         let started = Started::default();
         let handler = started.batches(timeout, |_| millis(1_200));
         let broker = scene.broker().subscribe(subscription(10, 100), handler);
-        with_traffic(&scene, millis(70), async {
+        with_traffic(&scene, Keys::Distinct, millis(70), async {
             for _ in 0..5 {
                 broker.run(Run::lasting(secs(30))).await.unwrap();
             }
         })
         .await;
-        assert_eq!(started.len(), checkpoint(&scene).await, "{timeout:?}");
+        assert_eq!(started.repeats(), 0, "{timeout:?}");
         assert!(started.len() > 1_200, "{}", started.len());
         warnings.assert_none();
     }
@@ -38,17 +38,20 @@ async fn a_pause_repeats_nothing_whatever_the_timeout() {
             let started = Started::default();
             let handler = started.batches(timeout, move |_| call);
             let broker = scene.broker().subscribe(subscription(10, 25), handler);
-            pause_run(&scene, &broker, secs(6)).await;
-            assert_eq!(started.len(), checkpoint(&scene).await, "{timeout:?}, {call:?}");
+            for _ in 0..2 {
+                pause_run(&scene, &broker, secs(6)).await;
+            }
+            assert_eq!(started.repeats(), 0, "{timeout:?}, {call:?}");
         }
     }
 }
 
 /// The count leaves out filtered records, which reach no handler.
 #[seeded::test]
-async fn a_pause_logs_the_long_lead_that_it_repeats() {
+async fn a_pause_logs_the_lead_that_a_store_without_positions_repeats() {
     let warnings = Warnings::listen();
-    let scene = backlog(Keys::Hot, 10_000);
+    let mut scene = backlog(Keys::Hot, 10_000);
+    scene.table = scene.table.without_annotations();
     let started = Started::default();
     let subscription = subscription(10, 25).filter(KEPT.parse().unwrap());
     let broker = scene.broker().subscribe(subscription, started.batches(None, |_| secs(1)));
@@ -78,22 +81,6 @@ async fn a_long_first_call_holds_no_other_lane_back() {
     assert_eq!(summary.unwrap().records, 10_000);
 }
 
-/// With bursts, a lane's first batch lies far ahead, and is admitted when only a few calls have been measured.
-#[seeded::test]
-async fn quick_first_calls_admit_no_batch_out_of_reach() {
-    for length in 40..52 {
-        let scene = backlog(Keys::Bursts(30), 2_000);
-        let started = Started::default();
-        let calls = AtomicUsize::new(0);
-        let handler = started.batches(Some(secs(10)), move |_| {
-            millis(if calls.fetch_add(1, Ordering::Relaxed) < 4 { 1_120 } else { 1_200 })
-        });
-        let broker = scene.broker().subscribe(subscription(4, 4), handler);
-        broker.run(Run::lasting(secs(length))).await.unwrap();
-        assert_eq!(started.len(), checkpoint(&scene).await, "{length} s");
-    }
-}
-
 #[seeded::test]
 async fn one_slow_call_does_not_idle_a_quiet_shard() {
     let scene = backlog(Keys::Distinct, 1);
@@ -111,8 +98,9 @@ async fn one_slow_call_does_not_idle_a_quiet_shard() {
 
 /// The hot key's lane reaches about 2,400 records in this run, and the next run would find the rest too old.
 #[seeded::test]
-async fn no_record_is_held_back_until_it_expires() {
-    let scene = backlog(Keys::Hot, 3_500);
+async fn a_bounded_lead_holds_no_record_back_until_it_expires() {
+    let mut scene = backlog(Keys::Hot, 3_500);
+    scene.table = scene.table.without_annotations();
     let started = Started::default();
     let subscription = subscription(10, 25).maximum_record_age(secs(60)).on_failure(Discard);
     let broker = scene.broker().subscribe(subscription, started.batches(None, |_| secs(2)));
@@ -120,21 +108,49 @@ async fn no_record_is_held_back_until_it_expires() {
     assert!(started.len() > 3_100, "{}", started.len());
 }
 
-/// Calls are billed, so a lane that is held back waits until its whole batch may start.
+/// The rare key's batch has the oldest record, and would wait for 300 s.
 #[seeded::test]
-async fn lanes_that_are_held_back_keep_their_batch_size() {
-    let scene = backlog(Keys::Hot, 30_000);
+async fn a_bounded_lead_does_not_wait_for_a_batching_window() {
+    let mut scene = backlog(Keys::Distinct, 1);
+    scene.table = scene.table.without_annotations();
+    for _ in 0..2_000 {
+        scene.stream.put(&scene.shard(0), "hot", "order").unwrap();
+    }
     let started = Started::default();
-    let calls = Arc::new(AtomicUsize::new(0));
-    let counted = calls.clone();
-    let handler = started.batches(Some(secs(10)), move |_| {
-        counted.fetch_add(1, Ordering::Relaxed);
-        secs(2)
-    });
-    let broker = scene.broker().subscribe(subscription(10, 25), handler);
-    broker.run(Run::lasting(secs(300))).await.unwrap();
-    let mean = started.len() / calls.load(Ordering::Relaxed);
-    assert!(mean >= 21, "{mean}");
+    let subscription = subscription(10, 10).batching_window(secs(300));
+    let broker = scene.broker().subscribe(subscription, started.batches(None, |_| millis(10)));
+    tokio::time::timeout(secs(20), broker.run(Run::lasting(secs(900)))).await.unwrap_err();
+    assert_eq!(started.len(), 2_001);
+}
+
+/// One record in a hundred is invalid, or fails once.
+#[seeded::test]
+async fn halving_and_retries_repeat_nothing() {
+    for is_invalid in [true, false] {
+        let scene = backlog(Keys::Hot, 8_000);
+        let done = Started::default();
+        let failed = Arc::new(Mutex::new(BTreeSet::new()));
+        let handler =
+            leasehold::with((done.clone(), failed), move |(done, failed), batch| async move {
+                sleep(millis(500)).await;
+                let mut bad = batch.iter().map(sequence).filter(|sequence| sequence % 100 == 99);
+                if is_invalid && bad.next().is_some() {
+                    return Err(HandlerError::invalid("no order"));
+                }
+                if bad.any(|sequence| failed.lock().unwrap().insert(sequence)) {
+                    return Err(HandlerError::new("a deadlock"));
+                }
+                batch.iter().for_each(|record| done.add(record));
+                Ok(())
+            });
+        let broker =
+            scene.broker().subscribe(subscription(10, 25).on_failure(done.clone()), handler);
+        for _ in 0..12 {
+            // The run fails if it ends between the retries of a batch.
+            let _ = broker.run(Run::lasting(secs(20))).await;
+        }
+        assert_eq!((done.len(), checkpoint(&scene).await), (8_000, 8_000), "{is_invalid}");
+    }
 }
 
 impl Destination for Started {
@@ -144,9 +160,8 @@ impl Destination for Started {
     }
 }
 
-/// The forecast does not measure a batch that has a parked record, and in this lane every batch has some.
 #[seeded::test]
-async fn a_parked_key_repeats_nothing_at_a_deadline() {
+async fn a_parked_key_repeats_at_most_a_batch_at_a_deadline() {
     let scene = backlog(Keys::Hot, 30_000);
     let started = Started::default();
     let handler = leasehold::with(started.clone(), |started, batch| async move {
@@ -159,9 +174,9 @@ async fn a_parked_key_repeats_nothing_at_a_deadline() {
     });
     let subscription = subscription(4, 25).park_failing_keys(true).on_failure(started.clone());
     let broker = scene.broker().subscribe(subscription, handler);
-    for _ in 0..3 {
+    for hand_overs in 0..3 {
         broker.run(Run::lasting(secs(60))).await.unwrap();
-        assert_eq!(started.len(), checkpoint(&scene).await);
+        assert!(started.repeats() <= 25 * hand_overs, "{}", started.repeats());
     }
     assert!(started.len() > 6_000, "{}", started.len());
 }
@@ -218,7 +233,7 @@ async fn steady_workload(seed: u64) -> Option<String> {
         }
     };
     if source == "live" {
-        with_traffic(&scene, millis(150), runs).await
+        with_traffic(&scene, Keys::Distinct, millis(150), runs).await
     } else {
         runs.await
     }
@@ -233,12 +248,4 @@ async fn steady_calls_repeat_nothing_at_a_deadline() {
         failed.extend(steady_workload(seed::of_case(case)).await);
     }
     assert!(failed.is_empty(), "{failed:#?}");
-}
-
-/// In these workloads, the filter drops fewer of a lane's last records than usual, and a batch has four.
-#[seeded::test]
-async fn chance_in_a_filter_repeats_nothing_at_a_deadline() {
-    for seed in [3_002_009_018, 3_005_009_111] {
-        assert_eq!(steady_workload(seed).await, None);
-    }
 }

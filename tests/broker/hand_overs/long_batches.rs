@@ -49,7 +49,7 @@ async fn marks_of_any_handler_are_stored_and_never_stall_the_checkpoint() {
 
 /// The stop is no failure, attempt or shortage of time, each of which the row would show.
 async fn assert_clean_release(scene: &Scene, started: &Started) {
-    assert_eq!(started.len(), checkpoint(scene).await);
+    assert_eq!(started.repeats(), 0);
     assert_eq!(scene.table.row(&scene.shard(0)).await.progress().attempts, None);
 }
 
@@ -74,25 +74,27 @@ async fn each_stops_between_records_at_a_deadline() {
 /// No batch of 1,000 has been timed by then, and a call that is declined so early would fail the run.
 #[seeded::test]
 async fn each_stops_between_records_at_a_pause_in_the_first_minute() {
-    for (lanes, limit) in [(1, secs(5)), (10, secs(9))] {
+    for lanes in [1, 10] {
         let scene = backlog(Keys::Distinct, 20_000);
         let started = Started::default();
         let broker = scene.broker().subscribe(subscription(lanes, 1_000), started.each(RECORD));
-        assert!(pause_run(&scene, &broker, secs(10)).await <= limit);
-        assert_clean_release(&scene, &started).await;
+        for _ in 0..2 {
+            assert!(pause_run(&scene, &broker, secs(10)).await <= secs(5));
+            assert_clean_release(&scene, &started).await;
+        }
     }
 }
 
 /// Its records would wait for another batching window at the next owner.
 #[seeded::test]
-async fn each_uses_the_catch_up_for_a_flushed_batch() {
+async fn each_gets_three_seconds_for_a_flushed_batch() {
     for (records, handled) in [(40, 40), (500, 61)] {
         let scene = backlog(Keys::Distinct, records);
         let started = Started::default();
         let subscription = subscription(1, 1_000).batching_window(secs(300));
         let broker = scene.broker().subscribe(subscription, started.each(RECORD));
         pause_run(&scene, &broker, secs(10)).await;
-        assert_eq!(started.len(), handled);
+        assert_eq!((started.len(), checkpoint(&scene).await), (handled, handled));
         assert_clean_release(&scene, &started).await;
     }
 }

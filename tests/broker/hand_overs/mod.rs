@@ -1,10 +1,10 @@
-//! A hand-over repeats no record that was handled (§done-stays-done, §lanes-end-level).
+//! A hand-over repeats no record that was handled (§done-stays-done, §lane-positions).
 
-mod failures;
 mod lanes;
 mod long_batches;
-mod progress;
+mod positions;
 mod waits;
+mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
@@ -70,10 +70,15 @@ fn backlog(keys: Keys, records: u64) -> Scene {
 }
 
 /// Puts a record after each `interval`, for as long as `work` takes.
-async fn with_traffic<T>(scene: &Scene, interval: Duration, work: impl Future<Output = T>) -> T {
+async fn with_traffic<T>(
+    scene: &Scene,
+    keys: Keys,
+    interval: Duration,
+    work: impl Future<Output = T>,
+) -> T {
     let produce = async {
-        for number in 0..100_000 {
-            scene.stream.put(&scene.shard(0), &Keys::Distinct.of(number), payload(number)).unwrap();
+        for number in 0..1_000_000 {
+            scene.stream.put(&scene.shard(0), &keys.of(number), payload(number)).unwrap();
             sleep(interval).await;
         }
     };
@@ -103,6 +108,10 @@ async fn pause_run(scene: &Scene, broker: &Broker, after: Duration) -> Duration 
     paused_at.elapsed()
 }
 
+fn sequence(record: &Record) -> u64 {
+    record.sequence.as_str().parse().unwrap()
+}
+
 /// A sequence number, and the index within an aggregate.
 type Place = (u64, Option<u64>);
 
@@ -112,7 +121,7 @@ struct Started(Arc<Mutex<Vec<(String, Place)>>>);
 
 impl Started {
     fn add(&self, record: &Record) {
-        let place = (record.sequence.to_string().parse().unwrap(), record.sub_sequence);
+        let place = (sequence(record), record.sub_sequence);
         self.0.lock().unwrap().push((record.partition_key.clone().unwrap(), place));
     }
 

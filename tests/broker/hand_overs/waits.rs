@@ -1,4 +1,4 @@
-//! A lane waits for others, and a release for its lanes, only if that can prevent repeats.
+//! No lane waits for another, and a release waits only for the running calls.
 
 use std::future::pending;
 
@@ -6,7 +6,6 @@ use tokio::time::timeout;
 
 use super::*;
 
-/// The batch of `rare` ends beyond the hot lane's reach, so it waits until it has the shard's oldest record.
 #[seeded::test]
 async fn the_oldest_lane_does_not_wait_for_one_that_stops_in_mid_batch() {
     for hangs in [false, true] {
@@ -60,7 +59,7 @@ async fn no_lane_waits_for_a_burst_that_will_finish() {
 
 /// A pause is noticed within 4.5 s, and a running call is finished.
 #[seeded::test]
-async fn a_pause_waits_for_no_catch_up_that_cannot_succeed() {
+async fn a_pause_waits_for_no_slow_lane() {
     for timeout in [None, Some(secs(15))] {
         let scene = backlog(Keys::Hot, 20_000);
         let handler = Started::default().batches(timeout, |_| secs(4));
@@ -68,20 +67,6 @@ async fn a_pause_waits_for_no_catch_up_that_cannot_succeed() {
         let took = pause_run(&scene, &broker, secs(60)).await;
         assert!(took <= secs(9), "{timeout:?}: {took:?}");
     }
-}
-
-/// Each lane is judged by the catch-up of its own calls.
-#[seeded::test]
-async fn a_pause_waits_for_a_slower_lane_that_can_catch_up() {
-    let scene = backlog(Keys::Hot, 400);
-    let started = Started::default();
-    let handler = started.batches(None, |batch| {
-        let is_hot = batch.iter().any(|record| record.partition_key.as_deref() == Some("hot"));
-        if is_hot { secs(4) } else { millis(100) }
-    });
-    let broker = scene.broker().subscribe(subscription(10, 25), handler);
-    pause_run(&scene, &broker, secs(6)).await;
-    assert_eq!((started.len(), checkpoint(&scene).await), (400, 400));
 }
 
 /// Another function, whose timeout is not declared.

@@ -72,7 +72,7 @@ fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
     Batcher {
         lane,
         portions: VecDeque::new(),
-        received_to: 0,
+        inherited: LanePositions::default(),
         most_skipped: size,
         batch: Items::default(),
         payload: PayloadSize::default(),

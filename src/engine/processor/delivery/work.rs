@@ -77,6 +77,11 @@ impl Work {
         self.marks.get(self.finished).map(|mark| mark.index)
     }
 
+    /// The record of that item.
+    pub(crate) fn next_record(&self) -> Option<&Record> {
+        self.whole.get(self.finished)
+    }
+
     /// The current part's failed attempts, if this run has counted any.
     pub(crate) fn attempts(&self) -> Option<Attempts> {
         let (index, attempts) = self.attempts?;

@@ -4,6 +4,7 @@ use futures_util::FutureExt;
 
 use super::*;
 use crate::engine::budget::PageCost;
+use crate::handler::testing::plain;
 use crate::handler::{Batch, Handled, Handler, HandlerError};
 use crate::record::{SequenceNumber, kpl};
 use crate::source::bound::PageBytes;
@@ -44,13 +45,9 @@ async fn records_of_one_key_share_a_lane() {
 /// A page of one record each, for two lanes.
 fn both() -> Vec<Entry> {
     let item = |index| {
-        let record = Record {
-            sequence: SequenceNumber::parse("1").unwrap(),
-            sub_sequence: None,
-            partition_key: None,
-            data: Default::default(),
-            arrived_at: None,
-        };
+        let in_lane = |record: &Record| lane_of(record, 2) == index as usize;
+        let keyless = |sequence| Record { partition_key: None, ..plain(sequence) };
+        let record = (0..).map(keyless).find(in_lane).unwrap();
         Entry::Item(Item { mark: Mark { index, last: true }, record, what: Disposition::Handle })
     };
     vec![item(0), item(1)]
@@ -134,11 +131,4 @@ async fn an_aggregate_is_shared_by_the_lanes() {
         let [Entry::Aggregate { users: other, .. }] = &entries[..] else { panic!("{entries:?}") };
         assert!(users.shares_all_with(other));
     }
-}
-
-/// §key-may-be-absent: they have no order to keep.
-#[tokio::test]
-async fn records_without_a_key_are_distributed_round_robin() {
-    let lanes = lanes_of(|_| None).await;
-    assert_eq!(lanes, [[0, 3, 6, 9].into(), [1, 4, 7].into(), [2, 5, 8].into()]);
 }

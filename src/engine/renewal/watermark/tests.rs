@@ -30,7 +30,7 @@ fn items(aggregates: &[u64]) -> Vec<Item> {
 }
 
 fn done(watermark: &mut Watermark, items: &[Item]) {
-    watermark.mark_done(items.iter().map(|item| (item.mark, &item.record)));
+    watermark.mark_done(items.iter().map(|item| (item.mark, &item.record)), Completion::Handled);
 }
 
 fn checkpoint(watermark: &Watermark) -> Option<String> {
@@ -96,7 +96,7 @@ fn checkpoint_stays_before_an_excluded_record() {
         mark.stop_before(2);
         mark.stop_before(3);
         for n in order {
-            mark.set_attempts(2, tries(1));
+            mark.set_attempts(2, tries(1), Grouping::Consecutive);
             done(&mut mark, &items[n..=n]);
         }
         assert_eq!((checkpoint(&mark), partial(&mark)), (Some("2".into()), None), "{order:?}");
@@ -115,7 +115,7 @@ fn stored_attempts_are_those_of_the_next_batch() {
     let progress = Progress { attempts: Some(tries(2)), ..Progress::default() };
     let mut mark = Watermark::new(None, progress, BTreeSet::new());
     assert_eq!(mark.attempts(0).tries, 2, "of an earlier run");
-    mark.set_attempts(2, tries(1));
+    mark.set_attempts(2, tries(1), Grouping::Consecutive);
     assert_eq!(mark.standing().progress.unwrap().attempts.unwrap().tries, 2);
     done(&mut mark, &items[..1]);
     assert_eq!(mark.standing().progress.unwrap().attempts, None);
@@ -176,7 +176,7 @@ fn lack_of_time_is_stored_until_the_watermark_advances() {
     let progress = Progress { attempts: attempts(&mark), ..Progress::default() };
     let mut mark = Watermark::new(None, progress, BTreeSet::new());
     assert_eq!(mark.attempts(0), Attempts::default(), "no try was made");
-    mark.set_attempts(0, tries(1));
+    mark.set_attempts(0, tries(1), Grouping::Consecutive);
     assert_eq!(mark.note_no_time(third), first);
     assert_eq!(attempts(&mark), Some(Attempts { left_at: Some(first), ..tries(1) }));
     done(&mut mark, &items(&[0]));
