@@ -104,7 +104,8 @@ impl Survey {
     pub(crate) fn oldest_replayed(&self, moves: &[Move]) -> Option<Timestamp> {
         let oldest = self.horizon().max(self.description.created_at.unwrap_or_default());
         let time = |planned: &Move| planned.to.time();
-        let replays = |planned: &&Move| planned.from.is_none() || self.moves_back(planned);
+        let replays =
+            |it: &&Move| it.from.is_none() || self.moves_back(it) || self.has_lead(&it.shard);
         Some(moves.iter().filter(replays).filter_map(time).min()?.max(oldest))
     }
 
@@ -138,11 +139,28 @@ impl Survey {
                     let note = "keeps its start, instead of inheriting its parent's new one";
                     moves.push((stay.note(note), MoveEffect::Keeps));
                 }
-                MoveEffect::Skips { .. } => unmoved.push(shard),
+                MoveEffect::Skips { .. } => match self.replay_of_lead(&shard) {
+                    Some(replay) => moves.push((replay, MoveEffect::Replays)),
+                    None => unmoved.push(shard),
+                },
                 MoveEffect::Replays | MoveEffect::Keeps => moves.push((planned, effect)),
             }
         }
         Ok((moves, unmoved))
+    }
+
+    fn has_lead(&self, shard: &str) -> bool {
+        let lanes = self.extras.get(shard).and_then(|extras| extras.lanes.as_ref());
+        lanes.is_some_and(|lanes| !lanes.positions.is_empty())
+    }
+
+    /// A move to the shard's own position, if its lanes are done beyond that. They may have passed the reset's position,
+    /// and any move removes theirs (§lane-positions).
+    fn replay_of_lead(&self, shard: &str) -> Option<Move> {
+        let row = self.row(shard).filter(|_| self.has_lead(shard))?;
+        let place @ Place::After(..) = Place::of(row)? else { return None };
+        let stay = Move { partial: self.partial(shard), ..Move::new(self, shard, place) };
+        Some(stay.note("keeps its checkpoint, and replays what its lanes have handled after it"))
     }
 
     /// The shards that would start at the new time of an ancestor if they got no move, and skip their records before

@@ -13,16 +13,17 @@ use super::failures::{documents, failed_batch};
 use super::files::NewFile;
 use super::retry::retry;
 use super::survey::Survey;
-use super::write::write_row_and_window;
+use super::write::write_row_keeping;
 use super::{Exit, StreamContext, ToolError, edits, receipts};
 use crate::destination::{AnyDestination, FailedBatch, FunctionReply, put_batch};
 use crate::handler::FunctionName;
 use crate::lease::attribute::RowPosition;
 use crate::lease::extras::{ExtraChange, FullRow};
+use crate::lease::lanes::StoredLanes;
 use crate::lease::receipt::{ReceiptId, ReceiptWrite};
 use crate::lease::{
     CLAIM_DURATION, Change, Checkpoint, Claim, Condition, Edit, OPERATOR_PREFIX, OwnerId,
-    RENEWAL_INTERVAL, Row, Transacted, Transaction, Update, Writes,
+    RENEWAL_INTERVAL, Row, Transacted, Transaction, Update, Writes, protocol,
 };
 
 /// How often the row is read while the tool holds its claim.
@@ -86,7 +87,7 @@ pub(crate) async fn skip(
     };
     let result = match save.await {
         Ok(released) => match &receipt {
-            Some(receipt) => pass_with_receipt(context, next, &released.row, receipt).await,
+            Some(receipt) => pass_with_receipt(context, next, &released, receipt).await,
             None => pass(context, next, &released).await,
         }
         .map_err(|error| {
@@ -131,13 +132,9 @@ fn skipped_batch(
     }
 }
 
-async fn pass(
-    context: &StreamContext,
-    next: &NextRecords,
-    released: &FullRow,
-) -> Result<(), ToolError> {
+/// The shard's position after these records, and the attributes of the `released` row that stay valid there.
+fn carry_over(next: &NextRecords, released: &FullRow) -> (RowPosition, ExtraChange) {
     let FullRow { row, extras } = released;
-    let change = edits::pass(row, next.checkpoint.clone(), next.partial.clone());
     let checkpoint = next.checkpoint.as_ref().map(|(sequence, _)| Checkpoint::At(sequence.clone()));
     let target = RowPosition {
         checkpoint: checkpoint.or(row.checkpoint.clone()),
@@ -145,7 +142,22 @@ async fn pass(
     };
     // The state includes none of the skipped records, so it is as valid after them (§state-with-checkpoint).
     let window = target.bind(extras.window.current().cloned());
-    match write_row_and_window(context, &next.shard, row, &change, window).await? {
+    // Void positions must stay void: an older tool's reset may have asked for those records again (§lane-positions).
+    let lanes = extras.lanes.clone().filter(|lanes| lanes.is_valid_after(0, row));
+    let counter = protocol::next(row.counter);
+    let lanes = target.bind(lanes.map(|lanes| StoredLanes { batch: None, counter, ..lanes }));
+    (target, ExtraChange { window, lanes, ..ExtraChange::default() })
+}
+
+async fn pass(
+    context: &StreamContext,
+    next: &NextRecords,
+    released: &FullRow,
+) -> Result<(), ToolError> {
+    let row = &released.row;
+    let change = edits::pass(row, next.checkpoint.clone(), next.partial.clone());
+    let (target, kept) = carry_over(next, released);
+    match write_row_keeping(context, &next.shard, row, &change, kept).await? {
         Update::Applied(_) => Ok(()),
         // The reply was lost, and a run has already continued from the new position.
         Update::Refused(Some(found))
@@ -161,13 +173,16 @@ async fn pass(
 async fn pass_with_receipt(
     context: &StreamContext,
     next: &NextRecords,
-    row: &Row,
+    released: &FullRow,
     id: &ReceiptId,
 ) -> Result<(), ToolError> {
+    let row = &released.row;
+    let (_, ExtraChange { lanes, .. }) = carry_over(next, released);
     let change = edits::pass(row, next.checkpoint.clone(), next.partial.clone());
     let key = id.key(&context.stream_key(), &next.shard);
     let transaction = Transaction {
-        annotations: ExtraChange { blocked: Edit::Remove, ..ExtraChange::default() }.annotations(),
+        annotations: ExtraChange { blocked: Edit::Remove, lanes, ..ExtraChange::default() }
+            .annotations(),
         receipt: Some(ReceiptWrite::issue(
             key.clone(),
             context.store.now(),

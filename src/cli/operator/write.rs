@@ -2,9 +2,7 @@
 
 use super::retry::retry;
 use super::{StreamContext, ToolError};
-use crate::lease::attribute::Positioned;
 use crate::lease::extras::{ExtraChange, HorizonReset, row_expiry};
-use crate::lease::tumbling::StoredWindow;
 use crate::lease::{Change, Condition, Edit, Row, Update, rows};
 use crate::time::Timestamp;
 
@@ -16,16 +14,17 @@ pub(super) async fn write_row(
     seen: &Row,
     change: &Change,
 ) -> Result<Update<Row>, ToolError> {
-    write_row_and_window(context, shard, seen, change, Edit::Remove).await
+    let kept = ExtraChange { window: Edit::Remove, lanes: Edit::Remove, ..ExtraChange::default() };
+    write_row_keeping(context, shard, seen, change, kept).await
 }
 
-/// Like [`write_row`], with the edit of the tumbling window that goes with a new position.
-pub(super) async fn write_row_and_window(
+/// Like [`write_row`], with the tumbling window and the lanes' positions that are `kept` at a new position.
+pub(super) async fn write_row_keeping(
     context: &StreamContext,
     shard: &str,
     seen: &Row,
     change: &Change,
-    window: Edit<Positioned<StoredWindow>>,
+    kept: ExtraChange,
 ) -> Result<Update<Row>, ToolError> {
     let key = context.shard_key(shard);
     let condition = Condition::unchanged(seen);
@@ -33,7 +32,7 @@ pub(super) async fn write_row_and_window(
     // a move within an aggregate leaves it.
     let sets_position = matches!(change.attempts, Edit::Remove);
     let extras = if sets_position {
-        extras_of_new_position(context, change, window)
+        extras_of_new_position(context, change, kept)
     } else {
         ExtraChange::default()
     };
@@ -44,11 +43,11 @@ pub(super) async fn write_row_and_window(
     })
 }
 
-/// Ends a block, replaces the window, and lets the row expire only if the shard is now finished.
+/// Ends a block, and lets the row expire only if the shard is now finished.
 fn extras_of_new_position(
     context: &StreamContext,
     change: &Change,
-    window: Edit<Positioned<StoredWindow>>,
+    kept: ExtraChange,
 ) -> ExtraChange {
     let now = context.store.now();
     let checkpoint = match &change.checkpoint {
@@ -65,5 +64,5 @@ fn extras_of_new_position(
         }
         _ => Edit::Remove,
     };
-    ExtraChange { blocked: Edit::Remove, window, reset, expires, ..ExtraChange::default() }
+    ExtraChange { blocked: Edit::Remove, reset, expires, ..kept }
 }

@@ -10,6 +10,7 @@ mod consumption;
 mod dynamodb;
 mod input;
 mod iterator_age;
+mod lanes;
 mod many_invalid;
 mod outage;
 mod owed;

@@ -1,0 +1,114 @@
+//! `skip` keeps the lanes' positions, and `reset` removes them (§lane-positions).
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use aws_sdk_dynamodb::types::AttributeValue;
+use leasehold_testkit::dynamo::Row;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::until;
+use serde_json::json;
+
+use super::*;
+use crate::processes::{LONG_MARGIN, binary, final_output, number, secs};
+
+/// A shard with a record for each key of `axbcd`, whose handler fails on `x`. Of four lanes, `a`, `x` and `c` share one.
+struct Site {
+    world: World,
+    target: Target,
+    sequences: Vec<String>,
+    handled: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl Site {
+    async fn blocked() -> Self {
+        let world = world(1).await;
+        let mut sequences = Vec::new();
+        for key in ["a", "x", "b", "c", "d"] {
+            let put = world.kinesis.client().put_record().stream_name(STREAM).partition_key(key);
+            sequences.push(put.data(key.as_bytes().into()).send().await.unwrap().sequence_number);
+        }
+        let handled = Arc::<Mutex<BTreeSet<String>>>::default();
+        let noted = handled.clone();
+        let target = Target::start(move |event: Value| {
+            let key = event["Records"][0]["kinesis"]["partitionKey"].as_str().unwrap();
+            if key == "x" {
+                return Reply::function_error("KeyError", "quantity");
+            }
+            noted.lock().unwrap().insert(key.to_owned());
+            Reply::ok(json!(null))
+        });
+        let site = Self { world, target: target.await, sequences, handled };
+        site.run_until_blocked("abd").await;
+        site
+    }
+
+    async fn function(&self) -> Function {
+        let function = self.world.function(binary(), STREAM, TABLE).envs([
+            ("LEASEHOLD_HANDLER", "lambda:orders-handler"),
+            ("LEASEHOLD_START_AT", "trim_horizon"),
+            ("LEASEHOLD_BATCH_SIZE", "1"),
+            ("LEASEHOLD_PARALLELIZATION_FACTOR", "4"),
+            ("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true"),
+            LONG_MARGIN,
+        ]);
+        function.env("AWS_ENDPOINT_URL_LAMBDA", self.target.url()).spawn().await
+    }
+
+    fn handled(&self) -> String {
+        self.handled.lock().unwrap().iter().map(String::as_str).collect()
+    }
+
+    async fn row(&self) -> Row {
+        self.world.dynamo.row(TABLE, &format!("{STREAM}:{SHARD}")).await.unwrap_or_default()
+    }
+
+    async fn run_until_blocked(&self, expected: &str) {
+        let function = self.function().await;
+        let _running = tokio::spawn(function.invoke(Invocation::default().within(secs(900))));
+        until("a blocked shard", async || self.row().await.contains_key("blocked")).await;
+        until(format!("the records {expected}"), async || self.handled() == expected).await;
+        final_output(&function).await;
+        self.handled.lock().unwrap().clear();
+    }
+
+    /// Skips the failing record, and returns the keys that the next run handles.
+    async fn skip_and_finish(&self) -> String {
+        let folder = tempfile::tempdir().unwrap();
+        let output = folder.path().join("skipped.jsonl");
+        Tool::of(&self.world).ok(&format!("skip 0 --yes --output {}", output.display())).await;
+        self.function().await.invoke(Invocation::default().within(secs(900))).await.unwrap();
+        self.handled()
+    }
+}
+
+#[tokio::test]
+async fn skip_keeps_the_positions() {
+    assert_eq!(Site::blocked().await.skip_and_finish().await, "c");
+}
+
+/// That reset raises the counter, and leaves the attribute.
+#[tokio::test]
+async fn skip_revives_no_positions_after_an_older_tools_reset() {
+    let site = Site::blocked().await;
+    let mut row = site.row().await;
+    let counter = number(&row, "lease_counter").unwrap() + 1;
+    row.insert("lease_counter".to_owned(), AttributeValue::N(counter.to_string()));
+    site.world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), row).await;
+    assert_eq!(site.skip_and_finish().await, "bcd");
+}
+
+/// The shard keeps its checkpoint, because the failing record lies before the position.
+#[tokio::test]
+async fn rewind_only_removes_the_positions_of_a_lagging_shard() {
+    let site = Site::blocked().await;
+    let checkpoint = site.row().await["checkpoint"].clone();
+    let reset = format!("reset --shard 0 --at {} --rewind-only --apply", site.sequences[2]);
+    let plan = Tool::of(&site.world).ok(&reset).await;
+
+    let row = site.row().await;
+    assert!(row["checkpoint"] == checkpoint && !row.contains_key("lanes"), "{plan}{row:?}");
+    assert!(plan.contains("replays what its lanes have handled"), "{plan}");
+    site.run_until_blocked("bd").await;
+}
