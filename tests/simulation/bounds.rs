@@ -1,7 +1,7 @@
 //! Every time bound of the simulation, in milliseconds, derived from the timings that the manual states.
 //!
 //! The constants repeat the manual and not the engine, so that a slower engine fails. A bound may be widened only for a
-//! wait that the manual explains.
+//! wait that the manual explains. *Exceptions* is that section of docs/internals/rules.md.
 
 use crate::plan::{Fault, Flaw, Form, Mode, OnFailure, Plan, Settings, Trouble, Workload};
 
@@ -255,7 +255,7 @@ impl Bounds<'_> {
         }
         let settings = &self.0.settings;
         let limit = settings.call_limit_ms()?;
-        // *Limits*: in a relay of short runs, each may hold the shard for only a tick.
+        // *Exceptions*: in a relay of short runs, each may hold the shard for only a tick.
         let is_short = settings.run_ms <= RELAY + limit + settings.margin_ms;
         let is_relay = settings.mode != Mode::Balanced;
         let may_never_time_out =
@@ -295,18 +295,6 @@ impl Bounds<'_> {
         // The age is checked before each call.
         let by_age = settings.max_age_ms.map(|age| age + attempt + longest);
         by_retries.into_iter().chain(by_age).min()
-    }
-
-    /// Promise 5: how many records lanes may repeat after a deadline if one of them halves a late batch. No forecast can
-    /// know that a record will be invalid, and the lane handles a batch less for each of those calls.
-    pub fn repeats_after_halving(self) -> usize {
-        let batch_size = self.0.settings.batch_size;
-        2 * (halvings(batch_size as u64) as usize + 1) * batch_size
-    }
-
-    /// Promise 5: lanes that have less time than this can make at most two calls each.
-    pub fn late_start(self) -> u64 {
-        3 * self.call() + self.0.settings.margin_ms
     }
 
     /// How much longer the checkpoint may wait at a parked record, which is set aside after the rest of its batch.

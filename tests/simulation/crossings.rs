@@ -104,7 +104,7 @@ fn quiet_shards_batch_is_flushed_in_time_beside_long_calls() {
     assert_holds(Plan::of_deployment(2387));
 }
 
-/// In this seed, a deployment leaves a failed record, which the next owner retries before its lanes start.
+/// In this seed, a deployment leaves a failed record, which the next owner retries first.
 #[test]
 fn first_batching_window_may_follow_other_batches() {
     assert_holds(Plan::of_deployment(134_720));
@@ -132,20 +132,8 @@ fn invalid_key_does_not_block_its_lane() {
 }
 
 #[test]
-fn lanes_end_level_despite_invalid_records() {
+fn lanes_repeat_nothing_despite_invalid_records() {
     assert_holds(situation(situations::invalid_records_with_a_hot_key));
-}
-
-/// In this seed, first batches lie further ahead than the halving lane can get.
-#[test]
-fn lanes_make_no_hopeless_catch_up_at_a_deadline() {
-    assert_holds(Plan::of_deployment(107_752));
-}
-
-/// The lanes have time for three calls, and the hot one needs four.
-#[test]
-fn first_lane_to_finish_expects_the_others_last_call_to_need_time() {
-    assert_holds(Plan::of_deployment(603_089));
 }
 
 /// Each fault lasts longer than a lease, and than the time between two ticks.

@@ -190,6 +190,7 @@ impl<'a> Deployment<'a> {
             at: self.now,
             lasting_ms: settings.run_ms,
             deployment: self.deployment,
+            build: self.plan.build(),
             is_recovery,
             stops_when_caught_up: settings.mode == Mode::StopsWhenCaughtUp,
         });

@@ -112,6 +112,12 @@ fn storms_have_invalid_records_and_hanging_calls_with_lanes_and_with_transaction
 }
 
 #[test]
+fn storms_have_older_owners_and_older_tools() {
+    let is_mixed = |it: &Plan| it.storm().unwrap().mixes_releases;
+    assert!(some_storm_has(&["is_older: true", "an older tool resets"], is_mixed));
+}
+
+#[test]
 fn the_sample_has_lanes_with_every_spread_of_keys_and_every_form_of_handler() {
     let with_lanes: Vec<_> =
         (1..=STORMS).map(Plan::of_storm).filter(|it| it.settings.lanes > 1).collect();

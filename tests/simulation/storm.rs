@@ -2,7 +2,8 @@
 //! alone. A last run without faults must then finish every record.
 //!
 //! The faults are kills, freezes, lost and late replies, throttles, clock skew, reshards, slow and failing calls, outages,
-//! forced releases, moved checkpoints, and incomplete, stale or unordered replies of the stream.
+//! forced releases, moved checkpoints, older releases and tools, changed numbers of lanes, and incomplete, stale or
+//! unordered replies of the stream.
 
 use leasehold::lease::FAILED_AGAIN;
 
@@ -37,6 +38,9 @@ pub fn play(world: &Shared) {
     if lock(world).has_resting_shard() {
         advance(world, &mut processes, FAILED_AGAIN.as_millis() as u64);
     }
+    if storm.mixes_releases {
+        lock(world).reset_with_older_tool();
+    }
     lock(world).mend();
     lock(world).faults.network = NetworkFaults { terse: storm.network.terse, ..Default::default() };
     let last = Invocation { stops_when_caught_up: true, ..invocation(world, LAST_RUN_MS) };
@@ -64,8 +68,24 @@ fn advance(world: &Shared, processes: &mut Processes, by: u64) {
 }
 
 fn invocation(world: &Shared, lasting_ms: u64) -> Invocation {
-    let at = lock(world).now;
-    Invocation { at, lasting_ms, deployment: 0, is_recovery: false, stops_when_caught_up: false }
+    let mut world = lock(world);
+    let mut build = world.plan.build();
+    if world.plan.storm().is_some_and(|storm| storm.mixes_releases) {
+        match world.rng.u32(..4) {
+            0 => build.is_older = true,
+            1 => build.lanes = world.rng.usize(1..=10),
+            _ => {}
+        }
+    }
+    let at = world.now;
+    Invocation {
+        at,
+        lasting_ms,
+        deployment: 0,
+        build,
+        is_recovery: false,
+        stops_when_caught_up: false,
+    }
 }
 
 fn start_run(world: &Shared, processes: &mut Processes) {
@@ -102,6 +122,9 @@ fn disturb_services(world: &mut World, storm: Storm) {
     }
     if storm.edits && happens(world, 3) {
         world.move_checkpoint();
+    }
+    if storm.mixes_releases && happens(world, 10) {
+        world.reset_with_older_tool();
     }
     if storm.outages && happens(world, 4) {
         let lasting_ms = world.rng.u64(500..15_000);

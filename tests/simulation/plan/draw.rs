@@ -141,6 +141,7 @@ impl Dice {
             outages: self.one_in(3),
             invalid: self.rarely(4, &[Spread::Scattered(13), Spread::Stretches]),
             oversize: oversize.filter(|_| settings.has_transactions),
+            mixes_releases: false,
         }
     }
 }
@@ -193,11 +194,12 @@ impl Plan {
             timeout_ms: dice.rarely(4, &[5_000]),
             ..drawn
         };
-        let storm = dice.storm(&settings);
+        let mut storm = dice.storm(&settings);
         let mut workload = Workload { has_second_stream: false, backlog: 0, ..dice.workload() };
         if storm.is_imported {
             workload.shards = 1;
         }
+        storm.mixes_releases = settings.lanes > 1 && dice.0.bool();
         let mut plan = Self { seed, settings, workload, ..Self::default_stack() };
         plan.trouble = Trouble::Storm(storm);
         plan.drop_refused_settings();

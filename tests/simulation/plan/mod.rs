@@ -258,6 +258,16 @@ pub struct Storm {
     pub outages: bool,
     pub invalid: Option<Spread>,
     pub oversize: Option<Oversize>,
+    /// Whether some runs have another [`Build`], and an older tool resets shards.
+    pub mixes_releases: bool,
+}
+
+/// What may differ between the processes of one history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Build {
+    pub lanes: usize,
+    /// An older release neither reads nor writes the lanes' positions.
+    pub is_older: bool,
 }
 
 /// The rates of network faults, in percent.
@@ -372,6 +382,10 @@ impl Plan {
 
     pub fn storm(&self) -> Option<Storm> {
         if let Trouble::Storm(storm) = self.trouble { Some(storm) } else { None }
+    }
+
+    pub fn build(&self) -> Build {
+        Build { lanes: self.settings.lanes, is_older: false }
     }
 
     pub fn has(&self, control: Control) -> bool {

@@ -11,18 +11,19 @@ use super::handler::SimulatedHandler;
 use super::link::Link;
 use super::services::Services;
 use crate::bounds::{IDLE_EXIT, RELAY, TICK};
-use crate::plan::{Aggregates, Control, Form, Mode, OnFailure, Plan};
+use crate::plan::{Aggregates, Build, Control, Form, Mode, OnFailure, Plan};
 use crate::world::{EFFECTS, Invocation, NAMESPACE, World};
 
 fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-pub fn build(plan: &Arc<Plan>, link: &Arc<Link>) -> Broker {
+pub fn build(plan: &Arc<Plan>, build: Build, link: &Arc<Link>) -> Broker {
     let services = Services(link.clone());
     let streams = 0..=usize::from(plan.workload.has_second_stream);
-    let subscriptions: Vec<_> =
-        streams.map(|stream| subscription(plan, stream, &services)).collect();
+    let lanes = NonZeroUsize::new(build.lanes).unwrap();
+    let subscribe = |stream| subscription(plan, stream, &services).parallelization_factor(lanes);
+    let subscriptions: Vec<_> = streams.map(subscribe).collect();
     let broker = Broker::new(services.clone(), services).clock(link.clone());
 
     let handler = SimulatedHandler { plan: plan.clone(), link: link.clone() };
@@ -50,7 +51,6 @@ fn subscription(plan: &Plan, stream: usize, services: &Services) -> Subscription
         .on_gap(if settings.fails_on_gap { OnGap::Fail } else { OnGap::Continue })
         .poll(millis(settings.poll_ms))
         .read_share(settings.read_share)
-        .parallelization_factor(NonZeroUsize::new(settings.lanes).unwrap())
         .batch_size(settings.batch_size)
         .batching_window(millis(settings.batching_window_ms))
         .tumbling_window(millis(settings.tumbling_window_ms))

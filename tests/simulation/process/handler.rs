@@ -36,14 +36,16 @@ struct State {
 struct Running<'a> {
     link: &'a Link,
     shard: usize,
-    is_cut_off: bool,
+    /// The batch, until the call returns.
+    unfinished: Option<&'a Batch>,
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        let Self { link, shard, is_cut_off } = *self;
+        let Self { link, shard, unfinished } = *self;
+        let cut_off = unfinished.map(|batch| batch.to_vec());
         let run = link.run();
-        link.tell(0, move |world| world.call_ended(run, shard, is_cut_off));
+        link.tell(0, move |world| world.call_ended(run, shard, cut_off));
     }
 }
 
@@ -140,7 +142,7 @@ impl Handler for SimulatedHandler {
             list: window.state::<State>().unwrap().list,
         });
         let call = Call { run: self.link.run(), shard, records: batch.to_vec(), window };
-        let mut running = Running { link: &self.link, shard, is_cut_off: true };
+        let mut running = Running { link: &self.link, shard, unfinished: Some(&batch) };
         let script = self.link.ask(0, |world| world.call_began(call)).await;
 
         self.finish_records(&batch, &script).await;
@@ -150,7 +152,7 @@ impl Handler for SimulatedHandler {
             window.set_state(&State { list: script.list, padding })?;
         }
         let handled = self.end(&batch, script).await;
-        running.is_cut_off = false;
+        running.unfinished = None;
         handled
     }
 

@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use tokio::time::{advance, sleep};
 
 use self::link::Link;
-use crate::plan::Plan;
+use crate::plan::{Build, Plan};
 use crate::world::{Invocation, Shared, lock};
 
 struct Process {
@@ -24,6 +24,7 @@ struct Process {
     link: Arc<Link>,
     broker: Arc<Broker>,
     deployment: u32,
+    build: Build,
     /// The time to which its clock has advanced.
     now: u64,
     signal: CancellationToken,
@@ -35,7 +36,8 @@ impl Process {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
         let link = runtime.block_on(async { Link::new(world) });
-        let broker = runtime.block_on(async { Arc::new(broker::build(plan, &link)) });
+        let broker =
+            runtime.block_on(async { Arc::new(broker::build(plan, invocation.build, &link)) });
         let now = lock(world).now;
         let signal = CancellationToken::new();
         Self {
@@ -43,6 +45,7 @@ impl Process {
             link,
             broker,
             deployment: invocation.deployment,
+            build: invocation.build,
             now,
             signal,
             thaws_at: None,
@@ -108,7 +111,9 @@ impl Processes {
     }
 
     pub fn invoke(&mut self, invocation: Invocation) {
-        self.warm.retain(|process| process.deployment == invocation.deployment);
+        self.warm.retain(|process| {
+            (process.deployment, process.build) == (invocation.deployment, invocation.build)
+        });
         let warm = self.warm.pop();
         let mut process =
             warm.unwrap_or_else(|| Process::new(&self.world, &self.plan, &invocation));

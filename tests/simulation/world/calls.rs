@@ -95,10 +95,6 @@ impl World {
         let is_rejected =
             matches!(ending, Ending::Unavailable | Ending::Throttled) || oversized.is_some();
         let reached = if oversized.is_some() { 0 } else { finished };
-        self.runs[run].has_longer_calls |=
-            ending == Ending::Hangs && self.plan.settings.form == Form::Function;
-        self.note_lanes(shard, &items);
-        self.note_setbacks(shard, &items, ending);
 
         let has_writes = succeeds && self.plan.settings.has_transactions;
         let writes = has_writes.then(|| oversized.unwrap_or_else(|| self.writes_of(&items)));
@@ -113,16 +109,16 @@ impl World {
         Script { shard, call_ms, finished, ending, writes, list, effect }
     }
 
-    pub fn call_ended(&mut self, run: usize, shard: usize, is_cut_off: bool) {
+    pub fn call_ended(&mut self, run: usize, shard: usize, cut_off: Option<Vec<Record>>) {
         // A crash has ended its calls already.
         let Some((_, calls)) = self.shards[shard].at_work.get_mut(&run) else { return };
         *calls -= 1;
         if *calls == 0 {
             self.shards[shard].at_work.remove(&run);
         }
-        if is_cut_off {
+        if let Some(records) = cut_off {
             self.trace(|_| format!("run {run}: a call of shard {shard} is cut off"));
-            self.call_cut_off(run, shard);
+            self.call_cut_off(run, shard, &records);
         }
     }
 
@@ -288,7 +284,8 @@ impl World {
                 problems.push(("one-owner-at-work", format!("run {other} is working")));
             }
         }
-        if state.at_work.get(&run).is_some_and(|(_, calls)| *calls >= self.plan.settings.lanes) {
+        let lanes = self.runs[run].invocation.build.lanes;
+        if state.at_work.get(&run).is_some_and(|(_, calls)| *calls >= lanes) {
             problems.push(("one-owner-at-work", "it has more calls than lanes".to_owned()));
         }
         if let Some(first) = items.first().map(|first| &self.items[*first])

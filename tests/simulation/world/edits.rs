@@ -37,18 +37,35 @@ impl World {
 
         let position = self.stored_position(shard);
         let state = &self.shards[shard];
-        for (index, id) in state.items.iter().enumerate() {
-            let item = &mut self.items[*id];
-            if index < position {
-                item.mark_done();
-            } else if position < state.position && !item.is_filtered {
-                // A checkpoint that is moved back asks for its records to be applied again.
-                item.is_done = false;
-                item.is_applied = false;
-                item.effect_under = None;
-            }
+        state.items.iter().take(position).for_each(|item| self.items[*item].mark_done());
+        if position < state.position {
+            self.expect_replay(shard, position);
         }
         self.move_position(shard, position);
+    }
+
+    /// The operator wants the shard's records applied again, from this `position` on.
+    fn expect_replay(&mut self, shard: usize, position: usize) {
+        for id in self.shards[shard].items.iter().skip(position) {
+            let item = &mut self.items[*id];
+            item.is_done = item.is_filtered;
+            item.is_applied = false;
+            item.effect_under = None;
+        }
+    }
+
+    /// Resets a free shard to its own checkpoint. An older tool raises the counter, and leaves the lanes' positions.
+    pub fn reset_with_older_tool(&mut self) {
+        let is_free = |state: &super::ShardState| {
+            state.row.owner.is_none() && matches!(state.row.checkpoint, Some(Checkpoint::At(_)))
+        };
+        let Some(shard) = self.random_shard(is_free) else { return };
+        self.log(format!("an older tool resets shard {shard}"));
+        self.edit_row(shard, |row| {
+            row.counter = row.counter.map(|counter| counter + 1);
+            row.attempts = None;
+        });
+        self.expect_replay(shard, self.shards[shard].position);
     }
 
     fn note_edit(&mut self, shard: usize, what: String) {

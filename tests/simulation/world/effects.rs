@@ -76,7 +76,7 @@ impl World {
         self.items[item].mark_done();
         let Some(earlier) = self.items[item].effect_under.replace(lease) else { return };
         // The older lease counts. A function's effect can come after that of the next owner's call.
-        if !self.leases[lease.min(earlier)].may_repeat && !self.faults.are_disruptive {
+        if !self.faults.are_disruptive && !self.leases[lease.min(earlier)].excuse_repeat(item) {
             let text = format!("{}, under the leases {earlier} and {lease}", self.items[item]);
             self.violated("effect-once", text);
         }
@@ -149,7 +149,7 @@ impl World {
         let is_rest_of_batch = (settings.max_age_ms.is_some() || settings.lanes > 1)
             && !settings.isolates_bad_records()
             && ids.iter().all(|id| self.items[*id].was_in_failed_call);
-        // *Limits*: repeated crashes on the same records count as attempts.
+        // *Exceptions*: repeated crashes on the same records count as attempts.
         let was_unlucky = self.plan.trouble == Trouble::RandomKills
             && self.shards[self.items[ids[0]].shard].pace.crashes >= 2;
         is_isolated && has_bad_record || is_rest_of_batch || was_unlucky

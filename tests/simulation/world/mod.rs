@@ -110,8 +110,6 @@ struct ShardState {
     /// Its row, and the number of items that the row has passed.
     row: Row,
     position: usize,
-    /// The index after the furthest item that a call has had.
-    delivered_to: usize,
     /// Whether the row says why the shard stands still.
     is_named: bool,
     /// Its current or last lease, in [`World::leases`].

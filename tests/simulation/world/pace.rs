@@ -83,7 +83,7 @@ impl World {
     }
 
     /// Whether so many invalid records precede a batch, with no success between them, that its own are ordinary failures.
-    pub(super) fn is_doubted(&self, batch: &[ItemId]) -> bool {
+    fn is_doubted(&self, batch: &[ItemId]) -> bool {
         let Some(&item) = batch.first() else { return false };
         let previous = |item: &ItemId| self.items[*item].previous_in_shard;
         let earlier = std::iter::successors(previous(&item), previous).map(|it| &self.items[it]);
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// *Limits*: an early release ends the recovery from a crash, so the next one may not be counted either.
+    /// *Exceptions*: an early release ends the recovery from a crash, so the next one may not be counted either.
     pub fn forgive_crash(&mut self) {
         for pace in self.shards.iter_mut().map(|state| &mut state.pace) {
             pace.caused_crashes = pace.caused_crashes.saturating_sub(1);
@@ -180,7 +180,7 @@ impl World {
     /// Checks `never-blamed` for a shard that is reported in the way that `report` describes.
     pub(super) fn check_blame(&mut self, shard: usize, report: impl FnOnce() -> String) {
         let pace = &mut self.shards[shard].pace;
-        // *Limits*: repeated crashes on the same records slow their shard down.
+        // *Exceptions*: repeated crashes on the same records slow their shard down.
         pace.is_troubled |= self.plan.trouble == Trouble::RandomKills && pace.crashes >= 2;
         pace.is_troubled |= self.faults.are_disruptive;
         if !pace.is_troubled {

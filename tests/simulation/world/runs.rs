@@ -7,13 +7,14 @@ use leasehold::{Error, Summary};
 
 use super::{EPOCH, World};
 use crate::bounds::{CHECK, PAUSE_NOTICE, RACE};
-use crate::plan::{Control, Mode, Trouble};
+use crate::plan::{Build, Control, Mode, Trouble};
 
 #[derive(Clone, Debug)]
 pub struct Invocation {
     pub at: u64,
     pub lasting_ms: u64,
     pub deployment: u32,
+    pub build: Build,
     pub is_recovery: bool,
     pub stops_when_caught_up: bool,
 }
@@ -32,8 +33,6 @@ pub struct Run {
     pub has_returned: bool,
     pub has_crashed: bool,
     pub(super) was_signalled: bool,
-    /// Whether a handler function has timed out, which raises the time that all of the run's calls need.
-    pub(super) has_longer_calls: bool,
     pub(super) first_acquired_at: Option<u64>,
     /// When a stream was last resumed before that.
     pub(super) resumed_at: Option<u64>,
@@ -75,7 +74,6 @@ impl World {
             has_returned: false,
             has_crashed: false,
             was_signalled: false,
-            has_longer_calls: false,
             first_acquired_at: None,
             resumed_at: None,
             predecessor: None,
@@ -180,7 +178,7 @@ impl World {
         }
     }
 
-    /// Whether *Limits* lets each of the `working` runs share the relay with the one that started first.
+    /// Whether *Exceptions* lets each of the `working` runs share the relay with the one that started first.
     fn may_all_share(&self, working: &BTreeSet<usize>) -> bool {
         let runs = || working.iter().map(|run| &self.runs[*run]);
         let first = runs().filter_map(|run| run.first_acquired_at).min().unwrap_or(0);

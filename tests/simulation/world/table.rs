@@ -10,6 +10,9 @@ use crate::plan::Control;
 
 pub const NAMESPACE: &str = "app";
 
+/// The attribute with the lanes' positions.
+const LANES: &str = "lanes";
+
 /// The attributes in which a row says why its shard stands still.
 const SIGNS: [&str; 3] = ["blocked", "pending_call", "failure"];
 
@@ -100,17 +103,20 @@ impl World {
         change: &Change,
         annotations: &[Annotation],
     ) -> Update {
+        let is_older = self.runs[run].invocation.build.is_older;
+        let is_known = |name: &str| !is_older || name != LANES;
+        let known = |mut row: Attributes| {
+            row.retain(|name, _| is_known(name));
+            row
+        };
         if !self.holds(condition, key) {
-            return Update::Refused(self.table.get(key).cloned());
+            return Update::Refused(self.table.get(key).cloned().map(known));
         }
         let attributes = self.table.entry(key.clone()).or_default();
         change.apply(attributes);
-        for (name, edit) in annotations.iter().filter(|_| !self.plan.has(Control::HidesSigns)) {
-            match edit {
-                Edit::Set(value) => drop(attributes.insert((*name).to_owned(), value.clone())),
-                Edit::Remove => drop(attributes.remove(*name)),
-                Edit::Leave => {}
-                other => panic!("{other:?} is not simulated"),
+        for (name, edit) in annotations {
+            if is_known(name) && !self.plan.has(Control::HidesSigns) {
+                edit.clone().apply(name, attributes);
             }
         }
 
@@ -118,7 +124,7 @@ impl World {
         if let Some(shard) = Self::shard_of_key(key) {
             self.row_written(run, shard, change, &attributes);
         }
-        Update::Applied(attributes)
+        Update::Applied(known(attributes))
     }
 
     fn row_written(&mut self, run: usize, shard: usize, change: &Change, attributes: &Attributes) {
@@ -145,7 +151,7 @@ impl World {
         self.check_checkpoint(run, shard, &before);
         match change.owner {
             Edit::Set(_) => self.lease_acquired(run, shard, &before),
-            Edit::Remove => self.lease_released(run, shard, &before),
+            Edit::Remove => self.lease_released(run, shard),
             _ => {}
         }
 

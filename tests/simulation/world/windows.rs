@@ -64,7 +64,7 @@ impl World {
         // The manual tells an operator who moves a checkpoint to delete the results first.
         let was_edited = self.shards[shard].edits.last_at.is_some();
         for item in items {
-            // *Limits*: a replay that gives up a window's first record stores its result under another key.
+            // *Exceptions*: a replay that gives up a window's first record stores its result under another key.
             if let Some((_, other, other_first)) = self.windows.published.insert(item, key)
                 && !was_edited
                 && !(other == window.start && self.items[other_first.min(first)].is_set_aside)
