@@ -30,7 +30,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use leasehold::lease::conformance;
-    use leasehold::lease::{Change, Condition, LeaseKey, LeaseStore, StoreErrorKind, Value};
+    use leasehold::lease::{Change, Condition, Edit, LeaseKey, LeaseStore, StoreErrorKind, Value};
     use leasehold_testkit::kinesis::{Kinesis, Options};
     use leasehold_testkit::producer::Producer;
 
@@ -63,6 +63,17 @@ mod tests {
         let row = store.read(&[key]).await.unwrap().remove(0).unwrap().unwrap();
         assert_eq!(row["theirs"], Value::text("x"));
         assert_eq!(row["lease_owner"], Value::text("me"));
+    }
+
+    #[tokio::test]
+    async fn annotations_are_stored() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = SqliteLeaseStore::open(folder.path().join("leases.db")).unwrap();
+        let key = LeaseKey::shard(None, "orders", "0");
+        let note = [("note", Edit::Set(Value::text("x")))];
+        store.update_annotated(&key, &Condition::Always, &Change::default(), &note).await.unwrap();
+        let row = store.read(&[key]).await.unwrap().remove(0).unwrap().unwrap();
+        assert_eq!(row["note"], Value::text("x"));
     }
 
     /// Somebody has edited it: its shard is left alone, and the others are read.

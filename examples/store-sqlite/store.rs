@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold::lease::{Attributes, Change, Condition, LeaseKey, LeaseStore};
+use leasehold::lease::{Annotation, Attributes, Change, Condition, LeaseKey, LeaseStore};
 use leasehold::lease::{StoreError, StoreErrorKind, Update};
 use leasehold::time::{SharedClock, SystemClock, Timestamp};
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
@@ -71,7 +71,18 @@ impl LeaseStore for SqliteLeaseStore {
         condition: &Condition,
         change: &Change,
     ) -> Result<Update, StoreError> {
+        self.update_annotated(key, condition, change, &[]).await
+    }
+
+    async fn update_annotated(
+        &self,
+        key: &LeaseKey,
+        condition: &Condition,
+        change: &Change,
+        annotations: &[Annotation],
+    ) -> Result<Update, StoreError> {
         let (key, condition, change) = (key.clone(), condition.clone(), change.clone());
+        let annotations = annotations.to_vec();
         self.call(move |connection| {
             // Nobody else writes between the look and the write.
             let write = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
@@ -84,6 +95,7 @@ impl LeaseStore for SqliteLeaseStore {
             }
             let mut found = found.unwrap_or_default();
             change.apply(&mut found);
+            annotations.into_iter().for_each(|(name, edit)| edit.apply(name, &mut found));
             let text = serde_json::to_string(&found)
                 .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
             let put = "INSERT OR REPLACE INTO leases (lease_key, attributes) VALUES (?1, ?2)";
