@@ -332,21 +332,31 @@ OLD_RELEASED := $(OLD_BUILD)/shard-processor-$(OLD)
 #  - a workspace wrapper, here the no-op `env`, is part of the hash, so the old crates get their own fingerprints;
 #  - its own target directory keeps the old binary away from $(RELEASED);
 #  - `tar -m` dates the files now, so that one old release is not mistaken for another.
+BUILD_OLD = rm -rf "$(OLD_BUILD)/source" && mkdir -p "$(OLD_BUILD)/source" && \
+	git archive $(OLD) | tar -x -m -C "$(OLD_BUILD)/source" && \
+	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env CARGO_BUILD_BUILD_DIR="$(TARGET)" $(CARGO) build \
+	--manifest-path "$(OLD_BUILD)/source/Cargo.toml" --target-dir "$(OLD_BUILD)"
+
 # It has the features with which it was deployed. Without them it would need the AWS SDK built a second time.
 .PHONY: old-released
 old-released:
 	@$(call once,$(OLD_RELEASED),git cat-file -e '$(OLD)^{commit}' 2>/dev/null || \
 		{ echo "The history lacks the release $(OLD). In a shallow clone run 'git fetch --unshallow'." >&2; exit 1; })
-	$(call once,$(OLD_RELEASED),rm -rf "$(OLD_BUILD)/source" && mkdir -p "$(OLD_BUILD)/source" && \
-		git archive $(OLD) | tar -x -m -C "$(OLD_BUILD)/source" && \
-		RUSTC_WORKSPACE_WRAPPER=/usr/bin/env CARGO_BUILD_BUILD_DIR="$(TARGET)" $(CARGO) build --locked --release \
-			--bin shard-processor --manifest-path "$(OLD_BUILD)/source/Cargo.toml" --target-dir "$(OLD_BUILD)" \
+	$(call once,$(OLD_RELEASED),$(BUILD_OLD) --locked --release --bin shard-processor \
 			--features "$$(grep -s '^features' "$(OLD_BUILD)/source/CargoLambda.toml" | cut -d= -f2 | tr -d '[]" ')" && \
 		cp "$(OLD_BUILD)/release/shard-processor" "$(OLD_RELEASED)")
 
+OLD_TOOL := $(OLD_BUILD)/leasehold-$(OLD)
+
+# Naming an example enables the dev-dependencies' features, so it shares the tests' dependencies.
+.PHONY: old-tool
+old-tool: old-released
+	$(call once,$(OLD_TOOL),$(BUILD_OLD) $(EVERYTHING) --bin leasehold --example store-sqlite && \
+		cp "$(OLD_BUILD)/debug/leasehold" "$(OLD_TOOL)")
+
 .PHONY: upgrade
-upgrade: tools old-released released ## Let the function of an earlier release (OLD=its tag) and this one share a table, with kills and a reshard
-	OLD_PROCESSOR="$(OLD_RELEASED)" SHARD_PROCESSOR="$(RELEASED)" \
+upgrade: tools old-released old-tool released ## Let an earlier release (OLD=its tag) and this one share a table, with kills, a reshard and lanes
+	OLD_PROCESSOR="$(OLD_RELEASED)" OLD_TOOL="$(OLD_TOOL)" SHARD_PROCESSOR="$(RELEASED)" \
 		$(TEST) --test process upgrade:: -- --ignored --nocapture
 
 include benches/bench.mk

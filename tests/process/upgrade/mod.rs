@@ -5,6 +5,8 @@
 //! those of a single release: each record is handled in order or is in the queue, and no run
 //! rejects a row.
 
+mod lanes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
@@ -63,6 +65,7 @@ struct Upgrade {
     target: Target,
     queue: Queue,
     binaries: [(&'static str, String); 2],
+    lanes: usize,
     runs: Vec<(String, Function, JoinHandle<Outcome>)>,
     /// Each row's successive owners, and its latest checkpoint.
     seen: BTreeMap<String, (Vec<String>, String)>,
@@ -77,6 +80,7 @@ impl Upgrade {
         let function = function
             .env("LEASEHOLD_HANDLER", "lambda:target")
             .env("LEASEHOLD_START_AT", "trim_horizon")
+            .env("LEASEHOLD_PARALLELIZATION_FACTOR", self.lanes.to_string())
             .env("LEASEHOLD_ON_FAILURE", &self.queue.arn)
             .env("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", RETRIES.to_string())
             .env("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true")
@@ -213,7 +217,20 @@ impl Upgrade {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the function of an earlier release: make upgrade"]
 async fn two_releases_share_a_table() {
-    let old = std::env::var("OLD_PROCESSOR").expect("`make upgrade` names the earlier binary");
+    share_a_table(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the function of an earlier release: make upgrade"]
+async fn two_releases_share_a_table_with_lanes() {
+    share_a_table(4).await;
+}
+
+fn old_binary(variable: &str) -> String {
+    std::env::var(variable).expect("`make upgrade` names the earlier binaries")
+}
+
+async fn share_a_table(lanes: usize) {
     let handled = Handled::default();
     let target = Target::start({
         let handled = handled.clone();
@@ -222,8 +239,9 @@ async fn two_releases_share_a_table() {
     let mut upgrade = Upgrade {
         world: processes::world(4).await,
         target: target.await,
-        queue: queue("upgrade").await,
-        binaries: [("old", old), ("new", processes::binary())],
+        queue: queue(&format!("upgrade-{lanes}")).await,
+        binaries: [("old", old_binary("OLD_PROCESSOR")), ("new", processes::binary())],
+        lanes,
         runs: Vec::new(),
         seen: BTreeMap::new(),
     };
