@@ -26,6 +26,8 @@ pub struct Traffic {
     pub surge: Option<Surge>,
     /// Whether the payloads are [orders](crate::orders) instead of random bytes. `sizes` must then be theirs.
     pub has_orders: bool,
+    /// Whether every fifth record has the [same key](crate::stream::HOT_KEY).
+    pub has_hot_key: bool,
 }
 
 /// A period with a higher rate.
@@ -101,8 +103,15 @@ pub struct Scene {
 impl Scene {
     /// Live traffic of 1 KB records for `lambda:`, at 128 MB.
     pub fn new(name: impl Into<String>, shards: usize, rate: f64) -> Self {
-        let traffic =
-            Traffic { shards, rate, backlog: 0, sizes: vec![1000], surge: None, has_orders: false };
+        let traffic = Traffic {
+            shards,
+            rate,
+            backlog: 0,
+            sizes: vec![1000],
+            surge: None,
+            has_orders: false,
+            has_hot_key: false,
+        };
         let (name, handler) = (name.into(), Handler::Lambda);
         Self {
             name,

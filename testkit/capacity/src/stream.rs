@@ -12,6 +12,8 @@ use crate::scene::{Surge, Traffic};
 pub const NAME: &str = "capacity";
 pub const LARGEST_RECORD: usize = 10 << 20;
 pub const PARTITION_KEY_BYTES: usize = 32;
+/// The partition key that is made from the number 0.
+pub const HOT_KEY: &str = "0000000000000000ffffffffffffffff";
 
 /// A backlog arrived evenly over this many milliseconds before the trial.
 const BACKLOG_MS: f64 = 600_000.0;
@@ -140,6 +142,11 @@ impl Traffic {
         low
     }
 
+    /// The number that a record's partition key is made from.
+    pub fn key(&self, at: Position) -> u64 {
+        if self.has_hot_key && at.index.is_multiple_of(5) { 0 } else { at.hash() }
+    }
+
     pub fn size(&self, index: u64) -> usize {
         self.sizes[(index % self.sizes.len() as u64) as usize]
     }
@@ -179,6 +186,7 @@ mod tests {
             sizes: vec![1, 2, 3, 1000],
             surge: None,
             has_orders: false,
+            has_hot_key: false,
         }
     }
 

@@ -31,6 +31,10 @@ pub enum Story {
     Throttled,
     /// 1,000 quiet shards (2 min).
     Quiet,
+    /// Three runs of ten lanes, whose lead over a slow hot key fills the read-ahead (5 min).
+    Lead,
+    /// The same with records of 30 bytes, of which the lead holds many more (5 min).
+    SmallLead,
 }
 
 /// What a story showed, and whether that meets its target.
@@ -56,12 +60,15 @@ async fn play(story: Story, benchmark: &Benchmark) -> Result<Finding> {
         Story::SlowTarget => (Scene::new(name, 4, 200.0), Some(Trouble::SlowTarget)),
         Story::Throttled => (Scene::new(name, 4, 200.0), Some(Trouble::Throttled)),
         Story::Quiet => (Scene::new(name, 1000, 0.2), None),
+        Story::Lead => (with_hot_key(name, 1000), Some(Trouble::SlowKey)),
+        Story::SmallLead => (with_hot_key(name, 30), Some(Trouble::SlowKey)),
     };
     let mut relay = Relay::start(benchmark, scene, trouble).await?;
     let Finding(text, is_met) = match story {
         Story::Crash => crash(&mut relay).await?,
         Story::Surge => surge(&mut relay).await?,
         Story::Quiet => quiet(&mut relay).await?,
+        Story::Lead | Story::SmallLead => lead(&mut relay).await?,
         Story::Poison | Story::SlowTarget | Story::Throttled => lagging(&mut relay).await?,
     };
     relay.warnings()?.iter().for_each(|warning| println!("  {story:?} logged: {warning}"));
@@ -137,6 +144,31 @@ async fn quiet(relay: &mut Relay<'_>) -> Result<Finding> {
     let (working, lag) = (most_working(&samples), samples[5].lag_secs);
     let text = format!("{unread} shards unread, with {working} runs and a lag of {lag} s");
     Ok(Finding(text, unread == 0))
+}
+
+fn with_hot_key(name: String, record_size: usize) -> Scene {
+    let mut scene = Scene { lanes: 10, ..Scene::new(name, 1, 0.0) };
+    scene.traffic.backlog = 2_000_000;
+    scene.traffic.sizes = vec![record_size];
+    scene.traffic.has_hot_key = true;
+    scene
+}
+
+/// A run that exceeds its memory is killed, which is an error.
+async fn lead(relay: &mut Relay<'_>) -> Result<Finding> {
+    let mut runs = Vec::new();
+    let mut has_kept_leases = true;
+    for _ in 0..3 {
+        let (summary, peak_bytes) = relay.run_alone(Duration::from_secs(100)).await?;
+        let lead = relay.deliveries().0 - relay.positions()[0];
+        let lost = &summary["lost"];
+        has_kept_leases &= *lost == 0;
+        runs.push(format!(
+            "a lead of {lead} records in {} MiB, {lost} lost leases",
+            peak_bytes >> 20
+        ));
+    }
+    Ok(Finding(runs.join("; "), has_kept_leases))
 }
 
 fn most_working(samples: &[Sample]) -> usize {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
@@ -79,10 +80,14 @@ impl<'a> Relay<'a> {
 
     /// Starts an invocation in a new process.
     pub async fn invoke(&mut self, event: &str) -> Result<()> {
+        self.invoke_for(RUN, event).await
+    }
+
+    async fn invoke_for(&mut self, length: Duration, event: &str) -> Result<()> {
         let Benchmark { args, certificates, current, .. } = self.benchmark;
         let build = current.as_ref().ok_or("a schedule needs --current")?;
         let mut timeline = self.timeline.clone();
-        timeline.deadline = self.now() + RUN;
+        timeline.deadline = self.now() + length;
         let invocation = Invocation::queue(timeline, event).await;
         let (kinesis, trouble) = (Arc::clone(&self.stand_ins.kinesis), self.trouble);
         let kinesis = Arc::new(TroubledKinesis { kinesis, trouble, has_read: false.into() });
@@ -110,6 +115,17 @@ impl<'a> Relay<'a> {
         self.invocations.push(Run { process, invocation, kinesis, _servers: servers });
         self.logs.push(log);
         Ok(())
+    }
+
+    /// Plays one invocation of this `length` to its end, alone. Returns its summary and its peak memory.
+    pub async fn run_alone(&mut self, length: Duration) -> Result<(Value, u64)> {
+        self.invoke_for(length, "{}").await?;
+        sleep(length).await;
+        let run = self.invocations.pop().ok_or("no invocation was started")?;
+        let usage = run.process.usage();
+        let summary = run.invocation.outcome.get().and_then(|outcome| outcome.summary.clone());
+        let failure = || format!("a run of {} failed: {:?}", self.scene.name, usage.end);
+        Ok((summary.ok_or_else(failure)?, usage.peak_bytes))
     }
 
     /// Starts an invocation, and waits until the next is due.

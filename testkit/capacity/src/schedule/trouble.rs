@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::services::kinesis::Kinesis;
 use crate::services::server::{Reply, Service, operation, reply};
 use crate::services::target::Target;
-use crate::stream::Position;
+use crate::stream::{HOT_KEY, Position};
 
 /// The record at which a shard's trouble begins.
 const TROUBLED: Position = Position { shard: 0, index: 1000 };
@@ -21,6 +21,8 @@ const TROUBLED: Position = Position { shard: 0, index: 1000 };
 pub enum Trouble {
     Poison,
     SlowTarget,
+    /// Only the calls with the hot key are slow.
+    SlowKey,
     Throttled,
 }
 
@@ -57,6 +59,9 @@ impl Service for TroubledTarget {
     async fn call(&self, request: Request<Bytes>) -> Reply {
         match self.1 {
             Some(Trouble::SlowTarget) => tokio::time::sleep(Duration::from_secs(1)).await,
+            Some(Trouble::SlowKey) if String::from_utf8_lossy(request.body()).contains(HOT_KEY) => {
+                tokio::time::sleep(Duration::from_secs(2)).await;
+            }
             Some(Trouble::Poison)
                 if String::from_utf8_lossy(request.body()).contains(&TROUBLED.to_string()) =>
             {

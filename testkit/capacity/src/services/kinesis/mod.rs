@@ -271,7 +271,7 @@ impl Kinesis {
             let arrival = self.timeline.epoch_ms + self.traffic.arrival_ms(at);
             // AWS writes seconds in Java's scientific notation, such as 1.798229653123E9.
             let (unit, fraction) = (arrival / 10_i64.pow(12), arrival % 10_i64.pow(12));
-            let ([data, padding], key) = (self.traffic.payload(at), at.hash());
+            let ([data, padding], key) = (self.traffic.payload(at), self.traffic.key(at));
             let _ = write!(
                 json,
                 r#"{comma}{{"ApproximateArrivalTimestamp":{unit}.{fraction:012}E9,"Data":"{data}{padding}","#

@@ -3,8 +3,15 @@ use super::*;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn kinesis(shards: usize, backlog: u64, size: usize) -> Kinesis {
-    let traffic =
-        Traffic { shards, rate: 0.0, backlog, sizes: vec![size], surge: None, has_orders: false };
+    let traffic = Traffic {
+        shards,
+        rate: 0.0,
+        backlog,
+        sizes: vec![size],
+        surge: None,
+        has_orders: false,
+        has_hot_key: false,
+    };
     Kinesis::new(Arc::new(traffic), Timeline::start(SECOND * 60, SECOND), 0)
 }
 
