@@ -1,5 +1,7 @@
 """A minimal runtime client: `leasehold run --runtime -- python3 bootstrap.py app.handler`."""
 
+from __future__ import annotations
+
 import http.client
 import importlib
 import json
