@@ -61,7 +61,7 @@ async fn last_line_says_when_an_open_window_can_close() {
     let end: Timestamp =
         event.unwrap().unwrap()["window"]["end"].as_str().unwrap().parse().unwrap();
     let closes_at = end + Duration::from_secs(60);
-    let advice = format!("1 window is still open: for its result, run again after {closes_at}");
+    let advice = format!("1 window is still open, and can close after {closes_at}");
     assert_last_line(&error, &advice);
 
     // With a table, the second run handles nothing, and finds the first one's window.

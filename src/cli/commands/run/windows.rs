@@ -38,8 +38,8 @@ impl OpenWindows {
 impl fmt::Display for OpenWindows {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let windows = count(self.count, "window");
-        let (are, results) =
-            if self.count == 1 { ("is", "its result") } else { ("are", "their results") };
-        write!(f, "{windows} {are} still open: for {results}, run again after {}", self.close_at)
+        let are = if self.count == 1 { "is" } else { "are" };
+        // Repeating the command need not help: without a lease table, an age then lies after these records.
+        write!(f, "{windows} {are} still open, and can close after {}", self.close_at)
     }
 }
