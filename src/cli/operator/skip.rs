@@ -124,8 +124,8 @@ fn skipped_batch(
     });
     FailedBatch {
         error: Some(error.into()),
-        // Blocking records have failed at least once, even if their row has no count.
-        attempts: attempts.map_or(0, |attempts| attempts.all()).max(1),
+        // A document without an attempt has no response.
+        attempts: attempts.map_or(0, |attempts| attempts.all()).max(function.is_some().into()),
         function: function.map(Into::into),
         reply,
         ..failed_batch(context, &survey.description.arn, &next.shard, next.records.clone())
