@@ -87,7 +87,7 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
     let snapshot = arguments.restore.as_deref().map(Snapshot::load).transpose()?;
     let (survey, ResetPlan { moves, left_finished }) =
         find_moves(context, &arguments, snapshot.as_ref()).await?;
-    // Only the search shows which shards `--rewind-only` moves, and a dry run prints its plan before it refuses.
+    // Refuse before the search. `--rewind-only` needs the search to know its shards, and a dry run prints its plan first.
     if arguments.apply && !arguments.rewind_only {
         survey.allows(&moves)?;
     }

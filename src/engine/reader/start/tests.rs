@@ -60,6 +60,26 @@ fn a_stored_checkpoint_wins_over_start_at() {
 }
 
 #[test]
+fn an_age_never_passes_the_stored_start() {
+    let age = Position::AtTimestamp(seconds_ago(5));
+    let earlier = Position::AtTimestamp(seconds_ago(60));
+    for profile in [SourceProfile::KINESIS, SourceProfile::DYNAMODB] {
+        for (since, expected) in [
+            (seconds_ago(60), earlier),
+            (Timestamp::default(), Position::TrimHorizon),
+            (seconds_ago(1), age),
+        ] {
+            let row = Row { since: Some(since), ..Row::default() };
+            let start = |start_at, starts_at_age| {
+                let terms = StartTerms { starts_at_age, profile, ..terms(start_at) };
+                choose_start(&row, Inherited::Nothing, &terms)
+            };
+            assert_eq!(start(age, true), start(expected, false), "{since}");
+        }
+    }
+}
+
+#[test]
 fn a_finished_shard_is_not_read() {
     let terms = terms(Position::TrimHorizon);
     assert_eq!(choose_start(&row(Some("SHARD_END")), Inherited::Nothing, &terms), None);
