@@ -17,7 +17,7 @@ async fn an_age_does_not_pass_records_that_failed() {
     let (laptop, _) = Laptop::with_records(&["a", "b", "c"]).await;
     let failing = laptop.start("run --since 10m", "cat >/dev/null; echo >called; exit 1");
     laptop.written("called").await;
-    kill("TERM", &failing.pid());
+    kill("TERM", failing.pid());
     within("the tool's end", { failing.child }.wait()).await.unwrap();
     sleep(AGEING).await;
     let [_, error] = laptop.start(RECENT, "cat").ends(0).await;
