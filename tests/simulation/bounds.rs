@@ -238,6 +238,8 @@ impl Bounds<'_> {
             Flaw::Invalid => true,
             // §size-is-no-fault
             Flaw::Hangs | Flaw::Kills if settings.has_transactions => true,
+            // *Exceptions*: the row cannot name a batch that has finished records between its own.
+            Flaw::Kills if settings.lanes > 1 && settings.retries.is_none() => true,
             // The user records of an aggregate share the sequence number that a reply names.
             _ => settings.bisects || settings.reports_failures,
         };
