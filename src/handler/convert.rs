@@ -121,7 +121,7 @@ pub(super) fn find_by_formatting<E: Display + fmt::Debug>(error: &E) -> Option<D
     PROBE.set(Probe::Searching);
     // With `{:#}`, wrappers such as `anyhow` include their sources.
     let _ = write!(DiscardText, "{error:#}");
-    if is_extended() {
+    if is_searching() {
         // `Debug` usually includes a source that `Display` omits.
         let _ = write!(DiscardText, "{error:?}");
     }
@@ -132,7 +132,7 @@ pub(super) fn find_by_formatting<E: Display + fmt::Debug>(error: &E) -> Option<D
 }
 
 /// An error may be formatted while its thread ends, when the probe is gone.
-fn is_extended() -> bool {
+fn is_searching() -> bool {
     PROBE.try_with(|probe| matches!(*probe.borrow(), Probe::Searching)).unwrap_or(false)
 }
 
@@ -170,7 +170,7 @@ impl ErrorContent {
 
     /// Records the declaration, unless an earlier error has.
     fn report_to_probe(&self) {
-        if is_extended() {
+        if is_searching() {
             PROBE.set(Probe::Found(self.declaration()));
         }
     }

@@ -14,7 +14,7 @@ pub(super) fn separate(lane: &HeldLane, items: Items, is_recovering: bool) -> [I
     let keys = lane.shard.lease.watermark().parked();
     let attempts = || items.first_index().map(|index| lane.shard.lease.watermark().attempts(index));
     // Stored attempts describe consecutive records, and so does a transaction's checkpoint, so such a batch is not
-    // scattered.
+    // rearranged.
     if keys.is_empty()
         || lane.is_transactional()
         || is_recovering

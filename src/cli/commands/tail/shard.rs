@@ -105,8 +105,8 @@ impl ShardSource<'_> {
             if let Some(end) = self.print(shard, &page, &mut printer.borrow_mut())? {
                 return Ok(end);
             }
-            let is_extended = page.records.is_empty() && page.tip != Tip::Confirmed;
-            empty_pages = if is_extended { empty_pages + 1 } else { 0 };
+            let is_searching = page.records.is_empty() && page.tip != Tip::Confirmed;
+            empty_pages = if is_searching { empty_pages + 1 } else { 0 };
             // A follower that has presumably reached the tip waits for new records, as expected.
             if self.options.no_follow || page.tip == Tip::NotReached {
                 self.waits.searching(shard, empty_pages, page.behind_ms);
