@@ -304,8 +304,18 @@ async fn after_crashes_a_failing_record_holds_the_other_lanes_for_one_run() {
 /// Recovery puts the unfinished records of all lanes into one batch.
 #[seeded::test]
 async fn a_blocked_range_includes_no_finished_record() {
-    let shard = Shard::blocked().await;
-    shard.crash().await;
+    let shard = Shard::new();
+    shard.scene.put(&shard.id, ["first", BAD]);
+    shard.scene.put(&shard.id, 0..100);
+    // A failure would leave attempts, which cut the next owner's batch to one record anyway.
+    let hangs = |batch: Batch| async move {
+        if batch.iter().any(|record| record.data == BAD) {
+            std::future::pending::<()>().await;
+        }
+    };
+    let broker = shard.scene.broker().subscribe(lanes(4), hangs);
+    tokio::time::timeout(secs(5), broker.run(Run::lasting(secs(900)))).await.unwrap_err();
+    sleep(secs(11)).await;
     shard.block(lanes(4).maximum_retry_attempts(1_000).on_failure(leasehold::Discard)).await;
 
     let Some(Value::Map(blocked)) = shard.scene.table.attribute(&shard.id, "blocked").await else {
