@@ -41,6 +41,8 @@ class Template:
 
 def rendered(text: str, name: str) -> str:
     """What `cargo lambda new` makes of a template, for the project `name`."""
+    # The owner of a copy of leasehold's template has made this edit. It must not conflict with a change beside it.
+    text = text.replace("Binary: shard-processor\n", f"Binary: {name}\n")
     text = re.sub(r"\A\{% comment %\}.*\{% endcomment -%\}\n", "", text)
     return re.sub(r"\{\{'(\{[{%])'\}\}", r"\1", text.replace("{{project_name}}", name))
 
