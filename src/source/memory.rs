@@ -282,8 +282,9 @@ impl KinesisApi for MemoryStream {
             }
             Start::AtTimestamp(time) => {
                 let from = self.profile(&self.name).arrival_at(*time);
-                let is_before = |record: &Record| record.arrived_at.is_some_and(|at| at < from);
-                (records.partition_point(is_before), *time)
+                // Not a binary search, because arrival times can step back.
+                let is_before = |record: &&Record| record.arrived_at.is_some_and(|at| at < from);
+                (records.iter().take_while(is_before).count(), *time)
             }
             Start::AfterSequenceNumber(sequence) => {
                 let index = records.partition_point(|record| record.sequence <= *sequence);

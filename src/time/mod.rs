@@ -86,6 +86,12 @@ impl Timestamp {
     pub const fn shifted(self, offset_ms: i64) -> Self {
         Self(self.0.saturating_add(offset_ms))
     }
+
+    /// This time, rounded down to a multiple of `length`. A length of zero leaves it as it is.
+    pub(crate) fn rounded_down(self, length: Duration) -> Self {
+        let millis = i64::try_from(length.as_millis()).unwrap_or(i64::MAX).max(1);
+        self.shifted(-self.0.rem_euclid(millis))
+    }
 }
 
 impl std::ops::Add<Duration> for Timestamp {

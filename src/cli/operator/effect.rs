@@ -79,15 +79,23 @@ impl Survey {
             (Some(Place::From(old)), Place::After(_, at)) => at.is_some_and(|at| at < *old),
             // The shard was never read, so nothing can come again.
             (None, _) if !self.is_finished(shard) => false,
+            // The checkpointed record may be a late one of that window.
+            (_, Place::From(time)) if self.open_window(shard) >= Some(*time) => true,
             // Without the checkpoint's time, a replay is assumed, so that its warnings are shown.
             (_, Place::From(time)) => passed_at.is_none_or(|at| *time <= at),
             (_, Place::After(..)) => true,
         }
     }
 
+    fn has_reached_window(&self, shard: &str, time: Timestamp) -> bool {
+        self.window(shard).is_some_and(|window| window.start >= time)
+    }
+
     /// Whether the rows alone prove that the move passes no unhandled record.
     fn cannot_skip(&self, planned: &Move) -> bool {
         let is_safe = match (&planned.from, &planned.to) {
+            // The shard's windows have reached that time, so the replay begins before its unhandled records.
+            (_, Place::From(time)) if self.has_reached_window(&planned.shard, *time) => true,
             (_, to) if *to == Place::HORIZON => true,
             // A read of the backlog would begin at that time too, and so find nothing before the target.
             (_, Place::From(time)) if Some(*time) <= self.idle_until(&planned.shard) => true,
@@ -259,7 +267,9 @@ async fn count_skipped(
     planned: &Move,
 ) -> (usize, Result<(), ToolError>) {
     let partial = survey.partial(&planned.shard);
-    let search_end = planned.search_end();
+    // With tumbling windows, a reader drops nothing after its first record (§windows-follow-the-shard).
+    let has_windows = survey.window(&planned.shard).is_some();
+    let search_end = if has_windows { None } else { planned.search_end() };
     let mut skipped = 0;
     let count = |record: Record| {
         for user in user_records(record, partial.as_ref()) {

@@ -26,8 +26,7 @@ impl Move {
 
 /// The start of the window that includes `time`; `None` if the length is zero.
 fn window_start(time: Timestamp, length: Duration) -> Option<Timestamp> {
-    let millis = i64::try_from(length.as_millis()).ok()?;
-    Some(time.shifted(-time.as_millis().checked_rem_euclid(millis)?))
+    (!length.is_zero()).then(|| time.rounded_down(length))
 }
 
 impl Survey {

@@ -95,6 +95,20 @@ impl FinalCalls<'_> {
         }
     }
 
+    /// Ends the windows before the one in which the next records `arrived`, even if the handler never takes them.
+    pub(super) async fn reach(&mut self, arrived: Option<Timestamp>) -> Result<(), ProcessEnd> {
+        let shard = &self.lane.shard;
+        let (Some(keeper), Some(arrived)) = (&shard.window, arrived) else { return Ok(()) };
+        if let Some(window) = keeper.progress().final_call(Some(arrived)) {
+            self.close(window).await?;
+        }
+        let length = shard.context.read.tumbling.length;
+        if let Some(progress) = keeper.progress().after_reaching(length, arrived) {
+            keeper.advance(&shard.lease, progress, || {});
+        }
+        Ok(())
+    }
+
     /// Closes the open window after the reader's last record, if the shard or a bounded read has no more for it.
     pub(super) async fn close_last(
         &mut self,
@@ -146,13 +160,15 @@ impl FinalCalls<'_> {
     fn attach_failure(&self, end: ProcessEnd) -> ProcessEnd {
         let is_deadline = self.lane.shard.context.stop_at().is_some_and(|at| at <= Instant::now());
         let has_no_retry = is_deadline && self.blockage.is_failing();
-        match self.blockage.attach_failure(self.lane, end) {
-            ProcessEnd::CutShort(problem)
-                if has_no_retry && Caller::note_no_time(self.lane).is_some() =>
-            {
-                ProcessEnd::LastingFailure(problem)
-            }
-            end => end,
+        let problem = match self.blockage.attach_failure(self.lane, end) {
+            ProcessEnd::CutShort(problem) if has_no_retry => problem,
+            end => return end,
+        };
+
+        let earlier_shortage = Caller::note_no_time(self.lane);
+        match earlier_shortage {
+            Some(_) => ProcessEnd::LastingFailure(problem),
+            None => ProcessEnd::CutShort(problem),
         }
     }
 
@@ -182,13 +198,17 @@ impl FinalCalls<'_> {
             if self.attempts.recovery.is_some() || crashes > 0 {
                 // The last owner may have crashed. If this call should run alone but another one never ends, a crash
                 // would prove nothing. The flush also keeps a crash from being blamed on earlier records.
-                keeper.set_unended(crashes.saturating_add(u32::from(slot.is_alone() == is_alone)));
+                let would_prove_guilt = slot.is_alone() == is_alone;
+                let unended = if would_prove_guilt { crashes.saturating_add(1) } else { crashes };
+                keeper.set_unended(unended);
                 self.lane.unless_stopped(self.lane.shard.lease.flush()).await?;
             }
             let Some(failure) = self.final_call(window, &mut spent).await? else { return Ok(slot) };
 
             // A call that has returned clears the suspicion, unless it was rejected before its work.
-            crashes = if failure.is_rejection() { crashes } else { 0 };
+            if !failure.is_rejection() {
+                crashes = 0;
+            }
             keeper.set_unended(crashes);
             self.attempts.free_slot(self.lane, slot).await;
             let problem = self.report_failure(window, failure.error);

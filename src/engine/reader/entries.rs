@@ -10,10 +10,13 @@ use crate::record::kpl::{self, Unpacked, Users};
 use crate::record::{HashRange, Record, SequenceNumber};
 use crate::time::Timestamp;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct PagePreparer {
     /// Records that arrived before this time are dropped.
     pub(super) not_before: Option<Timestamp>,
+    /// With tumbling windows, `not_before` applies only up to the first wanted record. A late record after that belongs
+    /// to its window (§windows-follow-the-shard).
+    pub(super) has_windows: bool,
     /// The end of a bounded read.
     pub(super) until: Option<Until>,
     pub(super) opens_aggregates: bool,
@@ -38,9 +41,7 @@ pub(super) struct PreparedPage {
 /// The items of one stored record, as a reader would make them.
 #[cfg(any(feature = "lambda", feature = "cli"))]
 pub(crate) fn unpack(record: Record, opens_aggregates: bool) -> Vec<Item> {
-    let (not_before, until, partial, hash_range) = Default::default();
-    let mut preparer =
-        PagePreparer { not_before, until, opens_aggregates, partial, hash_range, next_index: 0 };
+    let mut preparer = PagePreparer { opens_aggregates, ..PagePreparer::default() };
     let entries = preparer.prepare(vec![record], None).entries.into_iter();
     let items = |entry| match entry {
         Entry::Item(item) => vec![item],
@@ -75,14 +76,22 @@ impl PagePreparer {
 
     /// Drops records at or before `after`, or older than `not_before`, even if the service returns them
     /// (§after-the-checkpoint).
-    fn drop_unwanted(&self, records: &mut Vec<Record>, after: Option<&SequenceNumber>) {
-        let is_old = |record: &Record| {
-            after.is_some_and(|after| record.sequence <= *after)
-                || self.not_before.is_some_and(|time| record.arrived_at.is_some_and(|at| at < time))
-        };
+    fn drop_unwanted(&mut self, records: &mut Vec<Record>, after: Option<&SequenceNumber>) {
+        let is_done = |record: &Record| after.is_some_and(|after| record.sequence <= *after);
         // Records are in order, and nearly always all of them are wanted.
-        if records.first().is_some_and(is_old) || self.not_before.is_some() {
-            records.retain(|record| !is_old(record));
+        if records.first().is_some_and(is_done) {
+            records.retain(|record| !is_done(record));
+        }
+
+        let Some(time) = self.not_before else { return };
+        let is_early = |record: &Record| record.arrived_at.is_some_and(|at| at < time);
+        if self.has_windows {
+            records.drain(..records.iter().take_while(|record| is_early(record)).count());
+            if !records.is_empty() {
+                self.not_before = None;
+            }
+        } else {
+            records.retain(|record| !is_early(record));
         }
     }
 

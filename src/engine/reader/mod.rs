@@ -113,6 +113,7 @@ impl Reader {
         };
         let preparer = PagePreparer {
             not_before: start.not_before,
+            has_windows: shard.window.is_some(),
             until: context.read.until.map(Until::new),
             opens_aggregates: context.deaggregate,
             partial: start.progress.partial,
@@ -456,6 +457,6 @@ impl Reader {
 /// batch would then save CPU, which the run may advise.
 fn invocations_for_advice(shard: &HeldShard) -> Option<Invocations> {
     let read = &shard.context.read;
-    (shard.has_remote_handler() && read.filter.is_none() && !read.transactions.is_on())
+    (shard.has_remote_handler && read.filter.is_none() && !read.transactions.is_on())
         .then_some(Invocations { batch_size: read.batch_size, lanes: read.lanes.get() })
 }

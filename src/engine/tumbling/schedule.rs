@@ -1,5 +1,8 @@
 //! Decides which window a record belongs to, and when a window ends (§windows-never-reopen). Pure.
 //!
+//! A record belongs to the window of the latest arrival in its shard so far, whatever became of the earlier records.
+//! The windows therefore divide a shard at the same records in every replay (§windows-follow-the-shard).
+//!
 //! A window opens with the first successful call for one of its records, so a period without records has no window.
 
 use std::sync::Arc;
@@ -66,10 +69,15 @@ impl WindowProgress {
     /// A new window for a record that arrived at `time`. It overlaps no finished window, even if the record is late or
     /// the length has changed.
     fn window_at(&self, length: Duration, time: Timestamp) -> TumblingWindow {
-        let millis = i64::try_from(length.as_millis()).unwrap_or(i64::MAX).max(1);
-        let time = time.max(self.start);
-        let aligned = time.shifted(-time.as_millis().rem_euclid(millis));
+        let aligned = time.max(self.start).rounded_down(length);
         TumblingWindow::new(aligned.max(self.start), aligned + length, TumblingWindow::EMPTY)
+    }
+
+    /// The progress once the shard has `reached` a record of that time, if that rules out earlier windows. An open window
+    /// does so with its final call.
+    pub(crate) fn after_reaching(&self, length: Duration, reached: Timestamp) -> Option<Self> {
+        let start = reached.rounded_down(length);
+        (self.open.is_none() && start > self.start).then_some(Self { start, open: None })
     }
 
     /// The open window's final call, if its state is too large, or if the time that the shard has `reached` is past it.

@@ -18,6 +18,7 @@ use crate::engine::timing::{ROW_READ_BACKOFF, STATE_CALL_TIMEOUT, STATE_RELEASE_
 use crate::lease::tumbling::{self, RowWindow, StateRows, StoredState, StoredWindow};
 use crate::lease::{Checkpoint, LeaseKey, StoreError, StoreErrorKind, Taken};
 use crate::report::problem::{Cause, Problem};
+use crate::time::Timestamp;
 use crate::util::backoff::Backoff;
 
 const CALL_ATTEMPTS: u32 = 8;
@@ -88,6 +89,8 @@ impl<'a> WindowStorage<'a> {
         let StoredWindow { start, open, unended } = window;
         // Between two windows there is no state, and `start` is the earliest start of the next.
         let Some((end, state)) = open else {
+            // Without a checkpoint, this run may start at an earlier time. Its first record sets the start again.
+            let start = if taken.row.checkpoint.is_some() { start } else { Timestamp::default() };
             return Ok((WindowProgress { start, open: None }, None));
         };
         // The newest record that the state includes.

@@ -2,6 +2,7 @@
 //! table.
 
 mod contract;
+mod replays;
 mod storage;
 
 use std::collections::BTreeSet;

@@ -165,14 +165,10 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         Ok(Some(before))
     }
 
-    async fn prepare(
-        &mut self,
-        work: &mut Work,
-        before: Attempts,
-    ) -> Result<Option<Prepared<()>>, Halt> {
+    async fn prepare(&mut self, work: &mut Work, before: Attempts) -> Result<Prepared<()>, Halt> {
         let batch = work.batch(|records| self.batch_of(records));
         self.called = batch.len();
-        Ok(Some(Prepared { batch, before, call: () }))
+        Ok(Prepared { batch, before, call: () })
     }
 
     /// A call is never dropped, because it would go on in the target.

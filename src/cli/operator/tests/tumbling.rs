@@ -198,3 +198,21 @@ async fn clean_removes_only_a_void_window_and_leaves_the_lease() {
     };
     assert_eq!(tokio::join!(site.run(Position::TrimHorizon), clean).0, "bc");
 }
+
+/// §windows-follow-the-shard
+#[seeded::test]
+async fn rewind_to_a_windows_start_does_not_take_its_late_records_for_skipped() {
+    let arrivals = [("a", -5_000), ("b", 1), ("c", -2), ("d", -1)];
+    for handled in 1..=arrivals.len() {
+        let site = Site::new(1);
+        sleep((FIRST_END + secs(100)).since(site.clock.wall())).await;
+        let put = |(letter, millis): &(&str, i64)| site.put_at(letter, FIRST_END.shifted(*millis));
+        arrivals[..handled].iter().map(put).for_each(drop);
+        site.run_windows(secs(10)).await;
+        arrivals[handled..].iter().map(put).for_each(drop);
+
+        let start = ResetTo::Position(Position::AtTimestamp(FIRST_END));
+        assert!(site.rewind(start).await.unwrap().is_empty(), "{handled}");
+        assert_eq!(site.run_windows(secs(1_000)).await, ["bcd"], "{handled}");
+    }
+}

@@ -81,6 +81,7 @@ fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
         behind_ms: None,
         size,
         batching_window: Duration::from_secs(window),
+        tumbling_window: None,
         acquired_at: Timestamp::default(),
         max_age: None,
         store: Arc::new(MemoryLeaseStore::new()),

@@ -24,7 +24,8 @@ pub(crate) trait Host {
     type Call;
 
     /// Cuts the next part to the size of its earlier attempts and returns those, or `None` if it was given up without
-    /// a call. `is_first` is set until the batch has had one round of the loop, which it gets even if the run stops.
+    /// a call, or a tumbling window had to be closed first. `is_first` is set until the batch has had one round of the
+    /// loop, which it gets even if the run stops.
     async fn next_part(
         &mut self,
         work: &mut Work,
@@ -32,13 +33,12 @@ pub(crate) trait Host {
     ) -> Result<Option<Attempts>, Self::End>;
 
     /// Waits until a call may start, and builds its batch. It may shorten the part, and record the call in advance,
-    /// so that a crash counts against it. `before` comes from `next_part`. Returns `None` if a tumbling window had to
-    /// be closed first, and the loop then starts again at `next_part`.
+    /// so that a crash counts against it. `before` comes from `next_part`.
     async fn prepare(
         &mut self,
         work: &mut Work,
         before: Attempts,
-    ) -> Result<Option<Prepared<Self::Call>>, Self::End>;
+    ) -> Result<Prepared<Self::Call>, Self::End>;
 
     /// Calls the handler. Returns the outcome, and how many leading records are done: none if writes await a commit.
     async fn call(

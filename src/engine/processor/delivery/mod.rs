@@ -99,14 +99,12 @@ impl Delivery {
             let before = host.next_part(work, is_first).await?;
             is_first = false;
             let Some(before) = before else {
-                // The host has given the part up without a call.
+                // The host has given the part up without a call, or closed a tumbling window.
                 continue;
             };
             self.committer.cut_to_transaction(&self.rules, work);
-            // `before` is the part's attempts so far. `None` means that the host had to close a tumbling window first.
-            if let Some(prepared) = host.prepare(work, before).await? {
-                self.call_once(host, work, prepared).await?;
-            }
+            let prepared = host.prepare(work, before).await?;
+            self.call_once(host, work, prepared).await?;
         }
         Ok(())
     }
