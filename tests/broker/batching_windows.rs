@@ -392,6 +392,26 @@ async fn shard_is_handed_over_once_no_call_fits() {
     }
 }
 
+/// §take-over-in-time: a call of 28 s begins just before the announced release, at which no call fits any more.
+#[seeded::test]
+async fn successor_waits_for_a_last_call_that_outlasts_the_announced_release() {
+    let scene = Scene::new(1);
+    let target = Target { takes: secs(28), timeout: Some(secs(30)), ..Target::default() };
+    let run = async |after| {
+        sleep(secs(after)).await;
+        let broker = scene.broker().subscribe(subscription(0), target.clone());
+        broker.run(Run::lasting(secs(300)).relay(secs(120))).await.unwrap()
+    };
+    let feed = async {
+        for (number, wait) in [(0, 264), (1, 10)] {
+            sleep(secs(wait)).await;
+            scene.put(&scene.shard(0), [number]);
+        }
+    };
+    tokio::join!(run(0), run(200), feed);
+    assert_eq!(*target.calls.lock().unwrap(), [(1, true), (1, true)]);
+}
+
 /// Puts one record for each of twenty keys after `later`.
 async fn more(scene: &Scene, later: Duration) {
     sleep(later).await;
