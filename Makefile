@@ -347,6 +347,7 @@ old-released:
 		cp "$(OLD_BUILD)/release/shard-processor" "$(OLD_RELEASED)")
 
 OLD_TOOL := $(OLD_BUILD)/leasehold-$(OLD)
+OLD_ARCHIVE := $(OLD_BUILD)/archive-$(OLD)
 
 # Naming an example enables the dev-dependencies' features, so it shares the tests' dependencies.
 .PHONY: old-tool
@@ -355,9 +356,13 @@ old-tool: old-released
 		cp "$(OLD_BUILD)/debug/leasehold" "$(OLD_TOOL)")
 
 .PHONY: upgrade
-upgrade: tools old-released old-tool released ## Let an earlier release (OLD=its tag) and this one share a table, with kills, a reshard and lanes
+upgrade: tools duckdb built old-released old-tool released ## Let an earlier release (OLD=its tag) and this one share a table, with kills, a reshard and lanes
 	OLD_PROCESSOR="$(OLD_RELEASED)" OLD_TOOL="$(OLD_TOOL)" SHARD_PROCESSOR="$(RELEASED)" \
 		$(TEST) --test process upgrade:: -- --ignored --nocapture
+	if git cat-file -e '$(OLD):examples/archive' 2>/dev/null; then \
+		$(call once,$(OLD_ARCHIVE),$(BUILD_OLD) $(EVERYTHING) --example archive && \
+			cp "$(OLD_BUILD)/debug/examples/archive" "$(OLD_ARCHIVE)") && \
+		OLD_ARCHIVE="$(OLD_ARCHIVE)" $(TEST) --test process archive::releases -- --ignored; fi
 
 include benches/bench.mk
 
@@ -423,8 +428,8 @@ postgres: tools ## Test examples/postgres on a real server, and the code of docs
 
 .PHONY: examples
 examples: tools duckdb ## Run the examples against local stand-ins, and show what they print (EXAMPLE=python for one)
-	$(CARGO) build $(EVERYTHING) --example archive --example rust-handler --example esm-handler --example service
-	$(TEST) --test process examples::$(EXAMPLE) -- --show-output --include-ignored --skip postgres $(if $(filter Linux,$(shell uname)),,--skip python)
+	$(CARGO) build $(EVERYTHING) --example archive --example archive-logs --example rust-handler --example esm-handler --example service
+	$(TEST) --test process examples::$(EXAMPLE) -- --show-output --include-ignored --skip postgres --skip archive::releases $(if $(filter Linux,$(shell uname)),,--skip python)
 
 .PHONY: new-project
 new-project: git-checkout tools emulator cargo-lambda built ## Follow the Rust tutorial with a compiled project, and build one for Lambda (builds the AWS SDK twice more)

@@ -1,6 +1,6 @@
 # The measurements behind `make bench NAME=…`. docs/internals/measurements.md has their methods and results.
 
-BENCHES := read each transactions conflicts fan-out backfill memory takeover ticks capacity archive otel calls
+BENCHES := read each transactions conflicts fan-out backfill takeover capacity archive otel calls
 .PHONY: $(BENCHES:%=bench-%)
 
 bench-%:
@@ -34,29 +34,26 @@ bench-fan-out:
 bench-backfill:
 	$(TEST) $(OPTIMISED) --test process backfill::bench -- --ignored --nocapture
 
-# The peak memory with 16 shards, pages of 10 MiB and 128 MB. ARGS=lambda for those scenes.
-bench-memory:
-	MALLOC_MMAP_THRESHOLD_=1048576 MALLOC_TRIM_THRESHOLD_=8388608 $(BENCH) memory -- $(ARGS)
-
-# Take-over, fairness and 1,000 shards on real processes (10 min). ARGS="takeover fairness scale" selects.
+# Hand-overs, and take-overs after a kill, on real processes.
 bench-takeover:
-	$(BENCH) takeover -- $(ARGS)
-
-# A hand-over under late ticks, with the template's defaults (16 min; TICKS_TIMEOUT=180: 4 min).
-bench-ticks:
-	$(TEST) --test process ticks:: -- --ignored --nocapture
+	$(BENCH) takeover
 
 # This build and the last release under Lambda's CPU and memory limits. ARGS=--help lists the options.
 bench-capacity: old-released released
 	$(CARGO) run --locked --profile capacity --package leasehold-capacity -- \
 		--baseline "$(OLD_RELEASED)" --current "$(RELEASED)" $(ARGS)
 
-# examples/archive under the same limits, beside `count` and compression alone (6 min, after a wait of up to 5 for a window).
-# With an example, the stand-ins share the tests' dependencies.
-bench-archive: released
+OLD_RELEASED_ARCHIVE := $(OLD_BUILD)/leasehold-archive-$(OLD)
+
+# examples/archive under the same limits, beside the last release's, `count` and compression alone (6 min, after a wait of
+# up to 5 for a window). With an example, the stand-ins share the tests' dependencies.
+bench-archive: old-released released
+	$(call once,$(OLD_RELEASED_ARCHIVE),$(BUILD_OLD) --locked --release --package leasehold-archive && \
+		cp "$(OLD_BUILD)/release/leasehold-archive" "$(OLD_RELEASED_ARCHIVE)")
 	$(CARGO) build --locked --release --package leasehold-archive
 	$(CARGO) build $(EVERYTHING) --config profile.dev.package.leasehold-capacity.opt-level=2 --bin leasehold-capacity --example archive
-	"$(TARGET)/debug/leasehold-capacity" --current "$(RELEASED)" --archive "$(TARGET)/release/leasehold-archive" $(ARGS)
+	"$(TARGET)/debug/leasehold-capacity" --current "$(RELEASED)" --archive "$(TARGET)/release/leasehold-archive" \
+		--baseline "$(OLD_RELEASED_ARCHIVE)" $(ARGS)
 
 ROTEL_VERSION := 0.0.1a15
 ROTEL := $(TARGET)/tools/rotel-$(ROTEL_VERSION)

@@ -26,12 +26,6 @@ impl Report {
         self.add(Line { what: what.to_owned(), values, must, holds });
     }
 
-    /// Adds a pass-or-fail result.
-    pub fn fact(&mut self, what: &str, found: &str, must: &str, holds: bool) {
-        let what = format!("{what}: {found}");
-        self.add(Line { what, values: Vec::new(), must: must.to_owned(), holds });
-    }
-
     fn add(&mut self, line: Line) {
         eprintln!("{}", line.text());
         self.0.push(line);

@@ -1,12 +1,10 @@
 //! One trial's stream, its runs, and the records that they deliver.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
 use leasehold_testkit::World;
-use leasehold_testkit::audit::Audit;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::producer::{Amount, Producer, Put};
 use leasehold_testkit::proxy::Call;
@@ -21,7 +19,6 @@ use crate::processes::{self, TABLE, Write, millis, now_ms, writes};
 #[derive(Clone, Debug, Deserialize)]
 pub struct Line {
     pub invocation: String,
-    pub shard: String,
     /// When it was written.
     pub at: i64,
 }
@@ -102,44 +99,6 @@ impl Scene {
         }
     }
 
-    /// The number of this stream's shards per owner.
-    pub async fn holders(&self) -> BTreeMap<String, usize> {
-        let mut rows = self.world.dynamo.rows(TABLE).await;
-        rows.retain(|key, _| key.starts_with(&format!("{}:", self.stream)));
-        processes::holders(&rows)
-    }
-
-    /// The owners' shard counts, in ascending order.
-    pub async fn shares(&self) -> Vec<usize> {
-        let mut shares: Vec<_> = self.holders().await.into_values().collect();
-        shares.sort_unstable();
-        shares
-    }
-
-    /// Waits up to `time` for these shares, and returns the seconds that took.
-    pub async fn until_shared(&self, shares: &[usize], time: Duration) -> Option<f64> {
-        let began = Instant::now();
-        while began.elapsed() < time {
-            if self.shares().await == shares {
-                return Some(began.elapsed().as_secs_f64());
-            }
-            sleep(millis(100)).await;
-        }
-        None
-    }
-
-    /// Whether the shares stay the same for `time`.
-    pub async fn stays_shared(&self, shares: &[usize], time: Duration) -> bool {
-        let began = Instant::now();
-        while began.elapsed() < time {
-            if self.shares().await != shares {
-                return false;
-            }
-            sleep(millis(200)).await;
-        }
-        true
-    }
-
     /// The writes to this stream's rows.
     pub fn writes(&self) -> Vec<Write> {
         writes(&self.log())
@@ -152,17 +111,6 @@ impl Scene {
         let is_ours = |key: &str| key.starts_with(&prefix);
         log.retain(|call| call.body["Key"]["lease_key"]["S"].as_str().is_some_and(is_ours));
         log
-    }
-
-    /// Compares the output with the records that were put.
-    pub async fn audit(&mut self) -> Audit {
-        let put = self
-            .producing
-            .take()
-            .expect("a producer was started")
-            .await
-            .expect("the producer does not panic");
-        Audit::of_files(&put, [&self.output]).expect("the output is readable")
     }
 }
 

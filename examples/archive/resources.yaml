@@ -11,6 +11,8 @@
         BlockPublicPolicy: true
         IgnorePublicAcls: true
         RestrictPublicBuckets: true
+      # A rebuild deletes objects before it has written them again.
+      VersioningConfiguration: { Status: Enabled }
       LifecycleConfiguration:
         Rules:
           # The checkpoint has passed a part's records, so parts must outlive the longest pause or outage.
@@ -18,6 +20,12 @@
             Status: Enabled
             Prefix: parts/
             ExpirationInDays: 7
+            NoncurrentVersionExpiration: { NoncurrentDays: 1 }
+          - Id: ExpireDeletedObjects
+            Status: Enabled
+            Prefix: data/
+            NoncurrentVersionExpiration: { NoncurrentDays: 7 }
+            ExpiredObjectDeleteMarker: true
           - Id: AbortUnfinishedJoins
             Status: Enabled
             Prefix: data/
@@ -26,6 +34,9 @@
   # It has a fixed name, so that the first deployment can give its ARN in OnFailure.
   ArchiveFailures:
     Type: AWS::SQS::Queue
+    # Its records are in no object. After a failed first deployment, its name must be free for the next.
+    DeletionPolicy: RetainExceptOnCreate
+    UpdateReplacePolicy: Retain
     Properties:
       QueueName: !Sub ${AWS::StackName}-failed
       MessageRetentionPeriod: 1209600

@@ -21,7 +21,7 @@ use crate::subscription::Subscription;
 use crate::subscription::run::Run;
 
 /// The share of the program's memory for pages, from their fetch until they are handled. The process itself needs about
-/// 20 MiB, and the allocator retains some freed memory. `benches/memory.rs` measures the result.
+/// 20 MiB, and the allocator retains some freed memory. `make bench NAME=capacity` measures the result.
 const READ_AHEAD: f64 = 0.45;
 
 /// The settings (`LEASEHOLD_*`, see [`Config`]) and the AWS configuration, loaded from the environment.

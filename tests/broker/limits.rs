@@ -1,5 +1,5 @@
 //! Whole runs with a small read-ahead budget (§read-ahead-in-bounds) or throttled reads
-//! (§within-the-limits). `benches/memory.rs` measures the real binary's memory.
+//! (§within-the-limits). `make bench NAME=capacity` measures the real binary's memory.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -3,6 +3,7 @@
 The project's binary is the example `archive`, unless BUILD_PROJECT=1 compiles it.
 """
 
+import json
 import os
 import re
 
@@ -25,15 +26,18 @@ class ArchivePage(Tutorial):
             self.assertEqual(stack.command, "make -C ../leasehold stack")
             self.follow(shell, deployment)
 
-            for title in "Query it", "Redrive an invalid record", "Rebuild":
+            for title in "Query it", "Redrive an invalid record":
                 self.aws.step(title)
                 self.follow(shell, page.pop(title))
+            self.assertEqual(shell.run("""duckdb -csv -noheader -c "SELECT count(*) FROM 'sales.parquet'" """).strip(), "3")
+            self.rebuild(shell, page.pop("Rebuild"), page.pop("Undo a deletion"))
             self.check_the_grants()
             self.check_a_large_object(shell)
 
             self.aws.step("clean up")
             self.follow(shell, page.pop("Clean up"))
             self.assertEqual(self.aws.client("lambda").list_functions()["Functions"], [])
+            self.assertEqual(self.aws.client("sqs").list_queues().get("QueueUrls", []), [])
             self.assertEqual([title for title, steps in page.items() if steps], [], "no test follows these sections")
 
     def follow(self, terminal, steps):
@@ -55,11 +59,29 @@ class ArchivePage(Tutorial):
             first.run("cp ../leasehold/Cargo.lock .")
             first.follow(test)
         project = self.home / "order-archive"
+        first.run("cfn-lint --include-checks I -- template.yaml")
         self.assertNotIn("TRANSACTION_TABLES", (project / "local.env").read_text("utf-8"))
 
         path = os.pathsep.join([str(self.aws.folder / "bin"), outside["PATH"]])
         account = {name: value for name, value in self.aws.environment.items() if name.startswith("AWS_")}
         return self.terminal(self.aws.folder, outside | account | {"PATH": path, "CHECKOUT": str(self.checkout)})
+
+    def rebuild(self, shell, steps, undo):
+        """Deletes the objects and restores them, before it follows the rest of the rebuild."""
+        self.aws.step("rebuild")
+        start, pause, deletion, *rest = steps
+        self.follow(shell, [start, pause])
+        listing = 'aws s3api list-objects-v2 --bucket "$bucket" --prefix data/ --query "Contents[].Key" --output text'
+        keys = shell.run(listing)
+        script, _ = deletion.command.split("&&", 1)
+        shell.run(script.replace("--window 300", "--window 10"))
+        self.assertNotIn("data/", shell.run(listing))
+        self.follow(shell, undo)
+        self.assertEqual(shell.run(listing), keys)
+
+        self.follow(shell, [deletion, *rest])
+        total = """duckdb -csv -noheader -c "SELECT sum(quantity) FROM 'data/*/*/*.json.gz'" """
+        self.assertEqual(shell.run(f'aws s3 sync --quiet --delete "s3://$bucket/data" data && {total}').strip(), "6")
 
     def check_the_grants(self):
         """The role has used each of its grants but ListBucket, which only changes an error."""
@@ -74,7 +96,8 @@ class ArchivePage(Tutorial):
         kinesis = self.aws.client("kinesis")
         # Even if a window ends among them, one object needs several chunks.
         for _ in range(32):
-            kinesis.put_record(StreamName="sales", PartitionKey="large", Data=f'"{os.urandom(400_000).hex()}"')
+            data = json.dumps({"text": os.urandom(400_000).hex()})
+            kinesis.put_record(StreamName="sales", PartitionKey="large", Data=data)
 
         def has_multipart_object():
             objects = self.aws.client("s3").list_objects_v2(Bucket=bucket, Prefix="data/")["Contents"]

@@ -27,7 +27,6 @@ mod sso;
 mod stream_role;
 mod take_over;
 mod thaw;
-mod ticks;
 #[cfg(feature = "cli")]
 mod timeline;
 mod tool;

@@ -25,6 +25,7 @@ EXAMPLES = (
     "examples/*/requirements.txt",
     "examples/*/template.yaml",
     "examples/archive/*.yaml",
+    "examples/archive/lines/*.rs",
     "examples/archive/src/*.rs",
     *(f"examples/*/*.{suffix}" for suffix in ("md", "mjs", "py", "rs")),
 )

@@ -1,5 +1,6 @@
 //! The calls to S3.
 
+use std::collections::HashMap;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +12,11 @@ use leasehold::sdk::s3::config::timeout::TimeoutConfig;
 use leasehold::sdk::s3::error::{ProvideErrorMetadata, SdkError};
 use leasehold::sdk::s3::types::{ChecksumAlgorithm, CompletedMultipartUpload, CompletedPart};
 use leasehold::sdk::s3::{Client, config};
+use leasehold::time::Timestamp;
 use leasehold::{Bytes, HandlerError, ResultExt};
 use tokio::sync::Semaphore;
+
+use super::gzip::Joiner;
 
 /// S3's least size for each chunk of a multipart upload but the last. S3 calls these parts too.
 const CHUNK_BYTES: usize = 5 << 20;
@@ -36,6 +40,23 @@ pub struct Bucket {
     joins: Arc<Semaphore>,
 }
 
+/// An object to be written.
+pub struct Object {
+    pub key: String,
+    /// The end of its window, if it has one. The key has only the start, and `delete_from.py` needs both.
+    pub window_end: Option<Timestamp>,
+}
+
+impl Object {
+    pub fn new(key: String) -> Self {
+        Self { key, window_end: None }
+    }
+
+    fn metadata(&self) -> Option<HashMap<String, String>> {
+        self.window_end.map(|end| [("window-end".to_owned(), end.to_string())].into())
+    }
+}
+
 pub enum Joined {
     Whole,
     /// The part with this key does not exist, so no object was written.
@@ -50,19 +71,21 @@ impl Bucket {
         Self { client: Client::from_conf(config), name: name.into(), joins }
     }
 
-    pub async fn put(&self, key: &str, body: Vec<u8>) -> anyhow::Result<()> {
-        let request = self.client.put_object().bucket(&*self.name).key(key).body(body.into());
+    pub async fn put(&self, object: &Object, body: Vec<u8>) -> anyhow::Result<()> {
+        let request = self.client.put_object().bucket(&*self.name).key(&object.key);
+        let request = request.set_metadata(object.metadata()).body(body.into());
         // TLS and a signed checksum protect the body. Hashing it for the signature can double a join's time.
         let reply = request.customize().disable_payload_signing().send().await;
         reply.map_err(failure).with_context(|| format!("writing to {}", self.name))?;
         Ok(())
     }
 
-    /// Concatenates `parts` into the object `key`, which appears whole or not at all. The bucket's lifecycle rule
-    /// removes an unfinished upload.
-    pub async fn join(&self, parts: &[String], key: &str) -> anyhow::Result<Joined> {
+    /// Joins `parts` into `object`, which appears whole or not at all. The bucket's lifecycle rule removes an
+    /// unfinished upload.
+    pub async fn join(&self, parts: &[String], object: &Object) -> anyhow::Result<Joined> {
         let _turn = self.joins.acquire().await?;
         let mut upload = None;
+        let mut joiner = Joiner::default();
         let mut chunk = Vec::new();
         let reads = stream::iter(0..parts.len()).map(|index| self.get(&parts[index]));
         let mut reads = reads.buffered(parts.len().div_ceil(PARTS_PER_READ).clamp(1, MOST_READS));
@@ -71,19 +94,20 @@ impl Bucket {
             if chunk.len() >= CHUNK_BYTES {
                 let upload = match &mut upload {
                     Some(upload) => upload,
-                    None => upload.insert(Upload::start(self, key).await?),
+                    None => upload.insert(Upload::start(self, object).await?),
                 };
                 upload.add(std::mem::take(&mut chunk)).await?;
             }
             let Some(bytes) = reads.next().await.transpose()?.flatten() else {
                 return Ok(Joined::Missing(part.clone()));
             };
-            chunk.extend_from_slice(&bytes);
+            joiner.append(&bytes, &mut chunk);
         }
+        joiner.finish(&mut chunk);
 
         match upload {
             Some(upload) => upload.finish(chunk).await?,
-            None => self.put(key, chunk).await?,
+            None => self.put(object, chunk).await?,
         }
         Ok(Joined::Whole)
     }
@@ -108,8 +132,10 @@ struct Upload<'a> {
 }
 
 impl<'a> Upload<'a> {
-    async fn start(bucket: &'a Bucket, key: &'a str) -> anyhow::Result<Self> {
+    async fn start(bucket: &'a Bucket, object: &'a Object) -> anyhow::Result<Self> {
+        let key = &object.key;
         let request = bucket.client.create_multipart_upload().bucket(&*bucket.name).key(key);
+        let request = request.set_metadata(object.metadata());
         // The SDK sends this checksum with each chunk, and S3 expects an upload to declare it.
         let reply = request.checksum_algorithm(ChecksumAlgorithm::Crc32).send().await;
         let reply = reply.map_err(failure).context("starting an upload")?;

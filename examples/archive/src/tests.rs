@@ -1,42 +1,89 @@
+use std::io::{Read, Write};
+
+use flate2::Compression;
+use flate2::read::{GzDecoder, MultiGzDecoder};
+use flate2::write::GzEncoder;
 use leasehold::time::Timestamp;
 use leasehold::{Batch, HandlerError};
-use libdeflater::Decompressor;
 
-use super::{compress, names};
+use super::gzip::{Joiner, PartWriter};
+use super::{handler, names};
 
-fn lines(batch: &Batch) -> String {
-    let gzip = compress(batch).unwrap().unwrap().gzip;
-    let mut text = vec![0; 1000];
-    let length = Decompressor::new().gzip_decompress(&gzip, &mut text).unwrap();
-    text.truncate(length);
-    String::from_utf8(text).unwrap()
+fn read(mut decoder: impl Read) -> String {
+    let mut text = String::new();
+    decoder.read_to_string(&mut text).unwrap();
+    text
+}
+
+fn part(json: impl AsRef<[u8]>) -> anyhow::Result<Vec<u8>> {
+    let mut writer = PartWriter::new();
+    handler::write_objects(json.as_ref(), &mut writer)?;
+    writer.finish()
+}
+
+fn lines(json: &str) -> String {
+    read(GzDecoder::new(&part(json).unwrap()[..]))
+}
+
+fn joined(parts: &[Vec<u8>]) -> Vec<u8> {
+    let mut joiner = Joiner::default();
+    let mut object = Vec::new();
+    parts.iter().for_each(|part| joiner.append(part, &mut object));
+    joiner.finish(&mut object);
+    object
 }
 
 #[test]
-fn each_payload_becomes_one_line() {
-    let batch = Batch::of(["{\r\n\"note\": \"a\\nb\"\n}", r#"{"id":1}"#]).build();
-    assert_eq!(lines(&batch), "{  \"note\": \"a\\nb\" }\n{\"id\":1}\n");
+fn each_object_becomes_one_line() {
+    assert_eq!(lines("{\r\n\"note\": \"a\\nb\"\n}"), "{  \"note\": \"a\\nb\" }\n");
+    for packed in [
+        r#"{"a":1}{"b":"}{"}"#,
+        "{\"a\":1}\r\n{\"b\":\"}{\"}\n\n",
+        "\u{feff}{\"a\":1}\n\u{feff}{\"b\":\"}{\"}",
+        r#" [ {"a":1}, {"b":"}{"} ]"#,
+        r#"[{"a":1}][]{"b":"}{"}"#,
+    ] {
+        assert_eq!(lines(packed), "{\"a\":1}\n{\"b\":\"}{\"}\n", "{packed}");
+    }
+    assert_eq!(lines("[]"), "");
 }
 
 #[test]
 fn numbers_and_escapes_are_kept_as_they_are() {
-    let payload = r#"{"z":12345678901234567890.10,"a":"\ud83c\udf75"}"#;
-    assert_eq!(lines(&Batch::of([payload]).build()), format!("{payload}\n"));
+    let object = r#"{"z":12345678901234567890.10,"a":"\ud83c\udf75"}"#;
+    assert_eq!(lines(&format!("[{object}]")), format!("{object}\n"));
 }
 
 #[test]
-fn other_payloads_are_invalid() {
-    let payloads: [&[u8]; 7] =
-        [b"", b"tea", b"{", b"{}\n{}", b"\"a\nb\"", b"\"caf\xE9\"", br#""\ud83c""#];
-    for payload in payloads {
-        let error = compress(&Batch::of([payload]).build()).err().unwrap();
-        assert!(HandlerError::from(error).is_invalid(), "{payload:?}");
+fn anything_else_is_invalid() {
+    let texts = ["", " \n", "\u{feff}", "tea", "{", "200", "\"ping\"", "null", "[1,2]", "[[{}]]"];
+    let partly_valid = ["{} 1", "{},{}", "{}{", "[{},null]", r#"{"a":"\ud83c"}"#];
+    let texts = texts.into_iter().chain(partly_valid).map(str::as_bytes);
+    for json in texts.chain([&b"{\"a\":\"caf\xE9\"}"[..], b"\x1f\x8b"]) {
+        let error = part(json).unwrap_err();
+        assert!(format!("{error:#}").contains("src/line.rs"), "{error:#}");
+        assert!(HandlerError::from(error).is_invalid(), "{json:?}");
     }
 }
 
 #[test]
-fn no_lines_make_no_part() {
-    assert!(compress(&[]).unwrap().is_none());
+fn joined_parts_are_one_gzip_member() {
+    let texts = ["{}\n".to_owned(), "{\"a\":1}\n".repeat(50_000), "{\"b\":2}\n".to_owned()];
+    let parts = texts.each_ref().map(|text| part(text).unwrap());
+    // This decoder stops after the first member, and checks its trailer.
+    assert_eq!(read(GzDecoder::new(&joined(&parts)[..])), texts.concat());
+    // An earlier release only concatenates them.
+    assert_eq!(read(MultiGzDecoder::new(&parts.concat()[..])), texts.concat());
+}
+
+#[test]
+fn parts_of_an_earlier_release_are_joined_too() {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(b"old\n").unwrap();
+    let old = encoder.finish().unwrap();
+    let new = part("{}").unwrap();
+    let object = joined(&[old.clone(), new.clone(), new.clone(), old, new]);
+    assert_eq!(read(MultiGzDecoder::new(&object[..])), "old\n{}\n{}\nold\n{}\n");
 }
 
 #[test]

@@ -21,7 +21,8 @@ pub struct Args {
     /// Instead of scenes, run the current build as a relay with short ticks. Exits with 1 if a target is missed.
     #[arg(long, value_delimiter = ',', requires = "current", conflicts_with = "scenes")]
     pub schedule: Vec<Story>,
-    /// Instead of scenes, run this build of examples/archive beside `count`. Exits with 1 if a target is missed.
+    /// Instead of scenes, run this build of examples/archive beside `count`, and beside the earlier build that
+    /// --baseline then names. Exits with 1 if a target is missed.
     #[arg(long, value_name = "PATH", requires = "current", conflicts_with_all = ["scenes", "schedule"])]
     pub archive: Option<PathBuf>,
     /// List the scenes and exit.

@@ -24,6 +24,7 @@ mod stand_ins;
 mod stream;
 mod timeline;
 mod trial;
+mod worst_case;
 
 use std::fs;
 use std::path::Path;

@@ -6,6 +6,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 use crate::stream::LARGEST_RECORD;
+use crate::worst_case;
 
 /// Records per second of a shard that is written at its quota.
 const FULL: f64 = 1000.0;
@@ -24,10 +25,21 @@ pub struct Traffic {
     /// Payload sizes in bytes, which each shard repeats.
     pub sizes: Vec<usize>,
     pub surge: Option<Surge>,
-    /// Whether the payloads are [orders](crate::orders) instead of random bytes. `sizes` must then be theirs.
-    pub has_orders: bool,
+    pub payload: Payload,
     /// Whether every fifth record has the [same key](crate::stream::HOT_KEY).
     pub has_hot_key: bool,
+}
+
+/// The contents of the records. All but random bytes have one size, which `sizes` must state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Payload {
+    Random,
+    /// [Orders](crate::orders).
+    Orders,
+    /// The [worst cases](crate::worst_case) for a filter, and for lanes.
+    Objects,
+    Keys,
 }
 
 /// A period with a higher rate.
@@ -109,7 +121,7 @@ impl Scene {
             backlog: 0,
             sizes: vec![1000],
             surge: None,
-            has_orders: false,
+            payload: Payload::Random,
             has_hot_key: false,
         };
         let (name, handler) = (name.into(), Handler::Lambda);
@@ -172,6 +184,11 @@ pub fn all() -> Vec<Scene> {
         slow_calls: SlowCalls::Each(3),
         ..Scene::new(name, 1, 650.0).long()
     };
+    let worst = |name, payload| {
+        let mut scene = Scene::new(name, 16, 0.0).backlog(3).sizes(&[(LARGEST_RECORD, 1)]);
+        scene.traffic.payload = payload;
+        scene.counting().long()
+    };
     let variables =
         vec![("MALLOC_MMAP_THRESHOLD_", "33554432"), ("MALLOC_TRIM_THRESHOLD_", "33554432")];
     let mut scenes = vec![
@@ -195,6 +212,11 @@ pub fn all() -> Vec<Scene> {
         // With fewer shards and a shorter pattern, each shard goes through it several times.
         bursts("mixed/bursts-lambda", 16),
         bursts("mixed/bursts-count", 32).counting(),
+        Scene {
+            variables: vec![("LEASEHOLD_FILTER", worst_case::FILTER)],
+            ..worst("worst/filter", Payload::Objects)
+        },
+        Scene { lanes: 10, ..worst("worst/keys", Payload::Keys) },
         slow("slow/polling"),
         Scene { fan_out: true, ..slow("slow/fan-out") },
         Scene {

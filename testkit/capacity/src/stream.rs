@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-use crate::orders;
-use crate::scene::{Surge, Traffic};
+use crate::scene::{Payload, Surge, Traffic};
+use crate::{orders, worst_case};
 
 pub const NAME: &str = "capacity";
-pub const LARGEST_RECORD: usize = 10 << 20;
+pub const LARGEST_RECORD: usize = worst_case::BYTES;
 pub const PARTITION_KEY_BYTES: usize = 32;
 /// The partition key that is made from the number 0.
 pub const HOT_KEY: &str = "0000000000000000ffffffffffffffff";
@@ -33,7 +33,9 @@ static POOL: LazyLock<String> = LazyLock::new(|| {
 
 /// Generates the payloads now, so that no call has to wait for them.
 pub fn prepare_payloads() {
-    LazyLock::force(&POOL);
+    for payload in [&POOL, &worst_case::OBJECTS, &worst_case::KEYS] {
+        LazyLock::force(payload);
+    }
 }
 
 /// Orders with their base64. There are so many that gzip, which looks back 32 KiB, seldom meets one twice.
@@ -160,12 +162,16 @@ impl Traffic {
 
     /// A record's payload in base64, as two parts to concatenate.
     pub fn payload(&self, at: Position) -> [&'static str; 2] {
-        if self.has_orders {
-            return [&order_with_base64(at).1, ""];
+        match self.payload {
+            Payload::Random => {
+                let size = self.size(at.index);
+                let start = at.hash() as usize % PAYLOADS * 4;
+                [&POOL[start..start + size / 3 * 4], ["", "QQ==", "QUI="][size % 3]]
+            }
+            Payload::Orders => [&order_with_base64(at).1, ""],
+            Payload::Objects => [&worst_case::OBJECTS, ""],
+            Payload::Keys => [&worst_case::KEYS, ""],
         }
-        let size = self.size(at.index);
-        let start = at.hash() as usize % PAYLOADS * 4;
-        [&POOL[start..start + size / 3 * 4], ["", "QQ==", "QUI="][size % 3]]
     }
 }
 
@@ -185,7 +191,7 @@ mod tests {
             backlog: 5,
             sizes: vec![1, 2, 3, 1000],
             surge: None,
-            has_orders: false,
+            payload: Payload::Random,
             has_hot_key: false,
         }
     }

@@ -1,15 +1,16 @@
 //! The CPU time of the archive's compression alone.
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
-use libdeflater::{CompressionLvl, Compressor};
+use flate2::write::GzEncoder;
 use nix::time::ClockId;
 
 use super::BATCH_SIZE;
 use crate::{Result, orders};
 
 /// As in the example.
-const LEVEL: i32 = 1;
+const LEVEL: u32 = 2;
 const PAUSE: Duration = Duration::from_secs(3);
 
 pub struct Compression {
@@ -20,8 +21,6 @@ pub struct Compression {
 /// Compresses a batch now and then for `length`, so that it meets the same noise as the trials.
 pub async fn measure(length: Duration) -> Result<Compression> {
     let lines = String::from_iter((0..BATCH_SIZE as u64).map(|seed| orders::order(seed) + "\n"));
-    let mut compressor = Compressor::new(CompressionLvl::new(LEVEL).map_err(|_| "invalid level")?);
-    let mut gzip = vec![0; compressor.gzip_compress_bound(lines.len())];
     let thread_time = || ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from);
 
     let started = Instant::now();
@@ -31,7 +30,9 @@ pub async fn measure(length: Duration) -> Result<Compression> {
     while started.elapsed() < length {
         tokio::time::sleep(PAUSE).await;
         let before = thread_time()?;
-        bytes_out += compressor.gzip_compress(lines.as_bytes(), &mut gzip)?;
+        let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::new(LEVEL));
+        encoder.write_all(lines.as_bytes())?;
+        bytes_out += encoder.finish()?.len();
         cpu += thread_time()? - before;
         bytes_in += lines.len();
     }

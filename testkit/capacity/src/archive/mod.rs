@@ -1,4 +1,5 @@
-//! Runs `examples/archive` on full shards of JSON through one whole window, beside `count` and compression alone.
+//! Runs `examples/archive` on full shards of JSON through one whole window, beside the last release's, `count` and
+//! compression alone.
 
 mod audit;
 mod compression;
@@ -49,24 +50,25 @@ const ROWS: &[Row] = &[
 /// Runs all trials at the same time, and prints their figures. Returns whether the archive met its targets.
 pub async fn compare(benchmark: &Benchmark, archive: &Path) -> Result<bool> {
     let counter = &benchmark.current.as_ref().ok_or("--archive needs --current")?.binary;
+    let baseline = benchmark.args.baseline.as_deref().ok_or("--archive needs --baseline")?;
     let setup = |name, binary, shards, window| Setup { name, binary, shards, window };
     let setups = [
         setup("count-8", counter, 8, None),
         setup("archive-4", archive, 4, Some(WINDOW)),
-        setup("archive-8", archive, 8, Some(WINDOW)),
+        setup("baseline-4", baseline, 4, Some(WINDOW)),
         setup("archive-4-60s", archive, 4, Some(WINDOW / 5)),
     ];
     crate::stream::prepare_orders();
     wait_for_a_window().await?;
 
     let run = |index: usize| trial::run(benchmark, &setups[index]);
-    let (count, four, eight, small, compression) =
+    let (count, four, old, small, compression) =
         tokio::try_join!(run(0), run(1), run(2), run(3), compression::measure(WINDOW))?;
     // The audits take both cores, so they wait for the end of all trials.
-    let figures = [count.audit()?, four.audit()?, eight.audit()?, small.audit()?];
+    let figures = [count.audit()?, four.audit()?, old.audit()?, small.audit()?];
     print_table(&setups, &figures);
 
-    let [count, four, eight, small] = &figures;
+    let [count, four, _, small] = &figures;
     let floor = count.cpu_seconds_per_gb + compression.cpu_seconds_per_gb;
     println!(
         "compression alone: {:.2} s per GB, to 1/{:.1}; the archive takes {:.2} times count plus that",
@@ -84,7 +86,6 @@ pub async fn compare(benchmark: &Benchmark, archive: &Path) -> Result<bool> {
     for (target, is_met) in targets {
         println!("{} {target}", if is_met { "ok    " } else { "MISSED" });
     }
-    println!("the goal of 8 shards is {}", if eight.keeps_up() { "met" } else { "not met" });
     Ok(targets.iter().all(|&(_, is_met)| is_met))
 }
 

@@ -8,7 +8,7 @@ use super::audit::{self, Audit};
 use super::{BATCH_SIZE, LENGTH, MEMORY_MB, WINDOW};
 use crate::benchmark::Benchmark;
 use crate::function::logs::Warning;
-use crate::scene::{Handler, Scene};
+use crate::scene::{Handler, Payload, Scene};
 use crate::services::s3::S3;
 use crate::services::server::Server;
 use crate::stand_ins::StandIns;
@@ -121,7 +121,7 @@ fn scene(setup: &Setup) -> Scene {
     scene.handler = Handler::Count;
     scene.memory_mb = MEMORY_MB;
     scene.traffic.sizes = vec![orders::BYTES];
-    scene.traffic.has_orders = true;
+    scene.traffic.payload = Payload::Orders;
     scene
 }
 

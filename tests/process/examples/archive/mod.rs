@@ -1,9 +1,11 @@
 //! `examples/archive` against moto, which enforces the least size of an upload's chunks. DuckDB reads the result.
 #![cfg(feature = "cli")]
 
+mod formats;
 #[path = "../../../../examples/archive/src/main.rs"]
 #[allow(dead_code, reason = "its `main` runs as the example")]
 mod program;
+mod releases;
 mod site;
 
 use leasehold::time::Timestamp;
@@ -57,7 +59,7 @@ async fn archive_is_exact_after_a_kill_during_a_join() {
 #[ignore = "needs moto and DuckDB (Python): make test"]
 async fn archive_reads_ahead_in_a_join_of_many_parts() {
     let mut site = Site::open("many-parts").await;
-    until("a window with time for all records", async || now_ms() % 900_000 < 890_000).await;
+    site.until_a_window_has_time().await;
     site.put(101, 10).await;
     site.split().await;
     let gate = Gate::new();
@@ -180,6 +182,15 @@ async fn archive_is_rebuilt_from_a_windows_start() {
     site.put(3, 10).await;
     site.put_invalid().await;
     site.split().await;
+    // A valid and an invalid record follow the window's first, but arrive before its start.
+    let late = (start.as_millis() - 2) as f64 / 1000.0;
+    site.world.kinesis_proxy.rule(Rule::on("GetRecords").change_reply(move |page| {
+        for record in page["Records"].as_array_mut().into_iter().flatten() {
+            if record["PartitionKey"] == "4" || record["PartitionKey"] == "6" {
+                record["ApproximateArrivalTimestamp"] = late.into();
+            }
+        }
+    }));
     // The bug drops the window's first record, so the fix changes its object's name.
     let bug = r#"{"partitionKey":[{"anything-but":["3"]}]}"#;
     run(&site.reader().env("LEASEHOLD_FILTER", bug).spawn().await).await;
@@ -207,6 +218,8 @@ async fn archive_is_rebuilt_from_a_windows_start() {
     assert_eq!(site.keys("data/").await, keys);
 
     site.delete_from(&start.to_string(), 0).await;
+    // A repeat finds no object at the start, so only the earlier object's own end shows that the time is safe.
+    site.delete_from(&start.to_string(), 0).await;
     assert_eq!(site.archived().await, [0, 1, 2]);
     site.tool(&["reset", "--to", &start.to_string(), "--rewind-only", "--apply"]).await;
     site.tool(&["resume"]).await;
@@ -215,6 +228,40 @@ async fn archive_is_rebuilt_from_a_windows_start() {
     assert_eq!(count(&run(&site.reader().spawn().await).await, "given_up"), 1);
     site.tool(&["redrive", "--export", "after.jsonl"]).await;
     site.redrive("after.jsonl", "100").await;
+    site.assert_exact().await;
+}
+
+#[tokio::test]
+#[ignore = "needs moto and DuckDB (Python): make test"]
+async fn archive_is_not_rebuilt_from_inside_a_longer_window() {
+    let mut site = Site::open("shorter").await;
+    site.until_a_window_has_time().await;
+    let start = Timestamp::from_secs(now_ms() / 900_000 * 900);
+    site.put(3, 10).await;
+    site.split().await;
+    run(&site.reader().spawn().await).await;
+    site.tool(&["pause", "--wait"]).await;
+
+    site.window = 300;
+    let keys = site.keys("data/").await;
+    for has_metadata in [true, false] {
+        if !has_metadata {
+            // As 0.1.5 wrote it.
+            let copy = site.s3.copy_object().copy_source(format!("{}/{}", site.bucket, keys[0]));
+            let copy = copy.bucket(&site.bucket).key(&keys[0]);
+            copy.metadata_directive("REPLACE".into()).send().await.unwrap();
+        }
+        let printed = site.delete_from(&(start + secs(300)).to_string(), 1).await;
+        assert!(printed.contains(&format!("Rebuild from {start}.")), "{printed}");
+        // The object's end is a safe time, and leaves it alone.
+        site.delete_from(&(start + secs(900)).to_string(), 0).await;
+        assert_eq!(site.keys("data/").await, keys);
+    }
+
+    site.delete_from(&start.to_string(), 0).await;
+    site.tool(&["reset", "--to", &start.to_string(), "--rewind-only", "--apply"]).await;
+    site.tool(&["resume"]).await;
+    run(&site.reader().spawn().await).await;
     site.assert_exact().await;
 }
 
@@ -241,6 +288,8 @@ async fn archive_blocks_on_a_missing_part_until_it_is_rebuilt() {
 
     site.tool(&["pause", "--wait"]).await;
     let _ = within("the end of the blocked run", blocked.outcome).await;
+    // The time suits another length too.
+    site.window = 720;
     site.delete_from(start, 0).await;
     site.tool(&["reset", "--to", start, "--rewind-only", "--apply"]).await;
     site.tool(&["resume"]).await;

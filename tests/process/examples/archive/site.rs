@@ -14,7 +14,9 @@ use tempfile::TempDir;
 
 use crate::examples::ROOT;
 use crate::moto_destinations::{self, Queue, aws, queue};
-use crate::processes::{BINARY, LONG_MARGIN, STREAM, TABLE, WHOLE_BATCHES, holders, secs, world};
+use crate::processes::{
+    BINARY, LONG_MARGIN, STREAM, TABLE, WHOLE_BATCHES, holders, now_ms, secs, world,
+};
 
 /// Makes the correction that the page asks for.
 const EDITOR: &str = "sed -i.old -e s/oops//";
@@ -27,13 +29,21 @@ pub struct Site {
     pub failures: Queue,
     /// The length of the windows, in seconds.
     pub window: u64,
-    /// The records have the ids from 0 up to this number.
+    /// The lines have the ids from 0 up to this number.
     records: u64,
     folder: TempDir,
 }
 
-pub fn program() -> String {
-    let binary = Path::new(BINARY).with_file_name("examples").join("archive");
+/// Prints the id of each line. `zlib.decompress` stops after the first member of a gzip file.
+const READ_FIRST_MEMBERS: &str = "
+import glob, json, zlib
+for path in glob.glob('data/*/*/*.json.gz'):
+    for line in zlib.decompress(open(path, 'rb').read(), 31).splitlines():
+        print(json.loads(line)['id'])
+";
+
+pub fn example(name: &str) -> String {
+    let binary = Path::new(BINARY).with_file_name("examples").join(name);
     assert!(binary.exists(), "`cargo test --test` builds no examples: run `make examples`");
     binary.display().to_string()
 }
@@ -82,10 +92,15 @@ impl Site {
     }
 
     async fn put_next(&mut self, data: String) {
+        self.put_with_ids(data, 1).await;
+    }
+
+    /// Puts a record that has the next so many ids.
+    pub async fn put_with_ids(&mut self, data: impl Into<Vec<u8>>, ids: u64) {
         let request = self.world.kinesis.client().put_record().stream_name(STREAM);
         let request = request.partition_key(self.records.to_string());
-        request.data(data.into_bytes().into()).send().await.unwrap();
-        self.records += 1;
+        request.data(data.into().into()).send().await.unwrap();
+        self.records += ids;
     }
 
     /// Splits every open shard, which ends its window without the wait for late records.
@@ -95,6 +110,12 @@ impl Site {
                 self.world.kinesis.split(STREAM, shard.shard_id()).await;
             }
         }
+    }
+
+    /// Waits until the next records will be in one window, unless they take ten seconds.
+    pub async fn until_a_window_has_time(&self) {
+        let length = self.window as i64 * 1000;
+        until("a window with time", async || now_ms() % length < length - 10_000).await;
     }
 
     pub async fn until_leases_expire(&self) {
@@ -120,7 +141,11 @@ impl Site {
     }
 
     pub fn reader(&self) -> Builder {
-        Function::builder(program()).envs(self.variables())
+        self.reader_of(example("archive"))
+    }
+
+    pub fn reader_of(&self, program: impl AsRef<Path>) -> Builder {
+        Function::builder(program.as_ref()).envs(self.variables())
     }
 
     /// Asserts that the command exits with `code`, and returns what it printed.
@@ -141,7 +166,7 @@ impl Site {
     /// Corrects and redrives the records of an exported file.
     pub async fn redrive(&self, file: &str, batch_size: &str) {
         let options = ["redrive", "--from", file, "--batch-size", batch_size, "--edit", "--apply"];
-        self.tool(&[&options[..], &["--runtime", "--", &program()]].concat()).await;
+        self.tool(&[&options[..], &["--runtime", "--", &example("archive")]].concat()).await;
     }
 
     pub async fn delete_from(&self, start: &str, code: i32) -> String {
@@ -161,8 +186,8 @@ impl Site {
         self.objects(prefix).await.into_iter().map(|object| object.key.unwrap()).collect()
     }
 
-    /// The ids that DuckDB finds in a copy of the archive, in ascending order.
-    pub async fn archived(&self) -> Vec<u64> {
+    /// The ids that `command` prints in a copy of the archive, in ascending order.
+    async fn ids_found_by(&self, mut command: Command) -> Vec<u64> {
         let copy = tempfile::tempdir().unwrap();
         for key in self.keys("data/").await {
             let object = self.s3.get_object().bucket(&self.bucket).key(&key).send().await.unwrap();
@@ -171,20 +196,29 @@ impl Site {
             std::fs::write(path, object.body.collect().await.unwrap().to_vec()).unwrap();
         }
 
-        let query =
-            "SELECT id FROM read_ndjson('data/*/*/*.json.gz') WHERE hour IS NOT NULL ORDER BY id";
-        let mut command = child::command(duckdb());
-        command
-            .args(["-csv", "-noheader", "-c", query])
-            .env("HOME", copy.path())
-            .current_dir(&copy);
+        command.env("HOME", copy.path()).current_dir(&copy);
         let output = wait::output(command).await;
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap().lines().map(|id| id.parse().unwrap()).collect()
+        let printed = String::from_utf8(output.stdout).unwrap();
+        let mut ids: Vec<u64> = printed.lines().map(|id| id.parse().unwrap()).collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    /// The ids that DuckDB finds.
+    pub async fn archived(&self) -> Vec<u64> {
+        let query = "SELECT id FROM read_ndjson('data/*/*/*.json.gz') WHERE hour IS NOT NULL";
+        let mut command = child::command(duckdb());
+        command.args(["-csv", "-noheader", "-c", query]);
+        self.ids_found_by(command).await
     }
 
     pub async fn assert_exact(&self) {
         let expected = Vec::from_iter(0..self.records);
         assert_eq!(self.archived().await, expected, "the archive must have each record once");
+
+        let mut python = child::command(format!("{ROOT}/.venv/bin/python"));
+        python.args(["-c", READ_FIRST_MEMBERS]);
+        assert_eq!(self.ids_found_by(python).await, expected, "each object must be one member");
     }
 }

@@ -9,7 +9,7 @@ fn kinesis(shards: usize, backlog: u64, size: usize) -> Kinesis {
         backlog,
         sizes: vec![size],
         surge: None,
-        has_orders: false,
+        payload: crate::scene::Payload::Random,
         has_hot_key: false,
     };
     Kinesis::new(Arc::new(traffic), Timeline::start(SECOND * 60, SECOND), 0)
