@@ -49,6 +49,19 @@ jobs:
           tofu_wrapper: false
       - run: make ${{ matrix.target }}
 
+  # A generated project has no lock file, so it compiles the newest dependencies.
+  newest:
+    name: cargo test after cargo update
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - run: cargo update
+      - run: cargo test --workspace --all-features --no-fail-fast
+
   cargo:
     name: plain cargo on ${{ matrix.runner }}
     strategy:

@@ -19,12 +19,13 @@ jobs:
           # Other seeds each time.
           - simulate FROM=${{ github.run_number }}0000 SEEDS=5000
           - mutants
+          - upgrade
           - interop
           - postgres
           - e2e E2E=archive_page
           - features FEATURES="test-util kinesis dynamodb-lease dynamodb-streams lambda sqs esm otel cli"
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     env:
       CARGO_INCREMENTAL: "0"
       # The property tests try other cases each time.
@@ -33,6 +34,8 @@ jobs:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
+          # `upgrade` builds an earlier release.
+          fetch-depth: 0
       - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
       # The runner's image has PostgreSQL, but not on the PATH, and no PgBouncer.
       - if: matrix.target == 'postgres'

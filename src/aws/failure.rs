@@ -158,9 +158,11 @@ fn is_network_error(error: &ConnectorError) -> bool {
 }
 
 /// Whether the SDK's identity cache stopped waiting for a provider, as it does for a call that queues behind another
-/// slow load. The error's type is private.
+/// slow load. The SDK has two caches, and neither has a public type for this error.
 fn is_cache_timeout(error: &(dyn Error + 'static)) -> bool {
-    chain(error).any(|cause| cause.to_string().starts_with("identity resolver timed out"))
+    const TEXTS: [&str; 2] = ["identity resolver timed out", "credential resolution timed out"];
+    let mut causes = chain(error).map(ToString::to_string);
+    causes.any(|cause| TEXTS.iter().any(|text| cause.starts_with(text)))
 }
 
 /// Whether the HTTP exchange itself failed. The SDK's default client leaves some of these errors unclassified,

@@ -38,6 +38,14 @@ pub(crate) use logs::is_from_transport;
 /// Long enough for TCP to resend its first packet once, after a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The SDK's defaults for retries, timeouts and credentials. A project has its own lock file, so with `latest` they would
+/// depend on the day of its first build.
+#[cfg(feature = "environment")]
+#[allow(deprecated, reason = "the SDK deprecates each version but its latest")]
+pub(crate) fn behavior_version() -> aws_config::BehaviorVersion {
+    aws_config::BehaviorVersion::v2026_01_12()
+}
+
 /// Disables the SDK's retries, because the callers have their own. The SDK's would multiply throttled calls
 /// (§within-the-limits), and could repeat a lease write after the lease is gone.
 pub(crate) fn no_retries() -> RetryConfig {

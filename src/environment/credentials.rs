@@ -9,7 +9,7 @@ use aws_config::default_provider::credentials::DefaultCredentialsChain;
 use aws_config::environment::EnvironmentVariableCredentialsProvider;
 use aws_config::profile::ProfileFileCredentialsProvider;
 use aws_config::provider_config::ProviderConfig;
-use aws_config::{BehaviorVersion, SdkConfig, imds};
+use aws_config::{SdkConfig, imds};
 use aws_credential_types::Credentials;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{
@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::aws::{causes, http_client};
+use crate::aws::{behavior_version, causes, http_client};
 use crate::report::error::Error;
 use crate::time::{SharedClock, SystemClock, Timestamp};
 use crate::util::truncate::{ONE_NAME, cut};
@@ -52,7 +52,7 @@ const SOURCE_VARIABLES: [&str; 6] = [
 /// Loads the SDK's configuration, and checks that it has a region and credentials.
 pub(super) async fn config() -> Result<SdkConfig, Error> {
     let http = http_client(Arc::new(SystemClock));
-    let load = aws_config::defaults(BehaviorVersion::latest()).http_client(http.clone());
+    let load = aws_config::defaults(behavior_version()).http_client(http.clone());
     // A placeholder, which keeps the SDK from building its own chain.
     let load = load.credentials_provider(EnvironmentVariableCredentialsProvider::new()).load();
     // Only the metadata service can make this slow.

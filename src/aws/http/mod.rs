@@ -89,7 +89,7 @@ pub(crate) fn http_client_for_long_calls(clock: SharedClock) -> SharedHttpClient
 /// A client that ignores the environment's proxies.
 #[cfg(all(test, feature = "lambda-target"))]
 pub(crate) fn direct_http_client(clock: SharedClock) -> SharedHttpClient {
-    let no_proxies = hyper_util::client::proxy::matcher::Matcher::builder().build();
+    let no_proxies = hyper_util::client::proxy::matcher::Matcher::builder().build_lossy();
     client(clock, Dialer::new(None, no_proxies, None))
 }
 

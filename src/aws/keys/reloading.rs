@@ -110,7 +110,7 @@ fn error_code(header: Option<&str>, body: &[u8]) -> Option<String> {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use aws_config::{BehaviorVersion, Region};
+    use aws_config::Region;
     use aws_credential_types::Credentials;
     use aws_credential_types::credential_fn::provide_credentials_fn;
     use aws_credential_types::provider::SharedCredentialsProvider;
@@ -158,7 +158,7 @@ mod tests {
         });
         // A loader would also read the caller's variables and profile.
         let aws = SdkConfig::builder()
-            .behavior_version(BehaviorVersion::latest())
+            .behavior_version(crate::aws::behavior_version())
             .region(Region::new("eu-west-1"))
             .endpoint_url("http://127.0.0.1:1")
             .credentials_provider(SharedCredentialsProvider::new(provider))

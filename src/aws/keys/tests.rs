@@ -228,3 +228,18 @@ async fn a_timeout_of_the_identity_cache_is_transient() {
     let failure = fixture.call().await.unwrap_err();
     assert_eq!(failure.meaning, Meaning::Unavailable, "{failure}");
 }
+
+/// A program's own client has the cache of the SDK's latest behaviour version.
+#[seeded::test]
+async fn a_timeout_of_the_sdks_default_cache_is_transient() {
+    let connector = SharedHttpConnector::new(Service::new(Rejects::KeysBut("key-1")));
+    let config = Config::builder()
+        .behavior_version(BehaviorVersion::latest())
+        .region(Region::new("eu-west-1"))
+        .credentials_provider(provide_credentials_fn(std::future::pending))
+        .retry_config(no_retries())
+        .http_client(http_client_fn(move |_, _| connector.clone()));
+    let request = Client::from_conf(config.build()).list_shards().stream_name("orders");
+    let failure = SdkFailure::of(&request.send().await.unwrap_err());
+    assert_eq!(failure.meaning, Meaning::Unavailable, "{failure}");
+}

@@ -60,6 +60,8 @@ const REFUSALS: &[(&str, Refusal)] = {
         ("ResourceConflictException", Transient),
         ("ResourceNotFoundException", Missing),
         ("ResourceNotReadyException", Transient),
+        ("RuntimeAliasDeletedException", Target),
+        ("RuntimeVersionDeletedException", Target),
         ("S3FilesMountConnectivityException", Target),
         ("S3FilesMountFailureException", Target),
         ("S3FilesMountTimeoutException", Target),
@@ -135,7 +137,7 @@ mod tests {
         let packages = metadata["packages"].as_array().unwrap();
         let sdk = packages.iter().find(|package| package["name"] == "aws-sdk-lambda").unwrap();
         let manifest = Path::new(sdk["manifest_path"].as_str().unwrap());
-        let path = manifest.with_file_name("src").join("protocol_serde/shape_invoke.rs");
+        let path = manifest.with_file_name("src").join("operation/invoke.rs");
         fs::read_to_string(path).unwrap()
     }
 

@@ -9,7 +9,7 @@ use super::*;
 /// Connects to `server` by a name that has `first` as another address, and returns how many connections it has seen.
 async fn connect_past(first: SocketAddr, server: &Server) -> usize {
     let tls = connect::tls_config(server.roots()).unwrap();
-    let dialer = Dialer::new(None, Matcher::builder().build(), Some(tls));
+    let dialer = Dialer::new(None, Matcher::builder().build_lossy(), Some(tls));
     let addresses = async { Ok(vec![first, server.address]) };
     let origin = Uri::from_static("https://localhost/");
     let _time = HeldClock::start();

@@ -40,7 +40,7 @@ impl Scene {
         let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
         let tls = connect::tls_config(server.roots()).unwrap();
         let client =
-            client(clock.clone(), Dialer::new(None, Matcher::builder().build(), Some(tls)));
+            client(clock.clone(), Dialer::new(None, Matcher::builder().build_lossy(), Some(tls)));
         Self { server, clock, client, connect_timeout: TIMEOUT, time: HeldClock::start() }
     }
 
@@ -113,7 +113,8 @@ async fn a_connection_that_waits_for_a_late_answer_is_kept_alive_by_the_kernel()
     /// "another timer": of those, only the keep-alive runs on a quiet connection.
     const ANOTHER: u8 = 2;
     let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
-    let client = client(clock, Dialer::new(Some(KEEP_ALIVE), Matcher::builder().build(), None));
+    let client =
+        client(clock, Dialer::new(Some(KEEP_ALIVE), Matcher::builder().build_lossy(), None));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut request = HttpRequest::empty();
     request.set_uri(format!("http://{}/", listener.local_addr().unwrap())).unwrap();

@@ -231,7 +231,7 @@ async fn connecting_ahead_replaces_a_connection_that_is_about_to_expire() {
     for protocol in BOTH {
         let Scene { server, clock, time: _time, .. } = Scene::new(protocol).await;
         let tls = connect::tls_config(server.roots()).unwrap();
-        let dialer = Dialer::new(None, Matcher::builder().build(), Some(tls));
+        let dialer = Dialer::new(None, Matcher::builder().build_lossy(), Some(tls));
         let client = PlainClient(pooled(clock.clone(), dialer));
         let url = server.url();
         for (skew_ms, connections) in [(0, 1), (1_000, 1), (16_000, 2)] {
