@@ -3,7 +3,9 @@
 //! The constants repeat the manual and not the engine, so that a slower engine fails. A bound may be widened only for a
 //! wait that the manual explains. *Exceptions* is that section of docs/internals/rules.md.
 
-use crate::plan::{Fault, Flaw, Form, Mode, OnFailure, Plan, Settings, Trouble, Workload};
+use crate::plan::{
+    Fault, Flaw, Form, Mode, OnFailure, Operations, Plan, Settings, Trouble, Workload,
+};
 
 // How it works
 pub const LEASE: u64 = 10_000;
@@ -175,6 +177,17 @@ impl Bounds<'_> {
             Mode::StopsWhenCaughtUp | Mode::ExitsWhenIdle => self.tick_gap() + self.wait_for_room(),
         };
         reading + handling + self.checkpoint_lag() + self.hand_over() + absence + CHECK
+    }
+
+    /// Promise 2: whether a record may grow too old. A batching window alone holds it for only half of that age.
+    pub fn may_reach_max_age(self) -> bool {
+        let Plan { settings, workload, operations, trouble, .. } = self.0;
+        let is_undisturbed = *trouble == Trouble::None
+            && workload.backlog == 0
+            && *operations == Operations::default();
+        let first_run = settings.tick_delay_ms + self.wait_for_room();
+        let other_waits = first_run + self.delay() - settings.batching_window_ms;
+        !is_undisturbed || settings.max_age_ms.is_some_and(|age| other_waits > age / 2)
     }
 
     /// From the checkpoint that passes a record to the final call of its window.

@@ -1,7 +1,7 @@
 //! Shows that each check can fail: a deliberate mistake around the engine must violate it. `make mutants` does the same
 //! with mistakes in the engine.
 
-use crate::history::History;
+use crate::history::{Findings, History};
 use crate::plan::{Control, Flaw, OnFailure, Plan, Trouble};
 
 /// A short history on the template's defaults.
@@ -109,6 +109,21 @@ fn failed_run_without_trouble_is_found() {
 #[test]
 fn missed_deadline_is_found() {
     assert_violates("back-in-time", plan_with(Control::MisreadsDeadline, Trouble::None));
+}
+
+#[test]
+fn only_a_missed_time_bound_is_tolerated() {
+    let mut findings = Findings::default();
+    let mut late = plan_with(Control::BalancesRuns, Trouble::None);
+    late.settings.run_ms = 300_000;
+    late.workload.interval_ms = 60_000;
+    let played = History::of(late).play();
+    assert!(played.count("the trouble is mended") > 0, "the history must go on after a miss");
+    findings.add(1, &played);
+    assert!(findings.is_acceptable(1) && !findings.is_acceptable(0));
+
+    findings.add(2, &History::of(plan_with(Control::SkipsRecords, Trouble::None)).play());
+    assert!(!findings.is_acceptable(5));
 }
 
 /// Each search starts at a seed that is known to show the violation, and goes on if the histories have changed.

@@ -1,7 +1,8 @@
 //! Named histories in which features cross. Each starts from the template's defaults, and must keep every promise.
 
+use crate::bounds::Bounds;
 use crate::history::{Played, assert_holds};
-use crate::plan::{Fault, Flaw, OnFailure, Plan, Trouble, situations};
+use crate::plan::{Fault, Flaw, OnFailure, Plan, Sharing, Trouble, situations};
 
 fn situation(set_up: fn(&mut Plan)) -> Plan {
     let mut plan = Plan::default_stack();
@@ -61,33 +62,6 @@ fn bisecting_a_crashing_batch_does_not_start_again() {
     assert!(crashes_until_named(&assert_holds(plan)) <= 7);
 }
 
-/// In this seed, each run has a minute with the shard, which is less than half of its time.
-#[test]
-fn hanging_call_in_short_runs_is_named() {
-    let played = assert_holds(Plan::of_deployment(928));
-    assert!(played.count("did not finish") > 0);
-}
-
-/// In this seed, the function's timeout leaves each run time for a single call.
-#[test]
-fn final_call_that_times_out_once_in_each_run_is_named() {
-    let played = assert_holds(Plan::of_deployment(102_638));
-    assert!(played.count("failed on the final call") > 0);
-}
-
-/// In this seed, a run has time for one timeout, and its deadline cuts off the retry.
-#[test]
-fn final_call_that_times_out_and_is_then_cut_off_is_named() {
-    assert!(assert_holds(Plan::of_deployment(206_259)).count("did not finish the final call") > 0);
-}
-
-/// In this seed, each run has time for a single timeout, which halves the batch and counts no attempt.
-#[test]
-fn batch_that_is_halved_once_in_each_run_is_named() {
-    let played = assert_holds(Plan::of_deployment(190_836));
-    assert!(played.count("the call timed out") > 0);
-}
-
 #[test]
 fn crashes_do_not_restart_a_quiet_shards_batching_window() {
     for tumbling_window_ms in [0, 60_000] {
@@ -96,30 +70,6 @@ fn crashes_do_not_restart_a_quiet_shards_batching_window() {
         plan.settings.poll_ms = 5_000;
         assert_holds(plan);
     }
-}
-
-/// In this seed, a function's timeouts on one shard raise the time that a call of the quiet shard needs.
-#[test]
-fn quiet_shards_batch_is_flushed_in_time_beside_long_calls() {
-    assert_holds(Plan::of_deployment(2387));
-}
-
-/// In this seed, a deployment leaves a failed record, which the next owner retries first.
-#[test]
-fn first_batching_window_may_follow_other_batches() {
-    assert_holds(Plan::of_deployment(134_720));
-}
-
-/// In this seed, a function without a declared timeout makes calls of 10 s, and one shard is quiet.
-#[test]
-fn relay_keeps_one_run_if_long_calls_end_runs_early() {
-    assert_holds(Plan::of_deployment(132_277));
-}
-
-/// In this seed, a function's timeout ends a run before its announced release, and the standby has seen one before.
-#[test]
-fn standby_that_remembers_a_long_call_keeps_waiting() {
-    assert_holds(Plan::of_deployment(159_508));
 }
 
 #[test]
@@ -134,6 +84,59 @@ fn invalid_key_does_not_block_its_lane() {
 #[test]
 fn lanes_repeat_nothing_despite_invalid_records() {
     assert_holds(situation(situations::invalid_records_with_a_hot_key));
+}
+
+#[test]
+fn batching_window_lets_no_record_reach_its_maximum_age() {
+    let mut plan = Plan::default_stack();
+    plan.settings.run_ms = 300_000;
+    plan.settings.poll_ms = 5_000;
+    plan.settings.batching_window_ms = 300_000;
+    plan.settings.max_age_ms = Some(60_000);
+    plan.settings.on_failure = OnFailure::Queue;
+    plan.workload.interval_ms = 5_000;
+    assert!(!Bounds(&plan).may_reach_max_age());
+    assert_holds(plan);
+}
+
+#[test]
+fn conflicts_use_no_attempt() {
+    let mut plan = Plan::default_stack();
+    plan.settings.run_ms = 300_000;
+    plan.settings.has_transactions = true;
+    plan.settings.retries = Some(0);
+    plan.settings.on_failure = OnFailure::Queue;
+    plan.workload.interval_ms = 5_000;
+    plan.workload.sharing = Sharing::Sum;
+    assert!(assert_holds(plan).count("meets a held item") > 10);
+}
+
+#[test]
+fn long_rust_call_starts_only_if_it_can_finish() {
+    let mut plan = Plan::default_stack();
+    plan.settings.run_ms = 130_000;
+    plan.settings.poll_ms = 5_000;
+    plan.workload.call_ms = 20_000;
+    plan.workload.interval_ms = 2_000;
+    assert_holds(plan);
+}
+
+#[test]
+fn shard_is_not_shown_as_blocked_once_it_has_moved_on() {
+    let mut plan = Plan { trouble: Trouble::Record(Flaw::Fails), ..Plan::default_stack() };
+    plan.settings.run_ms = 300_000;
+    plan.settings.poll_ms = 5_000;
+    plan.workload.interval_ms = 5_000;
+    assert!(assert_holds(plan).count("is named") > 0);
+}
+
+#[test]
+fn new_deployment_takes_over_from_a_long_run() {
+    let mut plan = Plan::default_stack();
+    plan.settings.poll_ms = 5_000;
+    plan.workload.interval_ms = 60_000;
+    plan.operations.deployments = true;
+    assert!(assert_holds(plan).count("a new version is deployed") > 0);
 }
 
 /// Each fault lasts longer than a lease, and than the time between two ticks.

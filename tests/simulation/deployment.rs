@@ -9,11 +9,11 @@ use std::sync::Arc;
 use fastrand::Rng;
 
 use crate::bounds::{Bounds, CHECK, CRASH_REPORT, TICK};
-use crate::plan::{Fault, Mode, Plan, Trouble};
+use crate::plan::{Fault, Mode, Plan, Sharing, Trouble};
 use crate::process::Processes;
 use crate::world::{Invocation, Shared, lock};
 
-/// A history takes longer only if its shards wait for one excuse after another.
+/// A trouble lasts longer only if its shards wait for one excuse after another. Once mended, they get as long again.
 const LONGEST_MS: u64 = 8 * 3_600_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +81,12 @@ impl<'a> Deployment<'a> {
             lock(self.world).begin_calm();
         }
         self.play_for(least_ms)?;
-        self.play_until(|history| lock(history.world).has_checked_trouble())?;
+        self.play_until(|history| {
+            lock(history.world).has_checked_trouble() || history.now > LONGEST_MS
+        })?;
+        if self.now > LONGEST_MS {
+            lock(self.world).violated("keeps-up", "the trouble cannot be checked".to_owned());
+        }
 
         lock(self.world).mend();
         self.is_producing = false;
@@ -208,14 +213,19 @@ impl<'a> Deployment<'a> {
     }
 
     fn step(&mut self) {
-        if self.now > LONGEST_MS {
-            lock(self.world).violated("keeps-up", "the history does not end".to_owned());
+        if self.now > 2 * LONGEST_MS {
+            lock(self.world).violated("nothing-lost", "the history does not end".to_owned());
         }
         for event in self.events.remove(&self.now).unwrap_or_default() {
             self.act(event);
         }
         if self.is_producing {
             lock(self.world).produce();
+        }
+        if self.plan.workload.sharing != Sharing::None {
+            // Another application holds the shared item for a tenth of the time.
+            let after = self.rng.u64(..CHECK);
+            lock(self.world).later(after, |world| world.interfere(CHECK / 5));
         }
         self.now += CHECK;
         self.processes.advance(self.now);

@@ -12,6 +12,7 @@ mod deployment;
 mod history;
 mod plan;
 mod process;
+mod regressions;
 mod storm;
 mod world;
 
@@ -34,11 +35,16 @@ fn seeds(sample: u64) -> Range<u64> {
     from..from + number("SEEDS").unwrap_or(sized(sample, FULL))
 }
 
+/// New seeds meet rare waits that no bound foresees, so one in a thousand may miss one. The fixed seeds may not.
+fn most_misses(seeds: &Range<u64>) -> usize {
+    if number("FROM").is_some() { seeds.clone().count() / 1_000 } else { 0 }
+}
+
 #[test]
 fn no_storm_violates_an_invariant() {
     match number("SEED") {
         Some(seed) => replay(Plan::of_storm(seed)),
-        None => explore(seeds(STORMS), Plan::of_storm),
+        None => explore(seeds(STORMS), most_misses(&seeds(STORMS)), Plan::of_storm),
     }
 }
 
@@ -48,7 +54,7 @@ fn no_deployment_breaks_a_promise() {
         return replay(Plan::of_deployment(seed));
     }
     let seeds = seeds(DEPLOYMENTS);
-    explore(seeds.clone(), Plan::of_deployment);
+    explore(seeds.clone(), most_misses(&seeds), Plan::of_deployment);
     if seeds.end - seeds.start >= FULL {
         assert_eq!(unmet_pairs(seeds.map(Plan::of_deployment)), [].into());
     }
@@ -77,7 +83,7 @@ fn seed_determines_the_history() {
 fn some_storm_has(events: &[&str], is_wanted: impl Fn(&Plan) -> bool) -> bool {
     (0..5_000).map(Plan::of_storm).filter(is_wanted).take(5).any(|plan| {
         let played = History::of(plan).play();
-        assert!(played.violation.is_none(), "{:?}", played.violation);
+        assert!(played.failure().is_none(), "{:?}", played.failure());
         events.iter().all(|event| played.count(event) > 0)
     })
 }

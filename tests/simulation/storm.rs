@@ -132,7 +132,7 @@ fn disturb_services(world: &mut World, storm: Storm) {
         world.log(format!("the dependency is down for {lasting_ms} ms"));
     }
     if world.plan.workload.sharing != Sharing::None && happens(world, 20) {
-        world.interfere();
+        world.interfere(1_000);
     }
 }
 

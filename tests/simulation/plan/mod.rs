@@ -138,7 +138,7 @@ pub enum Sharing {
 }
 
 /// What operators do now and then. None of it is a trouble.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Operations {
     pub reshards: bool,
     pub pauses: bool,

@@ -139,6 +139,7 @@ impl Handler for SimulatedHandler {
         let shard = World::shard_number(batch.shard());
         let window = batch.window().map(|window| WindowCall {
             start: window.start(),
+            end: window.end(),
             list: window.state::<State>().unwrap().list,
         });
         let call = Call { run: self.link.run(), shard, records: batch.to_vec(), window };

@@ -6,8 +6,8 @@ use leasehold::time::Timestamp;
 use leasehold::{Record, Writes};
 
 use super::effects::Effect;
-use super::{ItemId, World};
-use crate::plan::{Control, Flaw, Form, STEP_RECORDS, Trouble};
+use super::{Invocation, ItemId, World};
+use crate::plan::{Control, Flaw, Form, Plan, STEP_RECORDS, Trouble};
 
 /// After a manual edit, the owner may keep working until its next renewal.
 const EDIT_GRACE_MS: u64 = 4_000;
@@ -25,6 +25,7 @@ pub struct Call {
 #[derive(Clone, Copy)]
 pub struct WindowCall {
     pub start: Timestamp,
+    pub end: Timestamp,
     /// The list of records that the state names.
     pub list: Option<usize>,
 }
@@ -77,6 +78,10 @@ impl World {
         let items: Vec<_> = call.records.iter().map(|record| self.item_of(record)).collect();
         self.check_owner(run, shard, &items);
         self.check_order(run, &items);
+        self.check_time_left(run, shard, &items);
+        if let Some(window) = window {
+            self.check_window(window, &items);
+        }
         self.shards[shard].at_work.entry(run).or_insert((self.now, 0)).1 += 1;
 
         let fate = self.draw_fate(shard, &items);
@@ -296,6 +301,26 @@ impl World {
         }
         for (invariant, text) in problems {
             self.violated(invariant, format!("run {run}, shard {shard}: {text}"));
+        }
+    }
+
+    /// Checks `call-fits-the-run`. A Rust handler's lane knows how long its steps take once it has made two.
+    fn check_time_left(&mut self, run: usize, shard: usize, items: &[ItemId]) {
+        let Plan { settings, workload, .. } = &*self.plan;
+        let is_predictable = settings.form != Form::Function
+            && settings.lanes == 1
+            && !workload.has_uneven_calls
+            && self.plan.trouble == Trouble::None;
+        // A window's final call is made whenever it is due.
+        if !is_predictable || items.is_empty() {
+            return;
+        }
+
+        let lease = &mut self.leases[self.shards[shard].lease];
+        lease.calls += 1;
+        let Invocation { at, lasting_ms, .. } = self.runs[run].invocation;
+        if lease.calls > 2 && self.now + workload.call_ms > at + lasting_ms {
+            self.violated("call-fits-the-run", format!("run {run}, shard {shard}"));
         }
     }
 

@@ -134,8 +134,12 @@ impl World {
         }
     }
 
-    /// Whether records that have used their attempts are to blame for that.
+    /// Whether the records are to blame for using their attempts, or a documented wait for their age.
     fn are_bad(&self, reason: GivenUp, ids: &[ItemId]) -> bool {
+        if reason == GivenUp::RecordAgeExceeded {
+            // A missed time bound may age records too.
+            return self.bounds().may_reach_max_age() || self.miss.is_some();
+        }
         if reason != GivenUp::RetryAttemptsExhausted || self.faults.are_disruptive {
             return true;
         }
@@ -155,7 +159,7 @@ impl World {
         is_isolated && has_bad_record || is_rest_of_batch || was_unlucky
     }
 
-    /// Checks `nothing-lost` and `released-in-the-end`, once all runs have ended.
+    /// Checks `nothing-lost`, `released-in-the-end` and `unblocks`, once all runs have ended.
     pub fn check_end(&mut self) {
         if let Some(item) = self.items.iter().find(|item| !item.is_done) {
             self.violated("nothing-lost", format!("{item} was not handled"));
@@ -165,6 +169,15 @@ impl World {
             |state: &super::ShardState| state.row.owner.is_some() && !state.row.is_finished();
         if let Some(shard) = self.shards.iter().position(is_held) {
             self.violated("released-in-the-end", format!("shard {shard} is held"));
+        }
+        let is_blocked = |shard: &usize| {
+            self.table.get(&self.shard_key(*shard)).is_some_and(|row| row.contains_key("blocked"))
+        };
+        // A storm's last run need not wait for an open window.
+        if self.plan.storm().is_none()
+            && let Some(shard) = (0..self.shards.len()).find(is_blocked)
+        {
+            self.violated("unblocks", format!("shard {shard} is still blocked"));
         }
     }
 }

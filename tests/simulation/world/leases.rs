@@ -16,6 +16,8 @@ pub(super) struct Lease {
     /// Whether anything may repeat, as after a crash.
     pub(super) may_repeat: bool,
     run: Option<usize>,
+    /// The calls that had records, where their time is checked.
+    pub(super) calls: u32,
     /// The records of a function's calls that were cut off.
     cut_off: BTreeSet<ItemId>,
     /// How many records may still repeat because they shared a batch with a parked key's.

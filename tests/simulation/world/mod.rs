@@ -48,6 +48,21 @@ pub const EPOCH: Timestamp = Timestamp::from_secs(1_800_000_000);
 /// How far a run's estimate of the table's clock may be off.
 const SKEW: Duration = Duration::from_secs(1);
 
+/// The checks of promises 3, 4 and 7, which say how soon things happen. All others check safety.
+const TIME_BOUNDS: [&str; 11] = [
+    "keeps-up",
+    "never-blamed",
+    "moves-on",
+    "says-why",
+    "unblocks",
+    "call-fits-the-run",
+    "one-run-at-a-time",
+    "new-deployment-works",
+    "no-crowd",
+    "no-churn",
+    "calm-runs-succeed",
+];
+
 /// A position in [`World::items`].
 type ItemId = usize;
 
@@ -147,8 +162,10 @@ pub struct World {
     pub plan: Arc<Plan>,
     pub now: u64,
     pub rng: fastrand::Rng,
-    /// The first violation, or the first of the check that is `sought`.
+    /// The first violation of safety, or the first of the check that is `sought`. It ends the history.
     pub violation: Option<Violation>,
+    /// The first time bound that was missed. The history goes on, or a miss could hide a lost record.
+    pub miss: Option<Violation>,
     pub sought: Option<&'static str>,
     pub events: Vec<String>,
     /// Whether `events` has every call and checkpoint.
@@ -201,6 +218,7 @@ impl World {
             now: 0,
             rng: fastrand::Rng::with_seed(plan.seed),
             violation: None,
+            miss: None,
             sought: None,
             events: Vec::new(),
             is_traced: false,
@@ -252,10 +270,13 @@ impl World {
 
     pub fn violated(&mut self, check: &'static str, text: String) {
         self.log(format!("VIOLATED {check}: {text}"));
-        if self.sought.is_none_or(|sought| sought == check) {
-            let text = format!("at {} s, {text}", self.now / 1000);
-            self.violation.get_or_insert(Violation { check, text });
-        }
+        let first = match self.sought {
+            Some(sought) if sought != check => return,
+            None if TIME_BOUNDS.contains(&check) => &mut self.miss,
+            _ => &mut self.violation,
+        };
+        let text = format!("at {} s, {text}", self.now / 1000);
+        first.get_or_insert(Violation { check, text });
     }
 
     pub fn has_failed(&self) -> bool {

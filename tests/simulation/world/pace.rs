@@ -324,11 +324,11 @@ impl World {
             self.violated(check, text);
             self.shards[shard].pace.reference = clock;
         } else if unpublished > self.bounds().window_result() {
-            self.violated(
-                "one-window",
-                format!("item {published} of shard {shard} is in no result"),
-            );
-            self.shards[shard].pace.published += 1;
+            // Results are stored in order, so the item is lost if a later one has a result, and otherwise only late.
+            let mut later = state.items[published..].iter();
+            let is_lost = later.any(|item| self.windows.has_published(*item));
+            let check = if is_lost { "one-window" } else { "keeps-up" };
+            self.violated(check, format!("item {published} of shard {shard} is in no result"));
         }
     }
 }

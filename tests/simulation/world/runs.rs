@@ -194,6 +194,18 @@ impl World {
         })
     }
 
+    /// Checks `new-deployment-works`: soon after a deployment's first tick, no run of an earlier one holds a shard.
+    fn check_deployment(&mut self, working: &BTreeSet<usize>) {
+        let deployments = working.iter().map(|run| self.runs[*run].invocation.deployment);
+        let Some(oldest) = deployments.min() else { return };
+        let mut invocations = self.runs.iter().map(|run| &run.invocation);
+        let Some(newer) = invocations.find(|it| it.deployment > oldest) else { return };
+        if self.now > newer.at.max(self.excused_until) + self.bounds().overlap(true) {
+            let text = format!("the deployment {oldest} is among the runs {working:?}");
+            self.violated("new-deployment-works", text);
+        }
+    }
+
     /// Checks `back-in-time` for the runs that have not returned, and in a calm period `no-crowd` and `one-run-at-a-time`.
     pub fn check_runs(&mut self, alive: &[usize]) {
         let is_overdue = |run: &&usize| {
@@ -209,6 +221,9 @@ impl World {
             && settings.max_shards.is_none()
             && self.plan.trouble == Trouble::None;
         let working = self.working_runs();
+        if is_single {
+            self.check_deployment(&working);
+        }
         let overlaps = !self.may_all_share(&working);
         let sharing = if overlaps { 0 } else { working.len().saturating_sub(1) };
         let deployments: BTreeSet<_> =

@@ -1,5 +1,8 @@
 //! The lease table, and the invariants of its writes.
 
+use std::collections::BTreeMap;
+
+use leasehold::SequenceNumber;
 use leasehold::lease::{
     Annotation, Attributes, Change, Checkpoint, Condition, Edit, LeaseKey, Row, StoreError,
     StoreErrorKind, Update, Value,
@@ -162,6 +165,26 @@ impl World {
         }
         if let Some(sign) = sign {
             self.check_blame(shard, || format!("its row has {:?}", attributes[sign]));
+        }
+        if let Some(Value::Map(blocked)) = attributes.get("blocked") {
+            self.check_blockage(shard, blocked);
+        }
+    }
+
+    /// Checks `unblocks`: the checkpoint has not passed the records that `blocked` names. For a final call it names a
+    /// record that is done, and `check_end` looks for that.
+    fn check_blockage(&mut self, shard: usize, blocked: &BTreeMap<String, Value>) {
+        let Some(Checkpoint::At(checkpoint)) = &self.shards[shard].row.checkpoint else { return };
+        let text = |name| match blocked.get(name) {
+            Some(Value::Text(text)) => text.as_str(),
+            _ => "",
+        };
+        // After a manual edit, the attribute belongs to another checkpoint, and is void.
+        if text("checkpoint") != checkpoint.as_str() || text("cause") == "final_call" {
+            return;
+        }
+        if text("last").parse().is_ok_and(|last: SequenceNumber| last <= *checkpoint) {
+            self.violated("unblocks", format!("shard {shard} has {blocked:?}"));
         }
     }
 

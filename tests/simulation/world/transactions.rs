@@ -57,11 +57,11 @@ impl World {
         format!("version = {}", self.version)
     }
 
-    /// Lets another application write the shared item, and keep it busy for up to a second.
-    pub fn interfere(&mut self) {
+    /// Lets another application write the shared item, and keep it busy for up to so long.
+    pub fn interfere(&mut self, longest_ms: u64) {
         if let Ok(hold) = self.conflicts.hold(vec![SHARED.to_owned()]) {
             self.version += 1;
-            let for_ms = self.rng.u64(5..1_000);
+            let for_ms = self.rng.u64(5..longest_ms);
             self.later(for_ms, move |_| drop(hold));
         }
     }

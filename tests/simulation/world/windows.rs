@@ -1,4 +1,4 @@
-//! The results of tumbling windows. Checks that no record is in two of them (promise 6).
+//! The results of tumbling windows. Checks that each record is in its own window, and in no other (promise 6).
 
 use std::collections::BTreeMap;
 
@@ -47,6 +47,19 @@ impl World {
     pub(super) fn has_bad_final_calls(&mut self, shard: usize) -> bool {
         let is_quiet = self.plan.workload.has_quiet_shard && shard + 1 == self.plan.workload.shards;
         !is_quiet && *self.windows.troubled_shard.get_or_insert(shard) == shard
+    }
+
+    /// Checks `own-window`. Arrival times do not step back here, so each record lies within its window.
+    pub(super) fn check_window(
+        &mut self,
+        WindowCall { start, end, .. }: WindowCall,
+        items: &[ItemId],
+    ) {
+        let mut items = items.iter().map(|item| &self.items[*item]);
+        if let Some(item) = items.find(|item| !(start..end).contains(&item.arrived_at)) {
+            let text = format!("{item} of {} is in the window from {start}", item.arrived_at);
+            self.violated("own-window", text);
+        }
     }
 
     /// Stores a final call's result, and checks `one-window`.
