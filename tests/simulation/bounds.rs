@@ -1,7 +1,7 @@
 //! Every time bound of the simulation, in milliseconds, derived from the timings that the manual states.
 //!
 //! The constants repeat the manual and not the engine, so that a slower engine fails. A bound may be widened only for a
-//! wait that the manual explains. *Exceptions* is that section of docs/internals/rules.md.
+//! documented wait that several seeds in 5,000 meet: rarer ones count as misses. *Exceptions* is that section of docs/internals/rules.md.
 
 use crate::plan::{
     Fault, Flaw, Form, Mode, OnFailure, Operations, Plan, Settings, Trouble, Workload,
@@ -137,16 +137,7 @@ impl Bounds<'_> {
     /// The end of a run in which no call starts.
     fn run_end(self) -> u64 {
         let settings = &self.0.settings;
-        let hangs = matches!(
-            self.0.trouble,
-            Trouble::Record(Flaw::Hangs) | Trouble::FinalCall(Flaw::Hangs)
-        );
-        let reserved = match settings.form {
-            // §call-fits-the-run: a call that has timed out is the longest seen.
-            Form::Function if hangs => settings.call_limit_ms().map(|limit| limit * 5 / 4),
-            Form::Function => settings.timeout_ms,
-            _ => None,
-        };
+        let reserved = if settings.form == Form::Function { settings.timeout_ms } else { None };
         settings.margin_ms + reserved.unwrap_or(0).max(2 * self.call())
     }
 
@@ -156,13 +147,6 @@ impl Bounds<'_> {
         let settings = &self.0.settings;
         let gap = (self.tick_gap() + USEFUL_TIME + self.run_end()).saturating_sub(settings.run_ms);
         gap + settings.margin_ms + 2 * self.call() + TAKE_OVER + 4 * ROUND_TRIP
-    }
-
-    /// How long so much `work` takes if hand-overs interrupt it. A relay's successor has waited for some of its time.
-    pub fn with_hand_overs(self, work: u64) -> u64 {
-        let settings = &self.0.settings;
-        let in_relay = settings.run_ms.saturating_sub(RELAY).max(TICK);
-        work + work * self.hand_over() / if settings.mode == Mode::Relay { in_relay } else { TICK }
     }
 
     /// Promise 3: from a record's arrival to its checkpoint, if no backlog lies before it.
@@ -214,12 +198,11 @@ impl Bounds<'_> {
     }
 
     /// What a crash costs each of so many `shards` after its take-over: the work since the checkpoint, and a suspect call
-    /// of each shard, which runs alone. With bisecting, recovery also halves the batches whose calls it records.
+    /// of each shard, which runs alone.
     pub fn recovery(self, shards: usize) -> u64 {
-        let halving = if self.halvings_of(Flaw::Kills) > 0 { LEASE + 4 * self.call() } else { 0 };
         // Only a call of `each` is cut to one step.
         let suspect = if self.0.settings.form == Form::Each { self.call() } else { self.batch() };
-        self.checkpoint_lag() + shards as u64 * suspect + self.call() + halving
+        self.checkpoint_lag() + shards as u64 * suspect + self.call()
     }
 
     /// Promise 4: how many crashes it takes to find a batch that kills its process.
@@ -227,10 +210,8 @@ impl Bounds<'_> {
     /// The first is not counted. Each further one halves the calls between the checkpoint and the culprit, or with
     /// bisecting its batch. Two more prove its guilt. The bisecting starts again if a release comes between two halves.
     pub fn crashes_to_isolate(self) -> u64 {
-        let Plan { settings, workload, .. } = self.0;
-        let shortest_call = workload.call_ms / if workload.has_uneven_calls { 2 } else { 1 };
-        let calls = self.checkpoint_lag() / shortest_call + 1;
-        1 + halvings(calls * settings.lanes as u64) + 2 * self.halvings_of(Flaw::Kills) + 2
+        let calls = self.checkpoint_lag() / self.0.workload.call_ms + 1;
+        1 + halvings(calls) + 2 * self.halvings_of(Flaw::Kills) + 2
     }
 
     /// Promise 4: after how many crashes a retry limit gives such a batch up.
@@ -253,8 +234,7 @@ impl Bounds<'_> {
             Flaw::Hangs | Flaw::Kills if settings.has_transactions => true,
             // *Exceptions*: the row cannot name a batch that has finished records between its own.
             Flaw::Kills if settings.lanes > 1 && settings.retries.is_none() => true,
-            // The user records of an aggregate share the sequence number that a reply names.
-            _ => settings.bisects || settings.reports_failures,
+            _ => settings.bisects,
         };
         if is_halved && settings.form != Form::Each {
             halvings(settings.batch_size as u64)
@@ -312,22 +292,9 @@ impl Bounds<'_> {
         by_retries.into_iter().chain(by_age).min()
     }
 
-    /// How much longer the checkpoint may wait at a parked record, which is set aside after the rest of its batch.
-    pub fn parked_record(self) -> u64 {
-        self.batch()
-    }
-
     /// Setting records aside, which also cuts their batch in two.
     pub fn setting_aside(self) -> u64 {
         DESTINATION_WRITE + ROUND_TRIP + self.call()
-    }
-
-    /// How long a call waits if a throttled handler takes one at a time. Each other lane goes first, and may retry at once.
-    /// A call that is throttled alone does not renew the limit.
-    fn turn(self) -> u64 {
-        let lanes = self.most_shards() * self.0.settings.lanes;
-        let round = 2 * (lanes as u64 - 1) * self.call();
-        if self.is_throttled() { round.min(CALL_LIMIT + 2 * self.call()) } else { 0 }
     }
 
     fn is_throttled(self) -> bool {
@@ -343,21 +310,18 @@ impl Bounds<'_> {
             // those fails.
             None => 4 * (PENDING_CALL + RENEWAL + self.hand_over()),
         };
-        // It takes two failures, and each may wait for a turn.
-        failing + 2 * self.turn() + self.delay()
+        failing + self.delay()
     }
 
     /// Promise 1: how long a shard may still wait after its trouble was mended.
     pub fn after_mending(self, flaw: Flaw) -> u64 {
-        let wait = match self.attempt(flaw) {
+        match self.attempt(flaw) {
             _ if self.kills_reader(flaw) => LONGEST_CRASH_DELAY,
             Some(attempt) if self.is_throttled() => attempt + CALL_LIMIT,
             Some(attempt) => attempt + OUTAGE_BACKOFF,
             // The call that hangs lasts until its run ends, and the shard may then rest.
             None => self.0.settings.run_ms + FAILED_SHARD_REST + self.tick_gap(),
-        };
-        // Each half that was split off the failing batch still needs a call.
-        wait + self.halvings_of(flaw) * self.call()
+        }
     }
 
     /// How long after the end of a fault reading may still wait. The tick that follows comes on top.
@@ -375,11 +339,9 @@ impl Bounds<'_> {
         self.0.settings.run_ms.min(RELAY + IDLE_RUN + TICK)
     }
 
-    /// Promise 7: how long two runs of a relay may both hold shards. A new deployment's tick takes over from one run, so
-    /// if it meets a hand-over, the old successor is left to the next tick.
-    pub fn overlap(self, has_deployment: bool) -> u64 {
-        let next_tick = if has_deployment { self.tick_gap() } else { 0 };
-        next_tick + DEPLOYMENT.max(self.run_end()) + self.hand_over() + CHECK
+    /// Promise 7: how long two runs of a relay may both hold shards.
+    pub fn overlap(self) -> u64 {
+        DEPLOYMENT.max(self.run_end()) + self.hand_over() + CHECK
     }
 
     fn most_shards(self) -> usize {

@@ -36,8 +36,6 @@ struct Deployment<'a> {
     now: u64,
     events: BTreeMap<u64, Vec<Event>>,
     deployment: u32,
-    /// Whether no tick has started the last deployment yet.
-    is_newly_deployed: bool,
     is_producing: bool,
 }
 
@@ -59,7 +57,6 @@ impl<'a> Deployment<'a> {
             now: 0,
             events: BTreeMap::new(),
             deployment: 0,
-            is_newly_deployed: false,
             is_producing: true,
             plan,
         };
@@ -241,9 +238,6 @@ impl<'a> Deployment<'a> {
         match event {
             Event::Tick => {
                 self.schedule(self.tick_at(self.now / TICK + 1), Event::Tick);
-                if std::mem::take(&mut self.is_newly_deployed) {
-                    lock(self.world).forgive_crash();
-                }
                 self.invoke(false);
             }
             Event::RecoveryRun => self.invoke(true),
@@ -262,17 +256,13 @@ impl<'a> Deployment<'a> {
 
     fn operate(&mut self, operation: Event) {
         lock(self.world).count_operation();
-        if matches!(operation, Event::Pause | Event::Signal) {
-            lock(self.world).forgive_crash();
-        }
         let has_shard_limit = self.plan.settings.max_shards.is_some();
         match operation {
             Event::Pause => {
                 // It ends before the next one.
                 let lasting_ms = self.rng.u64(1_000..60_000);
                 lock(self.world).inject(Fault::Paused, lasting_ms);
-                // A run that is releasing its shards for the pause does not take them again.
-                self.excuse_until_tick_after(self.now + lasting_ms.max(self.bounds().hand_over()));
+                self.excuse_until_tick_after(self.now + lasting_ms);
             }
             Event::Signal => {
                 let Some(run) = self.working_run() else { return };
@@ -282,7 +272,6 @@ impl<'a> Deployment<'a> {
             Event::Reshard => lock(self.world).reshard(),
             _ => {
                 self.deployment += 1;
-                self.is_newly_deployed = true;
                 lock(self.world).log("a new version is deployed".to_owned());
             }
         }

@@ -166,9 +166,6 @@ impl World {
         match self.plan.clone().trouble {
             Trouble::Outage { is_throttled } if has_begun => {
                 self.meet_flaw(shard, items, None, Flaw::Fails);
-                if is_throttled {
-                    self.queue_shards_beside(shard);
-                }
                 return whole(match is_throttled {
                     _ if self.plan.has(Control::HidesOutage) => Ending::Fails,
                     true => Ending::Throttled,

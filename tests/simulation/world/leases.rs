@@ -15,7 +15,6 @@ use crate::plan::Form;
 pub(super) struct Lease {
     /// Whether anything may repeat, as after a crash.
     pub(super) may_repeat: bool,
-    run: Option<usize>,
     /// The calls that had records, where their time is checked.
     pub(super) calls: u32,
     /// The records of a function's calls that were cut off.
@@ -49,11 +48,10 @@ impl World {
         if self.runs[run].first_acquired_at.is_none() {
             self.runs[run].first_acquired_at = Some(self.now);
             self.runs[run].resumed_at = self.faults.resumed_at;
-            self.runs[run].predecessor = self.leases[self.shards[shard].lease].run;
         }
         self.shards[shard].lease = self.leases.len();
         self.log(format!("run {run} acquires shard {shard}, as lease {}", self.leases.len()));
-        self.leases.push(Lease { run: Some(run), ..Lease::default() });
+        self.leases.push(Lease::default());
         self.count_acquisition(shard);
     }
 

@@ -63,7 +63,7 @@ impl World {
     }
 
     pub(super) fn grant_time(&mut self, shard: usize, millis: u64) {
-        self.shards[shard].pace.credit += self.bounds().with_hand_overs(millis);
+        self.shards[shard].pace.credit += millis;
     }
 
     pub(super) fn move_position(&mut self, shard: usize, position: usize) {
@@ -117,16 +117,6 @@ impl World {
         }
     }
 
-    /// A throttled call limits all calls of its process, so its other shards may wait before they meet the outage.
-    pub(super) fn queue_shards_beside(&mut self, throttled: usize) {
-        for shard in 0..self.shards.len() {
-            if self.holder_of(shard) == self.holder_of(throttled) {
-                let stuck = Stuck { on: None, flaw: Flaw::Fails, lasted: 0, unexplained: 0 };
-                self.shards[shard].pace.stuck.get_or_insert(stuck);
-            }
-        }
-    }
-
     /// A call of this shard has killed its process.
     pub fn killed_by_call(&mut self, run: usize, shard: usize) {
         self.run_crashed(run);
@@ -143,14 +133,6 @@ impl World {
         pace.unexplained_crashes += 1;
         if pace.unexplained_crashes == most + 1 {
             self.violated("says-why", format!("shard {shard} is not named after {most} crashes"));
-        }
-    }
-
-    /// *Exceptions*: an early release ends the recovery from a crash, so the next one may not be counted either.
-    pub fn forgive_crash(&mut self) {
-        for pace in self.shards.iter_mut().map(|state| &mut state.pace) {
-            pace.caused_crashes = pace.caused_crashes.saturating_sub(1);
-            pace.unexplained_crashes = pace.unexplained_crashes.saturating_sub(1);
         }
     }
 
@@ -314,11 +296,7 @@ impl World {
         let lateness = self.next_entry(shard).map_or(0, |arrived| clock - arrived.max(reference));
         let unpublished = self.window_passed_at(shard).map_or(0, |at| clock - at);
 
-        let next = state.items.get(state.position).map(|item| &self.items[*item]);
-        let is_parked = next.is_some_and(|item| self.parked_keys.contains(&item.key));
-        let parked_wait = if is_parked { self.bounds().parked_record() } else { 0 };
-
-        if lateness > self.bounds().delay() + parked_wait {
+        if lateness > self.bounds().delay() {
             let check = if is_troubled { "moves-on" } else { "keeps-up" };
             let text = format!("item {} of shard {shard} is {lateness} ms late", state.position);
             self.violated(check, text);

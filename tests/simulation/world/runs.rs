@@ -36,8 +36,6 @@ pub struct Run {
     pub(super) first_acquired_at: Option<u64>,
     /// When a stream was last resumed before that.
     pub(super) resumed_at: Option<u64>,
-    /// The run that last held its first shard.
-    pub(super) predecessor: Option<usize>,
     /// The end of its last freeze, which is `u64::MAX` while that lasts.
     frozen_until: Option<u64>,
 }
@@ -59,9 +57,7 @@ pub(super) struct Calm {
     acquisitions: BTreeMap<usize, u64>,
     /// The pauses, deployments, signals and reshards so far.
     operations: u64,
-    /// The working runs, and for how long they have been too many without one of them ending. With long calls in short
-    /// runs, one hand-over can begin before the last has ended.
-    working: BTreeSet<usize>,
+    /// For how long the working runs have been too many.
     overlap_ms: u64,
 }
 
@@ -76,7 +72,6 @@ impl World {
             was_signalled: false,
             first_acquired_at: None,
             resumed_at: None,
-            predecessor: None,
             frozen_until: None,
         };
         self.runs.push(run);
@@ -186,11 +181,7 @@ impl World {
             let start = run.first_acquired_at.unwrap_or(first);
             let follows_pause = self.plan.workload.has_second_stream
                 && run.resumed_at.is_some_and(|at| first <= at + PAUSE_NOTICE);
-            let ended = run.predecessor.filter(|it| !working.contains(it)).map(|it| &self.runs[it]);
-            let follows_early_end = ended.is_some_and(|ended| {
-                ended.was_signalled || ended.invocation.deployment < run.invocation.deployment
-            });
-            start - first <= RACE || follows_pause || follows_early_end
+            start - first <= RACE || follows_pause
         })
     }
 
@@ -200,7 +191,7 @@ impl World {
         let Some(oldest) = deployments.min() else { return };
         let mut invocations = self.runs.iter().map(|run| &run.invocation);
         let Some(newer) = invocations.find(|it| it.deployment > oldest) else { return };
-        if self.now > newer.at.max(self.excused_until) + self.bounds().overlap(true) {
+        if self.now > newer.at.max(self.excused_until) + self.bounds().overlap() {
             let text = format!("the deployment {oldest} is among the runs {working:?}");
             self.violated("new-deployment-works", text);
         }
@@ -225,19 +216,13 @@ impl World {
             self.check_deployment(&working);
         }
         let overlaps = !self.may_all_share(&working);
-        let sharing = if overlaps { 0 } else { working.len().saturating_sub(1) };
-        let deployments: BTreeSet<_> =
-            working.iter().map(|run| self.runs[*run].invocation.deployment).collect();
-        let longest_overlap = self.bounds().overlap(deployments.len() > 1);
+        let longest_overlap = self.bounds().overlap();
         let Some(calm) = &mut self.calm else { return };
-        let has_none_ended =
-            std::mem::replace(&mut calm.working, working.clone()).is_subset(&working);
-        calm.overlap_ms =
-            if is_single && overlaps && has_none_ended { calm.overlap_ms + CHECK } else { 0 };
+        calm.overlap_ms = if is_single && overlaps { calm.overlap_ms + CHECK } else { 0 };
         if calm.overlap_ms > longest_overlap {
             self.violated("one-run-at-a-time", format!("the runs {working:?} are working"));
         }
-        if alive.len() > self.bounds().concurrency() + sharing {
+        if alive.len() > self.bounds().concurrency() {
             self.violated("no-crowd", format!("the runs {alive:?} are alive"));
         }
     }
