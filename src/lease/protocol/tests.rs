@@ -52,3 +52,17 @@ async fn renewal_built_with_a_wrong_clock_is_rebuilt() {
     let Hold::Kept(row) = renewed else { panic!("{renewed:?}") };
     assert_eq!(row.expiry, Some(store.now() + LEASE_DURATION));
 }
+
+/// §take-over-in-time: the engine sets the time before each renewal, but other callers give it only to `acquire`.
+#[seeded::test]
+async fn renewal_announces_no_release_in_the_past() {
+    let store = MemoryLeaseStore::with_clock(TestClock::starting_at(Timestamp::from_secs(1_000)));
+    let key = LeaseKey::shard(None, "orders", "shardId-000000000000");
+    let planned = store.now() + Duration::from_secs(1);
+    let taken = store.acquire(&key, &OwnerId::from("me"), None, Some(planned)).await.unwrap();
+    let Acquire::Taken(mut taken) = taken else { panic!("{taken:?}") };
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let renewed = store.renew(&mut taken.lease, &Standing::default()).await.unwrap();
+    let Hold::Kept(row) = renewed else { panic!("{renewed:?}") };
+    assert_eq!(row.announcement().unwrap().at, Some(planned + Duration::from_secs(2)));
+}
