@@ -76,7 +76,7 @@ def windows_around(s3: Any, bucket: str, stream: str, time: datetime) -> list[Ar
 
 
 def safe_start(s3: Any, bucket: str, stream: str, start: datetime, length: int) -> datetime:
-    """The latest start of a window, up to `start`, that lies inside no object's window. Those may have had any length."""
+    """The latest start of a window, up to `start`, that lies inside no object's window, whatever its length."""
     while True:
         start = rounded_down(start, length)
         split = windows_around(s3, bucket, stream, start)
@@ -113,7 +113,9 @@ def first_sequence(kinesis: Any, stream: str, shard: str, **position: Any) -> in
         iterator = page.get("NextShardIterator")
         if not iterator or page.get("MillisBehindLatest") == 0:
             return None
-    sys.exit(f"Nothing was deleted: {MAX_PAGES} reads of {shard} found neither a record nor its end. Try an earlier time.")
+    sys.exit(
+        f"Nothing was deleted: {MAX_PAGES} reads of {shard} found neither a record nor its end. Try an earlier time."
+    )
 
 
 def replaced_objects(s3: Any, kinesis: Any, bucket: str, stream: str, start: datetime) -> list[Archived]:

@@ -29,7 +29,9 @@ class ArchivePage(Tutorial):
             for title in "Query it", "Redrive an invalid record":
                 self.aws.step(title)
                 self.follow(shell, page.pop(title))
-            self.assertEqual(shell.run("""duckdb -csv -noheader -c "SELECT count(*) FROM 'sales.parquet'" """).strip(), "3")
+            self.assertEqual(
+                shell.run("""duckdb -csv -noheader -c "SELECT count(*) FROM 'sales.parquet'" """).strip(), "3"
+            )
             self.rebuild(shell, page.pop("Rebuild"), page.pop("Undo a deletion"))
             self.check_the_grants()
             self.check_a_large_object(shell)

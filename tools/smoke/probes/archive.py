@@ -1,10 +1,9 @@
 """Probes of what examples/archive assumes of S3."""
 
-from typing import Any
-
 from botocore.config import Config
 
 from ..cloud import error_code
+from ..scenario import Scenario
 from .common import KIB, equal, probe
 
 # S3's least size for each chunk but the last.
@@ -13,8 +12,7 @@ CHUNK_BYTES = 5 * KIB * KIB
 WRONG_CHECKSUM = "AAAAAA=="
 
 
-@probe
-def unsigned_payload(test: Any) -> None:
+def unsigned_payload(test: Scenario) -> None:
     config = Config(s3={"payload_signing_enabled": False})
     s3 = test.cloud.session.client("s3", endpoint_url=test.cloud.endpoint("s3"), config=config)
     place = {"Bucket": test.name, "Key": "unsigned"}
@@ -23,8 +21,7 @@ def unsigned_payload(test: Any) -> None:
     equal(s3.get_object(**place)["Body"].read(), b"first")
 
 
-@probe
-def multipart_checksums(test: Any) -> None:
+def multipart_checksums(test: Scenario) -> None:
     s3 = test.cloud.client("s3")
     place = {"Bucket": test.name, "Key": "multipart"}
     metadata = {"window-end": "2026-05-04T12:10:00Z"}
@@ -34,7 +31,9 @@ def multipart_checksums(test: Any) -> None:
     for number, chunk in enumerate(chunks, 1):
         reply = s3.upload_part(**place, UploadId=upload, PartNumber=number, Body=chunk, ChecksumAlgorithm="CRC32")
         # As the archive does, it passes on what the reply has.
-        parts.append({"PartNumber": number} | {name: reply[name] for name in ("ETag", "ChecksumCRC32") if name in reply})
+        parts.append(
+            {"PartNumber": number} | {name: reply[name] for name in ("ETag", "ChecksumCRC32") if name in reply}
+        )
     unfinished = error_code(s3.get_object, **place)
     s3.complete_multipart_upload(**place, UploadId=upload, MultipartUpload={"Parts": parts})
 
@@ -43,6 +42,11 @@ def multipart_checksums(test: Any) -> None:
     equal(joined["Body"].read(), b"".join(chunks))
 
 
-@probe
-def missing_key(test: Any) -> None:
+def missing_key(test: Scenario) -> None:
     equal(error_code(test.cloud.client("s3").get_object, Bucket=test.name, Key="missing"), "NoSuchKey")
+
+
+# Not as a decorator: `probe` has no annotations, and would erase theirs.
+probe(unsigned_payload)
+probe(multipart_checksums)
+probe(missing_key)
