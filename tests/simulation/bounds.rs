@@ -250,7 +250,7 @@ impl Bounds<'_> {
         }
         let settings = &self.0.settings;
         let limit = settings.call_limit_ms()?;
-        // *Exceptions*: in a relay of short runs, each may hold the shard for only a tick.
+        // *Exceptions*: short runs may each hold the shard for only a tick. Balanced ones seldom do.
         let is_short = settings.run_ms <= RELAY + limit + settings.margin_ms;
         let is_relay = settings.mode != Mode::Balanced;
         let may_never_time_out =

@@ -35,16 +35,11 @@ fn seeds(sample: u64) -> Range<u64> {
     from..from + number("SEEDS").unwrap_or(sized(sample, FULL))
 }
 
-/// New seeds meet rare waits that no bound foresees, so one in a thousand may miss one. The fixed seeds may not.
-fn most_misses(seeds: &Range<u64>) -> usize {
-    if number("FROM").is_some() { seeds.clone().count() / 1_000 } else { 0 }
-}
-
 #[test]
 fn no_storm_violates_an_invariant() {
     match number("SEED") {
         Some(seed) => replay(Plan::of_storm(seed)),
-        None => explore(seeds(STORMS), most_misses(&seeds(STORMS)), Plan::of_storm),
+        None => explore(seeds(STORMS), 0, Plan::of_storm),
     }
 }
 
@@ -54,7 +49,9 @@ fn no_deployment_breaks_a_promise() {
         return replay(Plan::of_deployment(seed));
     }
     let seeds = seeds(DEPLOYMENTS);
-    explore(seeds.clone(), most_misses(&seeds), Plan::of_deployment);
+    // New seeds meet rare waits that no bound foresees, so one in a thousand may miss one. The fixed seeds may not.
+    let most_misses = if number("FROM").is_some() { seeds.clone().count() / 1_000 } else { 0 };
+    explore(seeds.clone(), most_misses, Plan::of_deployment);
     if seeds.end - seeds.start >= FULL {
         assert_eq!(unmet_pairs(seeds.map(Plan::of_deployment)), [].into());
     }

@@ -137,8 +137,8 @@ impl World {
     /// Whether the records are to blame for using their attempts, or a documented wait for their age.
     fn are_bad(&self, reason: GivenUp, ids: &[ItemId]) -> bool {
         if reason == GivenUp::RecordAgeExceeded {
-            // A missed time bound may age records too.
-            return self.bounds().may_reach_max_age() || self.miss.is_some();
+            let shard = &self.shards[self.items[ids[0]].shard];
+            return self.bounds().may_reach_max_age() || shard.pace.was_late;
         }
         if reason != GivenUp::RetryAttemptsExhausted || self.faults.are_disruptive {
             return true;

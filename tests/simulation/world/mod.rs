@@ -48,19 +48,15 @@ pub const EPOCH: Timestamp = Timestamp::from_secs(1_800_000_000);
 /// How far a run's estimate of the table's clock may be off.
 const SKEW: Duration = Duration::from_secs(1);
 
-/// The checks of promises 3, 4 and 7, which say how soon things happen. All others check safety.
-const TIME_BOUNDS: [&str; 11] = [
+/// The checks of how soon a shard moves or is named, and how soon a relay settles. All others check safety.
+const TIME_BOUNDS: [&str; 7] = [
     "keeps-up",
-    "never-blamed",
     "moves-on",
     "says-why",
-    "unblocks",
-    "call-fits-the-run",
     "one-run-at-a-time",
     "new-deployment-works",
     "no-crowd",
     "no-churn",
-    "calm-runs-succeed",
 ];
 
 /// A position in [`World::items`].

@@ -21,6 +21,8 @@ pub(super) struct Pace {
     published: usize,
     /// The crashes during which the shard's next record has waited.
     pub(super) crashes: u64,
+    /// Whether the checkpoint has missed its time bound, which may let records reach their maximum age.
+    pub(super) was_late: bool,
 
     pub(super) is_troubled: bool,
     /// Set while the settings do not let the shard pass its trouble.
@@ -301,6 +303,7 @@ impl World {
             let text = format!("item {} of shard {shard} is {lateness} ms late", state.position);
             self.violated(check, text);
             self.shards[shard].pace.reference = clock;
+            self.shards[shard].pace.was_late = true;
         } else if unpublished > self.bounds().window_result() {
             // Results are stored in order, so the item is lost if a later one has a result, and otherwise only late.
             let mut later = state.items[published..].iter();
