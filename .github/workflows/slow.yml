@@ -16,8 +16,8 @@ jobs:
       matrix:
         target:
           - simulate NAME=full
-          # Other seeds each time.
-          - simulate FROM=${{ github.run_number }}0000 SEEDS=5000
+          # Other seeds in each run, whichever workflow calls this one. A second attempt plays the same ones.
+          - simulate FROM=${{ github.run_id }}0000 SEEDS=5000
           - mutants
           - upgrade
           - interop
