@@ -327,8 +327,8 @@ OLD ?= 352aa735
 OLD_BUILD := $(TARGET)/old
 OLD_RELEASED := $(OLD_BUILD)/shard-processor-$(OLD)
 
-# The old release shares the compiled dependencies (the build directory) and nothing else. Cargo identifies a workspace's
-# crates by relative path and judges them by modification time, so it would mistake one source tree for the other:
+# The old release shares the build directory, for the dependencies that both lock files have, and nothing else. Cargo
+# identifies a workspace's crates by relative path and judges them by modification time, so it would confuse the two trees:
 #  - a workspace wrapper, here the no-op `env`, is part of the hash, so the old crates get their own fingerprints;
 #  - its own target directory keeps the old binary away from $(RELEASED);
 #  - `tar -m` dates the files now, so that one old release is not mistaken for another.

@@ -40,7 +40,7 @@ class Template:
 
 
 def rendered(text: str, name: str) -> str:
-    """What `cargo lambda new` makes of a template, for the project `name`."""
+    """A template as the project `name` first has it: from `cargo lambda new`, or copied by hand."""
     # The owner of a copy of leasehold's template has made this edit. It must not conflict with a change beside it.
     text = text.replace("Binary: shard-processor\n", f"Binary: {name}\n")
     text = re.sub(r"\A\{% comment %\}.*\{% endcomment -%\}\n", "", text)
