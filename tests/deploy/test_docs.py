@@ -17,6 +17,7 @@ import book
 PLACES = ("*.md", "docs/**/*.md", "interop/*.md", "examples/*.md", "examples/*/*.md", "deploy/*.md", "deploy/*/*.md")
 PAGES = {page: page.read_text("utf-8") for place in PLACES for page in ROOT.glob(place)}
 QUEUE = "arn:aws:sqs:eu-west-1:111122223333:orders-failed"
+TOPIC = "arn:aws:sns:eu-west-1:111122223333:alarms"
 
 
 def anchors(page):
@@ -100,6 +101,7 @@ class Docs(unittest.TestCase):
         for page, command in commands:
             with self.subTest(page=page, command=command):
                 self.assertIn("--stack-name", command)
+                command = command.replace("$topic", TOPIC)
                 words = shlex.split(command.replace("\\\n", " ").partition("--parameter-overrides")[2].partition("&&")[0])
                 if words == ["file://production.yaml"]:  # The test of the parameter files reads it.
                     continue
