@@ -26,6 +26,11 @@ pub struct StreamDescription {
     pub largest_record: Option<usize>,
 }
 
+/// Whether two creation times belong to one stream. Versions of the SDK differ by a millisecond (§same-stream).
+pub(crate) fn is_same_creation(one: Timestamp, other: Timestamp) -> bool {
+    one.as_millis().abs_diff(other.as_millis()) <= 1
+}
+
 /// A shard in a stream's listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shard {

@@ -37,6 +37,7 @@ pub(crate) mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use self::api::is_same_creation;
 pub use self::api::{KinesisApi, Page, Shard, Start, StreamDescription};
 use self::catalog::Catalog;
 pub(crate) use self::cursor::{

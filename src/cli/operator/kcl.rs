@@ -57,10 +57,10 @@ impl KclTable {
         };
         let epochs: BTreeSet<_> = kinds.iter().flatten().filter_map(epoch_of).collect();
         let created = survey.description.created_at.map(|at| at.as_millis());
-        // Applications give the epoch in seconds or in milliseconds.
+        // Applications give the epoch in seconds or in milliseconds. Our time may be a millisecond early (§same-stream).
         let current = created
             .into_iter()
-            .flat_map(|ms| [ms / 1_000, ms])
+            .flat_map(|ms| [ms / 1_000, ms, ms + 1])
             .find(|epoch| epochs.contains(epoch));
         let mut table = Self::default();
         for (item, kind) in items.iter().zip(kinds) {

@@ -14,6 +14,7 @@ use super::reset::{ResetPlan, confine_to_named};
 use super::survey::Survey;
 use super::{Exit, ToolError};
 use crate::lease::{Checkpoint, Partial};
+use crate::source::is_same_creation;
 use crate::time::Timestamp;
 
 const VERSION: u32 = 1;
@@ -128,9 +129,11 @@ impl Snapshot {
     pub(crate) fn moves(&self, survey: &Survey) -> Result<Vec<Move>, ToolError> {
         let key = &survey.key;
         let now = &survey.description;
-        let is_same = (self.stream.as_str(), &self.stream_arn, self.stream_created_at)
-            == (key.as_str(), &now.arn, now.created_at);
-        if !is_same {
+        let is_as_old = match (self.stream_created_at, now.created_at) {
+            (Some(saved), Some(found)) => is_same_creation(saved, found),
+            (saved, found) => saved == found,
+        };
+        if self.stream != key.as_str() || self.stream_arn != now.arn || !is_as_old {
             let text = format!(
                 "the file has the positions of {} ({}), not of {key} ({}), or the stream was recreated since: check \
                  --stream and --namespace",

@@ -14,7 +14,7 @@ use crate::lease::consumption::Consumption;
 use crate::lease::extras::Extras;
 use crate::lease::{LeaseKey, Row, StreamRow};
 use crate::lineage::{Lineage, MIN_RETENTION, Marks, Rows};
-use crate::source::{Shard, SourceProfile, StreamDescription};
+use crate::source::{Shard, SourceProfile, StreamDescription, is_same_creation};
 use crate::time::Timestamp;
 use crate::util::visits::visit;
 
@@ -222,8 +222,10 @@ fn find_recreation(
         return Err(ToolError::new(Exit::Refused, foreign_rows(&context.stream, stored, current)));
     }
 
-    let times_differ =
-        stored.created_at.zip(current.created_at).is_some_and(|(old, new)| old != new);
+    let times_differ = stored
+        .created_at
+        .zip(current.created_at)
+        .is_some_and(|(old, new)| !is_same_creation(old, new));
     if !times_differ && old_arn.is_none() {
         return Ok(None);
     }

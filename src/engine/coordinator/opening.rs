@@ -18,7 +18,9 @@ use crate::lease::rows::update_stream;
 use crate::lease::{StoreError, StreamRow};
 use crate::record::position::{Position, is_ahead};
 use crate::report::problem::{Cause, Problem};
-use crate::source::{Shard, SourceError, SourceErrorKind, StreamDescription, StreamName};
+use crate::source::{
+    Shard, SourceError, SourceErrorKind, StreamDescription, StreamName, is_same_creation,
+};
 use crate::time::Timestamp;
 
 /// Describes the stream and compares it with its row. The first run stores the description before anything is read.
@@ -294,7 +296,7 @@ fn check_same_stream(context: &Context, row: &StreamRow, found: &StreamRow) -> R
         // A stream of the same name, for example in another account or region.
         (Some((stored, arn)), _) if stored != arn => foreign_rows(stream, stored, arn),
         // A Kinesis stream that is created again gets the same ARN.
-        (_, Some((stored, created))) if stored != created => format!(
+        (_, Some((stored, created))) if !is_same_creation(stored, created) => format!(
             "the stream {stream} was deleted and recreated at {created}, but the lease table's checkpoints \
              (\"{}\") belong to the stream created at {stored}{}",
             context.stream_key(),

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::record::{Record, SequenceNumber};
+use crate::source::sdk::timestamp;
 use crate::time::Timestamp;
 
 /// The record that `text` starts with, and the text after it; `None`: it is incomplete or unusual.
@@ -27,7 +28,7 @@ pub(super) fn parse_record(text: &[u8]) -> Option<(Record, &[u8])> {
 /// A record's arrival time. Kinesis sends whole milliseconds as a floating-point number, which is often slightly less,
 /// so it is rounded to the microsecond first. Rounding further could place a record after its real arrival.
 pub(super) fn arrival_time(time: &DateTime) -> Option<Timestamp> {
-    super::timestamp(&DateTime::from_nanos(time.as_nanos() + 500).ok()?)
+    timestamp(&DateTime::from_nanos(time.as_nanos() + 500).ok()?)
 }
 
 /// The members of a record, without JSON escapes.
