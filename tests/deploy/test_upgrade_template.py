@@ -97,7 +97,7 @@ class Upgrade(unittest.TestCase):
 
     def test_a_project_of_each_release_gets_the_changes_and_keeps_its_edits(self):
         releases = set(FROZEN.releases(PROJECT))
-        self.assertLessEqual({"v0.1.3", "v0.1.4", "v0.1.5", "v0.1.6", "v0.1.7", "v0.1.8"}, releases)
+        self.assertLessEqual({"v0.1.3", "v0.1.4", "v0.1.5", "v0.1.6", "v0.1.7", "v0.1.8", "v0.1.9"}, releases)
         for release in releases - {"v0.1.2"}:
             with self.subTest(release):
                 self.assert_becomes(edited(generated(release)), edited(CURRENT), release.removeprefix("v"))
