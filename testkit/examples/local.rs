@@ -1,11 +1,11 @@
 //! Local stand-ins for development: Kinesis on port 4567, DynamoDB on port 8000, with the stream
 //! `orders` (four shards), the table `orders` with a stream, the table `counts` and the lease table
-//! `leases`.
+//! `leases`. The stream starts empty. `--produce` puts that many records a second, up to any `--total`.
 //!
 //! ```text
-//! make local                                        # an empty stream
-//! make local LOCAL="--produce 200"                  # 200 records a second, without end
-//! make local LOCAL="--produce 5000 --total 100000"  # stop after 100,000
+//! make local
+//! make local LOCAL="--produce 200"
+//! make local LOCAL="--produce 5000 --total 100000"
 //! ```
 //!
 //! It prints `ready` once everything is up and ends with Ctrl-C, with SIGTERM, or when its input is a

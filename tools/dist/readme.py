@@ -13,8 +13,8 @@ STEPS = ("Steer it",)
 REFERENCE = ("The parts", "Limits and figures", "Documentation")
 
 PREREQUISITES = """\
-This bundle has the built reader and the tool `leasehold`. You need the SAM CLI 1.156 or newer, the AWS CLI 2 and
-credentials that may create IAM roles, but no compiler. Run the commands in this folder.
+This bundle has the built reader and the tool `leasehold`. You need the SAM CLI 1.156 or newer, the AWS CLI 2, an AWS
+account on a paid plan and credentials that may create IAM roles, but no compiler. Run the commands in this folder.
 """
 OTHER_ROUTES = """\
 The bundle also has a [Terraform module](deploy/terraform/README.md) and a [CDK library](deploy/cdk/README.md).
@@ -22,7 +22,7 @@ The bundle also has a [Terraform module](deploy/terraform/README.md) and a [CDK 
 REST_OF_PARAGRAPH = r".*\n(.+\n)*"
 EDITS = (
     (rf"^You need{REST_OF_PARAGRAPH}", PREREQUISITES),
-    (r"^make build .*", 'export PATH="$PWD:$PATH"'.ljust(60) + "# the tool"),
+    (r"^make build .*", 'export PATH="$PWD:$PATH"'),
     (r"^Install \[the tool\].*? Its command ", ""),
     (r"^The reader \[deploys\].*\n\n", ""),
     (r"^ *\[`make smoke-aws`\].*\n", ""),
