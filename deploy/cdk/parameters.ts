@@ -263,7 +263,7 @@ export interface LeaseholdParameters {
   readonly memorySize?: number;
   /**
    * Concurrent executions set aside for the reader, which is also the most it can run at once. Leave it at 0 in a
-   * new account: with a quota of 10, Lambda refuses any reservation. A relay needs maxRuns + 4, which is 9 by
+   * new account: with a quota of 5 or 10, Lambda refuses any reservation. A relay needs maxRuns + 4, which is 9 by
    * default, and one more with standby. Multiply that if the shards need several runs (more than two for each MB
    * of memory).
    * @default 0

@@ -200,7 +200,7 @@ resource "aws_cloudwatch_metric_alarm" "lag_too_high_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "failed_runs_alarm" {
   alarm_name          = "${var.name}-FailedRunsAlarm"
-  alarm_description   = "A run ended with an error. The ERROR line in the log group /aws/lambda/${var.name} says what to do. The next run continues at the checkpoints."
+  alarm_description   = "A run ended with an error. The ERROR line in the log group /aws/lambda/${var.name} says what to do. If the lease table or a row was deleted, follow \"Alarms\" in leasehold's manual, even if later runs succeed."
   namespace           = "leasehold/${var.name}"
   metric_name         = "FailedRuns"
   statistic           = "Sum"
@@ -216,7 +216,7 @@ resource "aws_cloudwatch_metric_alarm" "failed_runs_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "errors_alarm" {
   alarm_name        = "${var.name}-ErrorsAlarm"
-  alarm_description = "An invocation failed. Without FailedRunsAlarm, it crashed: find its platform.report line in the log group /aws/lambda/${var.name}. Raise MemorySize if memory ran out, or MarginMs after a timeout. The alarm takes about 40 minutes to clear."
+  alarm_description = "An invocation failed. Without FailedRunsAlarm, it crashed: find its platform.report line in the log group /aws/lambda/${var.name}. Raise MemorySize if memory ran out, or MarginMs after a timeout. After Runtime.InvalidEntrypoint, build the reader and deploy again. The alarm takes about 40 minutes to clear."
   namespace         = "AWS/Lambda"
   metric_name       = "Errors"
   dimensions = {
@@ -236,7 +236,7 @@ resource "aws_cloudwatch_metric_alarm" "errors_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "given_up_records_alarm" {
   alarm_name          = "${var.name}-GivenUpRecordsAlarm"
-  alarm_description   = "Records were given up and went to the OnFailure destination, with the reason. Fix the cause, then run `leasehold --function ${aws_lambda_function.function.function_name} redrive` before they expire there."
+  alarm_description   = "Records were given up and went to the OnFailure destination, with the reason. `leasehold --function ${aws_lambda_function.function.function_name} redrive` lists them. Repair them before they expire there, as \"Alarms\" in leasehold's manual describes: a plain redrive can overwrite newer values."
   namespace           = "leasehold/${var.name}"
   metric_name         = "GivenUpRecords"
   statistic           = "Sum"
@@ -253,7 +253,7 @@ resource "aws_cloudwatch_metric_alarm" "given_up_records_alarm" {
 resource "aws_cloudwatch_metric_alarm" "everything_filtered_alarm" {
   count               = local.has_filter ? 1 : 0
   alarm_name          = "${var.name}-EverythingFilteredAlarm"
-  alarm_description   = "For 24 hours in a row, records arrived and Filter matched none. Compare the filter with a current record. If it is wrong, correct it and replay with `leasehold --function ${aws_lambda_function.function.function_name} reset`."
+  alarm_description   = "For 24 hours in a row, records arrived and Filter matched none. Compare the filter with a current record. If it is wrong, run `leasehold --function ${aws_lambda_function.function.function_name} pause --wait` before you deploy a correction, or the replay handles the newest records twice. Then follow \"Alarms\" in leasehold's manual."
   evaluation_periods  = 24
   comparison_operator = "GreaterThanOrEqualToThreshold"
   threshold           = 1
@@ -295,7 +295,7 @@ resource "aws_cloudwatch_metric_alarm" "everything_filtered_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "paused_alarm" {
   alarm_name          = "${var.name}-PausedAlarm"
-  alarm_description   = "A stream is paused, and its records keep expiring. Run `leasehold --function ${aws_lambda_function.function.function_name} status`, and `leasehold --function ${aws_lambda_function.function.function_name} resume` if the pause was forgotten."
+  alarm_description   = "A stream is paused, and its records keep expiring. Run `leasehold --function ${aws_lambda_function.function.function_name} status`. If it names a command as the cause, let that finish or repeat it. If the pause was forgotten, run `leasehold --function ${aws_lambda_function.function.function_name} resume`."
   namespace           = "leasehold/${var.name}"
   metric_name         = "Paused"
   statistic           = "Maximum"
@@ -311,7 +311,7 @@ resource "aws_cloudwatch_metric_alarm" "paused_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "gaps_alarm" {
   alarm_name          = "${var.name}-GapsAlarm"
-  alarm_description   = "Records may have expired before they were read. In the log group /aws/lambda/${var.name}, see the warning retention_gap or, with OnGap=fail, the run's error. ${local.has_source_table ? "Rebuild what depends on them with `leasehold backfill`." : "Only the producer can send them again. Raise the stream's retention."}"
+  alarm_description   = "Records may have expired before they were read. In the log group /aws/lambda/${var.name}, see the warning retention_gap or, with OnGap=fail, the run's error. ${local.has_source_table ? "To rebuild what depends on them, follow \"Alarms\" in leasehold's manual." : "Have the producer send them again or, if your handler overwrites, their keys' current values. Raise the stream's retention."}"
   namespace           = "leasehold/${var.name}"
   metric_name         = "Gaps"
   statistic           = "Sum"
@@ -359,7 +359,7 @@ resource "aws_cloudwatch_metric_alarm" "stream_throttles_alarm" {
 
 resource "aws_cloudwatch_metric_alarm" "function_throttles_alarm" {
   alarm_name        = "${var.name}-FunctionThrottlesAlarm"
-  alarm_description = "Lambda had no concurrency left to start a run of ${aws_lambda_function.function.function_name}. Raise ReservedConcurrency if it is set. Otherwise request a higher quota of concurrent executions: a new account may have only 10."
+  alarm_description = "Lambda had no concurrency left to start a run of ${aws_lambda_function.function.function_name}. Raise ReservedConcurrency if it is set. Otherwise request a higher quota of concurrent executions: a new account may have as few as 5."
   namespace         = "AWS/Lambda"
   metric_name       = "Throttles"
   dimensions = {

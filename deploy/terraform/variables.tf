@@ -537,7 +537,7 @@ variable "memory_size" {
 }
 
 variable "reserved_concurrency" {
-  description = "Concurrent executions set aside for the reader, which is also the most it can run at once. Leave it at 0 in a new account: with a quota of 10, Lambda refuses any reservation. A relay needs max_runs + 4, which is 9 by default, and one more with standby. Multiply that if the shards need several runs (more than two for each MB of memory)."
+  description = "Concurrent executions set aside for the reader, which is also the most it can run at once. Leave it at 0 in a new account: with a quota of 5 or 10, Lambda refuses any reservation. A relay needs max_runs + 4, which is 9 by default, and one more with standby. Multiply that if the shards need several runs (more than two for each MB of memory)."
   type        = number
   nullable    = false
   default     = 0

@@ -227,6 +227,10 @@ class Notifications(unittest.TestCase):
             self.assertNotIn(".md", alarm["AlarmDescription"], "whoever gets the notice has no checkout")
             self.assertTrue(f"\n## {name}\n" in page, name)
 
+    def test_a_wrong_filter_is_corrected_in_a_pause(self):
+        description = Stack(Filter=ALL_CHANGED["Filter"]).resources["EverythingFilteredAlarm"]["AlarmDescription"]
+        self.assertRegex(description, 'pause --wait` before you deploy.*"Alarms"')
+
     def test_without_recovery_notices_only_a_raised_alarm_notifies(self):
         stack = Stack(AlarmTopicArn=arn("sns", "alarms"), Filter=ALL_CHANGED["Filter"], NotifyOnRecovery="false")
         for name, alarm in stack.of_type("AWS::CloudWatch::Alarm").items():
