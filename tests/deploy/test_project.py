@@ -107,6 +107,19 @@ class Project(unittest.TestCase):
         )
         self.assertEqual([re.sub(r"\{\{project_name.*?\}\}", "order-counts", command) for command in own], ours)
 
+    def test_each_stack_of_a_project_has_its_own_function(self):
+        template = yaml.load(project.stack(SOURCE, "order_counts"), Loader)
+        for name in "order-counts", "staging":
+            self.assertEqual(Stack(name, template, TargetFunctionName="").resources["Function"]["FunctionName"], name)
+
+    def test_its_manifest_leaves_memory_and_timeout_to_the_stack(self):
+        self.assertNotRegex((FOLDER / "Cargo.toml{{nil}}").read_text("utf-8"), r"(?m)^(memory|timeout)\b")
+
+    def test_sams_settings_only_require_a_build(self):
+        expected = {"version": 0.1, "default": {"deploy": {"parameters": {"template": ".aws-sam/build/template.yaml"}}}}
+        for folder in ROOT, FOLDER:
+            self.assertEqual(yaml.safe_load((folder / "samconfig.yml").read_text("utf-8")), expected)
+
     def test_a_template_that_no_longer_fits_is_reported(self):
         for old in "  Monitoring:\n", "Binary: shard-processor", "CodeUri: .", "Sid: CheckTheHandlersConditions":
             with self.subTest(old), self.assertRaises(NotImplementedError):

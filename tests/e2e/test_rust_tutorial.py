@@ -65,4 +65,6 @@ class RustTutorial(Tutorial):
         terminal.run("cargo lambda new -y --template leasehold/examples/rust-handler my_order_counts")
         readme = (self.home / "my_order_counts/README.md").read_text("utf-8")
         self.assertIn("--stack-name my-order-counts ", readme)
-        self.assertIn("--function my_order_counts ", readme)
+        self.assertIn("--function my-order-counts ", readme)
+        self.assertIn("cargo lambda deploy my-order-counts --binary-name my_order_counts\n", readme)
+        self.assertTrue((self.home / "my_order_counts/samconfig.yml").is_file())

@@ -74,20 +74,26 @@ async fn new_project_builds_for_lambda_and_deploys() {
     run(&mut command(&project, "sam build")).await;
     let role = run(command(&project, "python -c").arg(MAKE_ROLE)).await;
     let binary = project.join(".aws-sam/build/Function/bootstrap");
-    deploy(&project, "reader", role.trim(), &binary).await;
+    // The options stand for a stack's parameters, which the project's manifest must not undo.
+    let options = format!("--role {} --timeout 300 --memory 256", role.trim());
+    let function = deploy(&project, "reader", &options, &binary).await;
+    assert_eq!((&function["Timeout"], &function["MemorySize"]), (&json!(300), &json!(256)));
+
     // This checks only the repository's manifest: moto does not run the binary.
-    deploy(Path::new(ROOT), "shard-processor", role.trim(), &binary).await;
+    let options = format!("--role {}", role.trim());
+    let function = deploy(Path::new(ROOT), "shard-processor", &options, &binary).await;
+    assert_eq!((&function["Timeout"], &function["MemorySize"]), (&json!(900), &json!(128)));
 }
 
-/// Creates and then updates a function, and checks that it follows `[package.metadata.lambda]` and
-/// keeps its variables.
-async fn deploy(project: &Path, name: &str, role: &str, binary: &Path) {
-    for options in [format!(" --role {role} --env-var LEASEHOLD_STREAMS=orders"), String::new()] {
+/// Creates a function with `first_options`, updates it without any, and checks that it keeps its
+/// variables. Returns its configuration.
+async fn deploy(project: &Path, name: &str, first_options: &str, binary: &Path) -> Value {
+    for options in [format!(" {first_options} --env-var LEASEHOLD_STREAMS=orders"), String::new()] {
         let line = format!("cargo lambda deploy {name}{options} --binary-path");
         run(command(project, &line).arg(binary)).await;
     }
     let function = run(command(project, "python -c").args([SHOW_FUNCTION, name])).await;
     let function: Value = serde_json::from_str(&function).unwrap();
-    assert_eq!((&function["Timeout"], &function["MemorySize"]), (&json!(900), &json!(128)));
     assert_eq!(function["Environment"]["Variables"]["LEASEHOLD_STREAMS"], "orders");
+    function
 }

@@ -83,8 +83,8 @@ def stack(template: str, name: str) -> str:
     for parameter, value in DEFAULTS.items():
         text = replace_once(text, rf"^(  {parameter}:\n    Type: \w+\n    Default:) .+", rf"\1 {value}")
     text = replace_once(text, r"Binary: shard-processor$", f'Binary: "{name}"')
-    reason = "# `cargo lambda deploy` looks for a function with the name of the package."
-    text = replace_once(text, r"^( +)CodeUri: \.$", rf'\1{reason}\n\1FunctionName: "{name}"\n\g<0>')
+    reason = "# `cargo lambda deploy` needs a known name. Changing it replaces the function."
+    text = replace_once(text, r"^( +)CodeUri: \.$", rf"\1{reason}\n\1FunctionName: !Ref AWS::StackName\n\g<0>")
     text = replace_once(text, r"^# `sam deploy --guided`.*\n", "")
     return INTRODUCTION + with_built_features_only(with_updates_only(text))
 
