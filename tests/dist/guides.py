@@ -5,7 +5,7 @@ import textwrap
 from pathlib import Path
 
 # Such a block is for a checkout, or for the reader's own Rust project.
-NEEDS_SOURCES = re.compile(r"^(\w+=\S* )*(make|cargo) |tools/local\.env", re.MULTILINE)
+NEEDS_SOURCES = re.compile(r"^ *(\w+=\S* )*(make|cargo) |tools/local\.env", re.MULTILINE)
 FENCED = r"^ *```.*?^ *```"
 
 

@@ -5,7 +5,7 @@ import re
 import sys
 
 import prebuilt
-from emulator import ACCOUNT, REGION, ROOT, manual, orders
+from emulator import ACCESS_KEY, ACCOUNT, REGION, ROOT, manual, orders
 from scenario import Scenario
 
 sys.path.append(str(ROOT / "tests/deploy"))
@@ -16,8 +16,21 @@ READER = "orders-reader"
 RECORD = '{"hello":1}'
 # The SAM stack for the page's example.
 TEMPLATE = stack.Stack(
-    TargetFunctionName=orders.STREAM_TARGET, TargetTimeoutMs=30000, ExistingLeaseTable="orders-leases"
+    TargetFunctionName=orders.STREAM_TARGET,
+    TargetTimeoutMs=30000,
+    ExistingLeaseTable="orders-leases",
+    Monitoring="lean",
 )
+# As after `aws login`, only the AWS CLI has keys. The tests' version 1 lacks the command that prints them.
+SIGNED_IN = f"""
+unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY
+aws() {{
+    case "$*" in
+        "configure export-credentials --format env")
+            printf 'export %s={ACCESS_KEY}\\n' AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY ;;
+        *) command aws "$@" ;;
+    esac
+}}"""
 
 
 def statements(name, account=ACCOUNT, region=REGION):
@@ -45,13 +58,14 @@ class CargoLambda(Scenario):
             self.assertEqual(statements(f"{prefix}-policy", stack.ACCOUNT, stack.REGION), expected)
 
     def test_the_pages_commands_work(self):
-        build, deploy, schedule, check, update, from_file, remove = manual.blocks((ROOT / PAGE).read_text("utf-8"))
+        blocks = manual.blocks((ROOT / PAGE).read_text("utf-8"))
+        build, deploy, schedule, check, update, from_file, remove_variable, remove = blocks
         with self.emulator("cargo-lambda") as emulator:
             emulator.environment = prebuilt.copy_checkout(emulator.folder / "checkout", emulator.environment)
             orders.prepare_stream(emulator)
 
             emulator.step("deploy the function, and schedule it")
-            emulator.run("\n".join(["cd checkout", *build, *deploy, *schedule]))
+            self.run_signed_in(emulator, *build, *deploy, *schedule)
             deployed = self.configuration(emulator)
             self.assert_like_the_template(emulator, deployed)
 
@@ -59,18 +73,28 @@ class CargoLambda(Scenario):
             self.assert_every_grant_was_used(emulator)
 
             emulator.step("change the memory and one setting")
-            emulator.run("\n".join(["cd checkout", *update]))
+            self.run_signed_in(emulator, *update)
             variables = deployed["Variables"] | {"LEASEHOLD_BATCH_SIZE": "500"}
             self.assertEqual(self.configuration(emulator), deployed | {"Variables": variables, "MemorySize": 256})
 
             emulator.step("set a filter with a comma, which also resets the memory")
-            emulator.run("\n".join(["cd checkout", *from_file]))
+            self.run_signed_in(emulator, *from_file)
             variables |= {"LEASEHOLD_FILTER": '{"data":{"type":["buy","sell"]}}'}
+            self.assertEqual(self.configuration(emulator), deployed | {"Variables": variables})
+
+            emulator.step("remove a mistyped variable")
+            mistyped = {"Variables": variables | {"LEASEHOLD_BATCHSIZE": "500"}}
+            emulator.client("lambda").update_function_configuration(FunctionName=READER, Environment=mistyped)
+            self.run_signed_in(emulator, *remove_variable)
             self.assertEqual(self.configuration(emulator), deployed | {"Variables": variables})
 
             emulator.step("remove everything")
             emulator.run("\n".join(remove))
             self.assert_only_the_target_is_left(emulator)
+
+    def run_signed_in(self, emulator, *commands):
+        """No keys may stay in the shell, where they would expire and hide the profile."""
+        emulator.run("\n".join(["cd checkout", SIGNED_IN, *commands, 'test -z "${AWS_ACCESS_KEY_ID-}"']))
 
     def configuration(self, emulator):
         function = emulator.client("lambda").get_function_configuration(FunctionName=READER)

@@ -1,8 +1,9 @@
 """Updates of a running stack, as docs/deploy.md and docs/upgrading.md describe them."""
 
 import re
+import shutil
 
-from emulator import manual, orders
+from emulator import ROOT, manual, orders
 from scenario import Scenario
 
 READER_LOG = f"/aws/lambda/{orders.STREAM_STACK}"
@@ -15,6 +16,7 @@ class Update(Scenario):
             orders.prepare_stream(emulator)
             self.deploy_a_trial(emulator)
             self.add_the_function(emulator)
+            self.deploy_without_a_build(emulator)
             self.change_a_parameter(emulator)
 
     def deploy_a_trial(self, emulator):
@@ -34,12 +36,22 @@ class Update(Scenario):
         emulator.run("leasehold put orders --data first")
         self.assertEqual(emulator.wait_for("the first record", lambda: orders.delivered(emulator)), ["first"])
 
+    def deploy_without_a_build(self, emulator):
+        emulator.step("fail to change a parameter from a checkout without a build")
+        clone = emulator.folder / "clone"
+        clone.mkdir()
+        for name in "template.yaml", "samconfig.yml":
+            shutil.copy(ROOT / name, clone)
+        change, _ = manual.block_with("docs/deploy.md", "BatchSize=500")
+        self.assertIn("Template file not found", emulator.run(f"cd clone\n! {change}"))
+
     def change_a_parameter(self, emulator):
         emulator.step("change the target, and let the next tick take over")
         orders.create_target(emulator, SECOND_TARGET, orders.STREAM_TARGET_SOURCE)
         earlier = self.logged(emulator, "run_superseded")
         deploy, check, watch = manual.block_with("docs/upgrading.md", "sam deploy")
-        emulator.run(f"{deploy} --parameter-overrides TargetFunctionName={SECOND_TARGET}\n{check}")
+        change = deploy.replace('""', f"TargetFunctionName={SECOND_TARGET}")
+        emulator.run(f"{change}\n{check}")
         emulator.wait_for("the old run to give way", lambda: self.logged(emulator, "run_superseded") > earlier)
         self.watch_until(emulator, watch, "1 held by")
         emulator.run("leasehold put orders --data second")
