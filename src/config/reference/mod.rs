@@ -72,7 +72,8 @@ const SETTINGS: &[SettingDoc] = &[
         "NAMESPACE",
         "a name",
         Unset,
-        "Separates the rows and metrics of applications that share a table.",
+        "Separates the rows of applications that share a table. **With a new namespace, a reader \
+         [starts afresh](deploy.md#keep-or-share-the-table),** and can skip records.",
     ),
     text(
         "STREAM_ROLE_ARN",

@@ -82,7 +82,8 @@ const MEANINGS: &[(&str, &str)] = &[
     ),
     (
         "NoRunAlarm",
-        "The seconds without a successful run that raise an alarm. Keep them above the time between runs.",
+        "The seconds without a successful run that raise an alarm: 300, 900, 1800, 3600, 7200, 21600, 86400 or \
+         93600. Keep them above the time between runs.",
     ),
     (
         "TrustedPrincipalArn",
