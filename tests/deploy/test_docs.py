@@ -113,7 +113,8 @@ class Docs(unittest.TestCase):
         self.assertEqual([m for m in mentions(r"(?:`|^\$ |^)make ([a-z][\w-]*)") if m[1] not in targets], [])
 
     def test_settings_exist(self):
-        self.assertEqual([m for m in mentions(r"\bLEASEHOLD_[A-Z_]+") if m[1] not in SETTINGS], [])
+        shown_typo = str(ROOT / "docs/guides/cargo-lambda.md"), "LEASEHOLD_BATCHSIZE"
+        self.assertEqual([m for m in mentions(r"\bLEASEHOLD_[A-Z_]+") if m[1] not in SETTINGS and m != shown_typo], [])
 
     def test_the_template_accepts_the_parameters_that_are_shown(self):
         # Authorization is an HTTP header.
@@ -134,7 +135,7 @@ class Docs(unittest.TestCase):
                 if words[0].startswith("file://"):  # Other tests read the parameter files.
                     continue
                 given = CfnParameterOverridesType().convert(tuple(words), None, None)
-                self.assertEqual([f"{name}={value}" for name, value in given.items()], [w.removesuffix('""') for w in words])
+                self.assertEqual([f"{name}={value}" for name, value in given.items()], [w.removesuffix('""') for w in words if w])
                 # A repair updates a stack that is in production, and so has a destination.
                 earlier = {"OnFailure": QUEUE} if page.endswith("repairs.md") else {}
                 Stack(**({"StreamName": ""} if "SourceTable" in given else {}) | earlier | given)

@@ -98,7 +98,7 @@ def command_lines(text):
     )
     commands = "|".join(flags_by_command())
     lines += re.findall(rf"`((?:{commands}) --[^`]+)`", prose(joined))
-    return [re.split(r" (?:--|&&|#|\||>) ", line + " ")[0] for line in lines]
+    return [re.split(r" (?:--|&&|\||>) ", line + " ")[0] for line in lines]
 
 
 def unknown_in(line):

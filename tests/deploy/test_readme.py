@@ -10,11 +10,15 @@ class Readme(unittest.TestCase):
     def test_the_local_route_is_the_one_that_runs_under_cargo_lambda_watch(self):
         """tests/e2e/test_cargo_lambda_watch.py runs the block in docs/guides/local.md."""
         [block] = re.findall(r"```sh\n(make local .+?)```", (ROOT / "docs/guides/local.md").read_text("utf-8"), re.S)
-        followed = [line.partition("#")[0].strip() for line in block.splitlines()]
         section = (ROOT / "README.md").read_text("utf-8").partition("## Test it locally\n")[2].partition("\n## ")[0]
-        self.assertEqual(re.findall(r"^\d\. `(.+?)`", section, re.M), followed)
+        self.assertEqual(re.findall(r"^\d\. `(.+?)`", section, re.M), block.splitlines())
 
     def test_the_deployment_is_the_guides_first(self) -> None:
         """tests/e2e/test_two_stacks.py runs the block in docs/deploy.md."""
         [block] = re.findall(r"```sh\nmake build .+?```", (ROOT / "docs/deploy.md").read_text("utf-8"), re.S)
         self.assertIn(block, (ROOT / "README.md").read_text("utf-8"))
+
+    def test_the_time_of_make_test_is_the_measured_one(self):
+        measured = (ROOT / "docs/internals/measurements.md").read_text("utf-8")
+        [minutes] = re.findall(r"^\| `make test` from a clean clone, with .+? \| (.+?) min \|", measured, re.M)
+        self.assertIn(f"[{minutes} minutes]", (ROOT / "README.md").read_text("utf-8"))

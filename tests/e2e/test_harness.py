@@ -45,12 +45,12 @@ class WithFolder(unittest.TestCase):
 
 class Blocks(unittest.TestCase):
     def test_continued_lines_form_one_command(self):
-        text = "```sh\na --b \\\n    --c\nd &&  # why\n  e |\n  f\n\n# a comment\ng\n```\n"
+        text = "```sh\na --b \\\n    --c\nd &&\n  e |\n  f\n\ng\n```\n"
         self.assertEqual(manual.blocks(text), [["a --b --c", "d && e | f", "g"]])
 
-    def test_only_comments_are_removed(self):
-        command = """a '# b' "c \\" # d" e#f \\#g ${#h}"""
-        self.assertEqual(manual.blocks(f"```sh\n{command}    # it's a comment\n```\n"), [[command]])
+    def test_comments_are_typed_as_they_are_printed(self):
+        command = "a '# b'    # it's a comment"
+        self.assertEqual(manual.blocks(f"```sh\n# first\n{command}\n```\n"), [["# first", command]])
 
     def test_console_blocks_lose_prompts_and_output(self):
         text = "```python\nx\n```\n- item\n  ```console\n  $ a \\\n      b\n  output\n  $ c\n  ```\n"

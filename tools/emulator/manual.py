@@ -7,8 +7,6 @@ from dataclasses import dataclass, field
 from . import ROOT, EmulatorError
 
 BLOCK = re.compile(r"^ *```(sh|console)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
-# Quoted text and escapes are matched too, so that a # in them is skipped.
-QUOTED_OR_COMMENT = re.compile(r"""('[^']*'|"(?:\\.|[^"\\])*"|\\.)|(?:^|\s+)#.*""")
 CONTINUATIONS = ("\\", "&&", "|")
 PROMPT = "$ "
 OMISSION = "…"
@@ -28,7 +26,7 @@ class Step:
 
 
 def blocks(markdown: str) -> list[list[str]]:
-    """The commands of each `sh` and `console` block, without prompts, output and comments."""
+    """The commands of each `sh` and `console` block, without prompts and output."""
     return [[step.command for step in block] for block in transcripts(markdown)]
 
 
@@ -44,7 +42,7 @@ def steps(block: str, has_prompts: bool) -> list[Step]:
     """Lines that end in a backslash, `&&` or `|` form one command with the next. Here-documents are not supported."""
     found: list[Step] = []
     for line in block.splitlines():
-        code = QUOTED_OR_COMMENT.sub(lambda match: match[1] or "", line).strip()
+        code = line.strip()
         if found and found[-1].command.endswith(CONTINUATIONS):
             found[-1].command = found[-1].command.removesuffix("\\").rstrip() + " " + code
         elif code and (not has_prompts or line.startswith(PROMPT)):

@@ -1,0 +1,173 @@
+"""Printed commands can be pasted into bash and into an interactive zsh, and deploy only the parameters they name."""
+
+import re
+import shutil
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+import printed
+from stack import ROOT
+from test_docs_names import flags_by_command, tool_help
+
+PAGES = printed.pages()
+# These stacks hold a handler function, and have no parameters.
+HANDLER_STACKS = {"python-counts", "orders-handler", "sales-totals"}
+ZSH = ("zsh", "-fi")
+BASH = ("bash", "--norc")
+STUBS = ("make", "cargo", "sam", "aws", "leasehold")
+# It records its region and arguments, and fails if one of them is $FAILING.
+RECORDER = """#!/bin/sh
+{ printf '%s\\t' "$AWS_REGION,$AWS_DEFAULT_REGION" "${0##*/}" "$@"; echo; } >>"$HOME/calls"
+for argument; do [ "$argument" != "${FAILING--}" ] || exit 1; done
+"""
+
+
+def commands(text):
+    return printed.block_commands(text) + printed.inline_commands(text)
+
+
+def reader_deployments(text):
+    """Prose that names no stack only mentions the command."""
+    shown = printed.block_commands(text) + [it for it in printed.inline_commands(text) if "--stack-name" in it]
+    found = re.findall(r"\bsam deploy\b[^\n&;|]*", "\n".join(shown))
+    return [it for it in found if HANDLER_STACKS.isdisjoint(re.findall(r"--stack-name[ =]([\w-]+)", it))]
+
+
+def ignores_saved_parameters(deployment):
+    """Without overrides, SAM applies those that `--guided` once saved, which undoes every later change."""
+    return bool(re.search(r"--parameter-overrides +[^\s-]", deployment)) and "--guided" not in deployment
+
+
+def pasted_blocks(text):
+    """An `sh` block is pasted whole, and a `console` block without its prompts and output."""
+    for language, block in printed.FENCED.findall(text):
+        if language == "sh":
+            yield block
+        elif language == "console":
+            yield "".join(re.findall(r"^ *\$ ((?:.*(?:\\|&&|\|)\n)*.*\n)", block, re.M))
+
+
+def paste(shell, block, **variables):
+    """Returns the calls, each as its region, program and arguments. Only the stubs are on the PATH."""
+    with tempfile.TemporaryDirectory() as home:
+        for name in STUBS:
+            Path(home, name).write_text(RECORDER)
+            Path(home, name).chmod(0o755)
+        calls = Path(home, "calls")
+        calls.touch()
+        subprocess.run(
+            [shutil.which(shell[0]), *shell[1:]],
+            # A system's zshenv is read even with -f, and may change the PATH.
+            input=f'export PATH="$HOME"\n{block}'.encode(),
+            cwd=home,
+            env={"HOME": home, **variables},
+            # With a controlling terminal, an interactive zsh would read that instead of the pipe.
+            start_new_session=True,
+            capture_output=True,
+            timeout=120,
+            check=False,
+        )
+        return [line.split("\t")[:-1] for line in calls.read_text("utf-8").splitlines()]
+
+
+class Syntax(unittest.TestCase):
+    maxDiff = None
+
+    def assert_no_traps(self, texts, find):
+        found = [(name, command) for name, text in texts.items() for command in find(text)]
+        self.assertGreater(len(found), len(texts))
+        self.assertEqual([(name, it, printed.traps(it)) for name, it in found if printed.traps(it)], [])
+
+    def test_pages_have_no_comment_or_other_trap(self):
+        self.assertIn("examples/rust-handler/template/README.md", PAGES)
+        self.assert_no_traps(PAGES, commands)
+
+    def test_help_has_no_comment_or_other_trap(self):
+        helps = {"leasehold": tool_help()} | {name: tool_help(name) for name in flags_by_command()}
+        self.assert_no_traps(helps, lambda text: printed.command_lines(text) + printed.inline_commands(text))
+
+    def test_messages_have_no_command_with_a_comment(self):
+        places = "src", "tools", "examples", "deploy", "benches", "testkit/*.rs", "Makefile", "template.yaml"
+        names = printed.tracked(*places, ":!*.md", ":!*/tests/*", ":!*/tests.rs")
+        self.assertIn("src/cli/help.rs", names)
+        sources = {name: (ROOT / name).read_text("utf-8", errors="replace") for name in names}
+        found = [(name, it) for name, text in sources.items() for it in printed.commented_messages(name, text)]
+        self.assertEqual(found, [])
+
+    def test_each_trap_is_found(self):
+        for trap, examples in {
+            "a comment": ("make  # the stream's", "# Node", "make;#a"),
+            "a pattern": ("aws --query Stacks[0]", "pip install a[b]", "curl a?b", "aws --include *"),
+            "a word that starts with =": ("test a == b",),
+            "a variable that only bash splits": ("sam deploy $flags",),
+            "a variable that zsh reserves": ("status=$(make)",),
+            "a history expansion": ('echo "it\'s!done"',),
+            "a modifier or subscript": ('aws "arn:$account:role/a"', 'aws "$a[1]"'),
+        }.items():
+            for command in examples:
+                with self.subTest(command):
+                    self.assertEqual(printed.traps(command), [trap])
+        self.assertEqual(printed.traps("""a '# [b]!c' "d \\" # e" f#g \\#h "${i}:role" $? src/*.rs"""), [])
+
+    def test_a_comment_is_found_wherever_a_page_has_it(self):
+        blocks = "sh\na &&  # b\n c", "sh\n# a", "console\n$ a \\\n b # c\n# output", "text\nmake # a", "bash\na # b"
+        for text in "Run `make a  # b`.", *(f"```{block}\n```" for block in blocks):
+            with self.subTest(text):
+                self.assertEqual([trap for it in commands(text) for trap in printed.traps(it)], ["a comment"])
+
+    def test_a_messages_comment_is_found_but_not_the_sources_own(self):
+        for name, message, code in (
+            ("a.rs", 'format!("run:\\n  {command}  # why")', 'r#"cargo test"#;'),
+            ("a.rs", "//! make local  # why", "/// # Errors"),
+            ("a.py", 'print(f"make {target}  # why")', 'run("make test")  # why'),
+            ("Makefile", 'echo "make test  # why"', "make test  # why"),
+        ):
+            with self.subTest(message):
+                self.assertTrue(printed.commented_messages(name, message))
+                self.assertEqual(printed.commented_messages(name, code), [])
+
+
+class Deployments(unittest.TestCase):
+    maxDiff = None
+
+    def test_every_deployment_of_a_reader_has_overrides(self):
+        found = [(name, it) for name, text in PAGES.items() for it in reader_deployments(text)]
+        self.assertLessEqual({printed.BUNDLE_README, "docs/operations.md", "docs/upgrading.md"}, dict(found).keys())
+        self.assertEqual([(name, it) for name, it in found if not ignores_saved_parameters(it)], [])
+
+    def test_a_deployment_that_uses_saved_parameters_is_found(self):
+        for text, expected in {
+            '```sh\nsam deploy && sam deploy \\\n  --parameter-overrides ""\n```': [False, True],
+            "```sh\nsam deploy --guided --parameter-overrides A=b\n```": [False],
+            "```sh\nsam deploy --stack-name a --s3-prefix orders-handler\n```": [False],
+            "```sh\nsam deploy --guided --stack-name orders-handler\n```": [],
+            "With `sam deploy`, as in `sam deploy\n--stack-name a`.": [False],
+        }.items():
+            with self.subTest(text):
+                self.assertEqual([ignores_saved_parameters(it) for it in reader_deployments(text)], expected)
+
+
+@unittest.skipUnless(shutil.which("zsh"), "zsh is not installed")
+class Pasting(unittest.TestCase):
+    def test_the_readmes_run_the_same_commands_in_zsh_and_bash(self):
+        for name in "README.md", printed.BUNDLE_README:
+            blocks = list(pasted_blocks(PAGES[name]))
+            self.assertIn("sam deploy", "".join(blocks))
+            for block in blocks:
+                with self.subTest(page=name, block=block):
+                    calls = paste(BASH, block)
+                    self.assertEqual([call[1] for call in calls], re.findall(rf"^({'|'.join(STUBS)}) ", block, re.M))
+                    self.assertEqual(paste(ZSH, block), calls)
+
+    def test_a_backup_saves_no_positions_after_a_failed_redrive(self):
+        [block] = [it for it in pasted_blocks(PAGES["docs/exactly-once.md"]) if "positions --output" in it]
+        for shell in BASH, ZSH:
+            with self.subTest(shell):
+                self.assertEqual([call[4] for call in paste(shell, block)], ["pause", "redrive", "positions"])
+                self.assertEqual([call[4] for call in paste(shell, block, FAILING="redrive")], ["pause", "redrive"])
+
+    def test_only_zsh_passes_a_comment_to_the_command(self):
+        self.assertEqual(paste(BASH, "make a # b\n"), [[",", "make", "a"]])
+        self.assertEqual(paste(ZSH, "make a # b\n"), [[",", "make", "a", "#", "b"]])
