@@ -1,4 +1,4 @@
-# `make help` lists the main targets. Rust and Python 3.10 or newer are all that is needed: the AWS SAM command line,
+# `make help` lists the main targets. The README names the programs that they need. The AWS SAM command line,
 # cargo-lambda, MiniStack, moto, Node with kinesis-local, and the linters are installed in the checkout when needed.
 
 .DEFAULT_GOAL := help
@@ -15,6 +15,17 @@ export PATH := $(CURDIR)/.venv/bin:$(PATH)
 # No telemetry, and nothing that asks AWS for anything: templates are checked without an account or a network.
 export SAM_CLI_TELEMETRY := 0
 OFFLINE := AWS_DEFAULT_REGION=us-east-1 AWS_EC2_METADATA_DISABLED=true
+
+# A proxy cannot reach the local stand-ins, and programs differ in which spelling they read. A machine without any of these
+# variables gets none, because pip would then ignore the proxy in macOS's system settings.
+ifneq ($(http_proxy)$(HTTP_PROXY)$(https_proxy)$(HTTPS_PROXY)$(all_proxy)$(ALL_PROXY)$(no_proxy)$(NO_PROXY),)
+COMMA := ,
+EXEMPT_HOSTS := $(or $(no_proxy),$(NO_PROXY))
+# The wildcard counts only if it stands alone.
+and-loopback = $(if $(1),$(1)$(if $(filter-out *,$(1)),$(COMMA)127.0.0.1),127.0.0.1)
+export no_proxy := $(call and-loopback,$(EXEMPT_HOSTS))
+export NO_PROXY := $(call and-loopback,$(or $(NO_PROXY),$(EXEMPT_HOSTS)))
+endif
 
 # Runs a suite of Python tests without the caller's settings.
 ISOLATED := python3 tools/isolated.py
@@ -93,6 +104,12 @@ test: git-checkout ## All that CI runs
 	@tools/bootstrap python
 	@.venv/bin/python tools/run_checks.py
 
+# For .ci/run: lints fail with any Rust, and not only with that of .ci/rust-version.
+.PHONY: strict-test
+strict-test: git-checkout
+	@tools/bootstrap python
+	@.venv/bin/python tools/run_checks.py --strict
+
 .PHONY: git-checkout
 git-checkout:
 	@git ls-files --cached --others --exclude-standard Makefile 2>/dev/null | grep -q . || \
@@ -164,7 +181,10 @@ e2e: git-checkout bare-cargo-lambda duckdb built ## Run the manual's deployments
 only: tools duckdb ## Some of the tests (TESTS="--test broker reshards"; add "-- --include-ignored" for those that need Python)
 	$(TEST) $(TESTS)
 
-LINTING := RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/clippy"
+# tools/run_checks.py overrides these two with a Rust that CI does not pin.
+CLIPPY_WRAPPER := tools/clippy
+RUSTDOC_LINTS := --deny warnings
+LINTING := RUSTC_WORKSPACE_WRAPPER="$(if $(CLIPPY_WRAPPER),$(CURDIR)/$(CLIPPY_WRAPPER))"
 
 .PHONY: lint lint-format lint-rust
 lint: lint-format lint-rust lint-scripts foreign-urls ## Formatting, clippy, rustdoc and the Python and TypeScript linters, warnings denied
@@ -201,7 +221,7 @@ DOCS := $(TARGET)/doc
 
 .PHONY: rustdoc
 rustdoc:
-	$(LINTING) RUSTDOC="$(CURDIR)/tools/rustdoc-json" RUSTDOCFLAGS="--deny warnings" \
+	$(LINTING) RUSTDOC="$(CURDIR)/tools/rustdoc-json" RUSTDOCFLAGS="$(RUSTDOC_LINTS)" \
 		$(CARGO) doc $(EVERYTHING) --lib --example store-sqlite --no-deps
 
 .PHONY: test-tools

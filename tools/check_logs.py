@@ -49,6 +49,10 @@ def without_colours(log: str) -> str:
     return COLOUR.sub("", log)
 
 
+def has_lint_warnings(log: str) -> bool:
+    return bool(re.search(r"^warning: .* generated \d+ warning", log, re.M))
+
+
 def total(pattern: str, log: str) -> int:
     return sum(map(int, re.findall(pattern, log, re.M)))
 

@@ -1,22 +1,29 @@
 """`make test`: runs the make targets in STEPS side by side, and ends with what failed and the counts.
 
 Each step's output goes to out/test/TARGET.log, and `make TARGET` repeats a step alone.
+
+Each release of Rust has new lints, and may change the formatting and rustdoc's JSON. So those checks can fail the run
+only with the version that CI pins, or with --strict.
 """
 
+import contextlib
 import io
 import os
+import resource
 import subprocess
 import sys
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from check_logs import Counts, count_tests, failure_excerpt, without_colours
+from check_logs import Counts, count_tests, failure_excerpt, has_lint_warnings, without_colours
 from isolated import with_plain_output
+from toolchain import PINNED_RUST, Toolchain, installed_toolchain, missing_programs
 
 ROOT = Path(__file__).resolve().parent.parent
 PROGRESS_SECONDS = 30
 POLL_SECONDS = 0.1
+OPEN_FILES = 4096
 
 # The suites that mostly wait for leases and ticks. They come first, and run beside one further step for each core.
 WAITING = ("process-tests", "e2e", "tests-needing-tools")
@@ -27,6 +34,10 @@ class Step:
     target: str
     # Steps that must have passed. make is told not to repeat them.
     needs: tuple[str, ...] = ()
+    # Assignments for make's command line.
+    variables: tuple[str, ...] = ()
+    # Its failure is reported, but does not fail the run.
+    is_advisory: bool = False
 
 
 READY = ("built", "test-tools")
@@ -57,6 +68,34 @@ STEPS = (
     Step("released-api", ("rustdoc",)),
 )
 
+LINT_STEPS = ("rustdoc", "lint-rust")
+VERSION_DEPENDENT_STEPS = ("lint-format", "api-check", "released-api")
+
+
+def lenient(step: Step, toolchain: Toolchain) -> Step:
+    """The step as it runs with a Rust that CI does not pin."""
+    if step.target in LINT_STEPS:
+        # Without clippy they still find compile errors, for example in the benchmarks.
+        wrapper = "" if "clippy" in toolchain.missing_components else "tools/clippy-capped"
+        return replace(step, variables=(f"CLIPPY_WRAPPER={wrapper}", "RUSTDOC_LINTS=--cap-lints warn"))
+    return replace(step, is_advisory=step.target in VERSION_DEPENDENT_STEPS)
+
+
+def leniency_notes(toolchain: Toolchain) -> tuple[str, ...]:
+    return (
+        f"This is Rust {toolchain.version}, and CI pins {PINNED_RUST}. "
+        "So lints are capped at warnings, and formatting and the API checks are only reported.",
+        *(f"Only reported: {name} is not installed for this Rust." for name in toolchain.missing_components),
+    )
+
+
+def raise_open_file_limit() -> None:
+    """macOS allows 256 by default. A suite runs a test for each core, all with their servers in one process."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
+    with contextlib.suppress(ValueError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
+
 
 def steps_at_once() -> int:
     """Enough to keep the cores busy. More would only slow the programs under test, whose timeouts are real."""
@@ -71,6 +110,7 @@ def clock(seconds: float) -> str:
 class Run:
     def __init__(self, steps: tuple[Step, ...], folder: Path, at_once: int) -> None:
         self.steps = steps
+        self.advisory = {step.target for step in steps if step.is_advisory}
         self.folder = folder
         self.at_once = at_once
         self.began = time.monotonic()
@@ -96,7 +136,7 @@ class Run:
         make = [os.environ.get("MAKE", "make"), "--keep-going", *(f"--old-file={target}" for target in step.needs)]
         with path.open("wb") as log:
             self.running[step.target] = subprocess.Popen(
-                [*make, step.target],
+                [*make, *step.variables, step.target],
                 cwd=self.folder,
                 env=with_plain_output(os.environ),
                 stdin=subprocess.DEVNULL,
@@ -126,7 +166,8 @@ class Run:
             del self.running[target]
             self.passed[target] = process.returncode == 0
             took = clock(time.monotonic() - self.started[target])
-            result = "passed" if self.passed[target] else f"FAILED, see {self.log_path(target)}"
+            failure = "did not pass, which is only reported" if target in self.advisory else "FAILED"
+            result = "passed" if self.passed[target] else f"{failure}, see {self.log_path(target)}"
             self.report(f"{target} {result} ({took})")
 
     def progress(self, target: str) -> str:
@@ -144,13 +185,24 @@ class Run:
             if self.running and time.monotonic() - self.last_report > PROGRESS_SECONDS:
                 self.report(f"running {', '.join(map(self.progress, self.running))}")
 
-    def summarise(self) -> bool:
-        """Prints the failures and the counts, and returns whether the run has passed."""
-        failed = [target for target, passed in self.passed.items() if passed is False]
+    def tolerated_findings(self) -> list[str]:
+        findings = []
+        for target in self.started:
+            if target in self.advisory and not self.passed[target]:
+                findings.append(f"Only reported: {target} did not pass, see {self.log_path(target)}.")
+            elif target in LINT_STEPS and self.passed[target] and has_lint_warnings(self.log(target)):
+                findings.append(f"Only reported: {target} has warnings, see {self.log_path(target)}.")
+        return findings
+
+    def summarise(self, notes: tuple[str, ...] = ()) -> bool:
+        """Prints the failures, the notes and the counts, and returns whether the run has passed."""
+        failed = [target for target, passed in self.passed.items() if passed is False and target not in self.advisory]
         not_run = [target for target, passed in self.passed.items() if passed is None]
         for target in failed:
             print(f"\n===== {target} =====\n{failure_excerpt(self.log(target))}")
         print()
+        for line in *notes, *self.tolerated_findings():
+            print(line)
         counts = Counts()
         for target in self.started:
             counts.add(count_tests(self.log(target)))
@@ -164,19 +216,33 @@ class Run:
         return not failed and counts.passed > 0
 
 
-def main() -> int:
+def main(is_always_strict: bool) -> int:
     # A test's message may have characters that the caller's locale lacks.
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
-    run = Run(STEPS, ROOT, steps_at_once())
+
+    if missing := missing_programs():
+        sys.exit(f"The tests need programs that are not on the PATH. Install: {', '.join(missing)}")
+    toolchain = installed_toolchain()
+    if not toolchain:
+        sys.exit("rustc does not run: `rustc --version` shows why.")
+    is_strict = is_always_strict or toolchain.version == PINNED_RUST
+    if is_strict and toolchain.missing_components:
+        names = " ".join(toolchain.missing_components)
+        sys.exit(f"The lints need components that this Rust lacks. With rustup, run: rustup component add {names}")
+
+    raise_open_file_limit()
+    steps = STEPS if is_strict else tuple(lenient(step, toolchain) for step in STEPS)
+    notes = () if is_strict else leniency_notes(toolchain)
+    run = Run(steps, ROOT, steps_at_once())
     try:
         run.run_steps()
     except KeyboardInterrupt:
         # The terminal has sent the signal to the steps too.
         print(f"\nInterrupted during {', '.join(run.running)}.")
         return 130
-    return 0 if run.summarise() else 1
+    return 0 if run.summarise(notes) else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(is_always_strict="--strict" in sys.argv[1:]))

@@ -22,8 +22,9 @@ jobs:
         with:
           persist-credentials: false
       # Pinned: warnings are errors, and each release of clippy has new ones.
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - run: rustup toolchain install "$(cat .ci/rust-version)" --profile minimal --component clippy,rustfmt && rustup default "$(cat .ci/rust-version)"
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
+      - run: sudo apt-get update && sudo apt-get install --yes zsh
       - run: .ci/run
         env:
           # The directory that the cache keeps. Without this, .ci/run builds outside the checkout.

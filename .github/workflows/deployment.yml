@@ -41,7 +41,7 @@ jobs:
           persist-credentials: false
           # `install-check` pushes the checkout to a local repository, and git refuses that from a shallow clone.
           fetch-depth: 0
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - run: rustup toolchain install "$(cat .ci/rust-version)" --profile minimal --component clippy,rustfmt && rustup default "$(cat .ci/rust-version)"
       - if: matrix.target == 'terraform' || matrix.target == 'dist-check'
         uses: opentofu/setup-opentofu@9d84900f3238fab8cd84ce47d658d25dd008be2f # v1.0.8
         with:
@@ -58,9 +58,23 @@ jobs:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - run: rustup toolchain install "$(cat .ci/rust-version)" --profile minimal && rustup default "$(cat .ci/rust-version)"
       - run: cargo update
       - run: cargo test --workspace --all-features --no-fail-fast
+
+  # As on a user's Mac: the newest Rust, and the system's make, bash and zsh.
+  macos:
+    name: make test on macOS
+    runs-on: macos-15
+    timeout-minutes: 120
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt && rustup default stable
+      - run: make test
 
   cargo:
     name: plain cargo on ${{ matrix.runner }}
@@ -74,7 +88,7 @@ jobs:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy && rustup default 1.95.0
+      - run: rustup toolchain install "$(cat .ci/rust-version)" --profile minimal --component clippy && rustup default "$(cat .ci/rust-version)"
       - run: cargo test --no-fail-fast
         env:
           # The property tests try other cases each week.

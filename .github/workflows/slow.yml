@@ -23,6 +23,7 @@ jobs:
           - interop
           - postgres
           - e2e E2E=archive_page
+          - e2e E2E=deploying_again
           - fuzz FUZZ_RUNS=1000000
           - clocks LIBFAKETIME=/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1
           - features FEATURES="test-util kinesis dynamodb-lease dynamodb-streams lambda sqs esm otel cli"
@@ -38,7 +39,7 @@ jobs:
           persist-credentials: false
           # `upgrade` builds an earlier release.
           fetch-depth: 0
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - run: rustup toolchain install "$(cat .ci/rust-version)" --profile minimal --component clippy,rustfmt && rustup default "$(cat .ci/rust-version)"
       # The runner's image has PostgreSQL, but not on the PATH, and no PgBouncer.
       - if: matrix.target == 'postgres'
         run: |

@@ -3,6 +3,7 @@
 import contextlib
 import io
 import os
+import resource
 import subprocess
 import sys
 import tempfile
@@ -14,7 +15,7 @@ from stack import ROOT
 
 sys.path.append(str(ROOT / "tools"))
 from check_logs import count_tests, failure_excerpt, without_colours
-from run_checks import STEPS, Run, Step
+from run_checks import STEPS, Run, Step, raise_open_file_limit
 
 RUST = """\
 running 4 tests
@@ -150,6 +151,12 @@ class Runs(unittest.TestCase):
         with mock.patch.dict(os.environ, variables):
             output = self.play(Step("surroundings"))[2]
         self.assertIn(f"nice {os.nice(0)}\ncolour never , proxy theirs\n", output)
+
+    def test_the_open_file_limit_is_raised_as_far_as_allowed_and_never_lowered(self):
+        for soft, hard, expected in (256, resource.RLIM_INFINITY, 4096), (256, 1000, 1000), (9000, 9000, 9000):
+            with mock.patch("resource.getrlimit", return_value=(soft, hard)), mock.patch("resource.setrlimit") as limit:
+                raise_open_file_limit()
+            limit.assert_called_once_with(resource.RLIMIT_NOFILE, (expected, hard))
 
     def test_a_run_without_tests_fails(self):
         self.assertFalse(self.play(Step("quiet"))[0])

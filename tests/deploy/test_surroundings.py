@@ -45,6 +45,30 @@ class Isolated(unittest.TestCase):
                 self.assertTrue(is_direct)
 
 
+class Proxies(unittest.TestCase):
+    def exemptions(self, **variables):
+        """The `no_proxy` and `NO_PROXY` of a recipe."""
+        command = ["make", "--file=Makefile", "--file=-", "exemptions"]
+        recipe = 'exemptions:\n\t@echo "$${no_proxy-unset}|$${NO_PROXY-unset}"\n'
+        environment = {"PATH": os.environ["PATH"], **variables}
+        printed = subprocess.check_output(command, input=recipe, cwd=ROOT, env=environment, text=True, timeout=PATIENCE)
+        return printed.strip().split("|")
+
+    def test_make_adds_loopback_to_the_callers_exemptions(self):
+        for exempt, expected in [
+            ({}, ["127.0.0.1"] * 2),
+            ({"no_proxy": "a, *.b"}, ["a, *.b,127.0.0.1"] * 2),
+            ({"NO_PROXY": "a"}, ["a,127.0.0.1"] * 2),
+            ({"no_proxy": "a", "NO_PROXY": "b"}, ["a,127.0.0.1", "b,127.0.0.1"]),
+            ({"NO_PROXY": "*"}, ["*"] * 2),
+        ]:
+            with self.subTest(exempt):
+                self.assertEqual(self.exemptions(HTTP_PROXY="http://127.0.0.1:1", **exempt), expected)
+
+    def test_a_machine_without_proxy_variables_gets_none(self):
+        self.assertEqual(self.exemptions(), ["unset"] * 2)
+
+
 class Paths(unittest.TestCase):
     def test_no_recipe_splits_a_path_with_a_space(self):
         folder = tempfile.TemporaryDirectory()
