@@ -36,7 +36,9 @@ class Guides(unittest.TestCase):
     def setUp(self):
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
-        self.folder, self.programs = Path(folder.name), Path(folder.name, "bin")
+        # Links' targets are compared as real paths, and macOS has TMPDIR behind a symbolic link.
+        self.folder = Path(folder.name).resolve()
+        self.programs = self.folder / "bin"
         with (
             mock.patch.object(bundle, "cdk_library", return_value={}),
             mock.patch("dist.__main__.linked_packages", return_value=[]),

@@ -102,12 +102,19 @@ pub fn holders(rows: &BTreeMap<String, Row>) -> BTreeMap<String, usize> {
 /// Freezes the process, and waits until the signal has taken effect.
 pub async fn frozen(function: &Function) {
     function.freeze();
-    let path = format!("/proc/{}/stat", function.pid());
-    let is_stopped = |stat: String| {
-        stat.rsplit(')').next().is_some_and(|fields| fields.trim_start().starts_with('T'))
-    };
-    let stopped = async || std::fs::read_to_string(&path).is_ok_and(is_stopped);
-    until("a stopped process", stopped).await;
+    until("a stopped process", async || is_stopped(function)).await;
+}
+
+/// macOS has no `/proc`, and a minimal Linux has no `ps`.
+fn is_stopped(function: &Function) -> bool {
+    let pid = function.pid().to_string();
+    if cfg!(target_os = "linux") {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        return stat.rsplit(')').next().is_some_and(|fields| fields.trim_start().starts_with('T'));
+    }
+    let listed =
+        leasehold_testkit::child::command("ps").args(["-o", "state=", "-p", &pid]).output();
+    listed.expect("ps runs").stdout.trim_ascii_start().starts_with(b"T")
 }
 
 pub async fn assert_unowned(world: &World) {

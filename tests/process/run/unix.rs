@@ -82,6 +82,7 @@ async fn an_interrupted_drain_exits_with_1() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: hangups without a terminal")]
 async fn hangups_finish_the_batch_and_release_the_lease() {
     let (laptop, all) = Laptop::with_records(&["a"]).await;
     let tool = laptop

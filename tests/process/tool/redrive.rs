@@ -466,7 +466,8 @@ async fn sigterm_finishes_the_batch_and_gives_the_rest_back() {
 
 /// When a terminal closes, both the shell and the kernel may send one.
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[cfg_attr(target_os = "linux", ignore = "needs moto (Python): make test")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: hangups without a terminal")]
 async fn sighup_does_the_same_even_if_it_comes_twice() {
     assert_eq!(signalled("hung-up", "env", &["HUP", "HUP"]).await, (Some(1), 1, 1));
 }
