@@ -31,6 +31,9 @@ const REPEAT_DELAY: Duration = Duration::from_secs(1);
 /// How many of a process's first bytes are kept to explain its failure.
 const BEGINNING: usize = 8 * 1024;
 
+/// Since Python 3.14, pdb asks this when its input ends, and then exits the process instead of raising `BdbQuit`.
+const PDB_QUIT_PROMPT: &[u8] = b"Quitting pdb will kill the process";
+
 pub(super) struct ProcessOutput {
     pub(super) stdout: Forwarder<ChildStdout>,
     pub(super) stderr: Forwarder<ChildStderr>,
@@ -70,6 +73,8 @@ pub(super) struct Forwarder<R> {
     held_since: Instant,
     /// The first bytes of the output.
     pub(super) beginning: Vec<u8>,
+    /// Whether the output has contained [`PDB_QUIT_PROMPT`].
+    pub(super) has_pdb_quit: bool,
 }
 
 impl<R: AsyncRead + AsFd + Unpin> Forwarder<R> {
@@ -91,6 +96,7 @@ impl<R: AsyncRead + AsFd + Unpin> Forwarder<R> {
             repeats,
             held_since: Instant::now(),
             beginning,
+            has_pdb_quit: false,
         }
     }
 
@@ -137,6 +143,7 @@ impl<R: AsyncRead + AsFd + Unpin> Forwarder<R> {
         let Some(last) = chunk.last() else { return Ok(()) };
         self.ends_line = Some(*last == b'\n');
         self.beginning.extend(chunk.iter().take(BEGINNING - self.beginning.len()));
+        self.has_pdb_quit |= memchr::memmem::find(chunk, PDB_QUIT_PROMPT).is_some();
         self.kept.iter_mut().for_each(|kept| kept.push(chunk));
         if let Some(spool) = &mut self.spool {
             let in_tmpdir =

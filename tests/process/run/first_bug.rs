@@ -126,7 +126,8 @@ async fn a_terminal_shows_all_repeated_output_of_calls_that_succeed() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn a_runtime_client_without_the_flag_ends_the_run_and_gives_nothing_up() {
     let (mut laptop, _) = Laptop::with_records(&["a"]).await;
     laptop.set(NO_RETRIES);
@@ -157,6 +158,23 @@ def handler(event, context):
         "{out}"
     );
     assert!(error.contains("add --debug"), "{error}");
+}
+
+/// The handler does what pdb does since Python 3.14, so that an older Python tests this too.
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn only_an_exit_from_pdb_is_told_how_to_debug() {
+    let laptop = without_table().await;
+    let bootstrap = format!("{ROOT}/examples/bootstrap/bootstrap.py");
+    for (printed, advice) in [
+        ("Quitting pdb will kill the process. Quit anyway? [y/n] ", "add --debug"),
+        ("another reason", "without replying: see its output"),
+    ] {
+        let app = format!("def handler(*_): print('.' * 20000); print('{printed}'); exit(1)");
+        std::fs::write(laptop.path("app.py"), app).unwrap();
+        let [_, error] = run_to_end(&laptop, &[&python(), &bootstrap, "app.handler"]).await;
+        assert!(error.contains(advice), "{error}");
+    }
 }
 
 #[tokio::test]

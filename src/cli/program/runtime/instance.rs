@@ -23,6 +23,8 @@ const NOMINAL_TIMEOUT: Duration = Duration::from_secs(900);
 /// Lambda's `FunctionError` for every failure of a function.
 const UNHANDLED: &str = "Unhandled";
 
+const BREAKPOINT_ADVICE: &str = "breakpoint() needs the terminal: add --debug";
+
 pub(super) struct Instance {
     // It is dropped before the API, so that it prints no connection error.
     process: Process,
@@ -107,6 +109,7 @@ impl Instance {
         }
         let step = self.wait_for_reply(launcher, batch, reports).await;
         let is_usable = matches!(step, Ok(InstanceStep::Sent(Message::Reply(_))));
+        let has_exited = matches!(step, Ok(InstanceStep::Exited(_)));
         let reply = step.and_then(|step| {
             let reply = read_reply(launcher, &id, step);
             let function_error = reply.is_err().then(|| UNHANDLED.into());
@@ -118,7 +121,14 @@ impl Instance {
         }
         let Self { process, mut output, .. } = self;
         drop(process);
-        (output.flush(reply.is_err()).await.and(reply), None)
+        let flushed = output.flush(reply.is_err()).await;
+        // The process's last output is known only after the flush.
+        let reply = if has_exited && output.stdout.has_pdb_quit {
+            Err(HandlerError::new(BREAKPOINT_ADVICE).payload_free())
+        } else {
+            reply
+        };
+        (flushed.and(reply), None)
     }
 
     /// Waits for the step that ends an invocation. Each report of progress starts the timeout again (§hanging-calls).
@@ -185,9 +195,9 @@ fn read_reply(launcher: &Launcher, id: &str, step: InstanceStep) -> Result<Vec<u
         ) => {
             let fields: Value = serde_json::from_slice(&document).unwrap_or_default();
             let error = match fields["errorType"].as_str() {
-                // Python's debugger quits like this if it cannot read a command.
+                // Before Python 3.14, its debugger quits like this if it cannot read a command.
                 Some("BdbQuit") if !launcher.is_debugged => {
-                    HandlerError::new("BdbQuit: breakpoint() needs the terminal: add --debug")
+                    HandlerError::new(format!("BdbQuit: {BREAKPOINT_ADVICE}"))
                 }
                 _ => function_error(name, UNHANDLED, Some(id), &document),
             };
