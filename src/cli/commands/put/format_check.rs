@@ -34,10 +34,7 @@ impl FormatCheck {
         }
         let count = |separator: u8| line.iter().filter(|byte| **byte == separator).count();
         if self.lines == 1 {
-            self.header = [b',', b';', b'\t']
-                .map(|it| (it, count(it)))
-                .into_iter()
-                .find(|(_, count)| *count > 0);
+            self.header = b",;\t".iter().map(|&it| (it, count(it))).find(|(_, count)| *count > 0);
             return None;
         }
         let is_row =
