@@ -196,7 +196,7 @@ async fn rows_written_by_the_old_binaries_open_whole() {
         [&shards[..], &streams[..], &[table_shard]].concat()
     });
     let table = Table::new().await;
-    for version in ["v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8", "v9", "v10", "v11", "v12"] {
+    for version in (1..=13).map(|number| format!("v{number}")) {
         for (name, item) in items(&format!("{version}/rows.json")) {
             let stored_key = table.put(item).await;
             if OTHER_ROWS.iter().any(|part| stored_key.contains(part)) {

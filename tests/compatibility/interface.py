@@ -272,8 +272,16 @@ def unpark(test: unittest.TestCase) -> Iterator[str]:
     yield from printed(StreamAccount(test), "redrive", "--apply", "--unpark", LEASEHOLD_ON_FAILURE=BUCKET)
 
 
+def shared(test: unittest.TestCase) -> Iterator[str]:
+    """The JSON of a redrive that leaves another lease table's batch alone."""
+    account = StreamAccount(test)
+    key, document = ((HERE / f"stored/v13/bucket-object-other.{suffix}").read_text() for suffix in ("key", "json"))
+    account.client("s3").put_object(Bucket="failed", Key=key, Body=document)
+    yield from printed(account, "redrive", f"--from={BUCKET}")
+
+
 def current(test: unittest.TestCase) -> set[str]:
-    observers = function, status, modes, records, repairs, streams, table, backfill, edits, pending, unpark
+    observers = function, status, modes, records, repairs, streams, table, backfill, edits, pending, unpark, shared
     observed = (fact for observe in observers for fact in observe(test))
     return {*cargo_features(), *template(), *terraform(), *cdk(), *observed}
 
