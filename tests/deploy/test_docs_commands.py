@@ -86,6 +86,8 @@ class Syntax(unittest.TestCase):
 
     def test_help_has_no_comment_or_other_trap(self):
         helps = {"leasehold": tool_help()} | {name: tool_help(name) for name in flags_by_command()}
+        # The usage is a grammar, which nobody pastes.
+        helps = {name: re.sub(r"^Usage:(.+\n)+", "", text, flags=re.M) for name, text in helps.items()}
         self.assert_no_traps(helps, lambda text: printed.command_lines(text) + printed.inline_commands(text))
 
     def test_messages_have_no_command_with_a_comment(self):
