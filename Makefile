@@ -25,6 +25,10 @@ EXEMPT_HOSTS := $(or $(no_proxy),$(NO_PROXY))
 and-loopback = $(if $(1),$(1)$(if $(filter-out *,$(1)),$(COMMA)127.0.0.1),127.0.0.1)
 export no_proxy := $(call and-loopback,$(EXEMPT_HOSTS))
 export NO_PROXY := $(call and-loopback,$(or $(NO_PROXY),$(EXEMPT_HOSTS)))
+# cargo-lambda applies the wildcard to names, but not to addresses.
+ifeq ($(NO_PROXY),*)
+unexport http_proxy HTTP_PROXY all_proxy ALL_PROXY
+endif
 endif
 
 # Runs a suite of Python tests without the caller's settings.

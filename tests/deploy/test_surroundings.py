@@ -46,10 +46,9 @@ class Isolated(unittest.TestCase):
 
 
 class Proxies(unittest.TestCase):
-    def exemptions(self, **variables):
-        """The `no_proxy` and `NO_PROXY` of a recipe."""
-        command = ["make", "--file=Makefile", "--file=-", "exemptions"]
-        recipe = 'exemptions:\n\t@echo "$${no_proxy-unset}|$${NO_PROXY-unset}"\n'
+    def seen_by_a_recipe(self, **variables):
+        command = ["make", "--file=Makefile", "--file=-", "seen"]
+        recipe = 'seen:\n\t@echo "$${no_proxy-unset}|$${NO_PROXY-unset}|$${HTTP_PROXY-unset}"\n'
         environment = {"PATH": os.environ["PATH"], **variables}
         printed = subprocess.check_output(command, input=recipe, cwd=ROOT, env=environment, text=True, timeout=PATIENCE)
         return printed.strip().split("|")
@@ -60,13 +59,15 @@ class Proxies(unittest.TestCase):
             ({"no_proxy": "a, *.b"}, ["a, *.b,127.0.0.1"] * 2),
             ({"NO_PROXY": "a"}, ["a,127.0.0.1"] * 2),
             ({"no_proxy": "a", "NO_PROXY": "b"}, ["a,127.0.0.1", "b,127.0.0.1"]),
-            ({"NO_PROXY": "*"}, ["*"] * 2),
         ]:
             with self.subTest(exempt):
-                self.assertEqual(self.exemptions(HTTP_PROXY="http://127.0.0.1:1", **exempt), expected)
+                self.assertEqual(self.seen_by_a_recipe(HTTP_PROXY="theirs", **exempt), [*expected, "theirs"])
+
+    def test_the_wildcard_stays_alone_and_removes_the_proxy(self):
+        self.assertEqual(self.seen_by_a_recipe(HTTP_PROXY="theirs", no_proxy="*"), ["*", "*", "unset"])
 
     def test_a_machine_without_proxy_variables_gets_none(self):
-        self.assertEqual(self.exemptions(), ["unset"] * 2)
+        self.assertEqual(self.seen_by_a_recipe(), ["unset"] * 3)
 
 
 class Paths(unittest.TestCase):
