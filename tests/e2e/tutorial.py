@@ -55,6 +55,12 @@ class Tutorial(Scenario):
             terminal.seconds = BUILD_SECONDS
         return terminal
 
+    def emulated_terminal(self, folder):
+        """A shell like that of `make stack`."""
+        path = os.pathsep.join([str(self.aws.folder / "bin"), self.outside["PATH"]])
+        account = {name: value for name, value in self.aws.environment.items() if name.startswith("AWS_")}
+        return self.terminal(folder, self.outside | account | {"PATH": path, "CHECKOUT": str(self.checkout)})
+
     def follow(self, terminal, steps):
         for step in steps:
             (terminal.repeat if OBSERVATION.fullmatch(step.command) else terminal.follow)(step)
@@ -71,9 +77,7 @@ class Tutorial(Scenario):
         """This test's emulator stands for both `make stack` and AWS, so the page's steps for AWS create the stream."""
         stack, *deployment = page.pop("Deploy it to the emulator")
         self.assertEqual(stack.command, "make -C ../leasehold stack")
-        path = os.pathsep.join([str(self.aws.folder / "bin"), self.outside["PATH"]])
-        account = {name: value for name, value in self.aws.environment.items() if name.startswith("AWS_")}
-        shell = self.terminal(self.aws.folder, self.outside | account | {"PATH": path, "CHECKOUT": str(self.checkout)})
+        shell = self.emulated_terminal(self.aws.folder)
         self.aws.step("deploy")
         self.follow(shell, [*on_aws, *deployment])
         self.aws.step("repair a bad record")
