@@ -3,6 +3,7 @@
 import hashlib
 import json
 import re
+import subprocess
 import tarfile
 import tempfile
 import unittest
@@ -75,6 +76,12 @@ class Packing(unittest.TestCase):
             main = bundle.terraform_module(function, b"")["deploy/terraform/main.tf"].decode()
             self.assertRegex(main, rf'architectures += \["{architecture}"\]')
 
+    def test_a_failure_of_npm_quotes_its_output(self):
+        results = [subprocess.CompletedProcess([], 0, ""), subprocess.CompletedProcess([], 2, "error TS2304")]
+        files = dict.fromkeys(["template.yaml", "function.zip", bundle.CDK_README], b"")
+        with mock.patch("subprocess.run", side_effect=results), self.assertRaisesRegex(DistError, "pack.*\n.*TS2304"):
+            bundle.cdk_library(files)
+
     @mock.patch.object(bundle, "cdk_library", return_value={"library.tgz": b""})
     @mock.patch("dist.__main__.linked_packages", return_value=[])
     def test_a_release_has_its_exact_files_with_checksums_and_is_reproducible(self, *_):
@@ -94,6 +101,7 @@ class Packing(unittest.TestCase):
         self.assertEqual((bundled["leasehold"], entries["leasehold"].mode), (ARM_MACOS.content, 0o755))
         self.assertEqual({bundled["function.zip"], bundled["deploy/terraform/function.zip"]}, {arm_zip})
         self.assertLessEqual({"THIRD-PARTY-NOTICES.txt", "LICENSE-MIT", "library.tgz", "docs/deploy.md"}, set(bundled))
+        self.assertNotIn("samconfig.yml", bundled, "SAM would ask for a build, which a bundle lacks")
 
         with zipfile.ZipFile(BytesIO(arm_zip)) as archive:
             self.assertEqual(archive.read("bootstrap"), ARM_LINUX.content)

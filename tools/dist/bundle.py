@@ -9,7 +9,7 @@ import tempfile
 import zipfile
 from pathlib import Path
 
-from . import ROOT, Files, replace_once, version
+from . import ROOT, DistError, Files, replace_once, version
 from .binaries import Binary
 from .links import without_dead_links
 from .readme import GUIDE, bundle_readme
@@ -72,7 +72,11 @@ def cdk_library(bundled: Files) -> Files:
         write(Path(folder), cdk_sources(bundled) | code)
         package = Path(folder, "deploy/cdk")
         for arguments in ["ci", "--ignore-scripts", "--no-audit", "--no-fund"], ["pack"]:
-            subprocess.run(["npm", *arguments, "--loglevel=warn"], cwd=package, check=True, stdout=subprocess.DEVNULL)
+            command = ["npm", *arguments, "--loglevel=warn"]
+            done = subprocess.run(command, cwd=package, check=False, stdout=subprocess.PIPE, text=True)
+            # `npm pack` runs tsc, which prints its errors to standard output.
+            if done.returncode:
+                raise DistError(f"`npm {arguments[0]}` ended with status {done.returncode}:\n{done.stdout}")
         [packed] = package.glob("*.tgz")
         return {packed.name: packed.read_bytes()}
 
