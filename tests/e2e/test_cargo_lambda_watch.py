@@ -39,6 +39,8 @@ class Watch(unittest.TestCase):
         # tools/local.env has to supply these.
         for name in "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION", "AWS_DEFAULT_REGION":
             del confined[name]
+        # The Makefile has to keep loopback off the proxy.
+        del confined["no_proxy"], confined["NO_PROXY"]
         self.environment = prebuilt.copy_checkout(self.checkout, confined)
 
     def start(self, command, is_ready):
