@@ -28,6 +28,17 @@ from test_security import BUCKET, matches, row_patterns, statement
 TABLE = arn("dynamodb", "table/orders")
 LABEL = "/stream/2026-01-31T08:00:00.000"
 STREAM_ROLE = arn("iam", "role/stream-reader", region="")
+# Their descriptions gave wrong advice. CloudFormation updates a description in place.
+REWORDED_ALARMS = {
+    "ErrorsAlarm",
+    "EverythingFilteredAlarm",
+    "FailedRunsAlarm",
+    "FunctionThrottlesAlarm",
+    "GapsAlarm",
+    "GivenUpRecordsAlarm",
+    "PausedAlarm",
+    "StreamThrottlesAlarm",
+}
 
 
 def of_table(name="live", **given):
@@ -48,8 +59,7 @@ class Template(unittest.TestCase):
                 described = {("dynamodb:DescribeTable", table) for table in tables}
                 self.assertEqual(grants(after.statements), grants(before.statements) | described)
                 after.resources["FunctionRole"] = before.resources["FunctionRole"]
-            # These two descriptions gave wrong advice. CloudFormation updates a description in place.
-            for name in {"GapsAlarm", "StreamThrottlesAlarm"} & before.resources.keys():
+            for name in REWORDED_ALARMS & before.resources.keys():
                 before.resources[name]["AlarmDescription"] = after.resources[name]["AlarmDescription"]
             self.assertEqual(after.resources, before.resources)
 
