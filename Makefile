@@ -102,17 +102,14 @@ TEST = $(CARGO) test $(EVERYTHING)
 # For long explorations and measurements. The dependencies are still those of the tests.
 OPTIMISED := --config profile.dev.opt-level=2 --config profile.dev.package.leasehold.codegen-units=16
 
+# .ci/run passes --strict, so that lints fail with any Rust, and not only with that of .ci/rust-version.
+CHECK_OPTIONS :=
+
 # tools/run_checks.py lists the steps, each of which is a target here.
 .PHONY: test
 test: git-checkout ## All that CI runs
 	@tools/bootstrap python
-	@.venv/bin/python tools/run_checks.py
-
-# For .ci/run: lints fail with any Rust, and not only with that of .ci/rust-version.
-.PHONY: strict-test
-strict-test: git-checkout
-	@tools/bootstrap python
-	@.venv/bin/python tools/run_checks.py --strict
+	@.venv/bin/python tools/run_checks.py $(CHECK_OPTIONS)
 
 .PHONY: git-checkout
 git-checkout:
