@@ -84,6 +84,18 @@ impl LanePositions {
             && Some(place_of(record)) <= self.done[lane_of(record, self.done.len())]
     }
 
+    /// The leading `records`, up to the first whose lane is done beyond their start. That lane has finished records
+    /// between theirs. The records of a single lane all lie after its position, and so are never divided.
+    pub(crate) fn until_lane_joins<'a>(&self, records: &'a [Record]) -> &'a [Record] {
+        let Some(first) = records.first().filter(|first| self.reaches(first)) else {
+            return records;
+        };
+        let start = place_of(first);
+        let joins = |record| self.has_passed(lane_of(record, self.done.len()), &start);
+        let followers = records[1..].iter().take_while(|&record| !joins(record)).count();
+        &records[..=followers]
+    }
+
     pub(crate) fn advance_to(&mut self, record: &Record) {
         let lane = lane_of(record, self.done.len());
         match &mut self.done[lane] {

@@ -116,7 +116,9 @@ impl GiveUp<'_> {
             return self.give_up_with_receipt(work, &*destination, failed, problem, keys).await;
         }
 
-        // A write may fail after its leading records. Those are done, and only the rest is written again.
+        // The part may take several writes, and a write may fail after its leading records. Those are done, and only the
+        // rest is written again.
+        failed.records = self.next_write(work).into();
         let mut backoff = Backoff::between(REJECTION_BACKOFF);
         loop {
             let put = self.put(&*destination, &failed, None).await?;
@@ -134,18 +136,31 @@ impl GiveUp<'_> {
                 self.blockage.note_progress(self.lane);
                 backoff.reset();
             }
-            let error = match put {
-                Err(error) if done < all => error,
-                _ => return Ok(()),
-            };
+            if work.records().is_empty() {
+                return Ok(());
+            }
             if done > 0 && attempts.had_unfinished_call() {
                 // The next run must give up the rest for the same attempts.
                 attempts = without_first(attempts, done);
                 self.attempts.set(self.lane, work, attempts);
             }
-            failed.records = failed.records[done..].into();
-            self.report_blocked(work, &write_problem(&failed, error), &mut backoff).await?;
+            match put {
+                Err(error) if done < all => {
+                    failed.records = failed.records[done..].into();
+                    self.report_blocked(work, &write_problem(&failed, error), &mut backoff).await?;
+                }
+                _ => failed.records = self.next_write(work).into(),
+            }
         }
+    }
+
+    /// The leading records of the part that may share a document (§documents-in-order).
+    ///
+    /// Recovery's batches mix the lanes. Suppose a fast lane has stored `[2]`, and the part is `[1, 3]`, where 3 has the
+    /// key of 2. A redrive sorts documents by their first record, so it would end that key with 2. Only the write is
+    /// divided, since a smaller part would get calls and attempts of its own.
+    fn next_write<'a>(&self, work: &'a Work) -> &'a [Record] {
+        self.lane.shard.inherited.until_lane_joins(work.records())
     }
 
     /// Writes all of the part to the destination, and then passes it and parks `keys` in the transaction that issues

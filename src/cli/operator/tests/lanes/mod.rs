@@ -2,6 +2,7 @@
 //!
 //! The key `x` has a lane of its own, apart from `hot` and `o`, both among two lanes and among ten.
 
+mod documents;
 mod failures;
 mod finished;
 mod model;

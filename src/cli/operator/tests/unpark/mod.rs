@@ -4,6 +4,7 @@
 
 mod calls;
 mod incidents;
+mod lagging;
 mod measured;
 mod model;
 mod safeguards;
@@ -44,8 +45,19 @@ const FOREIGN: usize = 12;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     OneLane,
+    TwoLanes,
     TenLanes,
     Transactions,
+}
+
+impl Mode {
+    fn lanes(self) -> usize {
+        match self {
+            Self::OneLane | Self::Transactions => 1,
+            Self::TwoLanes => 2,
+            Self::TenLanes => 10,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +106,8 @@ struct Shop {
     applied: Arc<Mutex<Vec<String>>>,
     /// The handler fails on changes that begin with this.
     rejected: Arc<Mutex<Option<&'static str>>>,
+    /// The next call with a change that begins with this takes a minute.
+    slow: Arc<Mutex<Option<String>>>,
     /// Takes the place of the handler in redrives.
     redrive_handler: OnceCell<AnyHandler>,
     steps: RefCell<Vec<UnparkStep>>,
@@ -148,6 +162,7 @@ impl Shop {
             written: RefCell::default(),
             applied: Arc::default(),
             rejected: Arc::default(),
+            slow: Arc::default(),
             redrive_handler: OnceCell::new(),
             steps: RefCell::default(),
             crash: Notify::new(),
@@ -218,6 +233,7 @@ impl Shop {
 
     fn handler(&self, calls: &Calls) -> AnyHandler {
         let rejected = self.rejected.clone();
+        let slow = self.slow.clone();
         let calls = calls.clone();
         let validate = move |batch: Batch| {
             let changes = Vec::from_iter(batch.iter().map(change_of));
@@ -225,8 +241,13 @@ impl Shop {
             let is_bad =
                 |it: &String| it.ends_with('?') || prefix.is_some_and(|bad| it.starts_with(bad));
             let is_valid = !changes.iter().any(is_bad);
+            let is_in_batch = |slow: &mut String| changes.iter().any(|it| it.starts_with(&**slow));
+            let is_slow = slow.lock().unwrap().take_if(is_in_batch).is_some();
             let calls = calls.clone();
             async move {
+                if is_slow {
+                    sleep(secs(60)).await;
+                }
                 let is_called = calls.make("invoke", async {}).await.is_ok();
                 if is_called && is_valid { Ok(changes) } else { Err(HandlerError::new("rejected")) }
             }
@@ -255,9 +276,8 @@ impl Shop {
             .batching_window(self.setup.batching_window)
             .on_failure(self.storage.clone());
         let subscription = match self.setup.mode {
-            Mode::OneLane => subscription,
-            Mode::TenLanes => subscription.parallelization_factor(NonZeroUsize::new(10).unwrap()),
             Mode::Transactions => subscription.transaction_tables([COUNTS]),
+            mode => subscription.parallelization_factor(NonZeroUsize::new(mode.lanes()).unwrap()),
         };
         let runs = async {
             loop {
@@ -384,7 +404,7 @@ impl Shop {
         redrive.deliver_all(settings, &mut |_, _| {}).await
     }
 
-    /// Lets the reader catch up. Then no change is lost, each key has its last value, and nothing is left to repair.
+    /// Lets the reader catch up. Then no change is lost or overtaken, each key has its last value, and nothing is left to repair.
     async fn assert_repaired(&self, may_repeat: bool) {
         sleep(secs(60)).await;
         assert_eq!((self.parked().await, self.storage.len()), (0, FOREIGN));
@@ -395,6 +415,9 @@ impl Shop {
         let applied = by_key(&applied);
         for (key, values) in by_key(&written) {
             assert_eq!(applied[key].last(), values.last(), "{key}: {:?}", applied[key]);
+            let mut seen = BTreeSet::new();
+            let without_repeats = applied[key].iter().filter(|value| seen.insert(**value));
+            assert!(without_repeats.eq(&values), "{key}: {:?}", applied[key]);
             assert!(may_repeat || applied[key] == values, "{key}: {:?}", applied[key]);
         }
     }

@@ -12,7 +12,8 @@ const EVENTS: [Event; 6] =
 
 const KEYS: [&str; 3] = ["tea", "tart", "milk"];
 
-/// Parks two keys, one by a wrong record. A crash then has some of their records given up twice.
+/// Parks two keys, one by a wrong record. A crash then has some of their records given up twice. With lanes, one may lag
+/// at that crash.
 async fn cause_incident(shop: &Shop, random: &mut Rng) {
     shop.park_tea().await;
     shop.put("tart?");
@@ -22,8 +23,19 @@ async fn cause_incident(shop: &Shop, random: &mut Rng) {
         let backlog = if random.u8(..3) == 0 { 2 } else { random.u64(30..40) };
         shop.while_producing(&KEYS, secs(1), sleep(secs(backlog))).await;
     }
+    // These keys get no records after the crash, which would hide a wrong last value.
+    let mut items = Vec::new();
+    if shop.setup.mode.lanes() > 1 && random.u8(..4) > 0 {
+        let shard = random.usize(..shop.setup.shards);
+        items = shop.park_with_a_lagging_lane(shard, random.usize(2..=4)).await;
+    }
+    let items = Vec::from_iter(items.iter().map(String::as_str));
+    if !items.is_empty() {
+        // Long enough for a renewal to store the positions.
+        shop.while_producing(&items, secs(2), sleep(secs(random.u64(5..10)))).await;
+    }
     let before_crash = sleep(Duration::from_millis(random.u64(1_500..2_500)));
-    shop.while_producing(&KEYS, secs(1), before_crash).await;
+    shop.while_producing(&[&items[..], &KEYS].concat(), secs(1), before_crash).await;
     shop.crash.notify_waiters();
     shop.split();
     KEYS.iter().for_each(|key| drop(shop.put(key)));
