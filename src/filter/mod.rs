@@ -16,8 +16,6 @@ mod leaf;
 mod matcher;
 mod parse;
 mod pattern;
-#[cfg(feature = "cli")]
-mod unknown;
 mod verdict;
 mod warnings;
 mod wildcard;

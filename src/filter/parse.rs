@@ -25,7 +25,7 @@ const MAX_LEVELS: usize = 128;
 /// The most characters of a value that an error shows.
 const SHOWN: usize = 40;
 
-pub(super) const OR: &str = "$or";
+const OR: &str = "$or";
 
 const IGNORE_CASE: &str = "equals-ignore-case";
 
@@ -317,12 +317,6 @@ fn rule(path: &str, value: &Value) -> Parsed<Option<Rule>> {
     }))
 }
 
-/// Whether [`operation`] knows this name.
-#[cfg(feature = "cli")]
-pub(super) fn is_operator(name: &str) -> bool {
-    RESERVED.contains(&name) || matches!(name, "wildcard" | "cidr")
-}
-
 /// Parses `{"operator": value}`.
 fn operation(path: &str, operator: &str, value: &Value) -> Parsed<Option<Rule>> {
     Ok(Some(match operator {
@@ -358,7 +352,7 @@ fn lower_case_text(path: &str, value: &Value) -> Parsed<String> {
 }
 
 /// The name and value of an object's only member.
-pub(super) fn only_member(value: &Value) -> Option<(&str, &Value)> {
+fn only_member(value: &Value) -> Option<(&str, &Value)> {
     let (name, value) = value.as_object().filter(|object| object.len() == 1)?.iter().next()?;
     Some((name, value))
 }
@@ -455,7 +449,7 @@ fn shown(value: &Value) -> String {
 }
 
 /// Parses JSON, and rejects duplicate names because all but the last would be ignored.
-pub(super) fn json(text: &str) -> Result<Value, String> {
+fn json(text: &str) -> Result<Value, String> {
     serde_json::from_str::<Unambiguous>(text)
         .and_then(|Unambiguous| serde_json::from_str(text))
         .map_err(|error| error.to_string())

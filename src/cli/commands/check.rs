@@ -216,6 +216,7 @@ async fn check_settings(session: &Session) {
         warn_of_existing_items(session, context).await;
         warn_of_incomplete_view(context).await;
     }
+    warn_of_trial_handler(session);
     warn_of_future_start(session);
     warn_of_record_age(session).await;
     if let HandlerSetting::Lambda(function) = &session.handler {
@@ -226,6 +227,19 @@ async fn check_settings(session: &Session) {
                  check with your own credentials for that, because the function's role must not read it"
             )),
         }
+    }
+}
+
+/// Reads the variable itself: `session.handler` follows `--handler`, and is `Count` for a Rust handler, which has none.
+fn warn_of_trial_handler(session: &Session) {
+    if session.is_of_function
+        && let Some(trial @ ("count" | "jsonl:-")) =
+            session.variables.get(HANDLER).map(|it| it.trim())
+    {
+        warn(format!(
+            "{HANDLER} (the stack's HandlerSetting) is {trial}, which is for trials, so records are checkpointed \
+             without reaching a handler: to process them, deploy with lambda:NAME"
+        ));
     }
 }
 

@@ -91,6 +91,30 @@ async fn check_fails_for_a_value_without_its_list() {
 }
 
 #[tokio::test]
+async fn check_fails_for_an_unknown_operator() {
+    let world = world(1).await;
+    let tool = for_stack_with(&world, "LEASEHOLD_FILTER", r#"{"data":{"a":[{"S":"b"}]}}"#).await;
+    tool.fails(CHECK, 2, "every run fails").await;
+}
+
+#[tokio::test]
+async fn check_warns_only_of_a_deployed_trial_handler() {
+    let world = world(1).await;
+    let warns = async |tool: &Tool, line: &str| {
+        tool.run(line, 0).await[1].contains("without reaching a handler")
+    };
+    for (handler, is_trial) in [("count", true), (" jsonl:-", true), ("jsonl:/mnt/all", false)] {
+        let tool = for_stack_with(&world, "LEASEHOLD_HANDLER", handler).await;
+        assert_eq!(warns(&tool, CHECK).await, is_trial, "{handler}");
+    }
+
+    let in_rust = for_stack_with(&world, "LEASEHOLD_BATCH_SIZE", "10").await;
+    assert!(!warns(&in_rust, CHECK).await);
+    assert!(!warns(&in_rust, &format!("{CHECK} --handler count")).await);
+    assert!(!warns(&Tool::of(&world).with("LEASEHOLD_HANDLER", "count"), "check").await);
+}
+
+#[tokio::test]
 async fn check_warns_of_a_start_in_the_future() {
     let world = world(1).await;
     for hours in [2, -2] {

@@ -1,7 +1,8 @@
 //! Validates a reader's variables as the reader does at its start, and sorts the problems by how certain they are.
 //!
-//! The tool cannot see the reader's release or its code. A name, a value or a filter's operator that this release
-//! refuses may be valid in a later one, so only settings that make no sense in any release count as fatal.
+//! The tool cannot see the reader's release or its code. A name or a value that this release refuses may be valid in a
+//! later one, so only settings that make no sense in any release count as fatal. So does every refused filter, because
+//! a mistake such as `[{"S": "paid"}]` looks like a new operator, and is far more likely.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -37,7 +38,7 @@ fn problems<T>(result: Result<T, ConfigError>) -> Vec<String> {
     result.err().iter().flat_map(ConfigError::problems).map(str::to_owned).collect()
 }
 
-/// The problems that no release could accept.
+/// The problems that no release could accept, and those of the filter.
 fn contradictions(variables: &HashMap<String, String>) -> BTreeSet<String> {
     // This reader only supplies the valid values. `validate` has collected its errors already.
     let mut vars = EnvReader::new(variables.clone());
@@ -49,7 +50,7 @@ fn contradictions(variables: &HashMap<String, String>) -> BTreeSet<String> {
     let mut invalid = Vec::new();
     for stream in &streams {
         let mut read = config::read_settings_of(stream, &mut vars);
-        // A filter that only a later release understands may well exclude the handler's writes to the source table.
+        // Once it is corrected, the filter may well exclude the handler's writes to the source table.
         if filter_error.is_some() {
             read.transactions.tables = None;
         }
@@ -65,10 +66,7 @@ fn contradictions(variables: &HashMap<String, String>) -> BTreeSet<String> {
     for setting in invalid {
         found.extend(as_reported(variables, setting.name, &setting.allowed));
     }
-    let suits_streams = |filter: Filter| streams.iter().all(|it| filter.for_stream(it).is_ok());
-    if let Some((text, error)) = filter.zip(filter_error)
-        && !Filter::parse_known_parts(&text).is_ok_and(suits_streams)
-    {
+    if let Some(error) = filter_error {
         found.extend(as_reported(variables, "FILTER", &error.to_string()));
     }
     found
@@ -103,6 +101,7 @@ mod tests {
 
     #[test]
     fn contradictions_are_fatal() {
+        let misplaced_type = ("FILTER", r#"{"dynamodb":{"NewImage":{"status":[{"S":"paid"}]}}}"#);
         let noon = "2026-12-01T12:00:00Z";
         for (settings, part) in [
             (&[("FILTER", r#"{"Filters":[{"Pattern":"{"data":{"a":[1]}}"}]}"#)][..], "as JSON"),
@@ -114,6 +113,12 @@ mod tests {
             (&[("FILTER", r#"{"data":{"a":[{"prefix":1}]}}"#)], "give a string"),
             (&[("FILTER", r#"{"data":{"a":[{"regex":"a"}],"b":"buy"}}"#)], "is not a rule"),
             (&[TABLE, ("FILTER", r#"{"data":{"a":[{"regex":"a"}]}}"#)], "is not a rule"),
+            (&[TABLE, misplaced_type], "LEASEHOLD_FILTER"),
+            (&[("FILTER", r#"{"data.a":[{"anything-but":{"regex":"a"}}]}"#)], "LEASEHOLD_FILTER"),
+            (
+                &[("FILTER", r#"{"Filters":[{"Pattern":"{\"data.a\":[{\"b\":1}]}"}]}"#)],
+                "not a rule",
+            ),
             (&[OF_CHANGES], "is a Kinesis stream"),
             (&[TABLE, ("FILTER", r#"{"$or":[{"data.a":[1]},{"data.a":[2]}]}"#)], "names data"),
             (&[TABLE, WRITES_TO_SOURCE], "would come back"),
@@ -130,19 +135,21 @@ mod tests {
     }
 
     #[test]
+    fn refused_filter_leaves_writes_to_the_source_in_doubt() {
+        let filter = ("FILTER", r#"{"dynamodb.Keys.id.S": [{"regex": "a"}]}"#);
+        for found in of_both_readers(&[TABLE, WRITES_TO_SOURCE, filter]) {
+            assert!(matches!(&found.fatal[..], [only] if only.contains("not a rule")), "{found:?}");
+            assert_eq!(found.possible.len(), 1, "{found:?}");
+        }
+    }
+
+    #[test]
     fn settings_of_a_later_release_are_not_fatal() {
-        let new_operator = ("FILTER", r#"{"dynamodb.Keys.id.S": [{"regex": "a"}]}"#);
         for settings in [
             &[("NEWER", "1")][..],
             &[("BATCH_SIZE", "20000")],
-            &[(
-                "FILTER",
-                r#"{"$or":[{"data.a":[1]},{"data.a":[{"anything-but":{"regex":"a"}}]}]}"#,
-            )],
-            &[("FILTER", r#"{"Filters":[{"Pattern":"{\"data.a\":[{\"regex\":\"a\"}]}"}]}"#)],
             &[("MAXIMUM_RETRY_ATTEMPTS", "3")],
             &[("TRANSACTION_TABLES", "counts"), ("PARALLELIZATION_FACTOR", "2")],
-            &[TABLE, WRITES_TO_SOURCE, new_operator],
         ] {
             for found in of_both_readers(settings) {
                 assert!(found.fatal.is_empty() && !found.possible.is_empty(), "{found:?}");
