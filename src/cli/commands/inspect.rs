@@ -13,7 +13,7 @@ use crate::cli::output::blockage::{
     MANY_INVALID, describe, describe_lane_failure, describe_pending, how_to_end_a_call,
     how_to_find_the_cause, how_to_make_room, only_the_first, why_skip_must_wait,
 };
-use crate::cli::output::hint::Hint;
+use crate::cli::output::hint::{Hint, with_typed_options};
 use crate::cli::output::records::{record_json, record_lines};
 use crate::cli::output::text::{progress, say, say_json, short_shard, with_progress};
 use crate::cli::parking::repair_advice;
@@ -75,10 +75,12 @@ pub(super) async fn run(session: &Session, arguments: InspectArguments) -> Resul
         limit: records,
         repair: repair_advice(session, context, &[]),
     };
+    // The reader's error may suggest a command.
+    let mut heading = inspection.heading().into_iter().map(|line| with_typed_options(&line));
     if json {
-        inspection.heading().iter().for_each(progress);
+        heading.for_each(progress);
     } else {
-        inspection.heading().iter().try_for_each(say)?;
+        heading.try_for_each(say)?;
     }
     let entry = session.consumption(context).await?;
 

@@ -16,7 +16,7 @@ use crate::cli::output::blockage::{
     MANY_INVALID, describe, how_to_end_a_call, how_to_find_the_cause, only_the_first,
     why_skip_must_wait,
 };
-use crate::cli::output::hint::Hint;
+use crate::cli::output::hint::{Hint, with_typed_options};
 use crate::cli::output::records::record_id;
 use crate::cli::output::text::{confirm, count, plan, report, short_shard, warn, with_progress};
 use crate::cli::session::variables::{FILTER, HANDLER, ON_FAILURE};
@@ -89,7 +89,7 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
         let first = next.records.first().cloned();
         next.records.retain(|record| filter.keeps(record) || Some(record) == first.as_ref());
     }
-    describe(&shard, Some(&blockage)).iter().try_for_each(plan)?;
+    describe(&shard, Some(&blockage)).iter().try_for_each(|line| plan(with_typed_options(line)))?;
 
     let (store, place) = skip_store(session, &shard, output, bucket_owner.clone())?;
     let skipped = count(next.records.len(), "record");

@@ -292,6 +292,23 @@ async fn a_reset_moves_to_a_new_stream_only_after_the_old_one_is_read() {
 }
 
 #[tokio::test]
+async fn status_suggests_a_reset_with_the_typed_options() {
+    let Orders { service, table, tool, .. } = &Orders::start().await;
+    table.put(order("a", 1));
+    table.disable();
+    changed_items(&tool.clone().with("LEASEHOLD_NAMESPACE", "blue")).await.unwrap_err();
+    let tool = tool.clone().with("LEASEHOLD_STREAMS", service.enable("orders", 1).stream_arn());
+
+    let reset = "--namespace blue reset --to trim_horizon --apply";
+    for line in ["--namespace blue status", "--namespace blue status --json"] {
+        let status = tool.ok(line).await;
+        assert!(status.contains(&format!("`leasehold {reset}`")), "{status}");
+    }
+    tool.ok(reset).await;
+    assert!(!tool.ok("--namespace blue status").await.contains("DISABLED"));
+}
+
+#[tokio::test]
 async fn a_disabled_stream_that_is_named_by_its_arn_needs_a_deployment_before_a_reset() {
     let Orders { service, table, tool, .. } = &Orders::start().await;
     table.put(order("a", 1));

@@ -15,7 +15,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::cli::output::hint::Hint;
+use crate::cli::output::hint::{Hint, with_typed_options};
 use crate::cli::output::text::{count, progress, short_shard};
 use crate::cli::program::LastFailures;
 use crate::util::sync::lock;
@@ -167,7 +167,7 @@ struct EscapedStderr;
 
 impl Write for EscapedStderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        progress(String::from_utf8_lossy(line).trim_end());
+        progress(with_typed_options(String::from_utf8_lossy(line).trim_end()));
         Ok(line.len())
     }
 

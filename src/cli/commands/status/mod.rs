@@ -17,6 +17,7 @@ use crate::cli::operator::ToolError;
 use crate::cli::operator::status::StreamStatus;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::watch::Watch;
+use crate::cli::output::hint::with_typed_options;
 use crate::cli::output::text::{printable, progress, say_json};
 use crate::cli::parking::repair_advice;
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
@@ -93,9 +94,12 @@ async fn show(
 ) -> Result<(), ToolError> {
     let terminal = Term::stdout();
     let repairs = Vec::from_iter(session.contexts.iter().map(|it| repair_advice(session, it, &[])));
-    let mut failure: Option<ToolError> = None;
+    let mut failure: Option<String> = None;
     loop {
-        let streams = watch.statuses().await;
+        let mut streams = watch.statuses().await;
+        for advice in streams.iter_mut().filter_map(|stream| stream.disabled.as_mut()) {
+            *advice = with_typed_options(advice);
+        }
         let screens = screens(session, watch.surveys(), &streams, &repairs, arguments.all);
         match failure.take() {
             failure if redraws => redraw(&terminal, &streams, &screens, failure)?,
@@ -108,7 +112,9 @@ async fn show(
         sleep(arguments.interval).await;
         match watch.refresh().await {
             Ok(()) => {}
-            Err(error) if error.is_transient || reads_keys => failure = Some(error),
+            Err(error) if error.is_transient || reads_keys => {
+                failure = Some(with_typed_options(&error.to_string()))
+            }
             Err(error) => return Err(error),
         }
     }
@@ -159,7 +165,7 @@ fn redraw(
     terminal: &Term,
     streams: &[StreamStatus],
     screens: &[Screen<'_>],
-    failure: Option<ToolError>,
+    failure: Option<String>,
 ) -> Result<(), ToolError> {
     let (rows, columns) = terminal.size();
     let rows = usize::from(rows).saturating_sub(1);

@@ -10,7 +10,7 @@ use crate::cli::operator::backfill::HEARTBEAT_TIMEOUT;
 use crate::cli::operator::status::{
     BackfillStatus, BlockedStatus, LeaseState, OwedStatus, ShardStatus, StreamStatus,
 };
-use crate::cli::output::hint::Hint;
+use crate::cli::output::hint::{Hint, with_typed_options};
 use crate::cli::output::text::{count, duration, printable, short_shard, span, table};
 use crate::cli::session::consumption;
 use crate::lease::blocked::{BlockedBy, MAX_PARKED};
@@ -120,7 +120,7 @@ fn error_of(shard: &ShardStatus) -> Option<&str> {
 }
 
 fn error_line(shard: &str, error: &str) -> String {
-    printable(&format!("Shard {}: {error}", short_shard(shard)))
+    printable(&format!("Shard {}: {}", short_shard(shard), with_typed_options(error)))
 }
 
 /// Empties the `expendable` columns, which [`table`] then leaves out, until those up to LAG fit in `columns`.
@@ -309,7 +309,7 @@ fn row(
         or_dash(shard.checkpoint.as_deref().map(tail)),
         or_dash(shard.age_ms.map(span)),
         or_dash(shard.lag_ms.map(lag)),
-        printable(&notes(shard, owners, error, now).join("; ")),
+        printable(&with_typed_options(&notes(shard, owners, error, now).join("; "))),
     ]
 }
 
