@@ -6,6 +6,7 @@ mod handlers;
 mod observers;
 mod report;
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -84,6 +85,14 @@ pub struct Broker {
     targets: Vec<Arc<Target>>,
     observers: Vec<Observer>,
     handlers: Option<Handle>,
+}
+
+/// Shows only the streams. A store, a handler or a filter may hold secrets.
+impl fmt::Debug for Broker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let streams = Vec::from_iter(self.subscriptions.iter().map(|(it, _)| &it.stream));
+        f.debug_struct("Broker").field("streams", &streams).finish_non_exhaustive()
+    }
 }
 
 impl Broker {
@@ -467,5 +476,23 @@ async fn signal_shutdown(
         biased;
         () = streams_ended.cancelled() => {}
         () = steps => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::handler::Batch;
+    use crate::lease::MemoryLeaseStore;
+    use crate::source::MemoryStream;
+
+    #[test]
+    fn debug_shows_only_the_streams() {
+        let source =
+            Source::from(MemoryStream::new("orders".parse().unwrap(), 1, Arc::new(SystemClock)));
+        assert_eq!(format!("{source:?}"), "Source { .. }");
+        let broker = Broker::new(source, MemoryLeaseStore::new())
+            .subscribe(Subscription::new("orders"), |_: Batch| async {});
+        assert_eq!(format!("{broker:?}"), "Broker { streams: [orders], .. }");
     }
 }

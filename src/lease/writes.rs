@@ -209,3 +209,31 @@ impl FromIterator<TransactWriteItem> for Writes {
         Vec::from_iter(actions).into()
     }
 }
+
+#[cfg(feature = "dynamodb-lease")]
+impl Extend<TransactWriteItem> for Writes {
+    fn extend<I: IntoIterator<Item = TransactWriteItem>>(&mut self, actions: I) {
+        self.whole_mut().extend(actions);
+    }
+}
+
+#[cfg(all(test, feature = "dynamodb-lease"))]
+mod tests {
+    use aws_sdk_dynamodb::types::{AttributeValue, Put};
+
+    use super::*;
+
+    fn put(id: &str) -> TransactWriteItem {
+        let put = Put::builder().table_name("counts").item("id", AttributeValue::S(id.into()));
+        TransactWriteItem::builder().put(put.build().unwrap()).build()
+    }
+
+    #[test]
+    fn extend_appends_without_changing_a_clone() {
+        let original = Writes::from(vec![put("a")]);
+        let mut extended = original.clone();
+        extended.extend(["b", "c"].map(put));
+        assert_eq!(extended.actions(), ["a", "b", "c"].map(put));
+        assert_eq!(original.actions(), [put("a")]);
+    }
+}

@@ -34,6 +34,7 @@ pub(crate) mod tracker;
 #[cfg(feature = "cli")]
 pub(crate) mod view;
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +67,13 @@ use crate::util::ticks::Ticks;
 pub struct Source {
     api: Arc<dyn KinesisApi>,
     pub(crate) catalog: Catalog,
+}
+
+/// Shows nothing of the client, which holds credentials and need not implement `Debug`.
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Source").finish_non_exhaustive()
+    }
 }
 
 /// The settings for fetching a stream's pages.
