@@ -1,6 +1,6 @@
 # The measurements behind `make bench NAME=…`. docs/internals/measurements.md has their methods and results.
 
-BENCHES := read transactions conflicts backfill takeover capacity archive otel calls
+BENCHES := read transactions conflicts backfill repairs takeover capacity archive otel calls
 .PHONY: $(BENCHES:%=bench-%)
 
 bench-%:
@@ -25,6 +25,12 @@ bench-conflicts: old-released released
 # Backfills of 100,000 and 1,000,000 large items, and of 500,000 small ones, against a bare loop. ITEMS=50000 for others.
 bench-backfill:
 	$(TEST) $(OPTIMISED) --test process backfill::bench -- --ignored --nocapture
+
+# The pause of `redrive --unpark`: with the real tool, and in virtual time after PARKED_SECONDS (3600, which needs 8 GB).
+bench-repairs:
+	$(CARGO) test --locked --profile capacity --test process pause_of_the_real_tool -- --ignored --nocapture
+	SEED=$(or $(SEED),8101) PARKED_SECONDS=$(or $(PARKED_SECONDS),3600) \
+		$(CARGO) test --locked --profile capacity --lib unpark::measured -- --include-ignored --nocapture --test-threads 1
 
 # Hand-overs, and take-overs after a kill, on real processes.
 bench-takeover:

@@ -1,6 +1,6 @@
 //! The pause and the whole repair after keys were parked for a long time, in virtual time.
 //!
-//! `PARKED_SECONDS=3600` gives the figures of docs/internals/measurements.md.
+//! `make bench NAME=repairs` gives the figures of docs/internals/measurements.md.
 
 use super::*;
 
