@@ -10,9 +10,14 @@ use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
 use aws_smithy_runtime_api::client::result::{ConnectorError, DispatchFailure, SdkError};
 use aws_smithy_types::error::metadata::{ErrorMetadata, ProvideErrorMetadata};
 
+use super::denial::{NOT_FROM_AWS, remedy_for_denial};
 use super::errors::{CallKind, Meaning, Reaction, meaning, reaction};
+use super::http::{ProxiedError, ProxyRoute};
 use crate::util::secrets::without_tokens;
 use crate::util::truncate::{ONE_ERROR, ONE_NAME, cut};
+
+/// For a certificate of an unknown issuer, as behind TLS inspection.
+const TRUST_ADVICE: &str = "set SSL_CERT_FILE to a PEM bundle that includes the issuer's certificate (AWS_CA_BUNDLE is not read)";
 
 /// A failed call: its classification, and the message of the service or the SDK.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +44,11 @@ impl SdkFailure {
         reaction(self.meaning, call)
     }
 
+    /// What to do about a denial: usually to `grant` a permission.
+    pub(crate) fn remedy(&self, grant: impl fmt::Display) -> String {
+        remedy_for_denial(&self.message, grant)
+    }
+
     /// Classifies an SDK error.
     pub(crate) fn of<E>(error: &SdkError<E, HttpResponse>) -> Self
     where
@@ -46,11 +56,12 @@ impl SdkFailure {
     {
         match error {
             SdkError::ServiceError(answer) => {
-                Self::of_response(answer.err().meta(), answer.raw().status().as_u16(), answer.err())
+                Self::of_response(answer.err().meta(), answer.raw(), answer.err())
             }
             SdkError::DispatchFailure(failure) => Self::unsent(failure, error),
-            SdkError::TimeoutError(_) | SdkError::ResponseError(_) => {
-                Self::without_response(Meaning::Unavailable, error)
+            SdkError::TimeoutError(_) => Self::unanswered(error, ProxyRoute::of_timeout().as_ref()),
+            SdkError::ResponseError(answer) => {
+                Self::unanswered(error, ProxyRoute::of_response(answer.raw()))
             }
             _ => Self::without_response(Meaning::Setup, error),
         }
@@ -69,6 +80,10 @@ impl SdkFailure {
             (None, Meaning::Denied) => Meaning::Denied,
             _ => return failure,
         };
+        if error.raw_response().and_then(ProxyRoute::of_response).is_some() {
+            // The message names the proxy already.
+            return Self { meaning, ..failure };
+        }
         let message =
             format!("the reply has no AWS error code, so a proxy may have sent it; {failure}");
         Self { meaning, code: None, message }
@@ -84,9 +99,22 @@ impl SdkFailure {
         }
     }
 
-    fn of_response(meta: &ErrorMetadata, status: u16, error: &(dyn Error + 'static)) -> Self {
+    fn of_response(
+        meta: &ErrorMetadata,
+        response: &HttpResponse,
+        error: &(dyn Error + 'static),
+    ) -> Self {
+        let status = response.status().as_u16();
         let meaning = meaning(meta.code(), meta.message().unwrap_or_default(), status);
         let message = meta.message().map(|message| cut(without_tokens(message), ONE_ERROR));
+        if meta.code().is_none()
+            && let Some(route) = ProxyRoute::of_response(response)
+        {
+            // The SDK's error says only that the page is no JSON or XML.
+            let said = message.map(|message| format!(": {message}")).unwrap_or_default();
+            let message = format!("{NOT_FROM_AWS} (HTTP status {status}{said}); {route}");
+            return Self { meaning, code: None, message };
+        }
         let fallback = || match meta.code() {
             Some(_) => String::new(),
             None => format!("HTTP status {status}: {}", causes(error)),
@@ -108,6 +136,12 @@ impl SdkFailure {
             None => Meaning::Setup,
         };
         Self::without_response(meaning, error)
+    }
+
+    fn unanswered(error: &(dyn Error + 'static), route: Option<&ProxyRoute>) -> Self {
+        let mut failure = Self::without_response(Meaning::Unavailable, error);
+        failure.message.extend(route.map(|route| format!("; {route}")));
+        failure
     }
 
     fn without_response(meaning: Meaning, error: &(dyn Error + 'static)) -> Self {
@@ -199,7 +233,7 @@ pub(super) fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> 
 }
 
 /// The messages of an error and its sources, in one line. The SDK's outer errors say little ("dispatch failure"), and
-/// the useful part comes last ("connection refused").
+/// the useful part comes last ("connection refused"). The proxy follows, and the remedy for an untrusted certificate.
 pub(crate) fn causes(error: &(dyn Error + 'static)) -> String {
     let mut texts: Vec<String> = Vec::new();
     for cause in chain(error) {
@@ -210,7 +244,18 @@ pub(crate) fn causes(error: &(dyn Error + 'static)) -> String {
             texts.push(text);
         }
     }
-    cut(without_tokens(&texts.join(": ")), ONE_ERROR)
+    let mut text = texts.join(": ");
+
+    let route = find::<ProxiedError>(error).map(|proxied| proxied.route.to_string());
+    // rustls's error is inside an `io::Error`, which does not list it as a source.
+    let trust = text.contains("certificate: UnknownIssuer").then_some(TRUST_ADVICE);
+    for note in route.as_deref().into_iter().chain(trust) {
+        // An outer error may have been worded by this function.
+        if !text.contains(note) {
+            text = format!("{text}; {note}");
+        }
+    }
+    cut(without_tokens(&text), ONE_ERROR)
 }
 
 /// The address of a connection that failed. The HTTP client has it only in the debug form of its error.

@@ -1,6 +1,7 @@
 //! Code that all AWS clients share: signing, connections, error classification and the service's clock.
 
 mod date;
+mod denial;
 mod errors;
 mod failure;
 mod http;
@@ -23,6 +24,8 @@ pub(crate) use self::http::region_of;
 pub(crate) use self::http::{MayStayUnread, SendTime, was_refused};
 pub(crate) use self::http::{http_client, http_client_for_long_calls};
 pub(crate) use date::{DateSeen, DateWatch};
+#[cfg(any(feature = "dynamodb-lease", feature = "environment"))]
+pub(crate) use denial::remedy_for_denial;
 #[cfg(feature = "dynamodb-lease")]
 pub(crate) use errors::KEY_ERROR_PREFIX;
 pub(crate) use errors::{CallKind, Meaning, Reaction};

@@ -73,14 +73,17 @@ impl Call<'_> {
                     Service::S3 => " and that LEASEHOLD_ON_FAILURE_BUCKET_OWNER names its owner",
                     Service::Sqs | Service::Sns => "",
                 };
-                format!(
-                    "{self} is not allowed: give the role {action} on it, and check that the {noun}'s \
-                     policy does not deny it{owner} ({failure})"
-                )
+                let remedy = failure.remedy(format!(
+                    "give the role {action} on it, and check that the {noun}'s policy does not deny it{owner}"
+                ));
+                format!("{self} is not allowed: {remedy} ({failure})")
             }
             Meaning::Key => format!(
-                "{self} cannot use the {noun}'s key: give the role kms:GenerateDataKey and kms:Decrypt \
-                 on it, and check that it is enabled ({failure})"
+                "{self} cannot use the {noun}'s key: {} ({failure})",
+                failure.remedy(
+                    "give the role kms:GenerateDataKey and kms:Decrypt on it, and check \
+                     that it is enabled"
+                )
             ),
             Meaning::Missing => format!(
                 "{self} failed: there is no such {noun} in {region}; create it, or set \
@@ -147,6 +150,17 @@ mod tests {
             let batch = failed([record(17, "")]);
             let call = Call { to: &to, batch: &batch, region: None };
             assert!(call.to_string().starts_with(part), "{call}");
+        }
+    }
+
+    #[test]
+    fn service_control_policy_gets_no_advice_to_grant() {
+        let to = DestinationArn::parse("arn:aws:s3:::failed").unwrap();
+        let call = Call { to: &to, batch: &failed([record(17, "data")]), region: None };
+        for meaning in [Meaning::Denied, Meaning::Key] {
+            let message = "with an explicit deny in a service control policy".to_owned();
+            let text = call.failed(&SdkFailure { meaning, code: None, message }).to_string();
+            assert!(text.contains("administrator") && !text.contains("role"), "{text}");
         }
     }
 }

@@ -7,7 +7,7 @@ use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvider, future};
 
 use super::credentials::refreshing;
-use crate::aws::{TransientCredentialsError, causes, is_transient};
+use crate::aws::{TransientCredentialsError, causes, is_transient, remedy_for_denial};
 use crate::config::StreamRole;
 use crate::report::error::Error;
 
@@ -73,7 +73,8 @@ impl ProvideCredentials for AssumedRole {
                     let text = describe(&self.arn, UNREACHABLE, &error);
                     CredentialsError::provider_error(TransientCredentialsError(text))
                 } else {
-                    CredentialsError::provider_error(describe(&self.arn, REJECTED, &error))
+                    let remedy = remedy_for_denial(&causes(&error), REJECTED);
+                    CredentialsError::provider_error(describe(&self.arn, &remedy, &error))
                 }
             })
         })

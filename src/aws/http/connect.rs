@@ -23,6 +23,7 @@ use super::buffered::buffered;
 use super::error::{ConnectError, SendError};
 use super::http1::{self, Http1Driver, Http1Sender, RequestTarget};
 use super::http2::{self, Http2Driver, Http2Sender, Windows};
+use super::route::ProxyRoute;
 use crate::util::sync::lock;
 
 type TlsConfig = Result<Arc<ClientConfig>, rustls::Error>;
@@ -85,8 +86,8 @@ impl Dialer {
         Self { keep_alive, proxies, tls }
     }
 
-    pub(super) fn is_proxied(&self, origin: &Uri) -> bool {
-        self.proxies.intercept(origin).is_some()
+    pub(super) fn route(&self, origin: &Uri) -> Option<ProxyRoute> {
+        self.proxies.intercept(origin).map(|proxy| ProxyRoute::new(origin, proxy.uri()))
     }
 
     /// Opens a connection that is ready for requests.

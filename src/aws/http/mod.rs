@@ -31,6 +31,7 @@ mod plain;
 mod policy;
 mod pool;
 mod region;
+mod route;
 mod send_time;
 
 use std::fmt;
@@ -62,6 +63,8 @@ use self::pool::{HostPool, Priority, Slot};
 use self::region::SigningRegion;
 #[cfg(feature = "cli")]
 pub(crate) use self::region::region_of;
+use self::route::RoutedCall;
+pub(super) use self::route::{ProxiedError, ProxyRoute};
 pub(crate) use self::send_time::SendTime;
 use crate::time::SharedClock;
 use crate::util::sync::lock;
@@ -164,15 +167,18 @@ impl HttpConnector for PooledClient {
             let host = pools.for_uri(request.uri(), traffic);
             let host = host.map_err(|e| ConnectorError::user(e.into()))?;
             let region = SigningRegion::of(request.headers());
+            let call = RoutedCall(host.route().cloned());
             let response = send(&host, request, connect_timeout);
             let response = match read_timeout {
-                Some(limit) => {
-                    timeout(limit, response).await.map_err(|e| ConnectorError::timeout(e.into()))?
-                }
+                Some(limit) => timeout(limit, response)
+                    .await
+                    .unwrap_or_else(|e| Err(ConnectorError::timeout(e.into()))),
                 None => response.await,
             };
-            let mut response =
-                HttpResponse::try_from(response?).map_err(|e| ConnectorError::io(e.into()))?;
+            let response = response.and_then(|it| {
+                HttpResponse::try_from(it).map_err(|e| ConnectorError::io(e.into()))
+            });
+            let mut response = call.finish(response)?;
             region.attach_to_error(&mut response);
             if traffic == Traffic::Invocations {
                 response.add_extension(MayStayUnread);

@@ -16,12 +16,14 @@ use tracing::{Instrument, Span};
 use super::connect::{Dialer, Sender};
 use super::error::{ConnectError, SendError};
 use super::policy::{AbandonedCall, Distrust, MAX_IDLE, PoolDemand, STALL, Traffic, fails_waiter};
+use super::route::ProxyRoute;
 use crate::time::{Moment, SharedClock};
 use crate::util::sync::lock;
 
 pub(super) struct HostPool {
     origin: Uri,
-    is_proxied: bool,
+    /// `None` without a proxy.
+    route: Option<ProxyRoute>,
     runtime: Handle,
     traffic: Traffic,
     dialer: Arc<Dialer>,
@@ -78,20 +80,16 @@ impl HostPool {
         dialer: Arc<Dialer>,
         clock: SharedClock,
     ) -> Arc<Self> {
-        let is_proxied = dialer.is_proxied(&origin);
-        Arc::new(Self {
-            origin,
-            is_proxied,
-            runtime,
-            traffic,
-            dialer,
-            clock,
-            state: Mutex::default(),
-        })
+        let route = dialer.route(&origin);
+        Arc::new(Self { origin, route, runtime, traffic, dialer, clock, state: Mutex::default() })
     }
 
     pub(super) fn name(&self) -> Option<&str> {
         self.origin.host()
+    }
+
+    pub(super) fn route(&self) -> Option<&ProxyRoute> {
+        self.route.as_ref()
     }
 
     pub(super) fn serves(&self, uri: &Uri, runtime: &Handle, traffic: Traffic) -> bool {
@@ -412,7 +410,7 @@ impl Slot {
     }
 
     pub(super) fn is_proxied(&self) -> bool {
-        self.host.is_proxied
+        self.host.route.is_some()
     }
 
     pub(super) fn connection(&self) -> ConnectionRef {

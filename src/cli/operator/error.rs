@@ -84,7 +84,8 @@ impl ToolError {
         let failure = SdkFailure::of(error);
         let message = match failure.meaning {
             Meaning::Denied => {
-                format!("{action} on {resource} is not allowed: add it to the policy ({failure})")
+                let remedy = failure.remedy("add it to the policy");
+                format!("{action} on {resource} is not allowed: {remedy} ({failure})")
             }
             Meaning::Missing => {
                 let region = error.raw_response().and_then(region_of).unwrap_or("this region");

@@ -51,9 +51,9 @@ pub(super) fn refused(
              alias or version, and the region"
         ),
         Refusal::Permission => format!(
-            "this process may not invoke the function {name} in {region}: allow its role \
-             lambda:InvokeFunction on {}",
-            arn.unwrap_or("it")
+            "this process may not invoke the function {name} in {region}: {}",
+            failure
+                .remedy(format!("allow its role lambda:InvokeFunction on {}", arn.unwrap_or("it")))
         ),
         Refusal::Credentials => {
             format!("the function {name} cannot be invoked without valid credentials")
@@ -327,6 +327,15 @@ mod tests {
             assert!(text.contains(remedy) && text.contains("function orders"), "{text}");
             assert!(text.ends_with("(SomeException: details)"), "{text}");
         }
+    }
+
+    #[test]
+    fn service_control_policy_gets_no_advice_to_grant() {
+        let message = "with an explicit deny in a service control policy".to_owned();
+        let failure = SdkFailure { message, ..failure_of(Meaning::Denied) };
+        let error = refused(FUNCTION, Refusal::Permission, &failure);
+        let text = error.text();
+        assert!(text.contains("administrator") && !text.contains("role"), "{text}");
     }
 
     #[test]

@@ -112,11 +112,12 @@ impl Call<'_> {
             Meaning::Throttled => format!("{self} was throttled: {failure}"),
             Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
             Meaning::Denied => format!(
-                "{self} is not allowed: give the role dynamodb:{action} on this table ({failure})"
+                "{self} is not allowed: {} ({failure})",
+                failure.remedy(format!("give the role dynamodb:{action} on this table"))
             ),
             Meaning::Key => format!(
-                "{self} cannot use the table's key: give the role kms:Decrypt on it, and check that \
-                 it is enabled ({failure})"
+                "{self} cannot use the table's key: {} ({failure})",
+                failure.remedy("give the role kms:Decrypt on it, and check that it is enabled")
             ),
             Meaning::Missing => {
                 format!("{wrong_name}: check LEASEHOLD_TABLE and the region; {EMPTY_TABLE}")

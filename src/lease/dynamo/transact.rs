@@ -14,7 +14,7 @@ use super::expression::Expression;
 use super::fault::Call;
 use super::pack::request_body;
 use super::{DynamoLeaseStore, SIGNING_A_WRITE};
-use crate::aws::{KEY_ERROR_PREFIX, Meaning, SdkFailure};
+use crate::aws::{KEY_ERROR_PREFIX, Meaning, SdkFailure, remedy_for_denial};
 use crate::lease::{
     Annotation, CancelReason, Cancellation, LeaseKey, StoreError, StoreErrorKind, Transacted,
     Transaction, Writes,
@@ -137,11 +137,9 @@ fn rejected(
         }
         Meaning::Denied => {
             let actions = "dynamodb:PutItem, UpdateItem, DeleteItem and ConditionCheckItem";
-            let remedy = format!("give the role {actions} on {}", tables());
-            (
-                CancelReason::Unusable,
-                format!("is not allowed: {remedy}, which are checked per action"),
-            )
+            let grant =
+                format!("give the role {actions} on {}, which are checked per action", tables());
+            (CancelReason::Unusable, format!("is not allowed: {}", failure.remedy(grant)))
         }
         Meaning::Missing => {
             let remedy = format!("create {}, or correct LEASEHOLD_TRANSACTION_TABLES", tables());
@@ -157,11 +155,11 @@ fn rejected(
 
 /// `cause` names the key. It comes early, because a row drops the later part of a long message.
 fn unusable_key(writes: &Writes, cause: &str) -> Transacted {
-    let text = format!(
-        "a transaction cannot use a table's key ({cause}): check that it is enabled, and give the role kms:Decrypt on \
-         the keys of {}",
-        tables_of(writes)
-    );
+    let tables = tables_of(writes);
+    let grant =
+        format!("check that it is enabled, and give the role kms:Decrypt on the keys of {tables}");
+    let remedy = remedy_for_denial(cause, grant);
+    let text = format!("a transaction cannot use a table's key ({cause}): {remedy}");
     let mut cancellation = cancellation(CancelReason::Unusable, text);
     cancellation.meaning = Some(Meaning::Key);
     Transacted::Cancelled(cancellation)

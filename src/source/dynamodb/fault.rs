@@ -77,6 +77,7 @@ impl Call<'_> {
         let wrong_name = self.wrong_name(failure.meaning).unwrap_or_default();
         let table = stream.table().unwrap_or_default();
         let is_table_call = *action == "DescribeTable";
+        let streams = if is_table_call { "" } else { "/stream/*" };
         match failure.meaning {
             Meaning::Throttled if *action == "GetRecords" => format!(
                 "{self} was throttled; a shard serves two readers, or one of a global table ({failure})"
@@ -84,12 +85,13 @@ impl Call<'_> {
             Meaning::Throttled => format!("{self} was throttled: {failure}"),
             Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
             Meaning::Denied => format!(
-                "{self} is not allowed: give the role dynamodb:{action} on table/{table}{} ({failure})",
-                if is_table_call { "" } else { "/stream/*" }
+                "{self} is not allowed: {} ({failure})",
+                failure
+                    .remedy(format!("give the role dynamodb:{action} on table/{table}{streams}"))
             ),
             Meaning::Key => format!(
-                "{self} cannot use the table's key: give the role kms:Decrypt on it, and see that it is \
-                 enabled ({failure})"
+                "{self} cannot use the table's key: {} ({failure})",
+                failure.remedy("give the role kms:Decrypt on it, and see that it is enabled")
             ),
             Meaning::Missing if is_table_call => format!(
                 "{wrong_name}: create it, or set LEASEHOLD_STREAMS (or Subscription::new) to one that does"

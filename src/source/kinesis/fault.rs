@@ -83,15 +83,17 @@ impl Call<'_> {
             Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
             Meaning::Denied if matches!(*action, "SubscribeToShard" | "DescribeStreamConsumer") => {
                 format!(
-                    "{self} is not allowed: give the role kinesis:{action} on the consumer's ARN ({failure})"
+                    "{self} is not allowed: {} ({failure})",
+                    failure.remedy(format!("give the role kinesis:{action} on the consumer's ARN"))
                 )
             }
             Meaning::Denied => format!(
-                "{self} is not allowed: give the role kinesis:{action} on this stream ({failure})"
+                "{self} is not allowed: {} ({failure})",
+                failure.remedy(format!("give the role kinesis:{action} on this stream"))
             ),
             Meaning::Key => format!(
-                "{self} cannot use the stream's key: give the role kms:Decrypt on it, and see that \
-                 it is enabled ({failure})"
+                "{self} cannot use the stream's key: {} ({failure})",
+                failure.remedy("give the role kms:Decrypt on it, and see that it is enabled")
             ),
             Meaning::MissingShard => format!("{self} failed: {failure}"),
             Meaning::Missing => format!(

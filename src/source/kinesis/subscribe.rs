@@ -93,7 +93,10 @@ fn look_up_error(call: &Call<'_>, consumer: &ConsumerId, failure: &SdkFailure) -
     };
     let arn = format!("{stream_arn}/consumer/{name}");
     let text = format!(
-        "{call} is not allowed: give the role kinesis:DescribeStreamConsumer on both {arn} and {arn}:* ({failure})"
+        "{call} is not allowed: {} ({failure})",
+        failure.remedy(format!(
+            "give the role kinesis:DescribeStreamConsumer on both {arn} and {arn}:*"
+        ))
     );
     call.error(failure, text)
 }

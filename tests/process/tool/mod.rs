@@ -8,6 +8,7 @@ mod backfill;
 mod blocked;
 mod causes;
 mod consumption;
+mod denials;
 mod dynamodb;
 mod failing_lanes;
 mod input;

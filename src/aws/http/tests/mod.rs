@@ -1,6 +1,8 @@
 //! The client against real servers on loopback.
 
 mod addresses;
+#[cfg(feature = "cli")]
+mod advice;
 mod pooling;
 mod resending;
 mod server;

@@ -37,7 +37,7 @@ impl Scene {
         [Self::new(HTTP2).await, scene]
     }
 
-    fn aws(&self) -> SdkConfig {
+    pub(super) fn aws(&self) -> SdkConfig {
         let credentials = Credentials::new("id", "secret", None, None, "test");
         SdkConfig::builder()
             .behavior_version(BehaviorVersion::latest())

@@ -1,0 +1,62 @@
+//! Denials against which a grant to the role would not help.
+
+use axum::Router;
+use axum::http::StatusCode;
+use serde_json::json;
+
+use super::*;
+
+/// A tool whose every call gets this `reply` with the status 403, and the server's URL.
+async fn denied_with(reply: String) -> (Tool, String) {
+    let deny = move || std::future::ready((StatusCode::FORBIDDEN, reply.clone()));
+    let url = serve(Router::new().fallback(deny)).await;
+    let tool = Tool(Vec::new())
+        .with("AWS_ENDPOINT_URL", &url)
+        .with("AWS_REGION", "us-east-1")
+        .with("AWS_ACCESS_KEY_ID", "id")
+        .with("AWS_SECRET_ACCESS_KEY", "key")
+        .with("LEASEHOLD_STREAMS", STREAM)
+        .with("LEASEHOLD_TABLE", TABLE);
+    (tool, url)
+}
+
+#[tokio::test]
+async fn service_control_policy_gets_no_advice_to_grant() {
+    for action in ["this", "kms:Decrypt"] {
+        let message =
+            format!("may not perform: {action} with an explicit deny in a service control policy");
+        let reply = json!({"__type": "AccessDeniedException", "message": message});
+        let (tool, _) = denied_with(reply.to_string()).await;
+        let tool = tool
+            .with("LEASEHOLD_TRANSACTION_TABLES", "counts")
+            .with("LEASEHOLD_CONSUMER", "billing");
+        let line = "check --stream orders,dynamodb:items --handler lambda:worker";
+        let text = tool.run(line, 4).await.concat();
+        assert!(text.contains("a service control policy denies it"), "{text}");
+        assert!(!text.contains("give the role") && !text.contains("to the policy"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn service_control_policy_is_blamed_for_the_stream_role() {
+    let reply = "<ErrorResponse><Error><Code>AccessDenied</Code><Message>no service control policy allows it\
+                 </Message></Error></ErrorResponse>";
+    let (tool, _) = denied_with(reply.to_owned()).await;
+    let tool = tool.with("LEASEHOLD_STREAM_ROLE_ARN", "arn:aws:iam::210987654321:role/reader");
+    tool.fails("status", 4, "ROLE_ARN): a service control policy denies it").await;
+}
+
+#[tokio::test]
+async fn proxys_page_names_the_proxy_without_its_password() {
+    let (tool, url) = denied_with("<html>".to_owned()).await;
+    let address = url.trim_start_matches("http://");
+    let tool = tool.with("HTTP_PROXY", format!("http://user:secret@{address}"));
+    for line in ["status", "--function reader status", "streams"] {
+        let [_, error] = tool.run(line, 4).await;
+        assert!(
+            error.contains(&format!("the proxy {address}: add 127.0.0.1 to NO_PROXY")),
+            "{error}"
+        );
+        assert!(error.contains("check the proxy") && !error.contains("secret"), "{error}");
+    }
+}
