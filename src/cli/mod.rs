@@ -25,8 +25,11 @@ use self::output::{hint, text};
 /// Runs the tool with the arguments of this process, and returns its exit code.
 pub fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
+    // Scripts may read one line of any other command's error.
+    let mut is_redrive = false;
     let result = match help::parse(&words) {
         Ok(arguments) => {
+            is_redrive = arguments.is_redrive();
             hint::remember(&arguments.global);
             commands::run(arguments, help::command)
         }
@@ -43,8 +46,11 @@ pub fn main() -> ExitCode {
         }
     };
     let Err(error) = result else { return ExitCode::SUCCESS };
-    if !error.message.is_empty() {
-        text::progress(format!("leasehold: {}", hint::with_typed_options(&error.message)));
+    if !error.is_silent() {
+        let mut lines = if is_redrive { error.lines() } else { vec![error.to_string()] };
+        lines[0].insert_str(0, "leasehold: ");
+        // Each line is escaped by itself, so a handler's message cannot start another.
+        lines.iter().for_each(|line| text::progress(hint::with_typed_options(line)));
     }
     ExitCode::from(error.exit as u8)
 }

@@ -78,7 +78,7 @@ mod tests {
     fn message(line: &str) -> String {
         let words: Vec<_> =
             ["leasehold"].into_iter().chain(line.split(' ')).map(str::to_owned).collect();
-        explain(&command().try_get_matches_from(&words).unwrap_err(), &words).message
+        explain(&command().try_get_matches_from(&words).unwrap_err(), &words).to_string()
     }
 
     #[test]

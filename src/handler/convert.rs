@@ -148,6 +148,9 @@ pub(super) struct ErrorContent {
     /// The length of the beginning that names the function and its request, in `text` and in `summary`.
     pub(super) origin_len: usize,
     pub(super) fault: Option<super::WritesFault>,
+    /// Set if the request to Lambda failed, and not the function.
+    #[cfg(feature = "cli")]
+    pub(super) failed_request: Option<Box<crate::aws::SdkFailure>>,
 }
 
 /// Ignores the summary and the causes, so that an error converted by `?` equals one created from its text.

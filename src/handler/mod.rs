@@ -150,6 +150,8 @@ impl HandlerError {
             summary: None,
             origin_len: 0,
             fault: None,
+            #[cfg(feature = "cli")]
+            failed_request: None,
         })
     }
 

@@ -121,7 +121,7 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
     match (failure_of(&probes).or(ended), refusal) {
         // Scripts rely on a failed call's exit code, so a wrong setting does not replace it.
         (Some(failure), Some(refusal)) => {
-            warn(refusal.message);
+            warn(refusal.to_string());
             Err(failure)
         }
         (Some(error), None) | (None, Some(error)) => Err(error),
@@ -367,8 +367,8 @@ fn row(probe: &Probe) -> [String; 4] {
         Access::Allowed => ("ok", ""),
         Access::Likely => ("likely", "an invalid request was rejected, and not denied"),
         Access::Untried => ("untried", "it needs the call above"),
-        Access::Failed(error) if error.exit == Exit::Denied => ("DENIED", error.message.as_str()),
-        Access::Failed(error) => ("FAILED", error.message.as_str()),
+        Access::Failed(error) if error.exit == Exit::Denied => ("DENIED", &*error.to_string()),
+        Access::Failed(error) => ("FAILED", &*error.to_string()),
     };
     [result, probe.action, &probe.resource, detail].map(str::to_owned)
 }

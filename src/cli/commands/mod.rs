@@ -48,6 +48,12 @@ pub(super) struct Arguments {
     pub(super) global: GlobalArguments,
 }
 
+impl Arguments {
+    pub(super) fn is_redrive(&self) -> bool {
+        matches!(self.command, Command::Stream(StreamCommand::Redrive(_)))
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Command {
     #[command(flatten)]

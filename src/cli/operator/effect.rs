@@ -158,7 +158,7 @@ impl Survey {
             let shard = planned.shard.clone();
             match effect {
                 MoveEffect::Unknown(error) => {
-                    return Err(error.and(format!("--rewind-only needs to read {shard}")));
+                    return Err(error.note(format!("--rewind-only needs to read {shard}")));
                 }
                 MoveEffect::Skips { .. } if heirs.contains(&shard) => {
                     let stay = Move::new(self, &shard, Place::From(self.start_of(&shard)));

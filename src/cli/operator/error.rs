@@ -1,7 +1,7 @@
-//! What a command of the tool fails with: one line, and an exit code.
+//! What a command of the tool fails with: what failed, what state that leaves, what to do next, and an exit code.
 
 use std::error::Error;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::io;
 
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
@@ -11,6 +11,7 @@ use aws_smithy_types::error::metadata::ProvideErrorMetadata;
 use crate::aws::{Meaning, SdkFailure, region_of};
 use crate::destination::DestinationError;
 use crate::lease::{StoreError, StoreErrorKind};
+use crate::report::problem::Signature;
 use crate::source::SourceError;
 
 /// The exit code of a command that failed: see docs/reference/tool.md.
@@ -39,26 +40,145 @@ impl Exit {
     }
 }
 
-/// What failed and what to do about it.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
+/// Why a command failed, as far as that decides what follows. A `batch` is the id of a stored batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorKind {
+    /// A signal has stopped the work, or the failure of another part of it.
+    Interrupted,
+    /// The output's reader has closed the pipe, as `head` does. That needs no message.
+    ClosedPipe,
+    /// AWS rejects the credentials, as after a session has expired.
+    Credentials,
+    /// A service is unreachable, throttled or failing.
+    Unavailable,
+    /// A call of the handler got no reply, so it may have run.
+    Unanswered,
+    /// The handler has failed on records of this batch.
+    Records {
+        batch: String,
+    },
+    /// The batch is damaged or too large, or its records have expired from the stream.
+    Unreadable {
+        batch: String,
+    },
+    /// S3 has archived the batch's object.
+    Archived {
+        batch: String,
+    },
+    Other,
+}
+
+impl ErrorKind {
+    pub(super) fn of(meaning: Option<Meaning>) -> Self {
+        match meaning {
+            Some(Meaning::Credentials) => Self::Credentials,
+            Some(Meaning::Throttled | Meaning::Unavailable) => Self::Unavailable,
+            _ => Self::Other,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Detail {
+    /// What state the failure leaves.
+    Note(String),
+    /// What to do next.
+    Help(String),
+}
+
+/// A failure in its parts. It is displayed as one line with all of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ToolError {
     pub(crate) exit: Exit,
-    pub(crate) message: String,
+    pub(crate) kind: ErrorKind,
+    /// What failed.
+    pub(crate) failure: String,
+    pub(crate) details: Vec<Detail>,
+    /// Identifies the cause, if `failure` also names an object, a record or a request.
+    pub(crate) signature: Option<Box<Signature>>,
     /// Whether the same call may succeed in a moment.
     pub(crate) is_transient: bool,
     /// Whether the command must not be repeated as it is. The message says what to do instead.
     pub(crate) is_final: bool,
 }
 
+impl Display for ToolError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.failure)?;
+        self.details
+            .iter()
+            .try_for_each(|(Detail::Note(text) | Detail::Help(text))| write!(f, "; {text}"))
+    }
+}
+
+impl Error for ToolError {}
+
 impl ToolError {
-    pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into(), is_transient: false, is_final: false }
+    pub(crate) fn new(exit: Exit, failure: impl Into<String>) -> Self {
+        Self {
+            exit,
+            kind: ErrorKind::Other,
+            failure: failure.into(),
+            details: Vec::new(),
+            signature: None,
+            is_transient: false,
+            is_final: false,
+        }
     }
 
-    /// The same error, with what it has left behind or what to do next.
-    pub(crate) fn and(self, more: impl Display) -> Self {
-        Self { message: format!("{}; {more}", self.message), ..self }
+    pub(crate) fn interrupted() -> Self {
+        Self::new(Exit::Failed, "interrupted").with_kind(ErrorKind::Interrupted)
+    }
+
+    pub(crate) fn closed_pipe() -> Self {
+        Self::new(Exit::Failed, "standard output was closed").with_kind(ErrorKind::ClosedPipe)
+    }
+
+    pub(crate) fn with_kind(self, kind: ErrorKind) -> Self {
+        Self { kind, ..self }
+    }
+
+    pub(super) fn with_signature(self, signature: Signature) -> Self {
+        Self { signature: Some(Box::new(signature)), ..self }
+    }
+
+    /// Adds what state the failure leaves.
+    pub(crate) fn note(self, text: impl Display) -> Self {
+        self.with_details([Detail::Note(text.to_string())])
+    }
+
+    /// Adds what to do next. Users follow it, so only code that knows the cause may call this.
+    pub(crate) fn help(self, text: impl Display) -> Self {
+        self.with_details([Detail::Help(text.to_string())])
+    }
+
+    /// Adds those of the `details` that it lacks.
+    pub(super) fn with_details(mut self, details: impl IntoIterator<Item = Detail>) -> Self {
+        for detail in details {
+            if !self.details.contains(&detail) {
+                self.details.push(detail);
+            }
+        }
+        self
+    }
+
+    /// Whether the command ends without a message.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.kind == ErrorKind::ClosedPipe && self.details.is_empty()
+    }
+
+    pub(super) fn has_cause_of(&self, other: &Self) -> bool {
+        // Each service has its own words for an expired session.
+        (self.kind == ErrorKind::Credentials && other.kind == ErrorKind::Credentials)
+            || (self.signature.is_some() && self.signature == other.signature)
+            || self.failure == other.failure
+    }
+
+    /// Adds a `later` error, without repeating a cause.
+    pub(crate) fn followed_by(self, later: Self) -> Self {
+        let is_news = !self.has_cause_of(&later) && later.kind != ErrorKind::Interrupted;
+        let both = if is_news { self.note(later.failure) } else { self };
+        both.with_details(later.details)
     }
 
     /// The `result` of some work, which has also failed if its `cleanup` has.
@@ -67,9 +187,24 @@ impl ToolError {
         cleanup: Result<(), Self>,
     ) -> Result<T, Self> {
         match (result, cleanup) {
-            (Err(error), Err(more)) if !error.message.is_empty() => Err(error.and(more)),
+            (Err(error), Err(later)) if !error.is_silent() => Err(error.followed_by(later)),
             (result, cleanup) => cleanup.and(result),
         }
+    }
+
+    /// The failure, then the notes, and then the help, as cargo prints them.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let mut details = Vec::from_iter(&self.details);
+        details.sort_by_key(|detail| matches!(detail, Detail::Help(_)));
+        let details = details.into_iter().map(|detail| match detail {
+            Detail::Note(text) => format!("  note: {text}"),
+            Detail::Help(text) => format!("  help: {text}"),
+        });
+        [self.failure.clone()].into_iter().chain(details).collect()
+    }
+
+    fn of_meaning(meaning: Option<Meaning>, failure: String) -> Self {
+        Self::new(Exit::of(meaning), failure).with_kind(ErrorKind::of(meaning))
     }
 
     /// The error of a call that only the tool makes. `action` is its name in an IAM policy.
@@ -95,7 +230,11 @@ impl ToolError {
             }
             _ => format!("{action} on {resource} failed: {failure}"),
         };
-        Self::new(Exit::of(Some(failure.meaning)), message)
+        // An outage meets each shard at another action and object.
+        let service = action.split(':').next().unwrap_or(action);
+        let cause = failure.code.unwrap_or(failure.message);
+        Self::of_meaning(Some(failure.meaning), message)
+            .with_signature(Signature::Message(format!("{service}: {cause}")))
     }
 }
 
@@ -116,14 +255,22 @@ impl From<StoreError> for ToolError {
         if error.meaning == Some(Meaning::Missing) && error.wrong_name.is_some() {
             text += "; if it was deleted, do not just create it again: see \"A lost lease table\" in docs/operations.md";
         }
-        Self { is_transient: error.is_transient(), ..Self::new(Exit::of(error.meaning), text) }
+        Self {
+            is_transient: error.is_transient(),
+            signature: error.call.map(|call| Box::new(Signature::Aws(*call))),
+            ..Self::of_meaning(error.meaning, text)
+        }
     }
 }
 
 impl From<SourceError> for ToolError {
     fn from(error: SourceError) -> Self {
         let text = engine_text(&error, error.wrong_name.as_deref(), "--stream");
-        Self { is_transient: error.is_transient(), ..Self::new(Exit::of(error.meaning), text) }
+        Self {
+            is_transient: error.is_transient(),
+            signature: error.call.map(|call| Box::new(Signature::Aws(*call))),
+            ..Self::of_meaning(error.meaning, text)
+        }
     }
 }
 
@@ -135,9 +282,8 @@ impl From<DestinationError> for ToolError {
 
 impl From<io::Error> for ToolError {
     fn from(error: io::Error) -> Self {
-        // A reader that closes the pipe, as `head` does, needs no error message.
         if error.kind() == io::ErrorKind::BrokenPipe {
-            return Self::new(Exit::Failed, "");
+            return Self::closed_pipe();
         }
         Self::new(Exit::Failed, format!("cannot write the output: {error}"))
     }

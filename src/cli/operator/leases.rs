@@ -72,7 +72,7 @@ pub(crate) async fn seize(
     let seen = survey.editable(shard)?;
     let Some(from) = seen.owner.clone() else { return Ok(None) };
     if force.is_none() {
-        survey.require_free(&[shard]).map_err(|held| held.and("add --force to take it away"))?;
+        survey.require_free(&[shard]).map_err(|held| held.help("add --force to take it away"))?;
     }
     let wait = force.map_or(Duration::ZERO, |grace| LEASE_DURATION + grace);
     let tool = OwnerId::unique("operator");
@@ -105,7 +105,7 @@ pub(crate) async fn free(context: &StreamContext, seized: Seized) -> Result<(), 
     let tool = seized.row.owner.clone();
     let free = |row: &Row| (row.owner == tool).then(|| edits::free(row));
     let freed = edit_row(context, &seized.shard, seized.row, None, free).await;
-    freed.map(drop).map_err(|error| error.and("the tool's lease expires by itself"))
+    freed.map(drop).map_err(|error| error.note("the tool's lease expires by itself"))
 }
 
 /// A shard in which a key was released.

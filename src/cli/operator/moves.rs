@@ -83,7 +83,7 @@ impl Survey {
     pub(crate) fn allows(&self, moves: &[Move]) -> Result<(), ToolError> {
         moves.iter().try_for_each(|planned| self.editable(&planned.shard).map(drop))?;
         self.require_free(&shards(moves))
-            .map_err(|held| held.and("run `leasehold pause --wait` first"))
+            .map_err(|held| held.help("run `leasehold pause --wait` first"))
     }
 
     /// The parked keys that a shard has yet to inherit from its ancestors (§parked-keys).
@@ -143,12 +143,12 @@ pub(crate) async fn apply(
     let covers_all_shards = covered >= survey.shards.len();
     let then = if covers_all_shards { "" } else { ", and then `leasehold resume`" };
     let unfinished = |error: ToolError| {
-        error.and(format!("the stream stays paused until this command is run again{then}"))
+        error.note(format!("the stream stays paused until this command is run again{then}"))
     };
     let editor = Editor::new(context);
     let was_interrupted = editor.begin().await.map_err(|error| {
         if error.is_transient {
-            error.and("the stream may be paused now: run this command again")
+            error.note("the stream may be paused now: run this command again")
         } else {
             error
         }
@@ -166,7 +166,7 @@ pub(crate) async fn apply(
         Err(error) if was_interrupted => return Err(unfinished(error)),
         Err(error) => {
             editor.end(|state| state.editing(false)).await.map_err(unfinished)?;
-            return Err(error.and("no position was changed"));
+            return Err(error.note("no position was changed"));
         }
     }
     // The interrupted edit may have been of other shards too: only the operator knows.

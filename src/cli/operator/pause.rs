@@ -76,7 +76,7 @@ pub(crate) async fn wait_for_release(
     context: &StreamContext,
     timeout: Duration,
 ) -> Result<(), ToolError> {
-    let stays = |error: ToolError| error.and("the pause stays in effect");
+    let stays = |error: ToolError| error.note("the pause stays in effect");
     let survey = Survey::read(context).await.map_err(stays)?;
     let all: Vec<_> = survey.shards.keys().map(String::as_str).collect();
     let fresh = quiesce(context, &survey, &all, timeout).await;

@@ -105,7 +105,7 @@ impl Producer {
             let can_retry = error.is_transient && progressed.elapsed() < MAX_STALL;
             if !can_retry || stop.run_until_cancelled(sleep(backoff.next())).await.is_none() {
                 let first = pending.first().map_or("", |record| &record.origin);
-                return Err(error.and(format!("the first unconfirmed record is {first}")));
+                return Err(error.note(format!("the first unconfirmed record is {first}")));
             }
         }
     }
@@ -239,7 +239,7 @@ mod tests {
         let mut producer = producer(|_, data| data != b"xx");
         let records = [record("a", "x"), record("b", "xx"), record("c", "xxx")];
         let error = producer.send(batch(records), &CancellationToken::new()).await.unwrap_err();
-        assert!(error.message.ends_with("the first unconfirmed record is line 2"), "{error}");
+        assert!(error.to_string().ends_with("the first unconfirmed record is line 2"), "{error}");
         assert_eq!((producer.written, producer.has_reordered), (2, false));
     }
 }

@@ -87,7 +87,7 @@ pub(crate) async fn switch_to_new_stream(
         replace_rows(context, survey, table, &keys, moves, recreation).await?;
         editor.end(|state| state.editing(false)).await
     };
-    replace.await.map_err(|error| error.and("run this command again to finish the recovery"))
+    replace.await.map_err(|error| error.help("run this command again to finish the recovery"))
 }
 
 /// The keys of the rows that must not outlive the old stream.

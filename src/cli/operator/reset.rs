@@ -166,7 +166,7 @@ fn to_position(
     let time = survey.time_of(position)?;
     if shards.is_empty() {
         let advice = "or name the shards with --shard";
-        survey.require_complete_listing().map_err(|error| error.and(advice))?;
+        survey.require_complete_listing().map_err(|error| error.help(advice))?;
         return Ok(all_shards_to(survey, time));
     }
     let shards: BTreeSet<_> = shards.iter().collect();

@@ -46,7 +46,7 @@ impl SkipStore {
         match self {
             Self::Destination(destination) => retry(|| put_batch(&destination, batch, receipt))
                 .await
-                .map_err(|error| error.and("--output FILE saves the records to a file instead")),
+                .map_err(|error| error.help("--output FILE saves the records to a file instead")),
             Self::File(mut file) => {
                 documents(batch, receipt, None)
                     .try_for_each(|document| file.write_line(&document?))?;
@@ -92,11 +92,11 @@ pub(crate) async fn skip(
             None => pass(context, next, &released).await,
         }
         .map_err(|error| {
-            error.and(
+            error.note(
                 "the records were saved, but may still block the shard: see `leasehold status`",
             )
         }),
-        Err(error) => Err(error.and("nothing was skipped")),
+        Err(error) => Err(error.note("nothing was skipped")),
     };
     if result.is_err() {
         claim.withdraw().await;

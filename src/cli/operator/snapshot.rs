@@ -142,7 +142,7 @@ impl Snapshot {
             return Err(ToolError::new(Exit::Refused, text));
         }
         let advice = "or name the shards with --shard";
-        survey.require_complete_listing().map_err(|error| error.and(advice))?;
+        survey.require_complete_listing().map_err(|error| error.help(advice))?;
         let restore = |shard: &String| match self.shards.get(shard) {
             Some(saved) => saved.restore(survey, shard).map_err(|why| {
                 ToolError::new(

@@ -125,7 +125,7 @@ impl From<Result<Owed, ToolError>> for OwedStatus {
                 exact: !owed.is_cut_short,
                 error: None,
             },
-            Err(error) => Self { error: Some(error.message), ..Self::default() },
+            Err(error) => Self { error: Some(error.to_string()), ..Self::default() },
         }
     }
 }
@@ -249,7 +249,7 @@ impl StreamStatus {
                 self.incomplete_since = row.incomplete_since();
                 self.backfill = BackfillStatus::of(row);
             }
-            Err(error) => self.backfill_error = Some(error.message),
+            Err(error) => self.backfill_error = Some(error.to_string()),
         }
     }
 
@@ -277,7 +277,7 @@ fn of_shard(survey: &Survey, shard: &Shard) -> ShardStatus {
     let now = survey.now;
     let empty = Row::default();
     let row = survey.row(&shard.id).unwrap_or(&empty);
-    let invalid = survey.editable(&shard.id).err().map(|error| error.message);
+    let invalid = survey.editable(&shard.id).err().map(|error| error.to_string());
     let is_finished = survey.is_finished(&shard.id);
     let holds_up =
         |parent: &&str| !is_finished && survey.is_in_stream(parent) && !survey.is_finished(parent);

@@ -64,6 +64,15 @@ impl Hint {
         self
     }
 
+    /// Appends the option once for each value.
+    pub(in crate::cli) fn options(
+        self,
+        flag: &str,
+        values: impl IntoIterator<Item: fmt::Display>,
+    ) -> Self {
+        values.into_iter().fold(self, |hint, value| hint.option(flag, value))
+    }
+
     /// Appends several words, each quoted by itself.
     pub(in crate::cli) fn words(mut self, words: &[String]) -> Self {
         self.words.extend(words.iter().map(|word| quoted(word)));

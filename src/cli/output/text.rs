@@ -142,9 +142,7 @@ pub(in crate::cli) fn plan(line: impl AsRef<str>) -> Result<(), ToolError> {
 
 /// Extends an error of standard output, which is silent for a closed pipe, by saying that nothing was changed.
 pub(in crate::cli) fn unapplied(error: ToolError) -> ToolError {
-    let closed = || ToolError::new(Exit::Failed, "standard output was closed");
-    let error = if error.message.is_empty() { closed() } else { error };
-    error.and("nothing was changed")
+    error.note("nothing was changed")
 }
 
 /// Ends a plan that is not applied. Standard error says so too, unless standard output is a terminal.

@@ -10,7 +10,7 @@ pub(in crate::cli) struct ProgramArguments {
     pub(super) runtime: bool,
     /// The most programs that run at once (default: 16, but 1 in a redrive without --runtime)
     #[arg(long, requires = "command", value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
-    pub(super) concurrency: Option<u16>,
+    pub(in crate::cli) concurrency: Option<u16>,
     /// For a debugger or a prompt: run one program at a time, on this terminal and without a timeout
     #[arg(long, requires = "command", conflicts_with = "concurrency")]
     pub(super) debug: bool,

@@ -71,7 +71,7 @@ async fn configuration_of(
         let error = ToolError::of_call("lambda:GetFunctionConfiguration", name, &error);
         let may_be_elsewhere =
             local != function && matches!(error.exit, Exit::NotFound | Exit::Denied);
-        if may_be_elsewhere { error.and(ADVICE) } else { error }
+        if may_be_elsewhere { error.help(ADVICE) } else { error }
     })?;
     let found = configuration.function_arn().unwrap_or("a function without an ARN");
     if wanted.is_some_and(|wanted| !wanted.is_located_as(found)) {
@@ -94,11 +94,11 @@ async fn function_of_stack(
         // Credentials that may do nothing need no second explanation.
         Err(_) if by_name.exit == Exit::Denied => return Err(by_name),
         Err(error) => {
-            return Err(by_name.and(format!("looking for a stack of that name failed: {error}")));
+            return Err(by_name.note(format!("looking for a stack of that name failed: {error}")));
         }
     };
     match &names[..] {
-        [] => Err(by_name.and(format!("no stack's function logs to {group} either"))),
+        [] => Err(by_name.note(format!("no stack's function logs to {group} either"))),
         [name] => Ok(name.clone()),
         _ => {
             let names = names.join(", ");

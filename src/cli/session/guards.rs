@@ -54,7 +54,7 @@ impl Session {
     /// Extends an error if an operator has paused the stream. The errors of an interrupted edit describe their own pause.
     pub(in crate::cli) async fn mention_pause(&self, error: ToolError) -> ToolError {
         // A table that does not answer would delay the error for as long again.
-        if error.message.is_empty() || error.is_transient {
+        if error.is_silent() || error.is_transient {
             return error;
         }
         // `pause` takes all of a function's streams, and the next command is then refused for having several.
@@ -65,6 +65,6 @@ impl Session {
             1 => "the stream stays".to_owned(),
             paused => format!("{paused} streams stay"),
         };
-        error.and(format!("{subject} PAUSED until {}", Hint::new("resume")))
+        error.note(format!("{subject} PAUSED until {}", Hint::new("resume")))
     }
 }

@@ -132,8 +132,28 @@ fn with_cause(
     failure: &SdkFailure,
 ) -> HandlerError {
     let code = failure.code.as_ref().map(|code| format!(" ({code})")).unwrap_or_default();
-    create(format!("{text} ({})", excerpt(&failure.to_string())))
-        .with_summary(format!("{text}{code}"))
+    let error = create(format!("{text} ({})", excerpt(&failure.to_string())));
+    #[cfg(feature = "cli")]
+    let error = error.with_failed_request(failure);
+    error.with_summary(format!("{text}{code}"))
+}
+
+#[cfg(feature = "cli")]
+impl HandlerError {
+    fn with_failed_request(mut self, failure: &SdkFailure) -> Self {
+        self.0.failed_request = Some(Box::new(failure.clone()));
+        self
+    }
+
+    /// Why the request to Lambda failed, if this is not the function's own error.
+    pub(crate) fn failed_request(&self) -> Option<&SdkFailure> {
+        self.0.failed_request.as_deref()
+    }
+
+    /// Whether the request was sent and no reply arrived, so that the function may have run.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        self.kind() == FailureKind::Failed && self.failed_request().is_some()
+    }
 }
 
 /// A large error document without the parts that [`failed`] would only pass over, once for each member that it reads.

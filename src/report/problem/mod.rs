@@ -146,7 +146,7 @@ impl Problem {
         matches!(self.signature(), Signature::Crashes)
     }
 
-    fn signature(&self) -> &Signature {
+    pub(crate) fn signature(&self) -> &Signature {
         &self.0.signature
     }
 

@@ -163,7 +163,8 @@ async fn an_edit_that_is_cancelled_or_invalid_changes_nothing() {
     ] {
         laptop.edit_with_sed(script);
         let [_, error] = laptop.start(EDIT, HANDLER).ends(code).await;
-        assert_last_line(&error, part);
+        let (failure, _) = error.split_once("\n  note: your text is kept").unwrap();
+        assert_last_line(failure, part);
         let kept = error.rsplit('"').nth(1).unwrap();
         assert_has(&std::fs::read_to_string(kept).unwrap(), "fixed");
     }

@@ -87,7 +87,7 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
             shown("redrive --from skipped.jsonl --apply --keep-going --kept bad.jsonl", 1).await;
         assert!(text.contains(&format!("failed: the record {} of", all[16])), "{text}");
         assert!(
-            text.ends_with("99 records applied, 1 failed (saved in \"bad.jsonl\")\n"),
+            text.contains("99 records applied, 1 failed (saved in \"bad.jsonl\")\n  help: "),
             "{text}"
         );
         let kept = shown("redrive --from bad.jsonl --records", 0).await;

@@ -10,6 +10,7 @@ mod causes;
 mod consumption;
 mod denials;
 mod dynamodb;
+mod failed_redrives;
 mod failing_lanes;
 mod input;
 mod iterator_age;
@@ -84,13 +85,17 @@ impl Tool {
         out
     }
 
-    /// Asserts that a command fails with one line that contains `part`, possibly after warnings.
+    /// Asserts that a command fails with one line that contains `part`, possibly after warnings. Only a redrive may
+    /// add notes and help.
     /// Returns its standard output.
     async fn fails(&self, line: &str, code: i32, part: &str) -> String {
         let [out, error] = self.run(line, code).await;
         let is_notice =
             |line: &&str| line.starts_with("warning: ") || line.starts_with("Redrive of ");
-        let failure: Vec<_> = error.split_inclusive('\n').skip_while(is_notice).collect();
+        let mut failure: Vec<_> = error.split_inclusive('\n').skip_while(is_notice).collect();
+        if line.contains("redrive") {
+            failure.retain(|line| !line.starts_with("  note: ") && !line.starts_with("  help: "));
+        }
         assert!(failure.len() == 1 && failure[0].contains(part), "{line}: {error}");
         out
     }

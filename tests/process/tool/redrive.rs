@@ -151,7 +151,7 @@ async fn keeps_going(arn: &str) {
     let [json, notes] =
         tool.run("redrive --handler lambda:target --apply --keep-going --json", 1).await;
     assert!(notes.contains("failed: the record 2 of") && notes.contains("ValueError"), "{notes}");
-    assert!(notes.ends_with("leasehold: 3 records applied, 2 failed\n"), "{notes}");
+    assert!(notes.contains("leasehold: 3 records applied, 2 failed\n  help: "), "{notes}");
     let report: Value = serde_json::from_str(&json).unwrap();
     assert_eq!(
         (&report["kept"], &report["batches"][1]["kept"][0]["ids"]),

@@ -76,6 +76,8 @@ async fn each_takes_its_own(destination: String, is_table: bool) {
         "{notices}"
     );
 
+    assert!(notices.contains("see \"Overtaken records\""), "{notices}");
+
     // The remainder has kept its name.
     assert_eq!(sequences(&other.exported("").await), *records);
     assert_eq!(sequences(&ours.exported("").await), records[1..]);

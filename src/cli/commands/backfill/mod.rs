@@ -64,7 +64,7 @@ pub(super) async fn run(
     let obstacles = access::probe(session, &target, &planned.settings, &start).await?;
     if arguments.apply {
         if let Some(error) = obstacles.first() {
-            return Err(error.clone().and("nothing was changed"));
+            return Err(error.clone().note("nothing was changed"));
         }
         backfill.check_views_before_pause(&start).await?;
     }
@@ -95,7 +95,7 @@ pub(super) async fn run(
         Err(error) => {
             let error = match finished {
                 Ok(()) => error,
-                Err(of_program) => error.and(of_program),
+                Err(of_program) => error.followed_by(of_program),
             };
             return Err(with_state(context, error, arguments.restart).await);
         }
@@ -197,5 +197,5 @@ async fn with_state(context: &StreamContext, error: ToolError, restarts: bool) -
         _ => "the same command tries again; `leasehold resume --force` abandons the backfill"
             .to_owned(),
     };
-    error.and(format!("the stream stays paused, and {state}"))
+    error.note(format!("the stream stays paused, and {state}"))
 }

@@ -9,8 +9,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 
 use super::input::{Input, RecordReader};
+use crate::cli::operator::ToolError;
 use crate::cli::operator::put::{NewRecord, PutBatch};
-use crate::cli::operator::{Exit, ToolError};
 
 /// How far the thread reads ahead. The largest record must fit.
 const QUEUED_RECORDS: usize = 1_000;
@@ -37,7 +37,7 @@ impl Feed {
         let room = Arc::new(Semaphore::new(QUEUED_BYTES as usize));
         let runtime = Handle::current();
         std::thread::spawn(move || {
-            let closed = || ToolError::new(Exit::Failed, "");
+            let closed = ToolError::closed_pipe;
             let mut enqueue = |record: NewRecord| {
                 let size = u32::try_from(record.size()).unwrap_or(QUEUED_BYTES);
                 let permit = runtime.block_on(room.clone().acquire_many_owned(size));

@@ -82,7 +82,7 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
     let account = Account::open(global).await?;
     account.stack.announce();
     let file_as_stream = |error: ToolError| match name.as_deref().is_some_and(Path::is_file) {
-        true => error.and("name the stream before the files: put STREAM FILE"),
+        true => error.help("name the stream before the files: put STREAM FILE"),
         false => error,
     };
     let typed = name.as_ref().map(|name| name.display().to_string()).or(global.stream.clone());
@@ -109,7 +109,7 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
     }
     // A pipe can be read only once, so its records are checked as they are sent.
     let checked = inputs.iter().filter(|input| dry_run || input.is_repeatable());
-    let records = reader.count(checked).map_err(|error| error.and("nothing was put"))?;
+    let records = reader.count(checked).map_err(|error| error.note("nothing was put"))?;
     if dry_run {
         return say(format!("Dry run: would put {} into {stream}.", count(records, "record")));
     }
@@ -162,14 +162,14 @@ async fn put(mut producer: Producer, mut feed: Feed, stream: &StreamName) -> Res
                 display.set(format!("Put {}", count(producer.written, "record")));
             }
         }
-        Err(ToolError::new(Exit::Failed, "interrupted"))
+        Err(ToolError::interrupted())
     };
     let result = sending.await;
     if producer.has_reordered {
         warn("retries changed the order of records with the same key; --ordered prevents that");
     }
     let records = count(producer.written, "record");
-    result.map_err(|error| error.and(format!("stopped after putting {records}")))?;
+    result.map_err(|error| error.note(format!("stopped after putting {records}")))?;
     report(match producer.last.filter(|_| producer.written == 1) {
         Some(WrittenRecord { shard, sequence }) => {
             format!("Put 1 record into {stream}: shard {}, {sequence}.", short_shard(&shard))

@@ -11,7 +11,7 @@ fn payloads(format: Option<Format>, input: impl AsRef<[u8]>) -> Result<Vec<Strin
         payloads.push(String::from_utf8_lossy(&record.data).into_owned());
         Ok(())
     });
-    read.map(|()| payloads).map_err(|error| error.message)
+    read.map(|()| payloads).map_err(|error| error.to_string())
 }
 
 #[test]

@@ -117,7 +117,7 @@ impl<'a> Applier<'a> {
         let result = handle(redrive, settings, report).await;
         // A FIFO queue shows a shard's later batches only during the delivery.
         self.note_order(&redrive.list);
-        report.note_left(&redrive.list);
+        report.note_left(redrive);
         result
     }
 
@@ -145,6 +145,10 @@ impl<'a> Applier<'a> {
             Target::Setting(HandlerSetting::Jsonl(_), _) => Vec::new(),
             _ => self.arguments.handler_words(),
         }
+    }
+
+    pub(super) fn is_transactional(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| settings.transactions.is_on())
     }
 
     fn has_parking(&self) -> bool {

@@ -7,10 +7,13 @@ use clap::{Args, ValueEnum};
 use crate::cli::args::parse::{account, records, shard, trimmed};
 use crate::cli::operator::files::is_dash;
 use crate::cli::operator::redrive::{RedriveSource, Unconfirmed};
+use crate::cli::output::hint::Hint;
 use crate::cli::program::ProgramArguments;
 use crate::cli::session::variables::{HANDLER, ON_FAILURE, TARGET_TIMEOUT};
 use crate::cli::session::{Needs, TableNeed, TableStream};
 use crate::destination::DestinationArn;
+
+const MAX_FAILURES: usize = 20;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RedriveArguments {
@@ -37,7 +40,7 @@ pub(in crate::cli) struct RedriveArguments {
     #[arg(long)]
     pub(super) keep_going: bool,
     /// End early after this many failed records in a row
-    #[arg(long, requires = "keep_going", default_value = "20", value_name = "RECORDS", value_parser = records)]
+    #[arg(long, requires = "keep_going", default_value_t = MAX_FAILURES, value_name = "RECORDS", value_parser = records)]
     pub(super) max_failures: usize,
     /// The new file for a file's failed records and the batches that are left (default: a file in the current directory)
     #[arg(long, requires = "keep_going", value_name = "FILE")]
@@ -80,6 +83,17 @@ pub(in crate::cli) struct RedriveArguments {
     pub(super) program: ProgramArguments,
 }
 
+/// The options in which a suggested command may differ from the typed one.
+#[derive(Clone)]
+pub(super) struct NextCommand {
+    pub(super) from: Option<String>,
+    pub(super) skip: Vec<String>,
+    pub(super) kept: Option<PathBuf>,
+    pub(super) edit: bool,
+    pub(super) apply: bool,
+    pub(super) keep_going: bool,
+}
+
 impl RedriveArguments {
     pub(in crate::cli) fn needs(&self) -> Needs<'_> {
         Needs {
@@ -103,6 +117,68 @@ impl RedriveArguments {
             None if self.program.is_given() => self.program.words(),
             None => Vec::new(),
         }
+    }
+
+    /// The options of [`NextCommand`] as they were typed.
+    pub(super) fn repeated(&self) -> NextCommand {
+        let from = self.from.as_ref().map(|from| match from {
+            RedriveSource::Destination(arn) => arn.to_string(),
+            RedriveSource::File(path) => path.display().to_string(),
+        });
+        NextCommand {
+            from,
+            skip: self.skip.clone(),
+            kept: self.kept.clone(),
+            edit: self.edit,
+            apply: self.apply,
+            keep_going: self.keep_going,
+        }
+    }
+
+    /// Like [`Self::repeated`], for a file that this command has saved. That has the edits and its own line numbers.
+    pub(super) fn continued_in(&self, file: &str) -> NextCommand {
+        NextCommand {
+            from: Some(file.to_owned()),
+            skip: Vec::new(),
+            kept: None,
+            edit: false,
+            ..self.repeated()
+        }
+    }
+
+    /// The `next` command, with all other options as they were typed.
+    pub(super) fn hint(&self, next: &NextCommand) -> Hint {
+        let flags = [
+            ("--edit", next.edit),
+            ("--apply", next.apply),
+            ("--unpark", self.unpark),
+            ("--keep-going", next.keep_going),
+            ("--include-mapping", self.include_mapping),
+            ("--deaggregate", self.deaggregate),
+            ("--records", self.records),
+            ("--yes", self.yes),
+            ("--json", self.json),
+        ];
+        let has_limit = next.keep_going && self.max_failures != MAX_FAILURES;
+        let unconfirmed = match self.unconfirmed {
+            UnconfirmedAction::Keep => None,
+            UnconfirmedAction::Apply => Some("apply"),
+            UnconfirmedAction::Delete => Some("delete"),
+        };
+        let hint = Hint::new("redrive").options("--from", &next.from);
+        let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
+        flags
+            .fold(hint, |hint, (flag, _)| hint.word(flag))
+            .options("--bucket-owner", &self.bucket_owner)
+            .options("--shard", &self.shard)
+            .options("--skip", &next.skip)
+            .options("--max-failures", has_limit.then_some(self.max_failures))
+            .options("--kept", next.kept.as_deref().map(Path::display))
+            .options("--unconfirmed", unconfirmed)
+            .options("--batch-size", self.batch_size)
+            .options("--export", self.export.as_deref().map(Path::display))
+            .options("--concurrency", self.program.concurrency)
+            .words(&self.handler_words())
     }
 
     /// A file that goes to a program needs a lease table only to commit writes, or to see which records are left to edit.

@@ -1,5 +1,6 @@
 //! `redrive --apply` on a queue or bucket, with or without `--edit` and `--unpark`.
 
+use super::advice::Progress;
 use super::apply::Applier;
 use super::edit::Draft;
 use super::report::Report;
@@ -11,6 +12,7 @@ use crate::cli::output::text::{count, progress, say_json, warn, with_progress};
 pub(super) async fn apply(
     mut applier: Applier<'_>,
     access: StoreAccess<'_>,
+    reached: &mut Progress,
 ) -> Result<(), ToolError> {
     let Applier { session, arguments, target, .. } = applier;
     target.stop_on_signal(applier.stop.clone())?;
@@ -22,7 +24,7 @@ pub(super) async fn apply(
         false => Excerpt::default(),
     };
     if excerpt.records.is_empty() {
-        return deliver(&mut applier, access, None).await;
+        return deliver(&mut applier, access, None, reached).await;
     }
     let draft = Draft::create(&excerpt.records)?;
     let work = async {
@@ -30,8 +32,7 @@ pub(super) async fn apply(
         let edited = EditedExcerpt::new(&excerpt, edits);
         // From here on there are messages to give back, and a pause to end.
         drop(exit_on_signal);
-        let delivered = deliver(&mut applier, access, Some(&edited)).await;
-        delivered.map_err(|error| error.and("the same command edits the records that are left"))
+        deliver(&mut applier, access, Some(&edited), reached).await
     };
     draft.finish(work.await)
 }
@@ -105,10 +106,11 @@ async fn deliver(
     applier: &mut Applier<'_>,
     access: StoreAccess<'_>,
     edited: Option<&EditedExcerpt<'_>>,
+    reached: &mut Progress,
 ) -> Result<(), ToolError> {
     let Applier { session, arguments, target, from, .. } = *applier;
     let context = session.context()?;
-    let mut report = Report::new(context, from, None, arguments, target);
+    let mut report = Report::new(context, from, arguments, target);
     let result = if arguments.unpark {
         unpark::run(applier, access, edited, &mut report).await.map(Some)
     } else {
@@ -119,7 +121,7 @@ async fn deliver(
             edited.map_or(Ok(()), EditedExcerpt::require_all_used)
         };
         let result = work.await;
-        report.note_left(&redrive.list);
+        report.note_left(&redrive);
         redrive.close_after(result).await.map(|()| None)
     };
     let (released, result) = match result {
@@ -128,6 +130,7 @@ async fn deliver(
     };
     let result = ToolError::after_cleanup(result, target.finish().await);
 
+    *reached = report.progress(applier.is_transactional());
     report.released_keys = released.as_ref().map(|released| released.keys);
     let printed = if arguments.json { say_json(&report) } else { Ok(()) };
     let result = report.conclude(result);

@@ -1,9 +1,10 @@
 //! The dry run of `redrive`: lists the batches, and names the command that delivers them.
 
 use super::apply::Applier;
+use super::args::NextCommand;
 use super::report::Report;
 use super::states::Finding;
-use super::{apply_hint, errors, totals_of_all};
+use super::{errors, totals_of_all};
 use crate::cli::operator::ToolError;
 use crate::cli::operator::redrive::{Redrive, RedriveSource, StoredBatch};
 use crate::cli::output::records::{record_json, record_lines};
@@ -55,7 +56,8 @@ pub(super) async fn list(
     // Adding --apply would open the editor again, on the unedited records.
     if let Some(edited) = &report.edited_file {
         let totals = totals_of_all(&redrive.list);
-        return plan(format!("Dry run: {} handles {totals}.", apply_hint(edited, arguments)));
+        let next = NextCommand { apply: true, ..arguments.continued_in(edited) };
+        return plan(format!("Dry run: {} handles {totals}.", arguments.hint(&next)));
     }
     advise(applier, &totals_of_all(&redrive.list)).await
 }

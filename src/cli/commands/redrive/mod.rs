@@ -1,5 +1,6 @@
 //! `redrive`: finds the stored batches, and lists, exports, edits or applies them.
 
+mod advice;
 mod apply;
 mod args;
 mod destination;
@@ -13,16 +14,18 @@ mod unpark;
 
 use std::path::{Path, PathBuf};
 
+use self::advice::{Advisor, Progress};
 use self::apply::Applier;
 pub(super) use self::args::RedriveArguments;
 use self::report::{Report, describe_left, totals};
 use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::files::{NewFile, is_dash};
 use crate::cli::operator::receipts::has_receipts;
-use crate::cli::operator::redrive::{Redrive, RedriveSource, Selection, StoreAccess, Worklist};
+use crate::cli::operator::redrive::{
+    Outages, Redrive, RedriveSource, Selection, StoreAccess, Worklist,
+};
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
-use crate::cli::output::hint::Hint;
 use crate::cli::output::text::{
     ProgressDisplay, count, progress, report, reserve_stdout, say, say_json, warn, with_progress,
 };
@@ -37,19 +40,37 @@ pub(super) async fn run(
 ) -> Result<(), ToolError> {
     let context = session.context()?;
     let from = source(session, global, &arguments)?;
+    let mut progress = Progress::default();
+    let work = Box::pin(redrive(session, context, global, &arguments, from.clone(), &mut progress));
+    let Err(error) = work.await else { return Ok(()) };
+    Err(Advisor { arguments: &arguments, from: &from, is_pipe: from.is_pipe(), progress }
+        .advise(error))
+}
+
+async fn redrive(
+    session: &Session,
+    context: &StreamContext,
+    global: &GlobalArguments,
+    arguments: &RedriveArguments,
+    from: RedriveSource,
+    reached: &mut Progress,
+) -> Result<(), ToolError> {
     if arguments.edit {
-        edit::check_source(&from, &arguments)?;
+        edit::check_source(&from, arguments)?;
     }
     if arguments.include_mapping {
         warn_of_mapping_prefix(&from);
     }
-    let kept = kept_file(context, &arguments, &from)?;
+    let kept = kept_file(context, arguments, &from)?;
     let bucket_owner = session.bucket_owner(arguments.bucket_owner.clone());
-    let access = StoreAccess { aws: &session.aws, from: &from, bucket_owner, kept: kept.clone() };
+    let outages =
+        Outages::reported_to(|error| warn(format!("retrying for up to a minute: {error}")));
+    let access =
+        StoreAccess { bucket_owner, kept, outages, ..StoreAccess::new(&session.aws, &from) };
     if arguments.unpark {
-        unpark::prepare(session, &arguments, access.clone()).await?;
+        unpark::prepare(session, arguments, access.clone()).await?;
     }
-    let target = handler::choose(session, global, &arguments, &from)?;
+    let target = handler::choose(session, global, arguments, &from)?;
     let export =
         arguments.export.as_deref().map(|path| Export::create(path, arguments.json)).transpose()?;
     if arguments.json {
@@ -58,12 +79,12 @@ pub(super) async fn run(
     // The batches of a deleted stream must be redriven before the reset that deletes their receipts.
     let survey = Survey::read_allowing_recreation(context).await?;
     if arguments.apply {
-        apply::confirm_losses(&from, &arguments, &target, has_receipts(context, &survey))?;
+        apply::confirm_losses(&from, arguments, &target, has_receipts(context, &survey))?;
     }
-    let mut applier = Applier::new(session, &survey, &arguments, &target, &from);
+    let mut applier = Applier::new(session, &survey, arguments, &target, &from);
     if arguments.apply && matches!(from, RedriveSource::Destination(_)) {
         // Boxed, because the futures would otherwise nest deeper than the compiler allows.
-        return Box::pin(destination::apply(applier, access)).await;
+        return Box::pin(destination::apply(applier, access, reached)).await;
     }
     let open = |from: &RedriveSource, selection| {
         Redrive::open(
@@ -77,9 +98,9 @@ pub(super) async fn run(
 
     let mut edited = None;
     if arguments.edit {
-        let mut original = open(&from, selection(&arguments))?;
+        let mut original = open(&from, selection(arguments))?;
         collect(session, &mut original).await?;
-        edited = edit::run(context, &mut original, &arguments).await?;
+        edited = edit::run(context, &mut original, arguments).await?;
         let left = describe_left(original.list.left.unselected, original.list.left.of_mapping);
         if edited.is_some() && !left.is_empty() {
             progress(format!("note: the new file has only the selected batches{left}"));
@@ -92,7 +113,7 @@ pub(super) async fn run(
     // The edits are read back from the disk, so a repeated redrive of their file does exactly what this one does.
     let (from, selection) = match &edited {
         Some(path) => (RedriveSource::File(path.clone()), Selection::default()),
-        None => (from.clone(), selection(&arguments)),
+        None => (from.clone(), selection(arguments)),
     };
     let mut redrive = open(&from, selection)?;
     // Until a file is delivered there is nothing to give back, and Ctrl-C must be able to end a question.
@@ -102,13 +123,13 @@ pub(super) async fn run(
     }
     let to = arguments.export.as_ref().map_or_else(|| target.name(), |to| format!("{to:?}"));
     progress(format!("Redrive of {}: from {from} to {to}", context.stream_key()));
-    let mut report = Report::new(context, &from, kept, &arguments, &target);
+    let mut report = Report::new(context, &from, arguments, &target);
     report.edited_file = edited.map(|path| path.display().to_string());
     let work = async {
         collect(session, &mut redrive).await?;
         if arguments.apply {
             let settings = applier.prepare(&redrive).await?;
-            apply::confirm_trial(&redrive.list, &arguments, &target, &settings)?;
+            apply::confirm_trial(&redrive.list, arguments, &target, &settings)?;
             target.stop_on_signal(applier.stop.clone())?;
             drop(exit_on_signal.take());
             return applier.deliver_with(settings, &mut redrive, &mut report).await;
@@ -126,14 +147,17 @@ pub(super) async fn run(
         }
     };
     let result = work.await;
-    report.note_left(&redrive.list);
-    let result = ToolError::after_cleanup(result, redrive.close().await.and(target.finish().await));
+    report.note_left(&redrive);
+    let result = redrive.close_after(result).await;
+    report.note_rest(redrive.rest());
+    *reached = report.progress(applier.is_transactional());
+    let result = ToolError::after_cleanup(result, target.finish().await);
     let printed = if arguments.json { say_json(&report) } else { Ok(()) };
     let result = report.conclude(result);
     if arguments.apply {
         applier.warn_of_parked_keys().await?;
     }
-    result.map_err(|error| mention_edits(error, &report, &arguments)).and(printed)
+    result.and(printed)
 }
 
 /// `--from`, or else the reader's on-failure destination.
@@ -155,18 +179,6 @@ fn source(
     })
 }
 
-/// Says how to continue after an edit. The same command would start again from the unedited records.
-fn mention_edits(error: ToolError, report: &Report, arguments: &RedriveArguments) -> ToolError {
-    let Some(edited) = report.edited_file.as_ref().filter(|_| !error.message.is_empty()) else {
-        return error;
-    };
-    // A file of kept records has all that is left, with the edits.
-    let hint = apply_hint(report.kept_file.as_ref().unwrap_or(edited), arguments);
-    error.and(format!(
-        "the edits are saved: continue with {hint}, and put --edit before --apply to correct a record again"
-    ))
-}
-
 fn selection(arguments: &RedriveArguments) -> Selection {
     Selection {
         shards: arguments.shard.clone(),
@@ -186,7 +198,7 @@ async fn collect(session: &Session, redrive: &mut Redrive<'_>) -> Result<(), Too
     Ok(())
 }
 
-/// The file that receives the failed records when redriving from a file.
+/// The file that receives what is left of a file, if anything is.
 fn kept_file(
     context: &StreamContext,
     arguments: &RedriveArguments,
@@ -199,9 +211,15 @@ fn kept_file(
     let default = || {
         format!("kept-{}-{}.jsonl", context.stream.name(), context.store.now().as_millis()).into()
     };
-    let is_needed =
-        arguments.apply && arguments.keep_going && matches!(from, RedriveSource::File(_));
-    Ok(is_needed.then(|| arguments.kept.clone().unwrap_or_else(default)))
+    if !arguments.apply || matches!(from, RedriveSource::Destination(_)) {
+        return Ok(None);
+    }
+    let path = arguments.kept.clone().unwrap_or_else(default);
+    // Only `--keep-going` expects failures. Other redrives must work in a folder that cannot be written.
+    if arguments.keep_going {
+        drop(NewFile::create(&path)?);
+    }
+    Ok(Some(path))
 }
 
 /// Only the mapping's id tells its objects from those of the stream's other consumers, so the tool cannot choose them.
@@ -244,11 +262,6 @@ fn warn_of_batches(session: &Session, list: &Worklist) {
     }
 }
 
-/// The command that delivers a file to the same handler.
-fn apply_hint(file: &str, arguments: &RedriveArguments) -> Hint {
-    Hint::new("redrive").option("--from", file).word("--apply").words(&arguments.handler_words())
-}
-
 /// Where `--export` writes: a new file, or standard output.
 struct Export(Option<NewFile>);
 
@@ -274,9 +287,8 @@ impl Export {
         let Self(mut file) = self;
         for (done, batch) in batches.iter().enumerate() {
             display.set(format!("{done} of {} batches", batches.len()));
-            let lines = redrive.export(batch).await.map_err(|error| {
-                error.and(format!("no file was written; --skip {} leaves that batch out", batch.id))
-            });
+            let lines =
+                redrive.export(batch).await.map_err(|error| error.note("no file was written"));
             for line in lines? {
                 file.as_mut().map_or_else(|| say(&line), |file| file.write_line(&line))?;
             }

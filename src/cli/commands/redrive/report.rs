@@ -7,11 +7,12 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::RedriveArguments;
+use super::advice::Progress;
 use super::states::Finding;
 use crate::cli::operator::redrive::{
-    BatchOutcome, DOUBT_ADVICE, Kept, KeptBecause, RedriveSource, StoredBatch, Worklist,
+    BatchOutcome, DOUBT_ADVICE, Kept, KeptBecause, Redrive, RedriveSource, Rest, StoredBatch,
 };
-use crate::cli::operator::{Exit, StreamContext, ToolError};
+use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::cli::output::text::{count, progress, warn};
 use crate::cli::target::Target;
@@ -30,8 +31,8 @@ pub(super) struct Report {
     kept: usize,
     /// Those of the kept records that the stream's reader may have applied.
     unconfirmed: usize,
-    /// The file with the kept records of a file, if any failed.
-    pub(super) kept_file: Option<String>,
+    /// The file with what is left of a file, if one was saved.
+    kept_file: Option<String>,
     /// The file that `--edit` has saved, whose batches these are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) edited_file: Option<String>,
@@ -53,7 +54,15 @@ pub(super) struct Report {
     #[serde(skip)]
     output: Option<PathBuf>,
     #[serde(skip)]
-    kept_path: Option<PathBuf>,
+    rest: Rest,
+    /// How many records the batches have that were not begun.
+    #[serde(skip)]
+    records_not_reached: usize,
+    #[serde(skip)]
+    keeps_order: bool,
+    /// The id of the last batch in which the handler has failed on a record.
+    #[serde(skip)]
+    failed_batch: Option<String>,
     /// Whether the details that only `--json` prints are collected.
     #[serde(skip)]
     has_details: bool,
@@ -84,7 +93,6 @@ impl Report {
     pub(super) fn new(
         context: &StreamContext,
         from: &RedriveSource,
-        kept_path: Option<PathBuf>,
         arguments: &RedriveArguments,
         target: &Target,
     ) -> Self {
@@ -94,7 +102,6 @@ impl Report {
             is_file: matches!(from, RedriveSource::File(_)),
             is_fifo: from.is_fifo(),
             output: target.file().map(Into::into),
-            kept_path,
             has_details: arguments.json,
             ..Self::default()
         }
@@ -136,6 +143,12 @@ impl Report {
                 batch.id
             ));
         }
+        if outcome.lost_call.is_some() && outcome.error.is_none() {
+            warn(format!(
+                "batch {} may repeat: a call got no reply, and --keep-going went on",
+                batch.id
+            ));
+        }
         if outcome.is_covered {
             let records = count(batch.records, "record");
             progress(format!("{}  {records} dropped: a later backfill covers them", batch.shard));
@@ -157,12 +170,11 @@ impl Report {
             .unreadable
             .iter()
             .for_each(|error| warn(format!("failed: batch {}: {error}", batch.id)));
-        let (failed, unconfirmed): (Vec<_>, Vec<_>) =
-            outcome.kept.iter().partition(|it| it.because.is_failure());
-        if !failed.is_empty() {
-            self.kept_file = self.kept_path.as_ref().map(|path| path.display().to_string());
+        if outcome.kept.iter().any(|kept| matches!(kept.because, KeptBecause::Failed(_))) {
+            self.failed_batch = Some(batch.id.clone());
         }
-        self.unconfirmed += unconfirmed.iter().map(|kept| kept.records.len()).sum::<usize>();
+        let unconfirmed = outcome.kept.iter().filter(|kept| !kept.because.is_failure());
+        self.unconfirmed += unconfirmed.map(|kept| kept.records.len()).sum::<usize>();
         self.delivered += delivered;
         self.repeated += repeated;
         self.deleted += outcome.deleted;
@@ -183,19 +195,58 @@ impl Report {
         self.batches[index..].sort_by(|one, other| one.shard.cmp(&other.shard));
     }
 
-    pub(super) fn note_left(&mut self, list: &Worklist) {
+    pub(super) fn note_left(&mut self, redrive: &Redrive<'_>) {
+        let list = &redrive.list;
+        self.keeps_order = redrive.keeps_order();
+        self.records_not_reached = list.batches.iter().map(|batch| batch.records).sum();
         self.left_alone = list.left.unselected;
         self.left_of_tables = list.left.of_tables.clone();
         self.left_of_mapping = list.left.of_mapping;
         self.not_reached = if self.applied { list.batches.len() } else { 0 };
     }
 
-    fn counts(&self) -> String {
+    pub(super) fn note_rest(&mut self, rest: Rest) {
+        if let Rest::Saved(file) = &rest {
+            self.kept_file = Some(file.path.display().to_string());
+        }
+        // A file that could not be read has no batch left either.
+        if !self.batches.is_empty() {
+            self.rest = rest;
+        }
+    }
+
+    pub(super) fn progress(&self, is_transactional: bool) -> Progress {
+        Progress {
+            has_begun: self.applied,
+            edited_file: self.edited_file.clone(),
+            rest: self.rest.clone(),
+            left: match &self.rest {
+                Rest::Saved(file) => file.records,
+                _ => self.kept + self.records_not_reached,
+            },
+            repeatable: if self.is_file && !is_transactional { self.delivered } else { 0 },
+            keeps_order: self.keeps_order,
+        }
+    }
+
+    /// What a redrive has done that ended early. The records that it did not reach have not failed.
+    fn state(&self) -> String {
+        let counts = self.counts(0);
+        match &self.rest {
+            Rest::Saved(file) => format!("{counts}, and {} left in {:?}", file.records, file.path),
+            Rest::InPlace if self.kept + self.not_reached > 0 => {
+                format!("{counts}; the others are kept where they were")
+            }
+            Rest::InPlace | Rest::Nothing => counts,
+        }
+    }
+
+    fn counts(&self, failed: usize) -> String {
         let place = self.kept_file.as_ref().map(|file| format!(" (saved in {file:?})"));
         let others = [
             (self.repeated - self.deleted, "dropped as repeats".to_owned()),
             (self.deleted, "deleted unapplied".to_owned()),
-            (self.kept - self.unconfirmed, format!("failed{}", place.unwrap_or_default())),
+            (failed, format!("failed{}", place.unwrap_or_default())),
             (self.unconfirmed, "in doubt".to_owned()),
         ];
         let others = others.into_iter().filter(|(records, _)| *records > 0);
@@ -212,7 +263,8 @@ impl Report {
         for (table, batches) in &self.left_of_tables {
             warn(format!(
                 "{} of the lease table {table} left alone: give that table's stack in --function; if this stack has \
-                 replaced it, redrive with --table {} and without --unpark",
+                 replaced it, redrive with --table {} and without --unpark, but if the handler overwrites, that brings \
+                 OLD values back: see \"Overtaken records\" in docs/repairs.md",
                 count(*batches, "batch"),
                 quoted(table)
             ));
@@ -230,15 +282,11 @@ impl Report {
         if !self.applied || (result.is_err() && self.batches.is_empty()) {
             return result;
         }
-        let counts = self.counts();
+        let counts = self.counts(self.kept - self.unconfirmed);
         let left = describe_left(self.left_alone, self.left_of_mapping);
         match (result, self.unconfirmed) {
-            (Err(error), _) if error.message.is_empty() => Err(error),
-            (Err(error), _) if self.not_reached == 0 => Err(error.and(counts)),
-            (Err(error), _) => {
-                Err(error
-                    .and(format!("{counts}, with {} not begun", count(self.not_reached, "batch"))))
-            }
+            (Err(error), _) if error.is_silent() => Err(error),
+            (Err(error), _) => Err(error.note(self.state())),
             _ if self.kept == 0 => {
                 let records = self.batches.iter().map(|batch| batch.records).sum();
                 let is_exact = self.batches.iter().all(|batch| batch.exact);
@@ -254,11 +302,16 @@ impl Report {
                 });
                 Ok(())
             }
-            (_, 0) => Err(ToolError::new(Exit::Failed, format!("{counts}{left}"))),
+            (_, 0) => {
+                let kind = self
+                    .failed_batch
+                    .clone()
+                    .map_or(ErrorKind::Other, |batch| ErrorKind::Records { batch });
+                Err(ToolError::new(Exit::Failed, format!("{counts}{left}")).with_kind(kind))
+            }
             (_, unconfirmed) => {
                 let exit = if unconfirmed == self.kept { Exit::Refused } else { Exit::Failed };
-                let text = format!("{counts}: {DOUBT_ADVICE}{left}");
-                Err(ToolError::new(exit, text))
+                Err(ToolError::new(exit, format!("{counts}{left}")).help(DOUBT_ADVICE))
             }
         }
     }

@@ -57,13 +57,11 @@ impl Tally {
                 ));
             }
             // A closed pipe needs no message, and an error before the first record needs no record count.
-            Ending::Failed(error)
-                if error.message.is_empty() || self.records + self.given_up == 0 =>
-            {
+            Ending::Failed(error) if error.is_silent() || self.records + self.given_up == 0 => {
                 return Err(error);
             }
             Ending::Failed(error) => {
-                return Err(ToolError { message: line(&error.message), ..error });
+                return Err(ToolError { failure: line(&error.failure), ..error });
             }
         }
         Ok(())

@@ -81,7 +81,7 @@ impl Overrides {
     /// Makes an error name the option instead of the variable, for each value that came from an option.
     pub(super) fn name_flags(&self, error: ToolError) -> ToolError {
         let is_in_name = |c: char| c.is_ascii_uppercase() || c == '_';
-        let mut parts = error.message.split(PREFIX);
+        let mut parts = error.failure.split(PREFIX);
         let mut message = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             let (name, rest) = part.split_at(part.find(|c| !is_in_name(c)).unwrap_or(part.len()));
@@ -90,7 +90,7 @@ impl Overrides {
                 None => message.extend([PREFIX, part]),
             }
         }
-        ToolError { message, ..error }
+        ToolError { failure: message, ..error }
     }
 }
 

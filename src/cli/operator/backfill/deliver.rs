@@ -7,7 +7,7 @@ use aws_sdk_dynamodb::types::TransactWriteItem;
 
 use super::estimate::BATCH_BYTES;
 use super::inserts::Inserts;
-use super::job::{Backfill, BackfillSettings, Notice, Step, interrupted, name_of};
+use super::job::{Backfill, BackfillSettings, Notice, Step, name_of};
 use super::row::BackfillRow;
 use super::spool::SharedSpool;
 use super::store;
@@ -101,7 +101,7 @@ impl Backfill<'_> {
                 return Ok(());
             }
             if self.stop.is_cancelled() {
-                return Err(interrupted());
+                return Err(ToolError::interrupted());
             }
             let records =
                 (before + 1..).zip(&items).map(|(ordinal, item)| inserts.record(ordinal, item));
@@ -139,9 +139,9 @@ impl Backfill<'_> {
                 Some(Halt::Interrupted) => {
                     return Err(match failed_alone.take() {
                         Some((index, why)) if index == outcomes.len() => {
-                            interrupted().and(failing_item(&items[index].keys, &why))
+                            ToolError::interrupted().note(failing_item(&items[index].keys, &why))
                         }
-                        _ => interrupted(),
+                        _ => ToolError::interrupted(),
                     });
                 }
                 Some(Halt::Error(error)) => return Err(error),

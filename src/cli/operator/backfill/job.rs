@@ -127,10 +127,6 @@ pub(super) fn running() -> ToolError {
     )
 }
 
-pub(super) fn interrupted() -> ToolError {
-    ToolError::new(Exit::Failed, "interrupted")
-}
-
 impl Backfill<'_> {
     pub(super) fn editor(&self, row: &BackfillRow) -> Editor<'_> {
         Editor::named(self.context, &name_of(row))

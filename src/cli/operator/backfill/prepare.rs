@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::changes;
 use super::inserts::Inserts;
-use super::job::{Backfill, Notice, Step, interrupted};
+use super::job::{Backfill, Notice, Step};
 use super::row::{BackfillRow, Phase};
 use super::scan::{self, Scan};
 use super::spool::{Item, Seal, SharedSpool};
@@ -32,7 +32,7 @@ impl Backfill<'_> {
         spool: &SharedSpool,
     ) -> Result<(), ToolError> {
         let filled = self.stop.run_until_cancelled(self.fill(row, spool)).await;
-        let Seal { items, .. } = filled.ok_or_else(interrupted)??;
+        let Seal { items, .. } = filled.ok_or_else(ToolError::interrupted)??;
         self.advance(row, BackfillRow { phase: Some(Phase::Delivering), items, ..row.clone() })
             .await
     }

@@ -32,7 +32,7 @@ impl Backfill<'_> {
             return Ok(());
         }
         let checked = self.require_empty_views().await;
-        checked.map_err(|error| error.and("nothing was changed"))
+        checked.map_err(|error| error.note("nothing was changed"))
     }
 
     pub(super) async fn require_empty_views(&self) -> Result<(), ToolError> {

@@ -7,9 +7,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::errors::{ended_by, is_unanswered, shortened};
 use super::journal::{Entered, Journal};
 use super::turns::Turn;
-use super::{Delivered, DeliverySettings, Halt, OnFailure, Origin, Outcome, Retry};
+use super::{Delivered, DeliverySettings, Halt, LostCall, OnFailure, Origin, Outcome, Retry};
 use crate::cli::operator::{Exit, ToolError};
 use crate::destination::GivenUp;
 use crate::engine::processor::call::{BatchFailure, Called, call};
@@ -56,6 +57,7 @@ pub(super) struct ToolHost<'a, J> {
     /// Whether the records have failed beside another shard's call, so that they are retried alone.
     is_exclusive: bool,
     repeated_after: Option<String>,
+    lost_call: Option<LostCall>,
 }
 
 impl<'a, J: Journal> ToolHost<'a, J> {
@@ -77,6 +79,7 @@ impl<'a, J: Journal> ToolHost<'a, J> {
             turn: None,
             is_exclusive: false,
             repeated_after: None,
+            lost_call: None,
         }
     }
 
@@ -93,7 +96,8 @@ impl<'a, J: Journal> ToolHost<'a, J> {
                 break Some(halt);
             }
         };
-        Delivered { outcomes: self.outcomes, halt, repeated_after: self.repeated_after }
+        let Self { outcomes, repeated_after, lost_call, .. } = self;
+        Delivered { outcomes, halt, repeated_after, lost_call }
     }
 
     fn batch_of(&self, records: Vec<Record>) -> Batch {
@@ -157,15 +161,17 @@ impl<'a, J: Journal> ToolHost<'a, J> {
             _ => self.is_throttled(problem),
         };
         let since = self.failing_since.get_or_insert_with(Instant::now);
-        match problem.cause() {
-            _ if since.elapsed() + wait <= self.settings.retry_time => Ok(()),
-            // The tool takes no turns with runs, and gets as long to win against them as a shard does.
-            _ if is_contention && since.elapsed() < LASTING_CONTENTION => Ok(()),
+        // The tool takes no turns with runs, and gets as long to win against them as a shard does.
+        if since.elapsed() + wait <= self.settings.retry_time
+            || (is_contention && since.elapsed() < LASTING_CONTENTION)
+        {
+            return Ok(());
+        }
+        match is_attempt {
             // Only a record that fails alone is at fault.
-            _ if is_attempt && self.called > 1 => Ok(()),
-            _ if is_attempt => Err(Halt::Failed(problem.clone())),
-            Cause::Handler(_) => Err(ended_by(problem)),
-            _ => Err(failed(problem.text())),
+            true if self.called > 1 => Ok(()),
+            true => Err(Halt::Failed(problem.clone())),
+            false => Err(Halt::Error(ended_by(problem))),
         }
     }
 }
@@ -201,14 +207,10 @@ fn next_batch(items: &mut VecDeque<Item>, size: usize) -> Items {
 fn check_returns_writes(problem: &Problem) -> Result<(), Halt> {
     match problem.cause() {
         Cause::Handler(error) if error.fault() == Some(WritesFault::Missing) => {
-            Err(ended_by(problem))
+            Err(Halt::Error(ended_by(problem)))
         }
         _ => Ok(()),
     }
-}
-
-fn ended_by(problem: &Problem) -> Halt {
-    failed(format!("the handler failed: {}", problem.text()))
 }
 
 fn failed(text: impl Into<String>) -> Halt {
@@ -245,6 +247,9 @@ impl<J: Journal> Host for ToolHost<'_, J> {
             let may_have_written = !failure.is_rejection() && self.journal.is_none();
             // Its writes could land after those of later records.
             let may_still_run = may_have_written && self.is_unanswered(&prepared.batch);
+            if may_still_run && failure.error.is_unanswered() {
+                self.lost_call = Some(LostCall::Unanswered);
+            }
             let repeats = may_succeed_alone(failure) && self.detect_contention() && done == 0;
             if !repeats || may_still_run || self.take_turn().await.is_err() {
                 return (called, done);
@@ -302,6 +307,10 @@ impl<J: Journal> Host for ToolHost<'_, J> {
 
     async fn abandon(&mut self, _: &mut Work, (): (), _: Unfinished<'_>) -> Halt {
         if self.origin.stop.is_cancelled() {
+            // A program's call counts as not started if it fails or is killed after a signal.
+            if self.journal.is_none() {
+                self.lost_call = Some(LostCall::Stopped);
+            }
             Halt::Interrupted
         } else {
             failed("the handler did not start")
@@ -343,7 +352,10 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         let problem = last_call.map_or_else(without_call, |failed| failed.error);
         check_returns_writes(&problem)?;
         let OnFailure::KeepGoing(keep_going) = self.settings.on_failure else {
-            return Err(Halt::Failed(problem));
+            return Err(match is_unanswered(&problem) {
+                true => Halt::Error(ended_by(&problem)),
+                false => Halt::Failed(shortened(problem, self.origin.shard, work.records())),
+            });
         };
         if keep_going.holds_keys {
             let keys = work.records().iter().filter_map(|record| record.partition_key.clone());
@@ -353,6 +365,9 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         self.decide(work, work.records().len(), Outcome::Failed(problem.text().into()));
         if self.failures.in_a_row < keep_going.max_failures {
             return Ok(());
+        }
+        if is_unanswered(&problem) {
+            return Err(Halt::Error(ended_by(&problem)));
         }
         Err(failed(format!(
             "ended early, because {} records in a row have failed: fix the handler, or raise --max-failures",

@@ -2,6 +2,7 @@
 //!
 //! A redrive and a backfill differ in their [`Journal`], and in what they do [on a failure](OnFailure).
 
+mod errors;
 mod host;
 mod journal;
 mod turns;
@@ -92,12 +93,23 @@ pub(super) enum Halt {
     Error(ToolError),
 }
 
+/// A call whose result is unknown. Without transactions, it may have applied its records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LostCall {
+    /// Lambda's reply did not arrive, and the function may still be running.
+    Unanswered,
+    /// A signal has ended the program.
+    Stopped,
+}
+
 pub(super) struct Delivered {
     /// One for each of the leading records.
     pub(super) outcomes: Vec<Outcome>,
     pub(super) halt: Option<Halt>,
     /// The error of a call that was repeated alone, and may have made some of its writes twice.
     pub(super) repeated_after: Option<String>,
+    /// Never set with transactions.
+    pub(super) lost_call: Option<LostCall>,
 }
 
 /// The deliveries of one command.

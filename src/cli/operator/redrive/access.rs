@@ -8,8 +8,10 @@ use aws_config::SdkConfig;
 use super::bucket::FailureBucket;
 use super::file::FailureFile;
 use super::mode::Mode;
+use super::outage::Outages;
 use super::queue::FailureQueue;
 use super::store::FailureStore;
+use crate::cli::operator::files::is_dash;
 use crate::cli::operator::{Exit, StreamContext, ToolError, in_region};
 use crate::destination::{DestinationArn, Service};
 
@@ -21,6 +23,11 @@ pub(crate) enum RedriveSource {
 }
 
 impl RedriveSource {
+    /// Whether it can be read only once.
+    pub(crate) fn is_pipe(&self) -> bool {
+        matches!(self, Self::File(path) if is_dash(path) || !path.is_file())
+    }
+
     pub(crate) fn is_fifo(&self) -> bool {
         matches!(self, Self::Destination(arn) if arn.is_fifo())
     }
@@ -43,16 +50,21 @@ pub(crate) struct StoreAccess<'a> {
     pub(crate) bucket_owner: Option<String>,
     /// The new file for the records of a file that are kept.
     pub(crate) kept: Option<PathBuf>,
+    pub(crate) outages: Outages,
 }
 
-impl StoreAccess<'_> {
+impl<'a> StoreAccess<'a> {
+    pub(crate) fn new(aws: &'a SdkConfig, from: &'a RedriveSource) -> Self {
+        Self { aws, from, bucket_owner: None, kept: None, outages: Outages::default() }
+    }
+
     pub(super) fn open(
         self,
         context: &StreamContext,
         mode: &Mode<'_>,
         skips: bool,
     ) -> Result<Box<dyn FailureStore>, ToolError> {
-        let Self { aws, from, bucket_owner, kept } = self;
+        let Self { aws, from, bucket_owner, kept, outages } = self;
         let unusable = |why| Err(ToolError::new(Exit::Usage, format!("{from} is {why}")));
         let arn = match from {
             RedriveSource::File(path) => {
@@ -79,7 +91,8 @@ impl StoreAccess<'_> {
                 arn,
                 bucket_owner,
                 &context.stream_key(),
-                mode.pass,
+                mode,
+                outages,
             ))),
         }
     }

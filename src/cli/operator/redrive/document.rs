@@ -14,6 +14,8 @@ use crate::record::{Record, SequenceNumber};
 use crate::source::StreamName;
 use crate::time::Timestamp;
 
+const STREAM_INFO: &str = "KinesisBatchInfo";
+
 /// Takes the place of `KinesisBatchInfo` for the changes of a DynamoDB table.
 const TABLE_INFO: &str = "DDBStreamBatchInfo";
 
@@ -52,6 +54,16 @@ pub(crate) struct StoredBatch {
 impl StoredBatch {
     pub(super) fn mark_dropped(&mut self, record: &Record) {
         self.dropped.insert(stored_id(record));
+    }
+
+    /// Whether its records can be loaded without the stream.
+    pub(super) fn has_payload(&self) -> bool {
+        !self.is_range && !self.is_payload_omitted
+    }
+
+    /// The number of its first record.
+    pub(super) fn start(&self) -> (SequenceNumber, Option<u64>) {
+        (self.sequence.clone(), self.sub_sequence)
     }
 
     /// Whether it was given up only because its keys were parked.
@@ -194,6 +206,21 @@ impl FailureDocument {
         StoredBatch { id: id.to_owned(), ..self.batch.clone() }
     }
 
+    pub(super) fn undropped_records(&self) -> usize {
+        self.batch.records.saturating_sub(self.batch.dropped.len())
+    }
+
+    /// Extends its range back to the start of `batch`, which gives it that batch's place in a redrive.
+    pub(super) fn start_with(&mut self, batch: &StoredBatch) {
+        let info = if self.has_changes() { TABLE_INFO } else { STREAM_INFO };
+        self.json[info]["startSequenceNumber"] = batch.sequence.as_str().into();
+        if let Some(fields) = self.json["leasehold"].as_object_mut() {
+            fields.remove("startSubSequenceNumber");
+            fields
+                .extend(batch.sub_sequence.map(|it| ("startSubSequenceNumber".into(), it.into())));
+        }
+    }
+
     /// If not, it is about one record that was too large, or it is a message of the mapping.
     pub(super) fn has_payload(&self) -> bool {
         self.json.get("payload").is_some()
@@ -255,5 +282,5 @@ impl FailureDocument {
 }
 
 fn batch_info(document: &Value) -> &Value {
-    document.get(TABLE_INFO).unwrap_or(&document["KinesisBatchInfo"])
+    document.get(TABLE_INFO).unwrap_or(&document[STREAM_INFO])
 }

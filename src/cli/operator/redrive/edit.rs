@@ -12,7 +12,7 @@ use crate::cli::operator::{Exit, ToolError};
 use crate::record::{Record, change, kpl};
 
 /// The most records that are edited at once. In a longer text, nobody would notice a line that was lost.
-pub(super) const MAX_RECORDS: usize = 100;
+pub(crate) const MAX_RECORDS: usize = 100;
 
 const NARROW_DOWN: &str = "`--apply --keep-going` without --edit delivers the healthy records, and saves the others in \
                            a new file";
@@ -111,7 +111,7 @@ impl Redrive<'_> {
                         ToolError::new(Exit::Refused, format!("cannot edit {which}: {why}"));
                     match self.list.batches.len() {
                         1 => error,
-                        _ => error.and(format!("--skip {} leaves its batch out", batch.id)),
+                        _ => error.help(format!("--skip {} leaves its batch out", batch.id)),
                     }
                 };
                 match state {

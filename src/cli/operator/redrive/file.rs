@@ -1,15 +1,16 @@
-//! Given-up batches in a file with one failure document per line. The file is only read: records that fail are
-//! saved to a new one.
+//! Given-up batches in a file with one failure document per line. The file is only read: the records that are left
+//! are saved to a new one.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
 
 use async_trait::async_trait;
+use tokio_util::sync::CancellationToken;
 
 use super::document::FailureDocument;
 use super::spool::{Spool, Spooled};
-use super::store::{FailureStore, Remainder};
+use super::store::{FailureStore, KeptFile, Remainder, Rest};
 use super::worklist::Worklist;
 use crate::cli::operator::failures::{LARGEST_DOCUMENT, documents, too_large};
 use crate::cli::operator::files::{NewFile, decode_text, open_input, unreadable};
@@ -21,26 +22,56 @@ pub(super) struct FailureFile {
     spool: Spool,
     /// The batches that are not handled yet, by id, which is the line number.
     lines: HashMap<String, Spooled>,
-    /// The file for the records that fail.
-    kept: Option<NewFile>,
-    has_kept_records: bool,
+    /// The path of the new file, which is created only if it gets a record.
+    kept_path: Option<PathBuf>,
+    /// The documents of the records that have failed.
+    failed: Vec<Spooled>,
+    keeps_rest: bool,
+    rest: Rest,
 }
 
 impl FailureFile {
-    pub(super) fn new(path: PathBuf, kept: Option<PathBuf>) -> Result<Self, ToolError> {
-        let kept = kept.as_deref().map(NewFile::create).transpose()?;
+    pub(super) fn new(path: PathBuf, kept_path: Option<PathBuf>) -> Result<Self, ToolError> {
         Ok(Self {
             path,
             spool: Spool::new()?,
             lines: HashMap::new(),
-            kept,
-            has_kept_records: false,
+            kept_path,
+            failed: Vec::new(),
+            keeps_rest: false,
+            rest: Rest::InPlace,
         })
+    }
+
+    /// Writes the failed records and every batch that was not handled, so that the new file has all that is left.
+    fn save(&mut self, path: PathBuf) -> Result<KeptFile, ToolError> {
+        let mut file = NewFile::create(&path)?;
+        let mut kept = KeptFile { path, ..KeptFile::default() };
+        let mut unhandled: Vec<_> = self.lines.drain().collect();
+        unhandled.sort_by_key(|(id, _)| id.parse::<u64>().ok());
+
+        let failed = self.failed.drain(..).map(|documents| (None, documents));
+        let unhandled = unhandled.into_iter().map(|(id, documents)| (Some(id), documents));
+        let mut written = 0;
+        for (id, documents) in failed.chain(unhandled) {
+            kept.lines.extend(id.map(|id| (id, written + 1)));
+            for line in String::from_utf8_lossy(&self.spool.get(documents)?).lines() {
+                file.write_line(line)?;
+                written += 1;
+                kept.records +=
+                    FailureDocument::parse(line.as_bytes()).map_or(0, |it| it.undropped_records());
+            }
+        }
+        file.finish().map(|()| kept)
     }
 }
 
 #[async_trait]
 impl FailureStore for FailureFile {
+    fn is_file(&self) -> bool {
+        true
+    }
+
     async fn collect(&mut self, list: &mut Worklist) -> Result<(), ToolError> {
         let path = &self.path;
         let mut reader = BufReader::new(decode_text(open_input(path)?));
@@ -80,20 +111,20 @@ impl FailureStore for FailureFile {
         Ok(())
     }
 
-    async fn body(&mut self, id: &str) -> Result<Vec<u8>, ToolError> {
+    async fn body(&mut self, id: &str, _: &CancellationToken) -> Result<Vec<u8>, ToolError> {
         let unknown = || ToolError::new(Exit::Failed, format!("{:?} has no line {id}", self.path));
         self.spool.get(*self.lines.get(id).ok_or_else(unknown)?)
     }
 
     async fn replace_with(&mut self, remainder: &Remainder) -> Result<bool, ToolError> {
-        let Some(file) = &mut self.kept else { return Ok(false) };
-        if !remainder.has_failed {
+        if self.kept_path.is_none() || !remainder.has_failed {
             return Ok(false);
         }
-        self.has_kept_records = true;
-        let mut lines =
-            documents(&remainder.batch, remainder.receipt.as_ref(), remainder.table.as_deref());
-        lines.try_for_each(|line| file.write_line(&line?)).map(|()| true)
+        let Remainder { batch, receipt, table, .. } = remainder;
+        for document in documents(batch, receipt.as_ref(), table.as_deref()) {
+            self.failed.push(self.spool.push(document?.as_bytes())?);
+        }
+        Ok(true)
     }
 
     async fn delete(&mut self, id: &str) -> Result<(), ToolError> {
@@ -101,17 +132,31 @@ impl FailureStore for FailureFile {
         Ok(())
     }
 
-    /// If records were kept, their file also gets every batch that was not handled, so that it has all that is left.
+    fn rewrite(&mut self, id: &str, documents: &[String]) -> Result<(), ToolError> {
+        if documents.is_empty() {
+            self.lines.remove(id);
+        } else if let Some(line) = self.lines.get_mut(id) {
+            *line = self.spool.push(documents.join("\n").as_bytes())?;
+        }
+        Ok(())
+    }
+
+    fn keep_rest(&mut self) {
+        self.keeps_rest = true;
+    }
+
+    fn rest(&self) -> Rest {
+        self.rest.clone()
+    }
+
     async fn close(&mut self) -> Result<(), ToolError> {
-        let Some(mut file) = self.kept.take() else { return Ok(()) };
-        if !self.has_kept_records {
-            return Ok(());
+        if self.failed.is_empty() && self.lines.is_empty() {
+            self.rest = Rest::Nothing;
+        } else if (self.keeps_rest || !self.failed.is_empty())
+            && let Some(path) = self.kept_path.take()
+        {
+            self.rest = Rest::Saved(self.save(path)?);
         }
-        let mut left: Vec<_> = self.lines.drain().collect();
-        left.sort_by_key(|(id, _)| id.parse::<u64>().ok());
-        for (_, line) in left {
-            file.write_line(String::from_utf8_lossy(&self.spool.get(line)?).trim_end())?;
-        }
-        file.finish()
+        Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Chooses which records of a stored batch to deliver, and collects their outcomes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use sha2::{Digest, Sha256};
 
@@ -10,10 +10,10 @@ use super::ledger::{Ledger, Uncertainty, Unconfirmed, Verdict};
 use super::order::{RecordNumber, number_of};
 use super::outcome::{BatchOutcome, KeptBecause, RecordOutcome, StoredRecord};
 use super::settings::HandlingSettings;
-use super::worklist::{Worklist, interrupted};
+use super::worklist::Worklist;
 use crate::cli::operator::delivery::{Delivered, Deliverer, Halt, Origin, Turns};
 use crate::cli::operator::files::sync;
-use crate::cli::operator::{Exit, StreamContext, ToolError};
+use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError};
 use crate::destination::GivenUp;
 use crate::engine::processor::item::Disposition;
 use crate::engine::unpack;
@@ -24,6 +24,7 @@ pub(crate) struct Handling {
     settings: HandlingSettings,
     deliverer: Deliverer,
     shard: Option<ShardHandling>,
+    has_applied: bool,
 }
 
 struct ShardHandling {
@@ -38,7 +39,12 @@ struct ShardHandling {
 
 impl Handling {
     pub(crate) fn new(settings: HandlingSettings) -> Self {
-        Self { deliverer: Deliverer::new(settings.for_delivery(None)), settings, shard: None }
+        Self {
+            deliverer: Deliverer::new(settings.for_delivery(None)),
+            settings,
+            shard: None,
+            has_applied: false,
+        }
     }
 
     /// For one of several shards that are delivered side by side.
@@ -47,6 +53,7 @@ impl Handling {
             deliverer: Deliverer::new(settings.for_delivery(Some(turns))),
             settings,
             shard: None,
+            has_applied: false,
         }
     }
 
@@ -71,6 +78,41 @@ impl Handling {
         self.settings.transactions.is_on()
     }
 
+    pub(super) fn deaggregates(&self) -> bool {
+        self.settings.deaggregates
+    }
+
+    /// Whether it has applied records that another redrive would apply again.
+    pub(super) fn can_repeat(&self) -> bool {
+        self.has_applied && !self.is_transactional()
+    }
+
+    /// The last shard, and those of its applied records of which a copy may follow.
+    pub(super) fn applied_numbers(&self) -> (&str, BTreeSet<RecordNumber>) {
+        let Some(shard) = &self.shard else { return Default::default() };
+        let applied = shard.seen.iter().filter(|(_, outcome)| outcome.is_applied());
+        (&shard.id, applied.map(|(record, _)| record.number.clone()).collect())
+    }
+
+    /// A batch's `records` as they would be delivered, without those that are applied.
+    pub(super) fn unapplied(
+        &self,
+        stored: &StoredBatch,
+        document: &FailureDocument,
+        records: &[Record],
+    ) -> Vec<Record> {
+        let shard = self.shard.as_ref().filter(|shard| shard.id == stored.shard);
+        let is_applied = |record: &Record| {
+            let outcome = shard.and_then(|shard| shard.seen.get(&RecordIdentity::of(record)));
+            outcome.is_some_and(RecordOutcome::is_applied)
+        };
+        let unpacks = unpacks(&self.settings, document);
+        let items = records
+            .iter()
+            .flat_map(|record| unpack(record.clone(), unpacks && record.sub_sequence.is_none()));
+        items.map(|item| item.record).filter(|record| !is_applied(record)).collect()
+    }
+
     /// Delivers the `records` of a stored batch. If it fails, the whole batch must stay stored.
     pub(super) async fn deliver(
         &mut self,
@@ -81,7 +123,7 @@ impl Handling {
         records: Vec<Record>,
         keeps_order: bool,
     ) -> Result<BatchOutcome, ToolError> {
-        let Self { settings, deliverer, shard } = self;
+        let Self { settings, deliverer, shard, has_applied } = self;
         shard.take_if(|shard| shard.id != stored.shard);
         let shard = shard.get_or_insert_with(|| ShardHandling::new(&stored.shard));
         if keeps_order && !settings.transactions.is_on() {
@@ -103,8 +145,7 @@ impl Handling {
             .map(StoredRecord::open)
             .collect();
         let choice = Choice {
-            // A malformed aggregate was given up because it cannot be unpacked.
-            deaggregates: settings.deaggregates && document.reason() != GivenUp::BrokenAggregate,
+            deaggregates: unpacks(settings, document),
             unconfirmed: settings.unconfirmed,
             stored: &stored,
             seen: &shard.seen,
@@ -122,16 +163,16 @@ impl Handling {
         };
 
         // Another redrive or a rewind may change the ledger meanwhile. The open records are then chosen again.
-        let (halt, repeated_after) = loop {
+        let (halt, repeated_after, lost_call) = loop {
             entries = choose(entries, ledger.as_mut(), choice);
             let is_open = |entry: &&mut StoredRecord| entry.outcome == RecordOutcome::Open;
             let open: Vec<_> = entries.iter_mut().filter(is_open).collect();
             let items = open.iter().map(|entry| entry.item.clone()).collect();
-            let Delivered { outcomes, halt, repeated_after } =
+            let Delivered { outcomes, halt, repeated_after, lost_call } =
                 deliverer.deliver(origin, items, ledger.as_mut()).await;
             open.into_iter().zip(outcomes).for_each(|(entry, new)| entry.outcome = new.into());
             if !matches!(halt, Some(Halt::Outdated)) {
-                break (halt, repeated_after);
+                break (halt, repeated_after, lost_call);
             }
         };
         if let Some(ledger) = &ledger {
@@ -145,8 +186,8 @@ impl Handling {
             sync(output)?;
         }
 
-        let all = entries.len();
-        let mut batch = BatchOutcome { repeated_after, ..BatchOutcome::of(stored) };
+        *has_applied |= has_delivered;
+        let mut batch = BatchOutcome { repeated_after, lost_call, ..BatchOutcome::of(stored) };
         for StoredRecord { item, outcome } in entries {
             // A record that was never tried says nothing about its copies, which may have receipts of their own.
             let decides_copies = match outcome {
@@ -164,8 +205,7 @@ impl Handling {
             }
             batch.add(item.record, outcome);
         }
-        let done = batch.delivered + batch.repeated;
-        batch.error = halt.and_then(|halt| error_of(halt, done, all, keeps_order));
+        batch.error = halt.and_then(|halt| error_of(halt, &batch.batch));
         Ok(batch)
     }
 }
@@ -192,6 +232,11 @@ impl ShardHandling {
             self.seen.retain(|seen, _| seen.partition_key != *key || seen.number < number);
         }
     }
+}
+
+fn unpacks(settings: &HandlingSettings, document: &FailureDocument) -> bool {
+    // A malformed aggregate was given up because it cannot be unpacked.
+    settings.deaggregates && document.reason() != GivenUp::BrokenAggregate
 }
 
 /// What decides, apart from the ledger, which records are delivered.
@@ -277,19 +322,16 @@ async fn write_off(ledger: &Ledger<'_>, entries: &[StoredRecord]) -> Result<(), 
     ledger.write_off(&Vec::from_iter(unmarked.map(|entry| entry.item.record.clone()))).await
 }
 
-fn error_of(halt: Halt, done: usize, all: usize, keeps_order: bool) -> Option<ToolError> {
+fn error_of(halt: Halt, stored: &StoredBatch) -> Option<ToolError> {
     match halt {
         Halt::Outdated => None,
-        Halt::Interrupted => Some(interrupted()),
+        Halt::Interrupted => Some(ToolError::interrupted()),
         Halt::Error(error) => Some(error),
-        Halt::Failed(why) => {
-            let advice = match keeps_order {
-                true => "fix the handler, or correct the record with --edit",
-                false => "--keep-going keeps the records that fail, and delivers the others",
-            };
-            let text = format!("stopped after {done} of {all} records: {why}; {advice}");
-            Some(ToolError::new(Exit::Failed, text))
-        }
+        Halt::Failed(problem) => Some(
+            ToolError::new(Exit::Failed, problem.text())
+                .with_kind(ErrorKind::Records { batch: stored.id.clone() })
+                .with_signature(problem.signature().clone()),
+        ),
     }
 }
 

@@ -17,10 +17,12 @@ mod mode;
 mod model;
 mod omitted;
 mod order;
+mod outage;
 mod outcome;
 mod pace;
 mod preview;
 mod queue;
+mod rest;
 mod settings;
 mod shards;
 mod spool;
@@ -35,7 +37,7 @@ use std::sync::Arc;
 pub(crate) use self::access::{RedriveSource, StoreAccess};
 use self::document::FailureDocument;
 pub(crate) use self::document::{LOCAL_RUN, StoredBatch};
-pub(crate) use self::edit::{Edit, Editable};
+pub(crate) use self::edit::{Edit, Editable, MAX_RECORDS as MAX_EDITED_RECORDS};
 use self::evidence::Evidence;
 pub(crate) use self::excerpt::{EditedExcerpt, Excerpt};
 pub(crate) use self::handling::Handling;
@@ -44,16 +46,18 @@ pub(crate) use self::ledger::{Uncertainty, Unconfirmed};
 pub(crate) use self::mode::{Mode, Pass};
 pub(crate) use self::omitted::omitted_by_skip;
 use self::order::Deletions;
+pub(crate) use self::outage::Outages;
 pub(crate) use self::outcome::{BatchOutcome, DOUBT_ADVICE, Kept, KeptBecause, RecordState};
 use self::preview::Preview;
 pub(crate) use self::settings::HandlingSettings;
 use self::store::FailureStore;
+pub(crate) use self::store::Rest;
 pub(crate) use self::unpark::{Released, Unpark, UnparkStep};
 pub(crate) use self::worklist::{Selection, Worklist};
 pub(crate) use super::delivery::KeepGoing;
 use super::failures::{documents, failed_batch};
 use super::survey::Survey;
-use super::{Exit, StreamContext, ToolError, backfill, seek};
+use super::{ErrorKind, Exit, StreamContext, ToolError, backfill, seek};
 use crate::destination::FailedBatch;
 use crate::record::Record;
 use crate::record::kpl::{self, Unpacked};
@@ -165,6 +169,11 @@ impl<'a> Redrive<'a> {
         ToolError::after_cleanup(result, self.store.close().await)
     }
 
+    /// Call this after [`Self::close_after`].
+    pub(crate) fn rest(&self) -> Rest {
+        self.store.rest()
+    }
+
     /// Records of a document as a batch of their own. It keeps the run and the time, which identify it for a receipt.
     fn copy(&self, document: &FailureDocument, records: Vec<Record>) -> FailedBatch {
         let (invocation, at) = document.given_up();
@@ -242,7 +251,7 @@ impl<'a> Redrive<'a> {
 
     async fn document(&mut self, stored: &StoredBatch) -> Result<FailureDocument, ToolError> {
         self.list.check_interrupt()?;
-        let body = self.store.body(&stored.id).await?;
+        let body = self.store.body(&stored.id, &self.list.stop).await?;
         FailureDocument::parse(&body).ok_or_else(|| damaged(stored))
     }
 
@@ -261,14 +270,19 @@ impl<'a> Redrive<'a> {
         // The table may have a newer stream by now.
         let mut context = self.context.clone();
         context.stream = context.stream.pinned(document.stream_arn()).unwrap_or(context.stream);
+        let expired = |error: ToolError| match error.exit {
+            Exit::NotFound => error.with_kind(ErrorKind::Unreadable { batch: stored.id.clone() }),
+            _ => error,
+        };
         let records = if document.has_payload() {
             document.records()
         } else if stored.is_of_mapping {
             // It names only a range, which may also hold records that its filter or its other lanes took.
             let last = document.last().ok_or_else(|| damaged(stored))?;
-            return Ok((document, seek::records_between(&context, shard, first, &last).await?));
+            let records = seek::records_between(&context, shard, first, &last).await;
+            return Ok((document, records.map_err(expired)?));
         } else {
-            let record = seek::record(&context, shard, first).await?;
+            let record = seek::record(&context, shard, first).await.map_err(expired)?;
             user_record(record, stored.sub_sequence).map(|record| vec![record])
         };
         let records = records.filter(|records| records.len() == stored.records);
@@ -278,7 +292,7 @@ impl<'a> Redrive<'a> {
 
 fn damaged(stored: &StoredBatch) -> ToolError {
     let text = format!("batch {} does not hold the records that it names", stored.id);
-    ToolError::new(Exit::Failed, text)
+    ToolError::new(Exit::Failed, text).with_kind(ErrorKind::Unreadable { batch: stored.id.clone() })
 }
 
 /// The user record of this number in an aggregate; without a number, the record as it is.

@@ -47,12 +47,11 @@ impl Deletions {
         numbers: &BTreeSet<RecordNumber>,
         unhandled: &BTreeSet<StoredBatch>,
     ) {
-        let start = |next: &StoredBatch| (next.sequence.clone(), next.sub_sequence);
         let overlapping = unhandled
             .iter()
-            .take_while(|next| next.shard == batch.shard && Some(&start(next)) <= numbers.last());
+            .take_while(|next| next.shard == batch.shard && Some(&next.start()) <= numbers.last());
         // The batches of other lanes overlap too, but share no record with this one.
-        let last_copy = overlapping.filter(|next| numbers.contains(&start(next))).last();
+        let last_copy = overlapping.filter(|next| numbers.contains(&next.start())).last();
         self.waiting.insert((numbers.last().cloned(), batch.id.clone()), last_copy.cloned());
     }
 
@@ -64,6 +63,10 @@ impl Deletions {
         }
         let ((_, id), _) = first.remove_entry();
         Some(id)
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = &String> {
+        self.waiting.keys().map(|(_, id)| id)
     }
 
     pub(super) fn append(&mut self, other: &mut Self) {

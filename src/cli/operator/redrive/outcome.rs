@@ -7,7 +7,7 @@ use super::document::StoredBatch;
 use super::ledger::Uncertainty;
 use super::order::{RecordNumber, number_of};
 use crate::cli::operator::ToolError;
-use crate::cli::operator::delivery::Outcome;
+use crate::cli::operator::delivery::{LostCall, Outcome};
 use crate::engine::processor::item::Item;
 use crate::record::Record;
 
@@ -59,6 +59,7 @@ pub(crate) struct BatchOutcome {
     pub(super) has_failed_in_aggregate: bool,
     /// The error of a call that failed beside others, and was repeated alone.
     pub(crate) repeated_after: Option<String>,
+    pub(crate) lost_call: Option<LostCall>,
     /// Set if the records could not be loaded. The batch is then kept.
     pub(crate) unreadable: Option<ToolError>,
     /// Set if the redrive must end.
@@ -78,6 +79,7 @@ impl BatchOutcome {
             kept: Vec::new(),
             has_failed_in_aggregate: false,
             repeated_after: None,
+            lost_call: None,
             unreadable: None,
             error: None,
         }
@@ -147,6 +149,12 @@ pub(super) enum RecordOutcome {
     Repeated,
     Deleted,
     Kept(KeptBecause),
+}
+
+impl RecordOutcome {
+    pub(super) fn is_applied(&self) -> bool {
+        matches!(self, Self::Delivered | Self::Repeated)
+    }
 }
 
 impl From<Outcome> for RecordOutcome {

@@ -8,6 +8,14 @@ pub(super) const SHORT_PASS: Duration = Duration::from_secs(5);
 /// About how long runs take to notice a pause and to release their shards.
 const EMPTY_PAUSE: Duration = Duration::from_secs(6);
 
+/// How many further passes outages can cause. If S3 never recovers fully, the repair must still end.
+pub(super) const PASSES_AFTER_OUTAGES: usize = 5;
+
+/// Whether outages have taken so much of a `period` that its pass says nothing about catching up.
+pub(super) fn is_disturbed(period: Duration, lost: Duration) -> bool {
+    lost * 100 >= period
+}
+
 /// What a live pass over a bucket has taken.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PassCost {

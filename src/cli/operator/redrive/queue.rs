@@ -15,6 +15,7 @@ use aws_sdk_sqs::types::{
 };
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::document::FailureDocument;
 use super::spool::{Spool, Spooled};
@@ -298,7 +299,7 @@ impl FailureStore for FailureQueue {
         self.require_none_hidden(list).await
     }
 
-    async fn body(&mut self, id: &str) -> Result<Vec<u8>, ToolError> {
+    async fn body(&mut self, id: &str, _: &CancellationToken) -> Result<Vec<u8>, ToolError> {
         let message = self.message(id)?;
         // Once it is visible again, somebody else may have it, and this handle may not delete it.
         if self.hide(&[message], HIDDEN_FOR).await? > 0 {
@@ -344,7 +345,10 @@ impl FailureStore for FailureQueue {
     async fn close(&mut self) -> Result<(), ToolError> {
         let messages: Vec<_> = self.in_flight.values().collect();
         let still_hidden = |error: ToolError| {
-            error.and(format!("messages stay hidden for up to {} minutes", HIDDEN_FOR / 60))
+            error.note(format!(
+                "messages stay hidden for up to {} minutes, and a redrive is refused until then",
+                HIDDEN_FOR / 60
+            ))
         };
         for some in messages.chunks(PER_CALL.into()) {
             // It fails for those that are visible already.

@@ -8,10 +8,10 @@ use futures_util::stream::FuturesUnordered;
 
 use super::order::predecessors;
 use super::store::MAX_CONCURRENCY;
-use super::worklist::{hidden_by_other_stack, interrupted};
+use super::worklist::hidden_by_other_stack;
 use super::{BatchOutcome, Handling, HandlingSettings, Redrive};
-use crate::cli::operator::ToolError;
 use crate::cli::operator::delivery::Turns;
+use crate::cli::operator::{ErrorKind, ToolError};
 
 impl Redrive<'_> {
     pub(crate) fn is_concurrent(&self) -> bool {
@@ -28,7 +28,18 @@ impl Redrive<'_> {
             return self.deliver_side_by_side(&settings, on_batch).await;
         }
         let mut handling = Handling::new(settings);
-        while let Some(outcome) = Box::pin(self.step(&mut handling)).await? {
+        match self.deliver_in_turn(&mut handling, on_batch).await {
+            Ok(()) => Ok(()),
+            Err(error) => Err(Box::pin(self.stop(&handling, error)).await),
+        }
+    }
+
+    async fn deliver_in_turn(
+        &mut self,
+        handling: &mut Handling,
+        on_batch: &mut dyn FnMut(&BatchOutcome, usize),
+    ) -> Result<(), ToolError> {
+        while let Some(outcome) = Box::pin(self.step(handling)).await? {
             on_batch(&outcome, self.list.batches.len());
             outcome.error.map_or(Ok(()), Err)?;
         }
@@ -61,7 +72,7 @@ impl Redrive<'_> {
 
         let turns = Turns::up_to(settings.max_calls.unwrap_or(MAX_CONCURRENCY));
         let mut running = FuturesUnordered::new();
-        let mut result = Ok(());
+        let mut errors = Vec::new();
         loop {
             let room = if stop.is_cancelled() { 0 } else { at_once - running.len() };
             for (shard, _) in waiting.extract_if(.., |_, before| before.is_empty()).take(room) {
@@ -70,17 +81,17 @@ impl Redrive<'_> {
                 };
                 let mut part =
                     Self::new(self.context, self.survey.clone(), store, list, self.mode.clone());
-                let handling = Handling::taking_turns(settings.clone(), turns.clone());
-                running.push(
-                    async move { (part.deliver_shard(handling, on_batch).await, shard, part) },
-                );
+                let mut handling = Handling::taking_turns(settings.clone(), turns.clone());
+                running.push(async move {
+                    (part.deliver_shard(&mut handling, on_batch).await, shard, part, handling)
+                });
             }
-            let Some((ended, shard, mut part)) = running.next().await else { break };
+            let Some((ended, shard, mut part, handling)) = running.next().await else { break };
 
-            if ended.is_err() {
+            if let Err(error) = ended {
                 stop.cancel();
+                errors.push(Box::pin(part.stop(&handling, error)).await);
             }
-            result = with_later(result, ended);
             if part.postponed.is_empty() {
                 waiting.values_mut().for_each(|before| _ = before.remove(&shard));
             }
@@ -88,7 +99,7 @@ impl Redrive<'_> {
             self.deletions.append(&mut part.deletions);
         }
         self.list.batches.extend(lists.into_values().flat_map(|list| list.batches));
-        result.and(self.list.check_interrupt())
+        combined(errors).map_or_else(|| self.list.check_interrupt(), Err)
     }
 
     /// Each of the sorted `shards`, with those of them that it must follow.
@@ -101,11 +112,11 @@ impl Redrive<'_> {
 
     async fn deliver_shard(
         &mut self,
-        mut handling: Handling,
+        handling: &mut Handling,
         on_batch: &dyn Fn(&BatchOutcome),
     ) -> Result<(), ToolError> {
         while self.postponed.is_empty()
-            && let Some(outcome) = Box::pin(self.step(&mut handling)).await?
+            && let Some(outcome) = Box::pin(self.step(handling)).await?
         {
             // A bucket's batches come in order. All records of all shards would take gigabytes.
             handling.forget_before(&outcome.batch.sequence);
@@ -124,12 +135,26 @@ impl Redrive<'_> {
     }
 }
 
-/// Adds the `later` error of another shard, such as a failed deletion, unless the `first` has only stopped that shard.
-fn with_later(first: Result<(), ToolError>, later: Result<(), ToolError>) -> Result<(), ToolError> {
-    match (first, later) {
-        (Err(first), Err(later)) if !later.message.starts_with(&interrupted().message) => {
-            Err(first.and(later))
+/// The `errors` of several shards as one, which has each cause once and the exit code of the first.
+fn combined(errors: Vec<ToolError>) -> Option<ToolError> {
+    let exit = errors.first()?.exit;
+    let mut causes: Vec<Vec<ToolError>> = Vec::new();
+    for error in errors {
+        match causes.iter_mut().find(|cause| cause[0].has_cause_of(&error)) {
+            Some(cause) => cause.push(error),
+            None => causes.push(vec![error]),
         }
-        (first, later) => first.and(later),
     }
+    // The first cause decides the advice, and a shard that was only stopped needs none.
+    causes.sort_by_key(|cause| cause[0].kind == ErrorKind::Interrupted);
+
+    let counted = causes.into_iter().filter_map(|cause| {
+        let shards = cause.len();
+        let mut error = cause.into_iter().reduce(ToolError::followed_by)?;
+        if shards > 1 && error.kind != ErrorKind::Interrupted {
+            error.failure = format!("on {shards} shards: {}", error.failure);
+        }
+        Some(error)
+    });
+    counted.reduce(ToolError::followed_by).map(|error| ToolError { exit, ..error })
 }

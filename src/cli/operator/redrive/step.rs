@@ -5,15 +5,22 @@ use std::collections::BTreeSet;
 use super::document::{FailureDocument, StoredBatch};
 use super::order::{Deletions, RecordNumber, number_of, predecessors};
 use super::outcome::{BatchOutcome, DOUBT_ADVICE, KeptBecause};
+use super::rest::{NOT_DELETED, may_repeat};
 use super::store::Remainder;
 use super::worklist::hidden_by_other_stack;
 use super::{Handling, Redrive, edit};
+use crate::cli::operator::delivery::LostCall;
 use crate::cli::operator::{Exit, ToolError, backfill};
 use crate::record::Record;
+use crate::report::problem::Signature;
 
 /// A run settles a doubt that a crash has left, by giving the records up again.
 const REPEAT_ADVICE: &str =
     "let a run read the shard, and repeat this command; if the doubt stays, leave out any --edit";
+
+/// What to do after an unanswered call without transactions. Its writes could land after those of later records.
+const WAIT_ADVICE: &str =
+    "first wait for the handler's timeout, because the call may still be running";
 
 /// The next action for a loaded batch.
 enum Loaded {
@@ -33,11 +40,22 @@ impl Redrive<'_> {
         handling: &mut Handling,
     ) -> Result<Option<BatchOutcome>, ToolError> {
         let Some(batch) = self.next_batch().await? else { return Ok(None) };
+        let outcome = self.handle(handling, batch.clone()).await;
+        if outcome.is_err() {
+            self.list.batches.insert(batch);
+        }
+        outcome.map(Some)
+    }
+
+    async fn handle(
+        &mut self,
+        handling: &mut Handling,
+        batch: StoredBatch,
+    ) -> Result<BatchOutcome, ToolError> {
         let outcome = match self.load_for(handling, &batch).await {
             Ok(Loaded::Records(document, records)) => {
-                let numbers = records.iter().map(number_of).collect();
-                let outcome = self.deliver(handling, batch, &document, records).await?;
-                self.conclude(handling, &document, &numbers, outcome).await
+                let outcome = self.deliver(handling, batch, &document, records.clone()).await?;
+                self.conclude(handling, &document, &records, outcome).await
             }
             Ok(Loaded::Covered(document)) => {
                 let mut outcome = BatchOutcome::covered(batch);
@@ -50,13 +68,9 @@ impl Redrive<'_> {
                 self.overlapped.clear();
                 BatchOutcome::unreadable(batch, error)
             }
-            Err(error) if error.exit == Exit::NotFound && self.keeps_order() => {
-                let advice = "if its record has expired, delete that message in the SQS console";
-                return Err(error.and(self.all_kept(&batch)).and(advice));
-            }
-            Err(error) => return Err(error.and(self.all_kept(&batch))),
+            Err(error) => return Err(error),
         };
-        Ok(Some(outcome))
+        Ok(outcome)
     }
 
     async fn next_batch(&mut self) -> Result<Option<StoredBatch>, ToolError> {
@@ -116,7 +130,6 @@ impl Redrive<'_> {
         document: &FailureDocument,
         mut records: Vec<Record>,
     ) -> Result<BatchOutcome, ToolError> {
-        let all_kept = self.all_kept(&batch);
         let edits = self.mode.edited.map_or(&[][..], |edited| &edited.edits);
         let made = edit::apply(edits, &mut batch, &mut records);
         let delivery = handling.deliver(
@@ -127,50 +140,92 @@ impl Redrive<'_> {
             records,
             self.keeps_order(),
         );
-        let outcome = delivery.await.map_err(|error| error.and(all_kept))?;
+        let outcome = delivery.await?;
         if let Some(edited) = self.mode.edited {
             edited.note_used(&made, &outcome);
         }
         Ok(outcome)
     }
 
-    /// Deletes, replaces or keeps a batch after its delivery. `numbers` are those of its stored records.
+    /// Deletes, replaces or keeps a batch after the delivery of its stored `records`.
     async fn conclude(
         &mut self,
         handling: &Handling,
         document: &FailureDocument,
-        numbers: &BTreeSet<RecordNumber>,
+        records: &[Record],
         mut outcome: BatchOutcome,
     ) -> BatchOutcome {
-        let all_kept = self.all_kept(&outcome.batch);
-        outcome.error = match outcome.error.take() {
+        let StoredBatch { id, shard, .. } = &outcome.batch;
+        let error = match outcome.error.take() {
             // The batch stays whole, so that a redrive needs no permission to write.
-            Some(error) if !handling.keeps_going() => Some(error.and(all_kept)),
+            Some(error) if !handling.keeps_going() => {
+                Some(self.keep_whole(handling, document, records, &outcome, error))
+            }
             None if self.mode.pass.is_live() && outcome.keeps_only_doubts() => {
                 // Most likely its run is about to issue the receipt.
                 return self.postpone(outcome);
             }
             None if self.keeps_order() && outcome.keeps_only_doubts() => {
-                let text = format!("{all_kept}: {REPEAT_ADVICE}; {DOUBT_ADVICE}");
-                Some(ToolError::new(Exit::Refused, text))
+                let text = format!("batch {id} of {shard} has records in doubt");
+                let error =
+                    ToolError::new(Exit::Refused, text).with_signature(Signature::CauseOnly);
+                Some(error.help(REPEAT_ADVICE).help(DOUBT_ADVICE))
             }
             None if self.keeps_order() && !outcome.kept.is_empty() => {
-                Some(ToolError::new(Exit::Failed, all_kept))
+                let text = format!("batch {id} of {shard} has records that cannot be delivered");
+                Some(ToolError::new(Exit::Failed, text))
             }
             None if self.keeps_order() && !handling.is_transactional() => {
-                self.delete_in_order(&outcome.batch, numbers).await.err()
+                let numbers = records.iter().map(number_of).collect();
+                self.delete_in_order(&outcome.batch, &numbers).await.err()
             }
             ended => {
                 let has_marks = handling.is_transactional() && outcome.batch.receipt.is_none();
-                self.settle(document, &outcome, has_marks).await.err().or(ended)
+                match self.settle(document, &outcome, has_marks).await {
+                    Ok(true) => ended,
+                    stays => {
+                        let errors = stays.err().into_iter().chain(ended);
+                        let error = errors.reduce(ToolError::followed_by);
+                        error.map(|it| self.keep_whole(handling, document, records, &outcome, it))
+                    }
+                }
             }
         };
+        outcome.error = error.map(|error| match outcome.lost_call {
+            Some(LostCall::Unanswered) => {
+                may_repeat(error, id, "a call got no reply").help(WAIT_ADVICE)
+            }
+            Some(LostCall::Stopped) => may_repeat(error, id, "its last call was stopped"),
+            None => error,
+        });
         outcome
     }
 
-    fn all_kept(&self, batch: &StoredBatch) -> String {
-        let see = if self.keeps_order() { "" } else { " (see --skip)" };
-        format!("batch {} of {} and all after it were kept{see}", batch.id, batch.shard)
+    /// Names a batch that `error` has left stored with applied records, unless a file's rest can leave them out.
+    fn keep_whole(
+        &mut self,
+        handling: &Handling,
+        document: &FailureDocument,
+        records: &[Record],
+        outcome: &BatchOutcome,
+        error: ToolError,
+    ) -> ToolError {
+        let BatchOutcome { batch, delivered, repeated, deleted, .. } = outcome;
+        if !handling.can_repeat()
+            || (self.store.is_file() && self.trim(handling, batch, document, records).is_ok())
+        {
+            return error;
+        }
+        match (delivered + repeated - deleted, outcome.kept_records()) {
+            (0, _) => error,
+            // The caller names it.
+            _ if outcome.lost_call.is_some() => error,
+            (_, 0) => may_repeat(error, &batch.id, NOT_DELETED),
+            (applied, kept) => {
+                let why = format!("it stays whole after {applied} of {} records", applied + kept);
+                may_repeat(error, &batch.id, &why)
+            }
+        }
     }
 
     /// Leaves a batch to the next pass, with those that must follow it and the handled ones that wait for them.
@@ -188,25 +243,24 @@ impl Redrive<'_> {
     ) -> Result<(), ToolError> {
         self.deletions.add(handled, numbers, &self.list.batches);
         while let Some(id) = self.deletions.pop_due(&self.list.batches) {
-            self.store.delete(&id).await.map_err(|error| may_repeat(error, &id))?;
+            self.store.delete(&id).await.map_err(|error| may_repeat(error, &id, NOT_DELETED))?;
         }
         Ok(())
     }
 
-    /// Deletes a handled batch, once its undelivered records are saved.
+    /// Deletes a handled batch, once its undelivered records are saved. Returns false if it stays instead.
     async fn settle(
         &mut self,
         document: &FailureDocument,
         outcome: &BatchOutcome,
         has_marks: bool,
-    ) -> Result<(), ToolError> {
+    ) -> Result<bool, ToolError> {
         let id = &outcome.batch.id;
         let mut handled = std::mem::take(&mut self.overlapped);
-        let repeats = |error| may_repeat(error, id);
         if let Some(remainder) = self.remainder(document, outcome)
-            && !self.store.replace_with(&remainder).await.map_err(repeats)?
+            && !self.store.replace_with(&remainder).await?
         {
-            return Ok(());
+            return Ok(false);
         }
         handled.push(id.clone());
         let overlaps = |next: &StoredBatch| {
@@ -214,13 +268,13 @@ impl Redrive<'_> {
         };
         if has_marks && self.list.batches.first().is_some_and(overlaps) {
             self.overlapped = handled;
-            return Ok(());
+            return Ok(true);
         }
         // Newest first: after an interruption, no batch is left without the earlier ones whose marks it depends on.
         for id in handled.iter().rev() {
-            self.store.delete(id).await.map_err(repeats)?;
+            self.store.delete(id).await?;
         }
-        Ok(())
+        Ok(true)
     }
 
     fn remainder(&self, document: &FailureDocument, outcome: &BatchOutcome) -> Option<Remainder> {
@@ -242,8 +296,4 @@ impl Redrive<'_> {
             is_whole: outcome.delivered + outcome.repeated == 0 && !outcome.has_failed_in_aggregate,
         })
     }
-}
-
-fn may_repeat(error: ToolError, id: &str) -> ToolError {
-    error.and(format!("batch {id} was handled, and the next redrive may repeat it"))
 }

@@ -1,8 +1,11 @@
 //! Where given-up batches are stored: a queue, a bucket or a file.
 
+use std::collections::HashMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use tokio_util::sync::CancellationToken;
 
 use super::worklist::Worklist;
 use crate::cli::operator::ToolError;
@@ -31,11 +34,37 @@ pub(super) struct Remainder {
     pub(super) is_whole: bool,
 }
 
+/// Where the selected records are that a redrive has not applied.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Rest {
+    /// Only where they were found.
+    #[default]
+    InPlace,
+    Saved(KeptFile),
+    /// A file has none left.
+    Nothing,
+}
+
+/// The new file with all that is left of a file's selected batches.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KeptFile {
+    pub(crate) path: PathBuf,
+    /// Without those that an edit has dropped.
+    pub(crate) records: usize,
+    /// The line of each batch that was not handled, by its id in the original.
+    pub(crate) lines: HashMap<String, usize>,
+}
+
 /// A destination, read back.
 #[async_trait]
 pub(super) trait FailureStore: Send {
     /// Whether a batch that stays hides the later ones of its shard.
     fn is_fifo(&self) -> bool {
+        false
+    }
+
+    /// Whether the handled batches stay too, so that repeating the command would deliver them again.
+    fn is_file(&self) -> bool {
         false
     }
 
@@ -77,12 +106,26 @@ pub(super) trait FailureStore: Send {
         Ok(())
     }
 
-    async fn body(&mut self, id: &str) -> Result<Vec<u8>, ToolError>;
+    /// `stop` ends its retries.
+    async fn body(&mut self, id: &str, stop: &CancellationToken) -> Result<Vec<u8>, ToolError>;
 
     async fn delete(&mut self, id: &str) -> Result<(), ToolError>;
 
     /// Saves a remainder durably if it should take the place of its batch, and returns whether it did.
     async fn replace_with(&mut self, remainder: &Remainder) -> Result<bool, ToolError>;
+
+    /// For a file: these `documents` take the place of a batch in the [rest](Self::keep_rest), unless it is deleted.
+    fn rewrite(&mut self, _id: &str, _documents: &[String]) -> Result<(), ToolError> {
+        Ok(())
+    }
+
+    /// For a file: makes [`Self::close`] save the batches that were not deleted.
+    fn keep_rest(&mut self) {}
+
+    /// Call this after [`Self::close`].
+    fn rest(&self) -> Rest {
+        Rest::InPlace
+    }
 
     /// Leaves what was not deleted as it was found.
     async fn close(&mut self) -> Result<(), ToolError> {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::pace::{PassCost, SHORT_PASS};
+use super::pace::{PASSES_AFTER_OUTAGES, PassCost, SHORT_PASS, is_disturbed};
 use super::store::CLOCK_MARGIN;
-use super::worklist::{LeftAlone, interrupted};
+use super::worklist::LeftAlone;
 use super::{EditedExcerpt, Mode, Pass, Redrive, Selection, StoreAccess};
 use crate::cli::operator::pause::{self, Editor};
 use crate::cli::operator::paused::PauseState;
@@ -91,16 +91,16 @@ impl<'a> Unpark<'a> {
             "the stream may stay PAUSED until you repeat this command, or run `leasehold resume`";
         match (released, ended) {
             (Ok(keys), Ok(pause)) => Ok(Released { keys, has_paused: true, pause }),
-            (Ok(_), Err(error)) => Err(error.and(format!("the keys are released, but {stays}"))),
+            (Ok(_), Err(error)) => Err(error.note(format!("the keys are released, but {stays}"))),
             (Err(error), Ok(state)) if state.is_editing() => {
-                Err(error.and("another command keeps the stream PAUSED: see `leasehold status`"))
+                Err(error.note("another command keeps the stream PAUSED: see `leasehold status`"))
             }
             // The table has just answered, so the caller can look for an operator's pause, and mention it.
             (Err(error), Ok(_)) => Err(ToolError {
                 is_transient: false,
-                ..error.and("this command's pause has ended")
+                ..error.note("this command's pause has ended")
             }),
-            (Err(error), Err(_)) => Err(error.and(stays)),
+            (Err(error), Err(_)) => Err(error.note(stays)),
         }
     }
 
@@ -111,7 +111,8 @@ impl<'a> Unpark<'a> {
         deliver: &mut impl AsyncFnMut(&mut Redrive<'a>) -> Result<(), ToolError>,
     ) -> Result<Option<LeftAlone>, ToolError> {
         let mut left = LeftAlone::default();
-        let mut last_pass: Option<PassCost> = None;
+        let mut last_pass: Option<(Instant, PassCost)> = None;
+        let mut spare_passes = PASSES_AFTER_OUTAGES;
         loop {
             (self.on_step)(UnparkStep::Collecting);
             let cutoff = self.context.store.now();
@@ -125,9 +126,15 @@ impl<'a> Unpark<'a> {
             let began = Instant::now();
             let listed = redrive.store.list(&redrive.list).await?;
             if let Some(objects) = listed {
-                if let Some(pause) = last_pass.and_then(|last| last.expected_pause(objects)) {
-                    (self.on_step)(UnparkStep::FallingBehind { objects, pause });
-                    return Ok(Some(redrive.list.left));
+                if let Some((since, cost)) = last_pass
+                    && let Some(pause) = cost.expected_pause(objects)
+                {
+                    let lost = self.access.outages.lost_since(since);
+                    if spare_passes == 0 || !is_disturbed(since.elapsed(), lost) {
+                        (self.on_step)(UnparkStep::FallingBehind { objects, pause });
+                        return Ok(Some(redrive.list.left));
+                    }
+                    spare_passes -= 1;
                 }
                 (self.on_step)(UnparkStep::Reading { objects });
             }
@@ -144,7 +151,8 @@ impl<'a> Unpark<'a> {
                 return Ok(Some(left));
             }
             let objects = objects - (left.objects.len() - left_earlier);
-            last_pass = Some(PassCost { objects, postponed: redrive.list.batches.len(), took });
+            let postponed = redrive.list.batches.len();
+            last_pass = Some((began, PassCost { objects, postponed, took }));
         }
     }
 
@@ -191,7 +199,7 @@ impl<'a> Unpark<'a> {
         self.require_pause(editor).await.map_err(none_released)?;
 
         // The rows are those from before the pass. If a run has had a shard since, it may have given up more records.
-        let partly = |error: ToolError| error.and("some keys may still be parked");
+        let partly = |error: ToolError| error.note("some keys may still be parked");
         leases::unpark_unchanged(self.context, &survey).await.map_err(partly)?;
         // After a resume, a child without a row may have inherited the keys just before its parent was written.
         self.require_pause(editor).await.map_err(partly)?;
@@ -201,8 +209,9 @@ impl<'a> Unpark<'a> {
     /// Pauses the stream, and returns its rows once no shard is held.
     async fn pause(&self, editor: &Editor<'_>) -> Result<Survey, ToolError> {
         (self.on_step)(UnparkStep::Pausing);
+        self.access.outages.note_pause();
         let may_land = |error: ToolError| {
-            error.and("see in `leasehold status` that the write has not landed late")
+            error.help("see in `leasehold status` that the write has not landed late")
         };
         editor.begin_unless_editing().await.map_err(may_land)?;
         self.require_pause(editor).await?;
@@ -215,7 +224,8 @@ impl<'a> Unpark<'a> {
             let deadline = Instant::now() + RELEASED_WITHIN;
             pause::until_free(self.context, &survey, &shards, deadline).await
         };
-        let survey = self.stop.run_until_cancelled(until_free).await.ok_or_else(interrupted)?;
+        let survey =
+            self.stop.run_until_cancelled(until_free).await.ok_or_else(ToolError::interrupted)?;
         // This error comes first, because a resume explains why shards are still held.
         self.require_pause(editor).await.and(survey)
     }
@@ -289,5 +299,5 @@ fn may_have_hidden_parent(Redrive { survey, list, .. }: &Redrive<'_>) -> bool {
 }
 
 fn none_released(error: ToolError) -> ToolError {
-    error.and("no key was released")
+    error.note("no key was released")
 }

@@ -125,7 +125,7 @@ impl Worklist {
     }
 
     pub(crate) fn check_interrupt(&self) -> Result<(), ToolError> {
-        if self.stop.is_cancelled() { Err(interrupted()) } else { Ok(()) }
+        if self.stop.is_cancelled() { Err(ToolError::interrupted()) } else { Ok(()) }
     }
 
     pub(super) fn receipts_of(&self, shard: &str) -> &[FoundReceipt] {
@@ -149,10 +149,6 @@ impl Worklist {
     pub(super) fn has(&self, shard: &str) -> bool {
         self.batches.iter().any(|batch| batch.shard == shard)
     }
-}
-
-pub(super) fn interrupted() -> ToolError {
-    ToolError::new(Exit::Failed, "interrupted: the batches that were not handled are kept")
 }
 
 pub(super) fn hidden_by_other_stack() -> ToolError {

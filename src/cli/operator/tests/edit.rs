@@ -69,7 +69,7 @@ impl Repair {
     async fn open(&self, path: &Path) -> Redrive<'_> {
         let aws = &SdkConfig::builder().build();
         let from = &RedriveSource::File(path.into());
-        let access = StoreAccess { aws, from, bucket_owner: None, kept: None };
+        let access = StoreAccess::new(aws, from);
         let selection = Selection { includes_mapping: true, ..Selection::default() };
         let survey = self.site.survey().await;
         let mut redrive =
@@ -254,7 +254,7 @@ async fn a_whole_aggregate_is_refused_with_the_reason() {
 #[seeded::test]
 async fn a_refusal_names_the_batch_to_skip_if_there_are_others() {
     let repair = Repair::of([aggregate()]).await;
-    assert!(!repair.offered(&repair.original).await.unwrap_err().message.contains("--skip"));
+    assert!(!repair.offered(&repair.original).await.unwrap_err().to_string().contains("--skip"));
     repair.rewrite(|document| vec![document; 2]);
     assert_fails(repair.offered(&repair.original).await, Exit::Refused, "--skip 1 leaves");
 }

@@ -168,7 +168,7 @@ async fn repeated_rewind_only_ends_its_pause_although_a_shard_lags() {
     site.link.loses_replies.store(false, Ordering::SeqCst);
     site.link.cut_after(2);
     let error = site.rewind(at(time)).await.unwrap_err();
-    assert!(error.message.ends_with("stays paused until this command is run again"), "{error}");
+    assert!(error.to_string().ends_with("stays paused until this command is run again"), "{error}");
     site.link.cut_after(usize::MAX);
     assert_eq!(site.rewind(at(time)).await.unwrap(), [id(2)]);
     assert_eq!(sorted(site.run(Position::Latest).await), "aby");

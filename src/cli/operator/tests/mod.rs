@@ -313,5 +313,5 @@ fn sorted(letters: String) -> String {
 #[track_caller]
 fn assert_fails<T: std::fmt::Debug>(result: Result<T, ToolError>, exit: Exit, part: &str) {
     let error = result.unwrap_err();
-    assert!(error.exit == exit && error.message.contains(part), "{error:?}");
+    assert!(error.exit == exit && error.to_string().contains(part), "{error:?}");
 }

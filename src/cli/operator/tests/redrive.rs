@@ -5,6 +5,7 @@ use std::path::Path;
 use aws_config::SdkConfig;
 
 use super::*;
+use crate::cli::operator::ErrorKind;
 use crate::cli::operator::failures::{documents, failed_batch};
 use crate::cli::operator::redrive::{
     BatchOutcome, Handling, HandlingSettings, KeepGoing, KeptBecause, Redrive, RedriveSource,
@@ -97,7 +98,7 @@ impl Site {
     ) -> Result<Vec<BatchOutcome>, ToolError> {
         let aws = &SdkConfig::builder().build();
         let from = &RedriveSource::File(path.into());
-        let access = StoreAccess { aws, from, bucket_owner: None, kept: kept.map(Into::into) };
+        let access = StoreAccess { kept: kept.map(Into::into), ..StoreAccess::new(aws, from) };
         let mut redrive = Redrive::open(
             &self.context,
             &self.survey().await,
@@ -210,23 +211,19 @@ async fn a_batch_is_kept_if_its_writes_cannot_be_committed() {
     };
     for reply in [r#"{"TransactItems":[{"Put":{}}]}"#, r#"{"TransactItems":[{}],"mean":NaN}"#] {
         let result = site.redrive_to(&replying(reply), file.path(), 100).await;
-        assert_fails(result.clone(), Exit::Failed, "LEASEHOLD_TRANSACTION_TABLES");
-        assert_fails(result, Exit::Failed, "were kept");
+        assert_fails(result, Exit::Failed, "LEASEHOLD_TRANSACTION_TABLES");
     }
     site.redrive_to(&replying(r#"{"note":"TransactItems"}"#), file.path(), 100).await.unwrap();
 }
 
 /// §redrive-in-order
 #[seeded::test]
-async fn a_redrive_stops_at_a_failure_and_names_the_way_past_it() {
+async fn a_redrive_stops_at_a_failure_and_names_its_batch() {
     let site = Site::new(1);
     let (handler, accepted) = rejecting_capitals();
     let file = site.letters(&["ab", "cDe", "f"]).await;
-    assert_fails(
-        site.outcomes(file.path(), settings(handler), None).await,
-        Exit::Failed,
-        "--keep-going",
-    );
+    let error = site.outcomes(file.path(), settings(handler), None).await.unwrap_err();
+    assert_eq!((error.exit, error.kind), (Exit::Failed, ErrorKind::Records { batch: "2".into() }));
     assert_eq!(*accepted.lock().unwrap(), "ab");
 }
 
@@ -336,7 +333,11 @@ async fn a_message_of_the_mapping_is_redriven_on_request_while_its_records_are_r
 
     site.stream.retain(DAY, true);
     sleep(2 * DAY).await;
-    assert_fails(redrive(settings(rejecting_capitals().0)).await, Exit::NotFound, "were kept");
+    let error = redrive(settings(rejecting_capitals().0)).await.unwrap_err();
+    assert_eq!(
+        (error.exit, error.kind),
+        (Exit::NotFound, ErrorKind::Unreadable { batch: "1".into() })
+    );
     assert_eq!(
         totals(&redrive(keeping_going(rejecting_capitals().0, false)).await.unwrap()),
         [0, 0, 3]

@@ -41,7 +41,7 @@ async fn a_redrive_retries_ten_lost_races() {
     let (site, bank) = given_up().await;
     let always_losing = paying(losing(&bank, u32::MAX));
     let stopped = site.outcomes(bank.documents().path(), always_losing, None).await;
-    assert_fails(stopped.map(drop), Exit::Failed, "stopped after 0 of 1 records");
+    assert_fails(stopped.map(drop), Exit::Failed, "the handler failed on the record");
     assert_eq!((bank.lost_races(), bank.histogram()), (11, vec![]));
     assert_eq!(site.repay(bank.documents(), paying(losing(&bank, 10))).await, [1, 0, 0]);
     assert_eq!(bank.histogram(), [(1, 1)]);

@@ -43,7 +43,7 @@ async fn wrong_record_is_corrected(arn: &str, healthy: u32, batch_size: u32) {
 
     site.edit_with("s/:0/:77/");
     let [_, error] = site.run(&format!("{UNPARK} --edit"), 1).await;
-    assert_has(&error, &["no key was released", "the same command"]);
+    assert_has(&error, &["no key was released", "`leasehold redrive --edit --apply --unpark`"]);
     assert!(!error.contains("--from") && !error.contains("Pausing"), "{error}");
     let typed = error.rsplit('"').nth(1).unwrap();
     assert_has(&std::fs::read_to_string(typed).unwrap(), &[":77"]);

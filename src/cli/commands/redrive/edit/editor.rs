@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn text_in_another_encoding_is_refused_and_kept() {
         let draft = saved_as(b"1: \xe9\n");
-        assert!(draft.text().unwrap_err().message.contains("as UTF-8"));
+        assert!(draft.text().unwrap_err().to_string().contains("as UTF-8"));
         std::fs::remove_file(draft.keep_if_edited().unwrap()).unwrap();
     }
 

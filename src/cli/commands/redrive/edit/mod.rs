@@ -12,7 +12,7 @@ use tokio_util::sync::DropGuard;
 
 use self::editor::{DraftFile, Editor};
 use super::RedriveArguments;
-use crate::cli::operator::files::{NewFile, is_dash};
+use crate::cli::operator::files::NewFile;
 use crate::cli::operator::redrive::{Edit, Editable, Redrive, RedriveSource};
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::cli::output::records::record_lines;
@@ -24,7 +24,7 @@ pub(super) fn check_source(
     arguments: &RedriveArguments,
 ) -> Result<(), ToolError> {
     let text = match from {
-        RedriveSource::File(path) if is_dash(path) || !path.is_file() => {
+        RedriveSource::File(_) if from.is_pipe() => {
             "--edit needs a regular file in --from, and no pipe: save the batches first"
         }
         RedriveSource::Destination(_) if !arguments.apply => {
@@ -116,7 +116,7 @@ impl<'a> Draft<'a> {
             self.editor.open(self.file.path()).await?;
             match self.file.text().and_then(|text| read(&text, self.records)) {
                 Err(slip) if slip.exit == Exit::Usage && stdin().is_terminal() => {
-                    warn(&slip.message);
+                    warn(slip.to_string());
                     confirm("Edit again?").map_err(|_| slip)?;
                 }
                 result => return result,
@@ -127,7 +127,7 @@ impl<'a> Draft<'a> {
     /// Removes the text, unless the operator has edited it and the `result` is a failure.
     pub(super) fn finish<T>(&self, result: Result<T, ToolError>) -> Result<T, ToolError> {
         result.inspect(|_| self.file.remove()).map_err(|error| match self.file.keep_if_edited() {
-            Some(kept) => error.and(format!("your text is kept in {kept:?}")),
+            Some(kept) => error.note(format!("your text is kept in {kept:?}")),
             None => error,
         })
     }

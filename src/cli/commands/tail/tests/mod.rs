@@ -71,7 +71,7 @@ async fn since_until_and_limit_select_records() {
     assert_eq!(scene.payloads("--since earliest --limit 2").await, ["a", "b"]);
     assert!(scene.payloads("--no-follow").await.is_empty());
     let empty = scene.write("--until 1800000020", io::sink()).await.unwrap_err();
-    assert_eq!((empty.exit, empty.message.contains("later than --since")), (Exit::Usage, true));
+    assert_eq!((empty.exit, empty.to_string().contains("later than --since")), (Exit::Usage, true));
 }
 
 #[seeded::test]
@@ -127,7 +127,7 @@ async fn a_shard_is_read_with_its_descendants_and_a_missing_one_is_named() {
     scene.put(&scene.stream.merge(&scene.shards[0], &scene.shards[1]), "child");
     assert_eq!(scene.payloads(&format!("{ALL} --shard 1")).await, ["1", "child"]);
     let error = scene.write("--shard 1,9", io::sink()).await.unwrap_err();
-    assert_eq!((error.exit, error.message.contains("no shard 9")), (Exit::NotFound, true));
+    assert_eq!((error.exit, error.to_string().contains("no shard 9")), (Exit::NotFound, true));
 }
 
 #[seeded::test]
@@ -215,5 +215,5 @@ async fn a_closed_pipe_ends_it_quietly_and_other_write_errors_do_not() {
     scene.put(&scene.shards[0], "a");
     assert_eq!(scene.write("", FailingOutput(io::ErrorKind::BrokenPipe)).await, Ok(()));
     let error = scene.write("", FailingOutput(io::ErrorKind::StorageFull)).await.unwrap_err();
-    assert!(error.message.starts_with("cannot write the output"), "{error}");
+    assert!(error.to_string().starts_with("cannot write the output"), "{error}");
 }

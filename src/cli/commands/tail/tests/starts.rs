@@ -67,7 +67,7 @@ async fn at_and_after_start_at_a_record_or_inside_an_aggregate() {
         assert_eq!(scene.payloads(&line).await.concat(), expected, "{line}");
     }
     let error = scene.write("--shard 0,1 --at 1", io::sink()).await.unwrap_err();
-    assert!(error.message.contains("--shard exactly once"), "{error}");
+    assert!(error.to_string().contains("--shard exactly once"), "{error}");
 }
 
 #[seeded::test]

@@ -140,7 +140,7 @@ async fn a_closed_shard_without_children_is_an_error() {
     source.roll_over();
     source.stream.forget(&source.open_shard());
     let error = letters(&source, "--since trim_horizon").await.unwrap_err();
-    assert!(error.message.contains("no shard succeeds it"), "{error}");
+    assert!(error.to_string().contains("no shard succeeds it"), "{error}");
 }
 
 /// §parents-first

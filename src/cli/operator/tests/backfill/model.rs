@@ -164,7 +164,7 @@ impl Operator<'_> {
         let Err(error) = self.orders.backfill().await else { return };
         assert!(error.exit == Exit::Refused && self.is_disturbed, "{error:?}");
         let is_paused = self.orders.site.survey().await.pause.is_editing();
-        assert_ne!(is_paused, error.message.ends_with("nothing was changed"), "{error:?}");
+        assert_ne!(is_paused, error.to_string().ends_with("nothing was changed"), "{error:?}");
         if self.rng.bool() {
             self.empty_view().await;
             self.orders.restart().await.unwrap();

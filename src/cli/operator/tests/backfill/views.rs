@@ -92,7 +92,7 @@ async fn an_emptied_outbox_is_not_accepted_once_the_view_is_empty_too() {
     orders.empty_view();
     let error = orders.backfill().await.unwrap_err();
     assert!(
-        error.message.contains("counts is empty") && !error.message.contains("--yes"),
+        error.to_string().contains("counts is empty") && !error.to_string().contains("--yes"),
         "{error}"
     );
 }

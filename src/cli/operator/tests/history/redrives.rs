@@ -34,7 +34,7 @@ impl Site {
         let table = self.count_calls();
         let aws = &SdkConfig::builder().build();
         let from = &RedriveSource::File(file.path().into());
-        let access = StoreAccess { aws, from, bucket_owner: None, kept: None };
+        let access = StoreAccess::new(aws, from);
         let survey = self.survey().await;
         let mut redrive =
             Redrive::open(&self.context, &survey, access, Selection::default(), Default::default())

@@ -7,6 +7,7 @@ mod incidents;
 mod lagging;
 mod measured;
 mod model;
+mod outages;
 mod safeguards;
 mod storage;
 mod wide;
@@ -331,7 +332,7 @@ impl Shop {
     }
 
     fn access<'a>(&'a self, aws: &'a SdkConfig) -> StoreAccess<'a> {
-        StoreAccess { aws, from: &self.from, bucket_owner: None, kept: None }
+        StoreAccess::new(aws, &self.from)
     }
 
     async fn excerpt(&self) -> Excerpt {

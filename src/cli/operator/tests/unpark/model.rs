@@ -50,7 +50,7 @@ async fn repair(shop: &Shop, calls: &Calls, interval: Duration) {
     let survey = shop.site.survey().await;
     if survey.pause != PauseState::Running {
         assert!(survey.is_unparking);
-        assert!(error.message == "killed" || error.message.contains("PAUSED"), "{error}");
+        assert!(error.to_string() == "killed" || error.to_string().contains("PAUSED"), "{error}");
     }
 
     if shop.storage.hidden() > 0 {
@@ -61,7 +61,7 @@ async fn repair(shop: &Shop, calls: &Calls, interval: Duration) {
         shop.storage.set_hidden(false);
     }
     // A crashed owner's last batch is in doubt until a run has given it up again.
-    if error.message.contains("once runs have caught up") {
+    if error.to_string().contains("once runs have caught up") {
         sleep(secs(20)).await;
     }
     let excerpt = shop.excerpt().await;

@@ -36,6 +36,8 @@ pub(super) struct Contents {
     pub(super) ahead: Duration,
     /// An object that the next listing lacks.
     pub(super) unlisted: Option<u64>,
+    /// The bucket's requests whose method begins with this text fail with this error code.
+    pub(super) fault: Option<(&'static str, &'static str)>,
 }
 
 /// The same contents are both the queue's and the bucket's.
@@ -120,6 +122,9 @@ impl Storage {
 
     fn as_bucket(&self, method: &str, key: Option<u64>, from: u64) -> String {
         let mut contents = self.contents();
+        if let Some((_, code)) = contents.fault.filter(|(prefix, _)| method.starts_with(prefix)) {
+            return format!("<Error><Code>{code}</Code></Error>");
+        }
         match (method, key) {
             ("GET", None) => {
                 let unlisted = contents.unlisted.take();
@@ -137,7 +142,10 @@ impl Storage {
             ("GET", Some(key)) => {
                 contents.messages.get(&key).map_or(NO_SUCH_KEY, |it| &it.body).to_owned()
             }
-            ("DELETE", Some(key)) => contents.messages.remove(&key).map(|_| String::new()).unwrap(),
+            ("DELETE", Some(key)) => {
+                contents.messages.remove(&key);
+                String::new()
+            }
             _ => panic!("the operator has no permission to {method}"),
         }
     }
@@ -250,6 +258,7 @@ impl HttpConnector for Connector {
             };
             let status: u16 = match reply.as_deref() {
                 Ok(NO_SUCH_KEY) => 404,
+                Ok(body) if body.starts_with("<Error>") => 400,
                 Ok(_) => 200,
                 Err(_) => 500,
             };

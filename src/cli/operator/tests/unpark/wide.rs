@@ -7,7 +7,7 @@ use crate::destination::GivenUp;
 
 impl Shop {
     /// Each shard has one key, and so many `batches` of one record.
-    async fn with_backlog(mode: Mode, shards: usize, batches: usize) -> Self {
+    pub(super) async fn with_backlog(mode: Mode, shards: usize, batches: usize) -> Self {
         let shop = Self::open(Setup { mode, shards, ..Setup::BUCKET }).await;
         shop.site.park(0, "key0").await;
         for key in (0..shards).cycle().take(shards * batches) {
@@ -16,7 +16,7 @@ impl Shop {
         shop
     }
 
-    async fn store_in(&self, shard: &str, key: &str) -> u64 {
+    pub(super) async fn store_in(&self, shard: &str, key: &str) -> u64 {
         let batch = self.batch_of(&[self.put(key)]).await;
         self.storage
             .store(&FailedBatch { shard: shard.into(), reason: GivenUp::KeyParked, ..batch }, None)

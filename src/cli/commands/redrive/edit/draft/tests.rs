@@ -87,7 +87,7 @@ fn a_slip_is_refused_with_its_place() {
         ("1:\n2: y", "record 1 is blank"),
     ] {
         let error = read(text, &records).unwrap_err();
-        assert!(error.exit == Exit::Usage && error.message.contains(part), "{error:?}");
+        assert!(error.exit == Exit::Usage && error.to_string().contains(part), "{error:?}");
     }
 }
 
@@ -115,7 +115,7 @@ fn an_escape_counts_only_in_a_record_that_had_one() {
     let records = editable(&["a", "a\0"]);
     let typed = |new: &str| edited(&records, |text| text.replace(": a", new));
     assert_eq!(typed(r": \x41").unwrap(), [r"7 \x41", "8 A\0"]);
-    assert!(typed(r": \xyz").unwrap_err().message.contains(r"record 2 has \x without"));
+    assert!(typed(r": \xyz").unwrap_err().to_string().contains(r"record 2 has \x without"));
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn unnumbered_lines_must_complete_their_own_record() {
         ("\"]", "\",\n]", "at line 2 column 1 of the record"),
     ] {
         let error = edited(&records, |text| text.replace(old, new)).unwrap_err();
-        assert!(error.message.contains(part), "{error:?}");
+        assert!(error.to_string().contains(part), "{error:?}");
     }
 }
 
@@ -169,7 +169,7 @@ fn a_change_keeps_its_keys_and_its_position() {
         (r#""two""#, "two", "is not a DynamoDB change"),
         ("two", "t\n1: wo", "is not a DynamoDB change"),
     ] {
-        assert!(replaced(old, new).unwrap_err().message.contains(part), "{new}");
+        assert!(replaced(old, new).unwrap_err().to_string().contains(part), "{new}");
     }
 }
 

@@ -1,0 +1,176 @@
+//! What to do after a redrive has failed. That depends on the cause, and on where the records are by now. Pure.
+
+use super::args::{NextCommand, RedriveArguments};
+use crate::cli::operator::redrive::{MAX_EDITED_RECORDS, RedriveSource, Rest, Unconfirmed};
+use crate::cli::operator::{ErrorKind, Exit, ToolError};
+use crate::cli::output::hint::quoted;
+use crate::cli::output::text::count;
+
+/// How far a redrive has got.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// Whether it has got as far as to collect batches for a delivery.
+    pub(super) has_begun: bool,
+    /// The file that `--edit` has saved.
+    pub(super) edited_file: Option<String>,
+    pub(super) rest: Rest,
+    /// How many records are not applied.
+    pub(super) left: usize,
+    /// How many records of a file were applied without transactions.
+    pub(super) repeatable: usize,
+    /// Whether no batch may be left out or passed.
+    pub(super) keeps_order: bool,
+}
+
+pub(super) struct Advisor<'a> {
+    pub(super) arguments: &'a RedriveArguments,
+    pub(super) from: &'a RedriveSource,
+    /// Whether `from` can be read only once.
+    pub(super) is_pipe: bool,
+    pub(super) progress: Progress,
+}
+
+impl Advisor<'_> {
+    pub(super) fn advise(&self, mut error: ToolError) -> ToolError {
+        let Progress { rest, repeatable, edited_file, .. } = &self.progress;
+        match rest {
+            _ if error.is_silent() => return error,
+            Rest::Nothing => return error.note("no record is left, so do not repeat this command"),
+            Rest::InPlace if *repeatable > 0 => {
+                let records = count(*repeatable, "record");
+                return error.note(format!(
+                    "the rest is NOT saved: redriving the same file would apply {records} twice"
+                ));
+            }
+            Rest::InPlace | Rest::Saved(_) => {}
+        }
+        if edited_file.is_some() {
+            error = error.note("the edits are saved");
+        }
+        let mut steps = self.steps(&error);
+        if self.needs_input_again() && !steps.is_empty() {
+            steps.push("give that command the same input again".to_owned());
+        }
+        steps.into_iter().fold(error, ToolError::help)
+    }
+
+    fn steps(&self, error: &ToolError) -> Vec<String> {
+        let first = match &error.kind {
+            ErrorKind::Records { batch } => return self.for_records(batch),
+            ErrorKind::Unreadable { batch } => return vec![self.for_unreadable(batch)],
+            ErrorKind::Archived { batch } => return self.for_archived(batch),
+            ErrorKind::Credentials => "sign in again or renew the credentials, and ",
+            ErrorKind::Unavailable => "once the service answers again, ",
+            ErrorKind::Interrupted | ErrorKind::Unanswered | ErrorKind::ClosedPipe => "",
+            // A refusal has its own remedy, which is seldom the same command.
+            ErrorKind::Other => {
+                let may_pass =
+                    self.progress.has_begun && matches!(error.exit, Exit::Failed | Exit::Denied);
+                if !may_pass && self.new_file().is_none() {
+                    return Vec::new();
+                }
+                "once that is resolved, "
+            }
+        };
+        vec![format!("{first}{}", self.continuing())]
+    }
+
+    fn for_records(&self, batch: &str) -> Vec<String> {
+        let Self { arguments, progress, .. } = self;
+        let is_file = matches!(self.from, RedriveSource::File(_));
+        let mut steps = Vec::new();
+        let can_edit = !self.needs_input_again()
+            && Unconfirmed::from(arguments.unconfirmed) == Unconfirmed::Keep
+            && (!is_file || progress.left <= MAX_EDITED_RECORDS);
+        if can_edit {
+            let edit = NextCommand {
+                edit: true,
+                keep_going: is_file && arguments.keep_going,
+                ..self.next()
+            };
+            steps.push(format!("if a record is wrong, correct it with {}", arguments.hint(&edit)));
+        }
+        if !progress.keeps_order && !arguments.keep_going {
+            let passing = NextCommand { edit: false, keep_going: true, ..self.next() };
+            if !can_edit {
+                steps.push(format!(
+                    "if a record is wrong and later ones may overtake it, set it aside for --edit with {}",
+                    arguments.hint(&passing)
+                ));
+            } else if !self.next().edit {
+                // A file's lines may have other numbers by now.
+                let skip = match is_file || self.from.is_fifo() {
+                    true => String::new(),
+                    false => format!(", and --skip {} their batch", quoted(batch)),
+                };
+                steps.push(format!(
+                    "if the order does not matter, --keep-going passes the records that fail{skip}"
+                ));
+            }
+        }
+        steps.push(format!("if the handler is wrong, fix it, and {}", self.continuing()));
+        steps
+    }
+
+    fn for_unreadable(&self, batch: &str) -> String {
+        let removal = if self.from.is_fifo() {
+            format!("if its records are gone, delete the message {batch} in the SQS console")
+        } else if self.arguments.unpark {
+            "replace the object with an intact copy, or else move it out of the bucket".to_owned()
+        } else {
+            return self.skipping(batch);
+        };
+        format!("{removal}, and {}", self.continuing())
+    }
+
+    fn for_archived(&self, batch: &str) -> Vec<String> {
+        let restore = format!(
+            "restore the object in S3, which can take hours, and then {}",
+            self.continuing()
+        );
+        match self.arguments.unpark {
+            true => vec![restore],
+            false => {
+                vec![restore, format!("if the order does not matter, {}", self.skipping(batch))]
+            }
+        }
+    }
+
+    fn skipping(&self, batch: &str) -> String {
+        let mut next = self.next();
+        next.skip.extend(match &self.progress.rest {
+            Rest::Saved(file) => file.lines.get(batch).map(usize::to_string),
+            _ => Some(batch.to_owned()),
+        });
+        format!("leave that batch out with {}", self.arguments.hint(&next))
+    }
+
+    fn continuing(&self) -> String {
+        let next = self.next();
+        // A queue's or bucket's edits are not stored. Without --edit, the records that were dropped would be delivered.
+        let edits = if next.edit && self.progress.has_begun {
+            ", where you edit the records that are left again"
+        } else {
+            ""
+        };
+        format!("continue with {}{edits}", self.arguments.hint(&next))
+    }
+
+    fn next(&self) -> NextCommand {
+        match self.new_file() {
+            Some(file) => self.arguments.continued_in(&file),
+            None => self.arguments.repeated(),
+        }
+    }
+
+    fn new_file(&self) -> Option<String> {
+        match &self.progress.rest {
+            Rest::Saved(file) => Some(file.path.display().to_string()),
+            _ => self.progress.edited_file.clone(),
+        }
+    }
+
+    fn needs_input_again(&self) -> bool {
+        self.is_pipe && self.new_file().is_none()
+    }
+}

@@ -1,0 +1,48 @@
+//! Describes the problem that has ended a delivery. Pure.
+
+use crate::cli::operator::{ErrorKind, Exit, ToolError};
+use crate::record::Record;
+use crate::report::problem::{Cause, Problem};
+
+/// How many of a sequence number's last digits are shown, as in `status`.
+const SHOWN_DIGITS: usize = 8;
+
+/// The error for a problem that no record has caused.
+pub(super) fn ended_by(problem: &Problem) -> ToolError {
+    let (kind, text) = match problem.cause() {
+        Cause::Handler(error) => match error.failed_request() {
+            Some(failure) if error.is_unanswered() => {
+                (ErrorKind::Unanswered, format!("a call to Lambda got no reply: {failure}"))
+            }
+            Some(failure) => (ErrorKind::of(Some(failure.meaning)), error.message().to_owned()),
+            None => (ErrorKind::Other, format!("the handler failed: {problem}")),
+        },
+        Cause::Store(error) if error.is_transient() => {
+            (ErrorKind::Unavailable, problem.to_string())
+        }
+        _ => (ErrorKind::Other, problem.to_string()),
+    };
+    ToolError::new(Exit::Failed, text).with_kind(kind).with_signature(problem.signature().clone())
+}
+
+pub(super) fn is_unanswered(problem: &Problem) -> bool {
+    matches!(problem.cause(), Cause::Handler(error) if error.is_unanswered())
+}
+
+/// The handler's failure on these `records`, without the two sequence numbers of 56 digits that a run logs.
+pub(super) fn shortened(problem: Problem, shard: &str, records: &[Record]) -> Problem {
+    let (Cause::Handler(error), [first, others @ ..]) = (problem.cause(), records) else {
+        return problem;
+    };
+    let sequence = first.sequence.as_str();
+    let first = match sequence.len().saturating_sub(SHOWN_DIGITS) {
+        0 => sequence.to_owned(),
+        hidden => format!("…{}", &sequence[hidden..]),
+    };
+    let which = match others {
+        [] => format!("the record {first} of {shard}"),
+        _ => format!("{} records of {shard}, from {first}", records.len()),
+    };
+    let request = error.message().strip_suffix(error.root_error()).unwrap_or_default();
+    problem.with_text(format!("the handler failed on {which}: {request}{}", problem.root_error()))
+}

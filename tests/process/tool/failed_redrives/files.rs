@@ -1,0 +1,133 @@
+//! The file in which a redrive saves the rest of another.
+
+use leasehold::Aggregate;
+
+use super::*;
+
+const APPLY: &str = "leasehold redrive --from skipped --apply";
+
+impl Incident {
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.folder.path().join(name)).unwrap()
+    }
+
+    fn kept_files(&self) -> Vec<String> {
+        let names = self.folder.path().read_dir().unwrap();
+        let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        names.filter(|name| name.starts_with("kept-")).collect()
+    }
+
+    fn editing_with(self, script: &str) -> Self {
+        self.with("VISUAL", &format!("sed -i.old -e '{script}'"))
+    }
+}
+
+#[tokio::test]
+async fn second_wrong_record_doubles_nothing() {
+    let incident = Incident::start(1).await.editing_with("s/: 2?/: 2/");
+    let all = Vec::from_iter(1..=82);
+    incident.store(&incident.batch(0, &all, &[2, 42]));
+    let original = incident.read("skipped");
+    let error = incident.run(&format!("{APPLY} --edit"), 1).await;
+    println!("{error}");
+    assert!(error.contains("41 records applied, and 41 left in"), "{error}");
+
+    let incident = incident.editing_with("s/?$//");
+    incident.run(advised(&error, "correct it"), 0).await;
+    assert_eq!((incident.applied().await, incident.read("skipped")), (all, original));
+}
+
+#[tokio::test]
+async fn rest_has_the_edits_and_drops_of_the_selected_batches() {
+    let incident = Incident::start(2).await.editing_with("s/: 4?/: 4/; /: 3$/d; /: 6$/d");
+    for (shard, numbers) in [(0, &[90][..]), (0, &[1, 2, 3, 4]), (1, &[91]), (0, &[5, 6])] {
+        incident.store(&incident.batch(shard, numbers, &[2, 4]));
+    }
+    let error =
+        incident.run(&format!("{APPLY} --edit --yes --skip 1 --shard 0 --json >report"), 1).await;
+    let [kept] = &incident.kept_files()[..] else { panic!("one new file") };
+    assert_eq!(
+        serde_json::from_str::<Value>(&incident.read("report")).unwrap()["kept_file"],
+        *kept
+    );
+    assert!(incident.read(kept).contains(r#""dropped":["3"]"#));
+
+    let incident = incident.editing_with("s/: 2?/: 2/");
+    incident.run(advised(&error, "correct it"), 0).await;
+    assert_eq!(incident.applied().await, [1, 2, 4, 5]);
+}
+
+#[tokio::test]
+async fn rest_keeps_the_order_of_overlapping_batches() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[2, 6], &[]));
+    incident.store(&incident.batch(0, &[1, 3, 4], &[3]));
+    let error = incident.run(APPLY, 1).await;
+    incident.run(advised(&error, "correct it"), 0).await;
+    assert_eq!(incident.applied().await, [1, 3, 4, 2, 6]);
+}
+
+#[tokio::test]
+async fn rest_of_aggregates_is_unpacked_and_keeps_the_options() {
+    let incident = Incident::start(1).await;
+    for (sequence, users) in [(1, ["1", "2?"]), (1, ["1", "2?"]), (2, ["3", "4"])] {
+        let batch = incident.batch(0, &[sequence], &[]);
+        let data =
+            users.iter().fold(Aggregate::default(), |all, user| all.user("key", *user)).seal();
+        incident.store(&FailedBatch {
+            records: [Record { data, ..batch.records[0].clone() }].into(),
+            ..batch
+        });
+    }
+    let error = incident.run(&format!("{APPLY} --deaggregate --batch-size 1"), 1).await;
+    assert!(advised(&error, "correct it").ends_with("--deaggregate --batch-size 1"), "{error}");
+    incident.run(advised(&error, "correct it"), 0).await;
+    assert_eq!(incident.applied().await, [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn keep_going_saves_no_copy_of_an_applied_record() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1, 2, 3], &[3]));
+    incident.store(&incident.batch(0, &[2, 3, 4], &[3]));
+    let error = incident.run(&format!("{APPLY} --keep-going --max-failures 1 --kept bad"), 1).await;
+    let command = advised(&error, "continue");
+    assert_eq!(command, "leasehold redrive --from bad --apply --keep-going --max-failures 1");
+    incident.run(&format!("{command} --edit"), 0).await;
+    assert_eq!(incident.applied().await, [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn rest_that_is_too_long_to_edit_is_narrowed_first() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &Vec::from_iter(1..=120), &[2]));
+    let error = incident.run(APPLY, 1).await;
+    let error = incident.run(advised(&error, "may overtake"), 1).await;
+    incident.run(advised(&error, "correct it"), 0).await;
+    assert_eq!(incident.applied().await, Vec::from_iter([1].into_iter().chain(3..=120).chain([2])));
+}
+
+#[tokio::test]
+async fn no_file_is_saved_before_the_first_record_or_after_the_last() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1], &[1]));
+    incident.store(&incident.batch(0, &[2], &[]));
+    let last = format!("{APPLY} --skip 1");
+    let error = incident.run_until_call(&last, 1, 1, incident.press_ctrl_c()).await;
+    assert!(error.contains("no record is left") && !error.contains("help:"), "{error}");
+
+    let first = format!("{APPLY} --skip 2");
+    assert_eq!(advised(&incident.run(&first, 1).await, "continue"), first);
+    assert!(incident.kept_files().is_empty());
+}
+
+#[tokio::test]
+async fn rest_that_cannot_be_saved_counts_the_doubles() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1, 2, 3], &[3]));
+    // Even root cannot write to a folder that was removed.
+    let line = "sh -c 'mkdir gone && cd gone && rmdir ../gone && leasehold redrive --from - --apply' <skipped";
+    let error = incident.run(line, 1).await;
+    assert!(error.contains("cannot write") && error.contains("apply 2 records twice"), "{error}");
+    assert!(!error.contains("help:"), "{error}");
+}

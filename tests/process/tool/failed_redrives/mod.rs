@@ -1,0 +1,230 @@
+//! Redrives that fail, and the commands that their errors print (§redrive-names-repeats).
+//!
+//! A record's payload is its number, with a question mark if it is wrong.
+#![cfg(unix)]
+
+mod causes;
+mod files;
+mod storage;
+
+use std::process::Stdio;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use leasehold::Record;
+use leasehold::destination::{FailedBatch, Fit};
+use leasehold_testkit::proxy::{Error, FaultProxy, Gate, Rule};
+use leasehold_testkit::target::{Reply, Target};
+use serde_json::json;
+use tokio::io::AsyncReadExt;
+
+use self::storage::{Storage, serve_storage};
+use super::redrive::failed;
+use super::*;
+
+const FILE: &str = "--from skipped";
+const QUEUE: &str = "--from arn:aws:sqs:us-east-1:123456789012:failed";
+const BUCKET: &str = "--from arn:aws:s3:::failed";
+const UNPARK: &str = "--unpark";
+
+/// A handler that appends each record's number to a list, and stops at a wrong record.
+#[derive(Default)]
+struct Handler {
+    applied: Vec<u64>,
+    is_broken: bool,
+}
+
+impl Handler {
+    fn call(&mut self, event: &Value) -> Reply {
+        let records = event["Records"].as_array().unwrap();
+        let number = |record: &Value| {
+            let data = STANDARD.decode(record["kinesis"]["data"].as_str().unwrap()).unwrap();
+            String::from_utf8(data).ok()?.parse::<u64>().ok()
+        };
+        let numbers = Vec::from_iter(records.iter().map_while(number));
+        let wrong = records.get(numbers.len());
+        let is_transactional = event["transactional"] == true;
+        if self.is_broken || (is_transactional && wrong.is_some()) {
+            return Reply::function_error("ValueError", "not a number");
+        }
+        if is_transactional {
+            let numbers = Vec::from_iter(numbers.iter().map(|it| json!({ "N": it.to_string() })));
+            return Reply::ok(json!({ "TransactItems": [{ "Update": {
+                "TableName": "lists",
+                "Key": { "id": { "S": "all" } },
+                "UpdateExpression": "SET applied = list_append(if_not_exists(applied, :none), :new)",
+                "ExpressionAttributeValues": { ":none": { "L": [] }, ":new": { "L": numbers } },
+            }}]}));
+        }
+        self.applied.extend(numbers);
+        Reply::failed_items(
+            wrong.and_then(|it| it["kinesis"]["sequenceNumber"].as_str()).as_slice(),
+        )
+    }
+}
+
+/// The same batches in a file, a queue and a bucket, where their ids count from 1.
+struct Incident {
+    world: World,
+    tool: Tool,
+    storage: Arc<Mutex<Storage>>,
+    handler: Arc<Mutex<Handler>>,
+    lambda: FaultProxy,
+    folder: tempfile::TempDir,
+    /// The latest command's process id, and its standard error so far.
+    process: AtomicU32,
+    printed: Mutex<Vec<u8>>,
+    _target: Target,
+}
+
+impl Incident {
+    async fn start(shards: usize) -> Self {
+        let world = world(shards).await;
+        world.dynamo.create_table("lists", "id", None).await;
+        let storage = Arc::<Mutex<Storage>>::default();
+        let handler = Arc::<Mutex<Handler>>::default();
+        let called = handler.clone();
+        let target = Target::start(move |event| called.lock().unwrap().call(&event)).await;
+        let lambda = FaultProxy::start(&target.url()).await;
+        let folder = tempfile::tempdir().unwrap();
+        let binaries = std::path::Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
+        let tool = Tool::of(&world)
+            .with("AWS_ENDPOINT_URL", serve_storage(storage.clone()).await)
+            .with("AWS_ENDPOINT_URL_LAMBDA", lambda.url())
+            .with("LEASEHOLD_HANDLER", "lambda:worker")
+            .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed")
+            .with("PATH", format!("{}:/usr/bin:/bin", binaries.display()))
+            .with("TMPDIR", folder.path().display())
+            .with("VISUAL", "sed -i.old -e 's/?$//'");
+        let (process, printed) = Default::default();
+        Self { world, tool, storage, handler, lambda, folder, process, printed, _target: target }
+    }
+
+    fn with(self, name: &str, value: &str) -> Self {
+        Self { tool: self.tool.with(name, value), ..self }
+    }
+
+    fn batch(&self, shard: u32, numbers: &[u64], wrong: &[u64]) -> FailedBatch {
+        let batch = failed(&self.world, shard, numbers);
+        let with_payload = |(record, number): (&Record, &u64)| {
+            let flaw = if wrong.contains(number) { "?" } else { "" };
+            Record { data: format!("{number}{flaw}").into(), ..record.clone() }
+        };
+        FailedBatch {
+            records: batch.records.iter().zip(numbers).map(with_payload).collect(),
+            ..batch
+        }
+    }
+
+    fn store(&self, batch: &FailedBatch) {
+        self.store_text(document(batch));
+    }
+
+    fn store_text(&self, document: String) {
+        let documents = &mut self.storage().documents;
+        documents.insert(documents.len() + 1, document);
+        let lines = Vec::from_iter(documents.values().cloned());
+        std::fs::write(self.folder.path().join("skipped"), lines.join("\n")).unwrap();
+    }
+
+    fn storage(&self) -> std::sync::MutexGuard<'_, Storage> {
+        self.storage.lock().unwrap()
+    }
+
+    fn printed(&self) -> String {
+        String::from_utf8_lossy(&self.printed.lock().unwrap()).into_owned()
+    }
+
+    /// Runs a line in a shell, asserts that it exits with `code`, and returns its error from the first line on.
+    async fn run(&self, line: &str, code: i32) -> String {
+        let mut shell = child::async_command("/bin/sh");
+        shell
+            .envs(self.tool.0.clone())
+            .current_dir(&self.folder)
+            .args(["-c", &format!("exec {line}")]);
+        let mut process = shell
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        self.process.store(process.id().unwrap(), Ordering::SeqCst);
+        self.printed.lock().unwrap().clear();
+        let mut stderr = process.stderr.take().unwrap();
+        let mut chunk = Vec::new();
+        while within(line, stderr.read_buf(&mut chunk)).await.unwrap() > 0 {
+            self.printed.lock().unwrap().append(&mut chunk);
+        }
+        let printed = self.printed();
+        assert_eq!(
+            within(line, process.wait()).await.unwrap().code(),
+            Some(code),
+            "{line}\n{printed}"
+        );
+        printed.split_inclusive('\n').skip_while(|line| !line.starts_with("leasehold: ")).collect()
+    }
+
+    /// Like [`Self::run`]. The reply of the handler's call with this number waits for `event`.
+    async fn run_until_call(
+        &self,
+        line: &str,
+        code: i32,
+        call: u64,
+        event: impl Future<Output = ()>,
+    ) -> String {
+        let gate = Gate::new();
+        let held = self.lambda.rule(Rule::on("Invoke").nth(call).hold_reply(&gate));
+        let meanwhile = async {
+            held.hit(1).await;
+            event.await;
+            gate.open();
+        };
+        tokio::join!(self.run(line, code), meanwhile).0
+    }
+
+    async fn press_ctrl_c(&self) {
+        child::kill("INT", self.process.load(Ordering::SeqCst));
+        wait::until("the signal's notice", async || self.printed().contains("stopping after"))
+            .await;
+    }
+
+    fn expire_session(&self) {
+        let expired = Error::new(
+            403,
+            "ExpiredTokenException",
+            "The security token included in the request is expired",
+        );
+        self.lambda.rule(Rule::any().answer(expired.clone()));
+        self.world.dynamo_proxy.rule(Rule::any().answer(expired));
+        self.storage().fault = Some(("", "ExpiredToken"));
+    }
+
+    fn end_faults(&self) {
+        self.lambda.clear();
+        self.world.dynamo_proxy.clear();
+        self.storage().fault = None;
+        self.handler.lock().unwrap().is_broken = false;
+    }
+
+    /// With repeats.
+    async fn applied(&self) -> Vec<u64> {
+        let scan = self.world.dynamo.client().scan().table_name("lists").send().await.unwrap();
+        let committed = scan.items().iter().flat_map(|item| item["applied"].as_l().unwrap());
+        let committed = committed.map(|number| number.as_n().unwrap().parse().unwrap());
+        committed.chain(self.handler.lock().unwrap().applied.clone()).collect()
+    }
+}
+
+fn document(batch: &FailedBatch) -> String {
+    batch.documents(Fit::within(200_000)).next().unwrap().unwrap().json
+}
+
+/// The command in the line of help that has these `words`.
+#[track_caller]
+fn advised<'a>(error: &'a str, words: &str) -> &'a str {
+    let help = error.lines().find(|line| line.starts_with("  help: ") && line.contains(words));
+    help.and_then(|line| line.split('`').nth(1))
+        .unwrap_or_else(|| panic!("no {words:?} in\n{error}"))
+}
