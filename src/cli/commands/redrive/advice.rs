@@ -1,7 +1,9 @@
 //! What to do after a redrive has failed. That depends on the cause, and on where the records are by now. Pure.
 
 use super::args::{NextCommand, RedriveArguments};
-use crate::cli::operator::redrive::{MAX_EDITED_RECORDS, RedriveSource, Rest, Unconfirmed};
+use crate::cli::operator::redrive::{
+    MAX_EDITED_RECORDS, RedriveSource, Rest, Unconfirmed, WAIT_ADVICE,
+};
 use crate::cli::operator::{ErrorKind, Exit, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::cli::output::text::count;
@@ -20,6 +22,12 @@ pub(super) struct Progress {
     pub(super) repeatable: usize,
     /// Whether no batch may be left out or passed.
     pub(super) keeps_order: bool,
+    /// Whether a record that has failed stays in a whole aggregate, which the editor cannot show.
+    pub(super) has_whole_aggregate: bool,
+    /// Whether one batch is left, which was not begun.
+    pub(super) is_at_last_batch: bool,
+    /// Whether `--keep-going` has gone on after a call without a reply.
+    pub(super) has_passed_lost_call: bool,
 }
 
 pub(super) struct Advisor<'a> {
@@ -42,14 +50,22 @@ impl Advisor<'_> {
                     "the rest is NOT saved: redriving the same file would apply {records} twice"
                 ));
             }
+            Rest::Saved(_) if *repeatable > 0 => {
+                let records = count(*repeatable, "record");
+                error =
+                    error.note(format!("redriving the old file again would apply {records} twice"));
+            }
             Rest::InPlace | Rest::Saved(_) => {}
         }
         if edited_file.is_some() {
             error = error.note("the edits are saved");
         }
+        if self.progress.has_passed_lost_call {
+            error = error.help(WAIT_ADVICE);
+        }
         let mut steps = self.steps(&error);
         if self.needs_input_again() && !steps.is_empty() {
-            steps.push("give that command the same input again".to_owned());
+            steps.push("pipe the same input into the next redrive".to_owned());
         }
         steps.into_iter().fold(error, ToolError::help)
     }
@@ -80,6 +96,7 @@ impl Advisor<'_> {
         let is_file = matches!(self.from, RedriveSource::File(_));
         let mut steps = Vec::new();
         let can_edit = !self.needs_input_again()
+            && !progress.has_whole_aggregate
             && Unconfirmed::from(arguments.unconfirmed) == Unconfirmed::Keep
             && (!is_file || progress.left <= MAX_EDITED_RECORDS);
         if can_edit {
@@ -90,23 +107,20 @@ impl Advisor<'_> {
             };
             steps.push(format!("if a record is wrong, correct it with {}", arguments.hint(&edit)));
         }
-        if !progress.keeps_order && !arguments.keep_going {
-            let passing = NextCommand { edit: false, keep_going: true, ..self.next() };
-            if !can_edit {
-                steps.push(format!(
-                    "if a record is wrong and later ones may overtake it, set it aside for --edit with {}",
-                    arguments.hint(&passing)
-                ));
-            } else if !self.next().edit {
-                // A file's lines may have other numbers by now.
-                let skip = match is_file || self.from.is_fifo() {
-                    true => String::new(),
-                    false => format!(", and --skip {} their batch", quoted(batch)),
-                };
-                steps.push(format!(
-                    "if the order does not matter, --keep-going passes the records that fail{skip}"
-                ));
-            }
+        // Without --edit, the records that were dropped from a queue or bucket would be delivered.
+        let can_pass = !progress.keeps_order && !self.next().edit;
+        if can_pass && (!arguments.keep_going || progress.has_whole_aggregate) {
+            let deaggregate = arguments.deaggregate || progress.has_whole_aggregate;
+            let passing =
+                arguments.hint(&NextCommand { keep_going: true, deaggregate, ..self.next() });
+            // A file's lines may have other numbers by now.
+            let skip = match is_file || self.from.is_fifo() || arguments.keep_going {
+                true => String::new(),
+                false => format!(", or leave its batch out with --skip {}", quoted(batch)),
+            };
+            steps.push(format!(
+                "if later records may overtake a wrong one, set it aside with {passing}{skip}"
+            ));
         }
         steps.push(format!("if the handler is wrong, fix it, and {}", self.continuing()));
         steps
@@ -117,6 +131,8 @@ impl Advisor<'_> {
             format!("if its records are gone, delete the message {batch} in the SQS console")
         } else if self.arguments.unpark {
             "replace the object with an intact copy, or else move it out of the bucket".to_owned()
+        } else if matches!(self.from, RedriveSource::File(_)) && self.progress.is_at_last_batch {
+            return "no other batch is left: if you have an intact copy of this one, redrive only that".to_owned();
         } else {
             return self.skipping(batch);
         };
@@ -159,6 +175,10 @@ impl Advisor<'_> {
     fn next(&self) -> NextCommand {
         match self.new_file() {
             Some(file) => self.arguments.continued_in(&file),
+            // The next command has no such path as /dev/fd/63.
+            None if self.is_pipe => {
+                NextCommand { from: Some("-".to_owned()), ..self.arguments.repeated() }
+            }
             None => self.arguments.repeated(),
         }
     }

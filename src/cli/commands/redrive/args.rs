@@ -92,6 +92,7 @@ pub(super) struct NextCommand {
     pub(super) edit: bool,
     pub(super) apply: bool,
     pub(super) keep_going: bool,
+    pub(super) deaggregate: bool,
 }
 
 impl RedriveArguments {
@@ -132,6 +133,7 @@ impl RedriveArguments {
             edit: self.edit,
             apply: self.apply,
             keep_going: self.keep_going,
+            deaggregate: self.deaggregate,
         }
     }
 
@@ -154,7 +156,7 @@ impl RedriveArguments {
             ("--unpark", self.unpark),
             ("--keep-going", next.keep_going),
             ("--include-mapping", self.include_mapping),
-            ("--deaggregate", self.deaggregate),
+            ("--deaggregate", next.deaggregate),
             ("--records", self.records),
             ("--yes", self.yes),
             ("--json", self.json),

@@ -63,6 +63,14 @@ pub(super) struct Report {
     /// The id of the last batch in which the handler has failed on a record.
     #[serde(skip)]
     failed_batch: Option<String>,
+    /// Whether `--keep-going` has gone on after a call without a reply.
+    #[serde(skip)]
+    has_passed_lost_call: bool,
+    #[serde(skip)]
+    keeps_going: bool,
+    /// Set if a kept record was stored in a whole aggregate: whether this redrive has unpacked that.
+    #[serde(skip)]
+    is_aggregate_unpacked: Option<bool>,
     /// Whether the details that only `--json` prints are collected.
     #[serde(skip)]
     has_details: bool,
@@ -103,6 +111,7 @@ impl Report {
             is_fifo: from.is_fifo(),
             output: target.file().map(Into::into),
             has_details: arguments.json,
+            keeps_going: arguments.keep_going,
             ..Self::default()
         }
     }
@@ -144,6 +153,7 @@ impl Report {
             ));
         }
         if outcome.lost_call.is_some() && outcome.error.is_none() {
+            self.has_passed_lost_call = true;
             warn(format!(
                 "batch {} may repeat: a call got no reply, and --keep-going went on",
                 batch.id
@@ -170,7 +180,12 @@ impl Report {
             .unreadable
             .iter()
             .for_each(|error| warn(format!("failed: batch {}: {error}", batch.id)));
-        if outcome.kept.iter().any(|kept| matches!(kept.because, KeptBecause::Failed(_))) {
+        if outcome.has_kept_aggregate {
+            self.is_aggregate_unpacked = outcome.first_kept().map(|it| it.sub_sequence.is_some());
+        }
+        let has_failed =
+            outcome.kept.iter().any(|kept| matches!(kept.because, KeptBecause::Failed(_)));
+        if has_failed && outcome.lost_call.is_none() {
             self.failed_batch = Some(batch.id.clone());
         }
         let unconfirmed = outcome.kept.iter().filter(|kept| !kept.because.is_failure());
@@ -216,6 +231,7 @@ impl Report {
     }
 
     pub(super) fn progress(&self, is_transactional: bool) -> Progress {
+        let is_stored_again = self.kept_file.is_some() || (self.keeps_going && !self.keeps_order);
         Progress {
             has_begun: self.applied,
             edited_file: self.edited_file.clone(),
@@ -226,6 +242,11 @@ impl Report {
             },
             repeatable: if self.is_file && !is_transactional { self.delivered } else { 0 },
             keeps_order: self.keeps_order,
+            has_whole_aggregate: self
+                .is_aggregate_unpacked
+                .is_some_and(|is_unpacked| !(is_unpacked && is_stored_again)),
+            is_at_last_batch: self.not_reached == 1 && self.kept == 0,
+            has_passed_lost_call: self.has_passed_lost_call,
         }
     }
 
@@ -303,10 +324,11 @@ impl Report {
                 Ok(())
             }
             (_, 0) => {
-                let kind = self
-                    .failed_batch
-                    .clone()
-                    .map_or(ErrorKind::Other, |batch| ErrorKind::Records { batch });
+                let kind = match self.failed_batch.clone() {
+                    Some(batch) => ErrorKind::Records { batch },
+                    None if self.has_passed_lost_call => ErrorKind::Unanswered,
+                    None => ErrorKind::Other,
+                };
                 Err(ToolError::new(Exit::Failed, format!("{counts}{left}")).with_kind(kind))
             }
             (_, unconfirmed) => {

@@ -58,6 +58,8 @@ pub(super) struct ToolHost<'a, J> {
     is_exclusive: bool,
     repeated_after: Option<String>,
     lost_call: Option<LostCall>,
+    /// Whether the last call that failed may have applied records which do not count as done.
+    may_have_written: bool,
 }
 
 impl<'a, J: Journal> ToolHost<'a, J> {
@@ -80,6 +82,7 @@ impl<'a, J: Journal> ToolHost<'a, J> {
             is_exclusive: false,
             repeated_after: None,
             lost_call: None,
+            may_have_written: false,
         }
     }
 
@@ -250,6 +253,7 @@ impl<J: Journal> Host for ToolHost<'_, J> {
             if may_still_run && failure.error.is_unanswered() {
                 self.lost_call = Some(LostCall::Unanswered);
             }
+            self.may_have_written = may_have_written && !failure.names_first;
             let repeats = may_succeed_alone(failure) && self.detect_contention() && done == 0;
             if !repeats || may_still_run || self.take_turn().await.is_err() {
                 return (called, done);
@@ -352,6 +356,9 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         let problem = last_call.map_or_else(without_call, |failed| failed.error);
         check_returns_writes(&problem)?;
         let OnFailure::KeepGoing(keep_going) = self.settings.on_failure else {
+            if self.may_have_written {
+                self.lost_call.get_or_insert(LostCall::Failed);
+            }
             return Err(match is_unanswered(&problem) {
                 true => Halt::Error(ended_by(&problem)),
                 false => Halt::Failed(shortened(problem, self.origin.shard, work.records())),

@@ -93,13 +93,15 @@ pub(super) enum Halt {
     Error(ToolError),
 }
 
-/// A call whose result is unknown. Without transactions, it may have applied its records.
+/// A call whose effect is unknown. Without transactions, it may have applied any of its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LostCall {
     /// Lambda's reply did not arrive, and the function may still be running.
     Unanswered,
     /// A signal has ended the program.
     Stopped,
+    /// It has failed without saying on which record, and has thereby ended the delivery.
+    Failed,
 }
 
 pub(super) struct Delivered {

@@ -1,6 +1,6 @@
 //! Chooses which records of a stored batch to deliver, and collects their outcomes.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use sha2::{Digest, Sha256};
 
@@ -17,7 +17,7 @@ use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError};
 use crate::destination::GivenUp;
 use crate::engine::processor::item::Disposition;
 use crate::engine::unpack;
-use crate::record::{Record, SequenceNumber};
+use crate::record::{Record, SequenceNumber, kpl};
 
 /// The deliveries of one redrive.
 pub(crate) struct Handling {
@@ -87,11 +87,11 @@ impl Handling {
         self.has_applied && !self.is_transactional()
     }
 
-    /// The last shard, and those of its applied records of which a copy may follow.
-    pub(super) fn applied_numbers(&self) -> (&str, BTreeSet<RecordNumber>) {
-        let Some(shard) = &self.shard else { return Default::default() };
+    /// The current shard, and the highest sequence number that is applied in it.
+    pub(super) fn last_applied(&self) -> Option<(&str, &SequenceNumber)> {
+        let shard = self.shard.as_ref()?;
         let applied = shard.seen.iter().filter(|(_, outcome)| outcome.is_applied());
-        (&shard.id, applied.map(|(record, _)| record.number.clone()).collect())
+        Some((&shard.id, applied.map(|(record, _)| &record.number.0).max()?))
     }
 
     /// A batch's `records` as they would be delivered, without those that are applied.
@@ -205,6 +205,9 @@ impl Handling {
             }
             batch.add(item.record, outcome);
         }
+        batch.has_kept_aggregate = batch.first_kept().is_some_and(|kept| {
+            records.iter().any(|it| it.sequence == kept.sequence && kpl::is_aggregate(it))
+        });
         batch.error = halt.and_then(|halt| error_of(halt, &batch.batch));
         Ok(batch)
     }

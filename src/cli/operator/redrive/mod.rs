@@ -50,6 +50,7 @@ pub(crate) use self::outage::Outages;
 pub(crate) use self::outcome::{BatchOutcome, DOUBT_ADVICE, Kept, KeptBecause, RecordState};
 use self::preview::Preview;
 pub(crate) use self::settings::HandlingSettings;
+pub(crate) use self::step::WAIT_ADVICE;
 use self::store::FailureStore;
 pub(crate) use self::store::Rest;
 pub(crate) use self::unpark::{Released, Unpark, UnparkStep};

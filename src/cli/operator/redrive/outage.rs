@@ -13,6 +13,9 @@ use crate::util::sync::lock;
 /// How long a call is retried. During the command's own pause nobody reads the stream, so all calls share this time.
 const RETRY_TIME: Duration = Duration::from_secs(60);
 
+/// Every call is retried for this long. In a pause of an hour, scattered errors alone can add up to the retry time.
+const BRIEF_FAILURE: Duration = Duration::from_secs(1);
+
 /// The failures of one command's calls. Its clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Outages {
@@ -61,7 +64,9 @@ impl Outages {
             && error.kind == ErrorKind::Unavailable
         {
             let is_new = self.note_failing_since(began);
-            if Instant::now() >= deadline || self.has_spent_pause() || stop.is_cancelled() {
+            let is_over = Instant::now() >= deadline
+                || (self.has_spent_pause() && began.elapsed() >= BRIEF_FAILURE);
+            if is_over || stop.is_cancelled() {
                 break;
             }
             if is_new && let Some(on_outage) = self.on_outage {

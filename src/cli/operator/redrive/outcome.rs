@@ -57,6 +57,8 @@ pub(crate) struct BatchOutcome {
     pub(crate) kept: Vec<Kept>,
     /// Whether a user record has failed that is stored inside a whole aggregate, where the editor cannot show it.
     pub(super) has_failed_in_aggregate: bool,
+    /// Whether the first record that is kept was stored as a whole aggregate, or inside one.
+    pub(crate) has_kept_aggregate: bool,
     /// The error of a call that failed beside others, and was repeated alone.
     pub(crate) repeated_after: Option<String>,
     pub(crate) lost_call: Option<LostCall>,
@@ -78,6 +80,7 @@ impl BatchOutcome {
             is_postponed: false,
             kept: Vec::new(),
             has_failed_in_aggregate: false,
+            has_kept_aggregate: false,
             repeated_after: None,
             lost_call: None,
             unreadable: None,
@@ -91,6 +94,10 @@ impl BatchOutcome {
 
     pub(super) fn unreadable(batch: StoredBatch, error: ToolError) -> Self {
         Self { unreadable: Some(error), ..Self::of(batch) }
+    }
+
+    pub(crate) fn first_kept(&self) -> Option<&Record> {
+        self.kept.first()?.records.first()
     }
 
     pub(crate) fn kept_records(&self) -> usize {

@@ -4,20 +4,25 @@
 //! A file's rest is saved without the applied records. A queue's or bucket's batches stay whole, so the error names
 //! those that hold any.
 
-use std::collections::BTreeSet;
-
 use super::document::{FailureDocument, StoredBatch};
-use super::order::{RecordNumber, number_of};
+use super::order::number_of;
 use super::{Handling, Redrive, damaged};
+use crate::cli::operator::error::Detail;
 use crate::cli::operator::failures::documents;
 use crate::cli::operator::{ErrorKind, ToolError};
 use crate::record::Record;
 
 pub(super) const NOT_DELETED: &str = "it was handled, but not deleted";
-const HAS_COPIES: &str = "it has copies of applied records";
+const HAS_COPIES: &str = "it overlaps applied records, and may have copies of them";
 
+/// Names a batch, unless the error does so already.
 pub(super) fn may_repeat(error: ToolError, batch: &str, why: &str) -> ToolError {
-    error.note(format!("batch {batch} may repeat: {why}"))
+    let subject = format!("batch {batch} may repeat: ");
+    let is_named = error
+        .details
+        .iter()
+        .any(|it| matches!(it, Detail::Note(note) if note.starts_with(&subject)));
+    if is_named { error } else { error.note(subject + why) }
 }
 
 impl Redrive<'_> {
@@ -29,15 +34,14 @@ impl Redrive<'_> {
         for id in self.deletions.ids() {
             error = may_repeat(error, id, NOT_DELETED);
         }
-        self.store.keep_rest();
 
-        let (shard, applied) = handling.applied_numbers();
+        let last = handling.last_applied();
         for batch in self.list.batches.clone() {
             let overlaps =
-                batch.shard == shard && applied.last().is_some_and(|last| batch.sequence <= last.0);
+                last.is_some_and(|(shard, last)| batch.shard == shard && batch.sequence <= *last);
             let has_copies = if !self.store.is_file() {
-                // The batches of other lanes overlap too, but share no record.
-                overlaps && begins_with_any(&batch, &applied)
+                // Another lane's batch has no copy, but the service that could show this may be what has failed.
+                overlaps
             } else if overlaps || (handling.deaggregates() && batch.has_payload()) {
                 // This also unpacks aggregates, which the editor cannot show whole. No redrive delivers an unreadable batch.
                 let trimmed = self.load_and_trim(handling, &batch).await;
@@ -96,10 +100,4 @@ impl Redrive<'_> {
         }
         self.store.rewrite(&batch.id, &lines)
     }
-}
-
-/// Whether the batch's first record has one of these `numbers`, or is an aggregate whose first user record has.
-fn begins_with_any(batch: &StoredBatch, numbers: &BTreeSet<RecordNumber>) -> bool {
-    numbers.contains(&batch.start())
-        || numbers.contains(&(batch.sequence.clone(), batch.sub_sequence.or(Some(0))))
 }

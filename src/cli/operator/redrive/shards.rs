@@ -28,7 +28,12 @@ impl Redrive<'_> {
             return self.deliver_side_by_side(&settings, on_batch).await;
         }
         let mut handling = Handling::new(settings);
-        match self.deliver_in_turn(&mut handling, on_batch).await {
+        let result = self.deliver_in_turn(&mut handling, on_batch).await;
+        // Also without an error, since `--keep-going` passes a batch that it cannot read.
+        if handling.can_repeat() {
+            self.store.keep_rest();
+        }
+        match result {
             Ok(()) => Ok(()),
             Err(error) => Err(Box::pin(self.stop(&handling, error)).await),
         }

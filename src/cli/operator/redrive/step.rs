@@ -19,7 +19,7 @@ const REPEAT_ADVICE: &str =
     "let a run read the shard, and repeat this command; if the doubt stays, leave out any --edit";
 
 /// What to do after an unanswered call without transactions. Its writes could land after those of later records.
-const WAIT_ADVICE: &str =
+pub(crate) const WAIT_ADVICE: &str =
     "first wait for the handler's timeout, because the call may still be running";
 
 /// The next action for a loaded batch.
@@ -196,6 +196,9 @@ impl Redrive<'_> {
                 may_repeat(error, id, "a call got no reply").help(WAIT_ADVICE)
             }
             Some(LostCall::Stopped) => may_repeat(error, id, "its last call was stopped"),
+            Some(LostCall::Failed) => {
+                may_repeat(error, id, "the call may have applied records before it failed")
+            }
             None => error,
         });
         outcome
@@ -218,8 +221,6 @@ impl Redrive<'_> {
         }
         match (delivered + repeated - deleted, outcome.kept_records()) {
             (0, _) => error,
-            // The caller names it.
-            _ if outcome.lost_call.is_some() => error,
             (_, 0) => may_repeat(error, &batch.id, NOT_DELETED),
             (applied, kept) => {
                 let why = format!("it stays whole after {applied} of {} records", applied + kept);

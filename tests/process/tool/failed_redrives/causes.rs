@@ -127,7 +127,11 @@ async fn advice_loses_nothing_and_repeats_only_named_batches() {
         println!("{cause:?}, {from}:\n{error}");
         assert_fits(cause, &error);
         if from == FILE {
-            assert_eq!(error.contains("may repeat"), cause == Cause::DroppedConnection, "{error}");
+            assert_eq!(
+                error.contains("may repeat"),
+                matches!(cause, Cause::DroppedConnection | Cause::BrokenHandler),
+                "{error}"
+            );
         }
         incident.recover(&error);
         incident.run(advised(&error, help), 0).await;
@@ -174,6 +178,27 @@ async fn expired_session_of_16_shards_is_reported_once() {
     assert_eq!(error.matches("ExpiredToken").count(), 1, "{error}");
     assert_eq!(error.lines().filter(|line| line.contains("may repeat")).count(), 16, "{error}");
     assert_eq!(advised(&error, "sign in again"), "leasehold redrive --apply --unpark");
+}
+
+#[tokio::test]
+async fn keep_going_blames_no_record_for_dropped_connections() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1], &[]));
+    incident.lambda.rule(Rule::on("Invoke").drop_reply());
+    assert_fits(
+        Cause::DroppedConnection,
+        &incident.run("leasehold redrive --apply --keep-going", 1).await,
+    );
+}
+
+#[tokio::test]
+async fn copy_in_the_middle_of_a_batch_is_named() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1, 3], &[]));
+    incident.store(&incident.batch(0, &[2, 3, 4], &[]));
+    let error =
+        incident.run_until_call("leasehold redrive --apply", 1, 1, incident.press_ctrl_c()).await;
+    assert!(error.contains("batch 2 may repeat"), "{error}");
 }
 
 #[tokio::test]

@@ -17,6 +17,16 @@ impl Incident {
         names.filter(|name| name.starts_with("kept-")).collect()
     }
 
+    fn store_aggregate(&self, sequence: u64, users: &[&'static str]) {
+        let batch = self.batch(0, &[sequence], &[]);
+        let data =
+            users.iter().fold(Aggregate::default(), |all, user| all.user("key", *user)).seal();
+        self.store(&FailedBatch {
+            records: [Record { data, ..batch.records[0].clone() }].into(),
+            ..batch
+        });
+    }
+
     fn editing_with(self, script: &str) -> Self {
         self.with("VISUAL", &format!("sed -i.old -e '{script}'"))
     }
@@ -71,18 +81,45 @@ async fn rest_keeps_the_order_of_overlapping_batches() {
 async fn rest_of_aggregates_is_unpacked_and_keeps_the_options() {
     let incident = Incident::start(1).await;
     for (sequence, users) in [(1, ["1", "2?"]), (1, ["1", "2?"]), (2, ["3", "4"])] {
-        let batch = incident.batch(0, &[sequence], &[]);
-        let data =
-            users.iter().fold(Aggregate::default(), |all, user| all.user("key", *user)).seal();
-        incident.store(&FailedBatch {
-            records: [Record { data, ..batch.records[0].clone() }].into(),
-            ..batch
-        });
+        incident.store_aggregate(sequence, &users);
     }
     let error = incident.run(&format!("{APPLY} --deaggregate --batch-size 1"), 1).await;
     assert!(advised(&error, "correct it").ends_with("--deaggregate --batch-size 1"), "{error}");
     incident.run(advised(&error, "correct it"), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn whole_aggregate_is_unpacked_before_the_editor_is_advised() {
+    let incident = Incident::start(1).await;
+    incident.store_aggregate(1, &["1?"]);
+    let error = incident.run(APPLY, 1).await;
+    assert!(!error.contains("--edit"), "{error}");
+    let error = incident.run(advised(&error, "set it aside"), 1).await;
+    incident.run(advised(&error, "correct it"), 0).await;
+    assert_eq!(incident.applied().await, [1]);
+}
+
+#[tokio::test]
+async fn pipe_is_continued_from_standard_input() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1], &[]));
+    incident.handler.lock().unwrap().is_broken = true;
+    let error = incident.run("cat skipped | leasehold redrive --from /dev/stdin --apply", 1).await;
+    assert!(error.contains("pipe the same input") && !error.contains("--edit"), "{error}");
+    assert_eq!(advised(&error, "continue"), "leasehold redrive --from - --apply");
+}
+
+#[tokio::test]
+async fn expired_batch_is_saved_apart_from_the_applied_ones() {
+    let incident = Incident::start(1).await;
+    let oversized = incident.batch(0, &[1], &[]);
+    incident.store_text(oversized.documents(Fit::within(1)).next().unwrap().unwrap().json);
+    incident.store(&incident.batch(0, &[2], &[]));
+    let error = incident.run(&format!("{APPLY} --keep-going"), 1).await;
+    let error = incident.run(&advised(&error, "continue").replace("--keep-going", ""), 3).await;
+    assert!(error.contains("no other batch is left"), "{error}");
+    assert_eq!(incident.applied().await, [2]);
 }
 
 #[tokio::test]
