@@ -60,6 +60,12 @@ impl Advisor<'_> {
         if edited_file.is_some() {
             error = error.note("the edits are saved");
         }
+        // Elsewhere, the advice to skip the batch names it.
+        if let ErrorKind::Records { batch } = error.kind.clone()
+            && (self.progress.keeps_order || self.from.is_fifo())
+        {
+            error = error.note(format!("the failed records are from batch {batch}"));
+        }
         if self.progress.has_passed_lost_call {
             error = error.help(WAIT_ADVICE);
         }
@@ -116,10 +122,10 @@ impl Advisor<'_> {
             // A file's lines may have other numbers by now.
             let skip = match is_file || self.from.is_fifo() || arguments.keep_going {
                 true => String::new(),
-                false => format!(", or leave its batch out with --skip {}", quoted(batch)),
+                false => format!(", or leave their batch out with --skip {}", quoted(batch)),
             };
             steps.push(format!(
-                "if later records may overtake a wrong one, set it aside with {passing}{skip}"
+                "if the order does not matter, set the wrong records aside with {passing}{skip}"
             ));
         }
         steps.push(format!("if the handler is wrong, fix it, and {}", self.continuing()));

@@ -126,6 +126,9 @@ async fn advice_loses_nothing_and_repeats_only_named_batches() {
         let error = incident.fail_by(cause, from, code).await;
         println!("{cause:?}, {from}:\n{error}");
         assert_fits(cause, &error);
+        if (cause, from) == (Cause::WrongRecord, UNPARK) {
+            assert!(error.contains("the failed records are from batch 2"), "{error}");
+        }
         if from == FILE {
             assert_eq!(
                 error.contains("may repeat"),

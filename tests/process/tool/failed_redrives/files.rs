@@ -95,7 +95,7 @@ async fn whole_aggregate_is_unpacked_before_the_editor_is_advised() {
     incident.store_aggregate(1, &["1?"]);
     let error = incident.run(APPLY, 1).await;
     assert!(!error.contains("--edit"), "{error}");
-    let error = incident.run(advised(&error, "set it aside"), 1).await;
+    let error = incident.run(advised(&error, "aside"), 1).await;
     incident.run(advised(&error, "correct it"), 0).await;
     assert_eq!(incident.applied().await, [1]);
 }
@@ -107,7 +107,9 @@ async fn pipe_is_continued_from_standard_input() {
     incident.handler.lock().unwrap().is_broken = true;
     let error = incident.run("cat skipped | leasehold redrive --from /dev/stdin --apply", 1).await;
     assert!(error.contains("pipe the same input") && !error.contains("--edit"), "{error}");
-    assert_eq!(advised(&error, "continue"), "leasehold redrive --from - --apply");
+    incident.end_faults();
+    incident.run(&format!("cat skipped | {}", advised(&error, "continue")), 0).await;
+    assert_eq!(incident.applied().await, [1]);
 }
 
 #[tokio::test]
@@ -139,7 +141,7 @@ async fn rest_that_is_too_long_to_edit_is_narrowed_first() {
     let incident = Incident::start(1).await;
     incident.store(&incident.batch(0, &Vec::from_iter(1..=120), &[2]));
     let error = incident.run(APPLY, 1).await;
-    let error = incident.run(advised(&error, "may overtake"), 1).await;
+    let error = incident.run(advised(&error, "aside"), 1).await;
     incident.run(advised(&error, "correct it"), 0).await;
     assert_eq!(incident.applied().await, Vec::from_iter([1].into_iter().chain(3..=120).chain([2])));
 }

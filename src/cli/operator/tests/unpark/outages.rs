@@ -112,7 +112,7 @@ async fn deletion_outlasts_the_failure_of_another_shard() {
         tokio::join!(Box::pin(shop.unpark()), shop.outage("DELETE", secs(30))).0.unwrap_err();
     assert!(
         matches!(error.kind, ErrorKind::Records { .. })
-            && !error.to_string().contains("may repeat")
+            && !error.to_string().contains("not deleted")
     );
     assert_eq!(shop.storage.len(), FOREIGN + 1);
 }

@@ -3,6 +3,7 @@
 use tokio::sync::Semaphore;
 
 use super::*;
+use crate::cli::operator::ErrorKind;
 use crate::destination::GivenUp;
 
 impl Shop {
@@ -135,7 +136,9 @@ async fn failing_batch_is_named_stops_the_others_and_reaches_the_editor() {
     for _ in 0..120 {
         shop.store_in(&id(0), "key0").await;
     }
-    assert_fails(shop.unpark().await, Exit::Failed, &format!("batch {wrong} of {}", id(2)));
+    let result = shop.unpark().await.map(drop);
+    assert_fails(result.clone(), Exit::Failed, &id(2));
+    assert_eq!(result.unwrap_err().kind, ErrorKind::Records { batch: wrong.to_string() });
     assert!(shop.storage.len() > FOREIGN + 110);
 
     let excerpt = shop.excerpt().await;
