@@ -121,7 +121,7 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
     match (failure_of(&probes).or(ended), refusal) {
         // Scripts rely on a failed call's exit code, so a wrong setting does not replace it.
         (Some(failure), Some(refusal)) => {
-            warn(refusal.message);
+            warn(refusal.to_string());
             Err(failure)
         }
         (Some(error), None) | (None, Some(error)) => Err(error),
@@ -216,6 +216,7 @@ async fn check_settings(session: &Session) {
         warn_of_existing_items(session, context).await;
         warn_of_incomplete_view(context).await;
     }
+    warn_of_trial_handler(session);
     warn_of_future_start(session);
     warn_of_record_age(session).await;
     if let HandlerSetting::Lambda(function) = &session.handler {
@@ -226,6 +227,19 @@ async fn check_settings(session: &Session) {
                  check with your own credentials for that, because the function's role must not read it"
             )),
         }
+    }
+}
+
+/// Reads the variable itself: `session.handler` follows `--handler`, and is `Count` for a Rust handler, which has none.
+fn warn_of_trial_handler(session: &Session) {
+    if session.is_of_function
+        && let Some(trial @ ("count" | "jsonl:-")) =
+            session.variables.get(HANDLER).map(|it| it.trim())
+    {
+        warn(format!(
+            "{HANDLER} (the stack's HandlerSetting) is {trial}, which is for trials, so records are checkpointed \
+             without reaching a handler: to process them, deploy with lambda:NAME"
+        ));
     }
 }
 
@@ -353,8 +367,8 @@ fn row(probe: &Probe) -> [String; 4] {
         Access::Allowed => ("ok", ""),
         Access::Likely => ("likely", "an invalid request was rejected, and not denied"),
         Access::Untried => ("untried", "it needs the call above"),
-        Access::Failed(error) if error.exit == Exit::Denied => ("DENIED", error.message.as_str()),
-        Access::Failed(error) => ("FAILED", error.message.as_str()),
+        Access::Failed(error) if error.exit == Exit::Denied => ("DENIED", &*error.to_string()),
+        Access::Failed(error) => ("FAILED", &*error.to_string()),
     };
     [result, probe.action, &probe.resource, detail].map(str::to_owned)
 }

@@ -51,9 +51,9 @@ pub(super) fn refused(
              alias or version, and the region"
         ),
         Refusal::Permission => format!(
-            "this process may not invoke the function {name} in {region}: allow its role \
-             lambda:InvokeFunction on {}",
-            arn.unwrap_or("it")
+            "this process may not invoke the function {name} in {region}: {}",
+            failure
+                .remedy(format!("allow its role lambda:InvokeFunction on {}", arn.unwrap_or("it")))
         ),
         Refusal::Credentials => {
             format!("the function {name} cannot be invoked without valid credentials")
@@ -132,8 +132,28 @@ fn with_cause(
     failure: &SdkFailure,
 ) -> HandlerError {
     let code = failure.code.as_ref().map(|code| format!(" ({code})")).unwrap_or_default();
-    create(format!("{text} ({})", excerpt(&failure.to_string())))
-        .with_summary(format!("{text}{code}"))
+    let error = create(format!("{text} ({})", excerpt(&failure.to_string())));
+    #[cfg(feature = "cli")]
+    let error = error.with_failed_request(failure);
+    error.with_summary(format!("{text}{code}"))
+}
+
+#[cfg(feature = "cli")]
+impl HandlerError {
+    fn with_failed_request(mut self, failure: &SdkFailure) -> Self {
+        self.0.failed_request = Some(Box::new(failure.clone()));
+        self
+    }
+
+    /// Why the request to Lambda failed, if this is not the function's own error.
+    pub(crate) fn failed_request(&self) -> Option<&SdkFailure> {
+        self.0.failed_request.as_deref()
+    }
+
+    /// Whether the request was sent and no reply arrived, so that the function may have run.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        self.kind() == FailureKind::Failed && self.failed_request().is_some()
+    }
 }
 
 /// A large error document without the parts that [`failed`] would only pass over, once for each member that it reads.
@@ -327,6 +347,15 @@ mod tests {
             assert!(text.contains(remedy) && text.contains("function orders"), "{text}");
             assert!(text.ends_with("(SomeException: details)"), "{text}");
         }
+    }
+
+    #[test]
+    fn service_control_policy_gets_no_advice_to_grant() {
+        let message = "with an explicit deny in a service control policy".to_owned();
+        let failure = SdkFailure { message, ..failure_of(Meaning::Denied) };
+        let error = refused(FUNCTION, Refusal::Permission, &failure);
+        let text = error.text();
+        assert!(text.contains("administrator") && !text.contains("role"), "{text}");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::document::StoredBatch;
 use super::ledger::Uncertainty;
 use super::order::{RecordNumber, number_of};
 use crate::cli::operator::ToolError;
-use crate::cli::operator::delivery::Outcome;
+use crate::cli::operator::delivery::{LostCall, Outcome};
 use crate::engine::processor::item::Item;
 use crate::record::Record;
 
@@ -57,8 +57,11 @@ pub(crate) struct BatchOutcome {
     pub(crate) kept: Vec<Kept>,
     /// Whether a user record has failed that is stored inside a whole aggregate, where the editor cannot show it.
     pub(super) has_failed_in_aggregate: bool,
+    /// Whether the first record that is kept was stored as a whole aggregate, or inside one.
+    pub(crate) has_kept_aggregate: bool,
     /// The error of a call that failed beside others, and was repeated alone.
     pub(crate) repeated_after: Option<String>,
+    pub(crate) lost_call: Option<LostCall>,
     /// Set if the records could not be loaded. The batch is then kept.
     pub(crate) unreadable: Option<ToolError>,
     /// Set if the redrive must end.
@@ -77,7 +80,9 @@ impl BatchOutcome {
             is_postponed: false,
             kept: Vec::new(),
             has_failed_in_aggregate: false,
+            has_kept_aggregate: false,
             repeated_after: None,
+            lost_call: None,
             unreadable: None,
             error: None,
         }
@@ -89,6 +94,10 @@ impl BatchOutcome {
 
     pub(super) fn unreadable(batch: StoredBatch, error: ToolError) -> Self {
         Self { unreadable: Some(error), ..Self::of(batch) }
+    }
+
+    pub(crate) fn first_kept(&self) -> Option<&Record> {
+        self.kept.first()?.records.first()
     }
 
     pub(crate) fn kept_records(&self) -> usize {
@@ -147,6 +156,12 @@ pub(super) enum RecordOutcome {
     Repeated,
     Deleted,
     Kept(KeptBecause),
+}
+
+impl RecordOutcome {
+    pub(super) fn is_applied(&self) -> bool {
+        matches!(self, Self::Delivered | Self::Repeated)
+    }
 }
 
 impl From<Outcome> for RecordOutcome {

@@ -3,11 +3,12 @@
 use tokio::sync::Semaphore;
 
 use super::*;
+use crate::cli::operator::ErrorKind;
 use crate::destination::GivenUp;
 
 impl Shop {
     /// Each shard has one key, and so many `batches` of one record.
-    async fn with_backlog(mode: Mode, shards: usize, batches: usize) -> Self {
+    pub(super) async fn with_backlog(mode: Mode, shards: usize, batches: usize) -> Self {
         let shop = Self::open(Setup { mode, shards, ..Setup::BUCKET }).await;
         shop.site.park(0, "key0").await;
         for key in (0..shards).cycle().take(shards * batches) {
@@ -16,7 +17,7 @@ impl Shop {
         shop
     }
 
-    async fn store_in(&self, shard: &str, key: &str) -> u64 {
+    pub(super) async fn store_in(&self, shard: &str, key: &str) -> u64 {
         let batch = self.batch_of(&[self.put(key)]).await;
         self.storage
             .store(&FailedBatch { shard: shard.into(), reason: GivenUp::KeyParked, ..batch }, None)
@@ -135,7 +136,9 @@ async fn failing_batch_is_named_stops_the_others_and_reaches_the_editor() {
     for _ in 0..120 {
         shop.store_in(&id(0), "key0").await;
     }
-    assert_fails(shop.unpark().await, Exit::Failed, &format!("batch {wrong} of {}", id(2)));
+    let result = shop.unpark().await.map(drop);
+    assert_fails(result.clone(), Exit::Failed, &id(2));
+    assert_eq!(result.unwrap_err().kind, ErrorKind::Records { batch: wrong.to_string() });
     assert!(shop.storage.len() > FOREIGN + 110);
 
     let excerpt = shop.excerpt().await;

@@ -1,0 +1,103 @@
+//! Keeps the next redrive from repeating, unannounced, what a stopped one has applied without transactions
+//! (§redrive-names-repeats).
+//!
+//! A file's rest is saved without the applied records. A queue's or bucket's batches stay whole, so the error names
+//! those that hold any.
+
+use super::document::{FailureDocument, StoredBatch};
+use super::order::number_of;
+use super::{Handling, Redrive, damaged};
+use crate::cli::operator::error::Detail;
+use crate::cli::operator::failures::documents;
+use crate::cli::operator::{ErrorKind, ToolError};
+use crate::record::Record;
+
+pub(super) const NOT_DELETED: &str = "it was handled, but not deleted";
+const HAS_COPIES: &str = "it overlaps applied records, and may have copies of them";
+
+/// Names a batch, unless the error does so already.
+pub(super) fn may_repeat(error: ToolError, batch: &str, why: &str) -> ToolError {
+    let subject = format!("batch {batch} may repeat: ");
+    let is_named = error
+        .details
+        .iter()
+        .any(|it| matches!(it, Detail::Note(note) if note.starts_with(&subject)));
+    if is_named { error } else { error.note(subject + why) }
+}
+
+impl Redrive<'_> {
+    /// Saves or names what the `error` leaves of the batches that were not begun or not deleted.
+    pub(super) async fn stop(&mut self, handling: &Handling, mut error: ToolError) -> ToolError {
+        if !handling.can_repeat() {
+            return error;
+        }
+        for id in self.deletions.ids() {
+            error = may_repeat(error, id, NOT_DELETED);
+        }
+
+        let last = handling.last_applied();
+        for batch in self.list.batches.clone() {
+            let overlaps =
+                last.is_some_and(|(shard, last)| batch.shard == shard && batch.sequence <= *last);
+            let has_copies = if !self.store.is_file() {
+                // Another lane's batch has no copy, but the service that could show this may be what has failed.
+                overlaps
+            } else if overlaps || (handling.deaggregates() && batch.has_payload()) {
+                // This also unpacks aggregates, which the editor cannot show whole. No redrive delivers an unreadable batch.
+                let trimmed = self.load_and_trim(handling, &batch).await;
+                overlaps
+                    && trimmed.is_err_and(|it| !matches!(it.kind, ErrorKind::Unreadable { .. }))
+            } else {
+                false
+            };
+            if has_copies {
+                error = may_repeat(error, &batch.id, HAS_COPIES);
+            }
+        }
+        error
+    }
+
+    async fn load_and_trim(
+        &mut self,
+        handling: &Handling,
+        batch: &StoredBatch,
+    ) -> Result<(), ToolError> {
+        let body = self.store.body(&batch.id, &self.list.stop).await?;
+        let document = FailureDocument::parse(&body).ok_or_else(|| damaged(batch))?;
+        let (document, records) = self.with_records(batch, document).await?;
+        self.trim(handling, batch, &document, &records)
+    }
+
+    /// Leaves the applied ones of a batch's `records` out of a file's rest.
+    pub(super) fn trim(
+        &mut self,
+        handling: &Handling,
+        batch: &StoredBatch,
+        document: &FailureDocument,
+        records: &[Record],
+    ) -> Result<(), ToolError> {
+        let left = handling.unapplied(batch, document, records);
+        if left == records {
+            return Ok(());
+        }
+        let Some(first) = left.first() else { return self.store.rewrite(&batch.id, &[]) };
+        // A redrive sorts batches by their starts, so a later start could move this one after the next.
+        let next = self.list.batches.range(batch..).find(|next| *next != batch);
+        let keeps_start =
+            next.is_some_and(|next| next.shard == batch.shard && next.start() <= number_of(first));
+
+        let copy = self.copy(document, left);
+        let mut lines = Vec::new();
+        for json in documents(&copy, document.receipt(), document.table()) {
+            let mut part =
+                FailureDocument::parse(json?.as_bytes()).ok_or_else(|| damaged(batch))?;
+            let records = part.records().ok_or_else(|| damaged(batch))?;
+            records.iter().filter(|it| batch.drops(it)).for_each(|it| part.mark_dropped(it));
+            if keeps_start && lines.is_empty() {
+                part.start_with(batch);
+            }
+            lines.push(part.into_line(None));
+        }
+        self.store.rewrite(&batch.id, &lines)
+    }
+}
