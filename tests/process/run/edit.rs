@@ -223,6 +223,19 @@ async fn only_the_image_of_a_tables_change_differs_after_its_edit() {
         laptop.start(&format!("redrive --from {from} --edit --apply"), HANDLER).ends(0).await;
         assert_eq!(Value::from(laptop.delivered_entries()), expected, "{from}");
     }
+
+    // The rest of a redrive that stops has the same changes too.
+    let handler = format!("test ! -e called && touch called && {HANDLER}");
+    for from in ["failed", "bare --include-mapping"] {
+        std::fs::remove_file(laptop.path("events")).unwrap();
+        let line = format!("redrive --from {from} --apply --batch-size 1");
+        let [_, error] = laptop.start(&line, &handler).ends(1).await;
+        std::fs::remove_file(laptop.path("called")).unwrap();
+        laptop.paste(&error).ends(0).await;
+        std::fs::remove_file(laptop.path("called")).unwrap();
+        let unedited: Value = serde_json::from_str(&unedited).unwrap();
+        assert_eq!(Value::from(laptop.delivered_entries()), unedited, "{from}");
+    }
 }
 
 #[tokio::test]
