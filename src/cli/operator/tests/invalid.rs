@@ -30,6 +30,6 @@ async fn a_redrive_stops_at_an_invalid_batch_without_halving_it() {
     let (site, bank) = payments(10);
     site.pay(&bank, giving_up_to(bank.clone()), failing_on("3")).await;
     let result = site.outcomes(bank.documents().path(), paying(validating), None).await;
-    assert_fails(result, Exit::Failed, "--keep-going");
+    assert_fails(result, Exit::Failed, "the handler failed on 10 records");
     assert_eq!((site.owed().await.records(), bank.histogram()), (10, vec![]));
 }
