@@ -86,10 +86,8 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
         let text =
             shown("redrive --from skipped.jsonl --apply --keep-going --kept bad.jsonl", 1).await;
         assert!(text.contains(&format!("failed: the record {} of", all[16])), "{text}");
-        assert!(
-            text.contains("99 records applied, 1 failed (saved in \"bad.jsonl\")\n  help: "),
-            "{text}"
-        );
+        assert!(text.contains("99 records applied, 1 failed (saved in \"bad.jsonl\")\n"), "{text}");
+        assert!(text.contains("the old file again would apply 99 records twice"), "{text}");
         let kept = shown("redrive --from bad.jsonl --records", 0).await;
         assert!(kept.contains("  not json\n") && kept.contains("1 batch with 1 record"), "{kept}");
     };

@@ -60,9 +60,9 @@ impl Advisor<'_> {
         if edited_file.is_some() {
             error = error.note("the edits are saved");
         }
-        // Elsewhere, the advice to skip the batch names it.
+        // Elsewhere, the advice to skip the batch names it. `--keep-going` has stored the records under new ids.
         if let ErrorKind::Records { batch } = error.kind.clone()
-            && (self.progress.keeps_order || self.from.is_fifo())
+            && (self.progress.keeps_order || (self.from.is_fifo() && !self.arguments.keep_going))
         {
             error = error.note(format!("the failed records are from batch {batch}"));
         }
