@@ -348,7 +348,7 @@ chaos: released ## Kill, freeze and cut off the release binary for CHAOS_SECONDS
 		$(TEST) --test chaos -- --nocapture
 
 # An earlier release, by its commit or tag.
-OLD ?= 5bed61b8
+OLD ?= 285cca8b
 OLD_BUILD := $(TARGET)/old
 OLD_RELEASED := $(OLD_BUILD)/shard-processor-$(OLD)
 

@@ -389,7 +389,7 @@ Parameters:
     Default: 0
     Description: >-
       Concurrent executions set aside for the reader, which is also the most it can run at once. Leave it at 0 in a new
-      account: with a quota of 10, Lambda refuses any reservation. A relay needs MaxRuns + 4, which is 9 by default, and
+      account: with a quota of 5 or 10, Lambda refuses any reservation. A relay needs MaxRuns + 4, which is 9 by default, and
       one more with Standby. Multiply that if the shards need several runs (more than two for each MB of memory).
     MinValue: 0
     MaxValue: 10000
@@ -1777,8 +1777,8 @@ Resources:
     Type: AWS::CloudWatch::Alarm
     Properties:
       AlarmDescription: !Sub >-
-        A run ended with an error. The ERROR line in the log group /aws/lambda/${AWS::StackName} says what to do. The
-        next run continues at the checkpoints.
+        A run ended with an error. The ERROR line in the log group /aws/lambda/${AWS::StackName} says what to do. If
+        the lease table or a row was deleted, follow "Alarms" in leasehold's manual, even if later runs succeed.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: FailedRuns
       Statistic: Sum
@@ -1797,8 +1797,8 @@ Resources:
     Properties:
       AlarmDescription: !Sub >-
         An invocation failed. Without FailedRunsAlarm, it crashed: find its platform.report line in the log group
-        /aws/lambda/${AWS::StackName}. Raise MemorySize if memory ran out, or MarginMs after a timeout. The alarm takes
-        about 40 minutes to clear.
+        /aws/lambda/${AWS::StackName}. Raise MemorySize if memory ran out, or MarginMs after a timeout. After
+        Runtime.InvalidEntrypoint, build the reader and deploy again. The alarm takes about 40 minutes to clear.
       Namespace: AWS/Lambda
       MetricName: Errors
       Dimensions: [{ Name: FunctionName, Value: !Ref Function }]
@@ -1816,8 +1816,9 @@ Resources:
     Type: AWS::CloudWatch::Alarm
     Properties:
       AlarmDescription: !Sub >-
-        Records were given up and went to the OnFailure destination, with the reason. Fix the cause, then run `leasehold
-        --function ${Function} redrive` before they expire there.
+        Records were given up and went to the OnFailure destination, with the reason. `leasehold --function
+        ${Function} redrive` lists them. Repair them before they expire there, as "Alarms" in leasehold's manual
+        describes: a plain redrive can overwrite newer values.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: GivenUpRecords
       Statistic: Sum
@@ -1835,7 +1836,8 @@ Resources:
     Properties:
       AlarmDescription: !Sub >-
         For 24 hours in a row, records arrived and Filter matched none. Compare the filter with a current record. If it
-        is wrong, correct it and replay with `leasehold --function ${Function} reset`.
+        is wrong, run `leasehold --function ${Function} pause --wait` before you deploy a correction, or the replay
+        handles the newest records twice. Then follow "Alarms" in leasehold's manual.
       Metrics:
         - { Id: unmatched, Expression: "IF(FILL(handled, 0) > 0, 0, FILL(filtered, 0))", ReturnData: true }
         - Id: handled
@@ -1862,8 +1864,9 @@ Resources:
     Type: AWS::CloudWatch::Alarm
     Properties:
       AlarmDescription: !Sub >-
-        A stream is paused, and its records keep expiring. Run `leasehold --function ${Function} status`, and `leasehold
-        --function ${Function} resume` if the pause was forgotten.
+        A stream is paused, and its records keep expiring. Run `leasehold --function ${Function} status`. If it names a
+        command as the cause, let that finish or repeat it. If the pause was forgotten, run `leasehold --function
+        ${Function} resume`.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: Paused
       Statistic: Maximum
@@ -1884,8 +1887,8 @@ Resources:
           the warning retention_gap or, with OnGap=fail, the run's error. ${Remedy}
         - Remedy: !If
             - HasSourceTable
-            - Rebuild what depends on them with `leasehold backfill`.
-            - Only the producer can send them again. Raise the stream's retention.
+            - To rebuild what depends on them, follow "Alarms" in leasehold's manual.
+            - Have the producer send them again or, if your handler overwrites, their keys' current values. Raise the stream's retention.
       Namespace: !Sub leasehold/${AWS::StackName}
       MetricName: Gaps
       Statistic: Sum
@@ -1938,7 +1941,7 @@ Resources:
     Properties:
       AlarmDescription: !Sub >-
         Lambda had no concurrency left to start a run of ${Function}. Raise ReservedConcurrency if it is set. Otherwise
-        request a higher quota of concurrent executions: a new account may have only 10.
+        request a higher quota of concurrent executions: a new account may have as few as 5.
       Namespace: AWS/Lambda
       MetricName: Throttles
       Dimensions: [{ Name: FunctionName, Value: !Ref Function }]
