@@ -31,6 +31,12 @@ def checksum(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
+def release_order(release: str) -> tuple[list[int], str]:
+    """As text, v0.1.10 would precede v0.1.9. The releases that are named by their commit precede all versions."""
+    numbers = re.findall(r"\d+", release) if release.startswith("v") else []
+    return [int(number) for number in numbers], release
+
+
 def applied(diff: str, text: str) -> str:
     # git refuses an empty diff.
     if not diff:
@@ -60,9 +66,9 @@ class Frozen:
         self._rebuilt: dict[str, str] = {}
 
     def releases(self, path: str) -> list[str]:
-        """The releases that have this file."""
+        """The releases that have this file, with the newest last."""
         files = [*self.folder.glob(f"*/{path}"), *self.folder.glob(f"*/{path}.patch")]
-        return sorted({file.relative_to(self.folder).parts[0] for file in files})
+        return sorted({file.relative_to(self.folder).parts[0] for file in files}, key=release_order)
 
     def read(self, name: str) -> str:
         whole = self.folder / name

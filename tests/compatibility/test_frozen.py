@@ -33,6 +33,11 @@ class Patches(unittest.TestCase):
     def whole_stacks(self) -> list[str]:
         return [file.parent.name for file in self.folder.glob(f"v*/{STACK}")]
 
+    def test_versions_are_ordered_by_their_numbers(self) -> None:
+        releases = Frozen(self.folder).releases(STACK)
+        known = ["d62953f", "v0.1.2", "v0.1.9", "v0.1.10"]
+        self.assertEqual([release for release in releases if release in known], known)
+
     def test_a_new_release_keeps_every_text_and_patch_and_has_the_only_whole_stack(self) -> None:
         before = texts(self.folder)
         patches = {file: file.read_bytes() for file in self.folder.rglob("*.patch")}
