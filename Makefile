@@ -276,11 +276,8 @@ dependencies:
 
 DEPLOY_TESTS := SHARD_PROCESSOR="$(TARGET)/debug/shard-processor" $(ISOLATED) python -m unittest discover -s tests/deploy
 
-# SAM gets a folder of its own, in which it finds that it need not ask PyPI for a newer version.
 .PHONY: template
 template: tools built ## Check template.yaml: lint, parameters, alarms, role (no AWS account, no network)
-	@mkdir -p out/sam && echo "{\"lastVersionCheck\": $$(date +%s)}" >out/sam/metadata.json
-	__SAM_CLI_APP_DIR=out/sam $(ISOLATED) sam validate --lint --template template.yaml
 	PYTHONPATH= $(DEPLOY_TESTS)
 
 MOTO_EXTRAS := $(call pinned,cloudformation)
@@ -297,8 +294,11 @@ template-lifecycle: tools emulator built ## Create, update, delete and recreate 
 CHECKOV_VERSION := 3.4.5
 CHECKOV := $(TARGET)/tools/checkov-$(CHECKOV_VERSION)
 
+# SAM gets a folder of its own, in which it finds that it need not ask PyPI for a newer version.
 .PHONY: template-security
-template-security: ## Check template.yaml with checkov
+template-security: tools ## Check template.yaml for a deprecated runtime, and with checkov
+	@mkdir -p out/sam && echo "{\"lastVersionCheck\": $$(date +%s)}" >out/sam/metadata.json
+	__SAM_CLI_APP_DIR=out/sam $(ISOLATED) sam validate --lint --template template.yaml
 	@$(call once,$(CHECKOV)/bin/checkov,python3 -m venv "$(CHECKOV)" && \
 		"$(CHECKOV)/bin/python" -m pip install --quiet checkov==$(CHECKOV_VERSION))
 	"$(CHECKOV)/bin/python" "$(CHECKOV)/bin/checkov" --file template.yaml --framework cloudformation --skip-download --compact --quiet

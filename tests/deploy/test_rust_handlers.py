@@ -1,14 +1,12 @@
 """The excerpts and template additions of docs/guides/rust-handlers.md. `make postgres` compiles its Rust."""
 
 import re
-import subprocess
-import tempfile
 import unittest
-from pathlib import Path
 
 import yaml
 
 from stack import ROOT, Loader
+from test_lint import findings
 from test_project import SOURCE, project, project_stack
 
 PAGE = (ROOT / "docs/guides/rust-handlers.md").read_text("utf-8")
@@ -38,9 +36,4 @@ class RustHandlers(unittest.TestCase):
         names = function["Environment"]["Variables"]
         self.assertLess({"API_URL", "DATABASE_URL", "LEASEHOLD_STREAMS"}, set(names))
         self.assertIn(template["Resources"]["HandlerPolicy"]["Properties"]["RoleName"]["Ref"], str(function["Role"]))
-
-        with tempfile.TemporaryDirectory() as folder:
-            file = Path(folder, "template.yaml")
-            file.write_text(text, "utf-8")
-            linted = subprocess.run(["cfn-lint", file], capture_output=True, text=True, check=False)
-        self.assertEqual(linted.returncode, 0, linted.stdout + linted.stderr)
+        self.assertEqual(findings(text), [])
