@@ -12,8 +12,9 @@ DATED_RULES = ["E2531", "E2533", "W2531"]
 
 def findings(template):
     """What `sam validate --lint` reports, apart from the dated rules."""
-    options = cfnlint.api.ManualArgs(regions=[REGION], ignore_checks=DATED_RULES)
-    return [str(finding) for finding in cfnlint.api.lint(template, config=options)]
+    # The option `ignore_checks` would replace the template's own list.
+    matches = cfnlint.api.lint(template, config=cfnlint.api.ManualArgs(regions=[REGION]))
+    return [str(match) for match in matches if match.rule.id not in DATED_RULES]
 
 
 class Lint(unittest.TestCase):
