@@ -33,6 +33,8 @@ endif
 
 # Runs a suite of Python tests without the caller's settings.
 ISOLATED := python3 tools/isolated.py
+# Takes a folder, and optionally some of its tests, such as module.Class.test.
+PYTHON_TESTS := python tools/python_tests.py
 
 # Where cargo builds: `interop` is a workspace of its own and shares it. The path may have spaces, which make cannot
 # handle in a target or in `abspath`. So recipes quote it, and themselves test whether a file in it exists.
@@ -102,7 +104,7 @@ TEST = $(CARGO) test $(EVERYTHING)
 # For long explorations and measurements. The dependencies are still those of the tests.
 OPTIMISED := --config profile.dev.opt-level=2 --config profile.dev.package.leasehold.codegen-units=16
 
-# .ci/run passes --strict, so that lints fail with any Rust, and not only with that of .ci/rust-version.
+# .ci/run passes --strict, so that the lints run with any Rust, and not only with that of .ci/rust-version.
 CHECK_OPTIONS :=
 
 # tools/run_checks.py lists the steps, each of which is a target here.
@@ -169,10 +171,13 @@ export PATH := $(DUCKDB)/bin:$(PATH)
 duckdb: tools
 	@$(call pip-into,$(DUCKDB),--no-deps duckdb-cli==$(DUCKDB_VERSION) && ln -sf ../duckdb_cli/duckdb "$(DUCKDB)/bin/duckdb")
 
-# These mostly wait for ticks, so each file gets a process and an emulator, and all run at once.
-E2E ?= $(basename $(notdir $(wildcard tests/e2e/test_*.py)))
+# These mostly wait for ticks, so each file gets a process and an emulator. More at once would stall the tests that hold
+# real leases meanwhile. The tutorials take longest, so they start first.
+E2E_AT_ONCE := 4
+E2E_FILES := $(sort $(basename $(notdir $(wildcard tests/e2e/test_*.py))))
+E2E ?= $(filter %_tutorial,$(E2E_FILES)) $(filter-out %_tutorial,$(E2E_FILES))
 E2E_TESTS := PATH="$(BARE_CARGO_LAMBDA)/bin:$$PATH" BINARIES="$(TARGET)/debug" PYTHONPATH=tools:tests/e2e \
-	$(ISOLATED) xargs -n 1 -P $(words $(E2E)) python -m unittest
+	$(ISOLATED) xargs -n 1 -P $(E2E_AT_ONCE) $(PYTHON_TESTS) tests/e2e
 
 .PHONY: e2e
 e2e: git-checkout bare-cargo-lambda duckdb built ## Run the manual's deployments on an emulator of AWS (about 12 min after the build; E2E=test_update for one)
@@ -182,10 +187,7 @@ e2e: git-checkout bare-cargo-lambda duckdb built ## Run the manual's deployments
 only: tools duckdb ## Some of the tests (TESTS="--test broker reshards"; add "-- --include-ignored" for those that need Python)
 	$(TEST) $(TESTS)
 
-# tools/run_checks.py overrides these two with a Rust that CI does not pin.
-CLIPPY_WRAPPER := tools/clippy
-RUSTDOC_LINTS := --deny warnings
-LINTING := RUSTC_WORKSPACE_WRAPPER="$(if $(CLIPPY_WRAPPER),$(CURDIR)/$(CLIPPY_WRAPPER))"
+LINTING := RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/clippy"
 
 .PHONY: lint lint-format lint-rust
 lint: lint-format lint-rust lint-scripts foreign-urls ## Formatting, clippy, rustdoc and the Python and TypeScript linters, warnings denied
@@ -222,7 +224,7 @@ DOCS := $(TARGET)/doc
 
 .PHONY: rustdoc
 rustdoc:
-	$(LINTING) RUSTDOC="$(CURDIR)/tools/rustdoc-json" RUSTDOCFLAGS="$(RUSTDOC_LINTS)" \
+	$(LINTING) RUSTDOC="$(CURDIR)/tools/rustdoc-json" RUSTDOCFLAGS="--deny warnings" \
 		$(CARGO) doc $(EVERYTHING) --lib --example store-sqlite --no-deps
 
 .PHONY: test-tools
@@ -245,7 +247,7 @@ api: rustdoc ## List the public API in docs/api.txt
 api-check: rustdoc
 	python3 tools/api.py "$(DOCS)" --check
 
-COMPATIBILITY := SHARD_PROCESSOR="$(TARGET)/debug/shard-processor" PYTHONPATH=tests/deploy:tools $(ISOLATED) python
+COMPATIBILITY := SHARD_PROCESSOR="$(TARGET)/debug/shard-processor" PYTHONPATH=tests/deploy:tools $(ISOLATED)
 API_COMPATIBILITY := python3 tools/api_compatibility.py "$(DOCS)/leasehold.json"
 
 # Settings and lease rows are checked by tests/aws_clients/compatibility.rs, which `client-tests` runs.
@@ -256,14 +258,14 @@ released-api: rustdoc
 	$(API_COMPATIBILITY) tests/compatibility/*/api.txt
 
 released-interface: tools built
-	$(COMPATIBILITY) -m unittest discover -s tests/compatibility
+	$(COMPATIBILITY) $(PYTHON_TESTS) tests/compatibility $(ARGS)
 
 .PHONY: freeze
 freeze: tools built rustdoc ## Record this build's API, interface and templates as those of a release (RELEASE=v0.2.0)
 	$(if $(RELEASE),,$(error give the release's name: RELEASE=v0.2.0))
 	mkdir tests/compatibility/$(RELEASE)
 	$(API_COMPATIBILITY) >tests/compatibility/$(RELEASE)/api.txt
-	$(COMPATIBILITY) tests/compatibility/interface.py >tests/compatibility/$(RELEASE)/interface.txt
+	$(COMPATIBILITY) python tests/compatibility/interface.py >tests/compatibility/$(RELEASE)/interface.txt
 	python3 tools/frozen.py $(RELEASE)
 
 .PHONY: reference
@@ -274,11 +276,11 @@ reference: ## Generate the tables in docs/settings.md and docs/reference/metrics
 dependencies:
 	tools/check-dependencies
 
-DEPLOY_TESTS := SHARD_PROCESSOR="$(TARGET)/debug/shard-processor" $(ISOLATED) python -m unittest discover -s tests/deploy
+DEPLOY_TESTS := SHARD_PROCESSOR="$(TARGET)/debug/shard-processor" $(ISOLATED) $(PYTHON_TESTS) tests/deploy
 
 .PHONY: template
 template: tools built ## Check template.yaml: lint, parameters, alarms, role (no AWS account, no network)
-	PYTHONPATH= $(DEPLOY_TESTS)
+	PYTHONPATH= $(DEPLOY_TESTS) $(ARGS)
 
 MOTO_EXTRAS := $(call pinned,cloudformation)
 
@@ -288,7 +290,7 @@ moto-extras: tools
 
 .PHONY: template-lifecycle
 template-lifecycle: tools emulator built ## Create, update, delete and recreate the stack on the emulator
-	BINARIES="$(TARGET)/debug" PYTHONPATH=tools:tests/e2e $(DEPLOY_TESTS) -p lifecycle.py
+	BINARIES="$(TARGET)/debug" PYTHONPATH=tools:tests/e2e $(DEPLOY_TESTS) lifecycle
 
 # In an environment of its own, so that its pins cannot conflict with SAM's.
 CHECKOV_VERSION := 3.4.5
@@ -539,18 +541,18 @@ CBOR := $(TARGET)/tools/cbor2-$(CBOR_VERSION)
 .PHONY: terraform
 terraform: moto-extras ## Validate deploy/terraform, apply it to moto, compare with the template (needs tofu or terraform)
 	@$(call pip-into,$(CBOR),cbor2==$(CBOR_VERSION))
-	PYTHONPATH="$(MOTO_EXTRAS):$(CBOR)" $(DEPLOY_TESTS) -p terraform.py
+	PYTHONPATH="$(MOTO_EXTRAS):$(CBOR)" $(DEPLOY_TESTS) terraform
 
 .PHONY: cdk
 cdk: tools ## Compile and synthesize deploy/cdk, compare with the template (needs Node and npm)
 	cd deploy/cdk && npm ci --no-audit --no-fund
-	$(DEPLOY_TESTS) -p cdk.py
+	$(DEPLOY_TESTS) cdk
 
-DIST_TESTS := PYTHONPATH=tools:tests/deploy:tests/e2e $(ISOLATED) python -m unittest discover -s tests/dist
+DIST_TESTS := PYTHONPATH=tools:tests/deploy:tests/e2e $(ISOLATED) $(PYTHON_TESTS) tests/dist
 
 .PHONY: packing
 packing: tools ## Check how the bundle is packed, with made-up binaries
-	$(DIST_TESTS)
+	$(DIST_TESTS) $(ARGS)
 
 # The function is built for this machine, so that it can run here. Terraform speaks CBOR to CloudWatch.
 .PHONY: dist-check
@@ -558,11 +560,11 @@ dist-check: emulator ## Deploy a bundle to the emulator with SAM, Terraform and 
 	.venv/emulator/bin/python -m pip install --quiet --disable-pip-version-check cbor2==$(CBOR_VERSION)
 	rm -rf "$(TARGET)/dist-check"
 	$(SUBMAKE) dist ARCH=$(shell uname -m) DIST="$(TARGET)/dist-check" FUNCTION_BINARY=$(FUNCTION_BINARY) TOOL_BINARY=$(TOOL_BINARY)
-	DIST="$(TARGET)/dist-check" $(DIST_TESTS) -p deploy_bundle.py --verbose $(if $(ONLY),-k $(ONLY))
+	DIST="$(TARGET)/dist-check" $(DIST_TESTS) deploy_bundle --verbose $(if $(ONLY),-k $(ONLY))
 
 .PHONY: install-check
 install-check: emulator ## Install the function and the tool from the packaged crate and from git, and run them (COLD=1: without the tests' build)
-	COLD=$(COLD) BUILD_DIR="$(TARGET)" $(DIST_TESTS) -p install.py --verbose
+	COLD=$(COLD) BUILD_DIR="$(TARGET)" $(DIST_TESTS) install --verbose
 
 CARGO_DENY_VERSION := 0.19.0
 CARGO_DENY_ROOT := $(TARGET)/tools/cargo-deny-$(CARGO_DENY_VERSION)

@@ -14,7 +14,7 @@ COLOUR = re.compile(r"\x1b(\[[0-9;]*m|\(B)")
 ROUTINE = re.compile(
     r" *(Compiling|Checking|Documenting|Download\w+|Blocking|Finished|Executable|Running) .*"
     r"|running \d+ tests?|test .* \.\.\. (ok|ignored.*)|test result: ok\..*|test .* has been running for .*|\.*"
-    r"|failures:|-{70}|={70}"
+    r"|failed: \w+ \([\w.]+\)|failures:|-{70}|={70}"
 )
 # A failed test's report, from its heading to the next one or to the end of its suite.
 RUST_FAILURE = r"^---- .+ stdout ----\n(?s:.*?)(?=^---- .+ stdout ----$|^failures:$|\Z)"
@@ -30,10 +30,26 @@ BACKTRACE = re.compile(
 )
 
 
+@dataclass(frozen=True)
+class RustTest:
+    name: str
+    # cargo's line above the suite's results, such as "Running tests/a.rs (target/debug/deps/a-0f)" or "Doc-tests a".
+    heading: str
+
+
+@dataclass(frozen=True)
+class PythonTest:
+    # As unittest takes it. If the setup of a class or module has failed, that is named.
+    name: str
+
+
+FailedTest = RustTest | PythonTest
+
+
 @dataclass
 class Counts:
     passed: int = 0
-    failed: list[str] = field(default_factory=list)
+    failed: list[FailedTest] = field(default_factory=list)
     skipped: int = 0
 
     def add(self, other: "Counts") -> None:
@@ -49,12 +65,35 @@ def without_colours(log: str) -> str:
     return COLOUR.sub("", log)
 
 
-def has_lint_warnings(log: str) -> bool:
-    return bool(re.search(r"^warning: .* generated \d+ warning", log, re.M))
-
-
 def total(pattern: str, log: str) -> int:
     return sum(map(int, re.findall(pattern, log, re.M)))
+
+
+def failed_rust_tests(log: str) -> list[FailedTest]:
+    failed: list[FailedTest] = []
+    heading = ""
+    for line in log.splitlines():
+        if re.match(r" +(Running|Doc-tests) ", line):
+            heading = line.strip()
+        elif test := re.fullmatch(r"test (.+?)( - should panic)? \.\.\. FAILED", line):
+            failed.append(RustTest(test[1], heading))
+    return failed
+
+
+def python_test(method: str, place: str) -> PythonTest:
+    """Parses unittest's "method (place)". From Python 3.11 on, the place ends with the method."""
+    # A module that cannot be imported is reported as a method of this class.
+    if place.startswith("unittest.loader._FailedTest"):
+        return PythonTest(method)
+    if method.startswith(("setUp", "tearDown")) or place.endswith(f".{method}"):
+        return PythonTest(place)
+    return PythonTest(f"{place}.{method}")
+
+
+def failed_python_tests(log: str) -> list[FailedTest]:
+    # Each failed subtest is named twice: at once, and at the end.
+    named = dict.fromkeys(re.findall(r"^(?:failed|FAIL|ERROR): (\w+) \(([\w.]+)\)", log, re.M))
+    return [python_test(method, place) for method, place in named]
 
 
 def count_rust_tests(log: str) -> Counts:
@@ -62,14 +101,13 @@ def count_rust_tests(log: str) -> Counts:
     run_elsewhere = len(re.findall(r"^test \S+ \.\.\. ignored, .*make test$", log, re.M))
     return Counts(
         passed=total(r"^test result: \w+\. (\d+) passed;", log),
-        failed=re.findall(r"^test (.+) \.\.\. FAILED$", log, re.M),
+        failed=failed_rust_tests(log),
         skipped=total(r"^test result: .* (\d+) ignored;", log) - run_elsewhere,
     )
 
 
 def count_python_tests(log: str) -> Counts:
-    # Each failed subtest has a heading of its own.
-    failed = list(dict.fromkeys(re.findall(r"^(?:FAIL|ERROR): (\w+ \([\w.]+\))", log, re.M)))
+    failed = failed_python_tests(log)
     skipped = total(r"^(?:OK|FAILED) \(.*skipped=(\d+)", log)
     ran = total(r"^Ran (\d+) tests? in ", log)
     return Counts(passed=max(0, ran - len(failed) - skipped), failed=failed, skipped=skipped)

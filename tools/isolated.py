@@ -4,7 +4,9 @@ The tests and all their children then see the same variables and umask on every 
 stay ignored, so that the suite survives its terminal under nohup.
 """
 
+import contextlib
 import os
+import resource
 import signal
 import sys
 from collections.abc import Mapping
@@ -28,6 +30,7 @@ FIXED = {
     "TZ": "UTC",
 }
 LOOPBACK = "127.0.0.1,localhost"
+OPEN_FILES = 4096
 
 
 def with_plain_output(inherited: Mapping[str, str]) -> dict[str, str]:
@@ -49,10 +52,19 @@ def environment(inherited: Mapping[str, str]) -> dict[str, str]:
     return kept | FIXED | proxy_exemptions(inherited)
 
 
+def raise_open_file_limit() -> None:
+    """macOS allows 256 by default, which the emulator's connections may exceed."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
+    with contextlib.suppress(ValueError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
+
+
 def main(command: list[str]) -> None:
     if not command:
         sys.exit(__doc__)
     os.umask(0o022)
+    raise_open_file_limit()
     # Python has ignored these since its start, and the command would inherit that.
     for number in signal.SIGPIPE, signal.SIGXFSZ:
         signal.signal(number, signal.SIG_DFL)

@@ -2,28 +2,26 @@
 
 Each step's output goes to out/test/TARGET.log, and `make TARGET` repeats a step alone.
 
-Each release of Rust has new lints, and may change the formatting and rustdoc's JSON. So those checks can fail the run
-only with the version that CI pins, or with --strict.
+Each release of Rust has new lints, and may change the formatting and rustdoc's JSON. So those checks run only with
+the version that CI pins, or with --strict.
 """
 
-import contextlib
 import io
 import os
-import resource
 import subprocess
 import sys
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
-from check_logs import Counts, count_tests, failure_excerpt, has_lint_warnings, without_colours
+from check_logs import Counts, FailedTest, count_tests, failure_excerpt, without_colours
 from isolated import with_plain_output
-from toolchain import PINNED_RUST, Toolchain, installed_toolchain, missing_programs
+from repeat_commands import single_test_command, step_command
+from toolchain import PINNED_RUST, installed_toolchain, missing_programs
 
 ROOT = Path(__file__).resolve().parent.parent
 PROGRESS_SECONDS = 30
 POLL_SECONDS = 0.1
-OPEN_FILES = 4096
 
 # The suites that mostly wait for leases and ticks. They come first, and run beside one further step for each core.
 WAITING = ("process-tests", "e2e", "tests-needing-tools")
@@ -34,10 +32,6 @@ class Step:
     target: str
     # Steps that must have passed. make is told not to repeat them.
     needs: tuple[str, ...] = ()
-    # Assignments for make's command line.
-    variables: tuple[str, ...] = ()
-    # Its failure is reported, but does not fail the run.
-    is_advisory: bool = False
 
 
 READY = ("built", "test-tools")
@@ -68,33 +62,14 @@ STEPS = (
     Step("released-api", ("rustdoc",)),
 )
 
-LINT_STEPS = ("rustdoc", "lint-rust")
-VERSION_DEPENDENT_STEPS = ("lint-format", "api-check", "released-api")
+VERSION_DEPENDENT_STEPS = ("lint-format", "rustdoc", "lint-rust", "api-check", "released-api")
 
 
-def lenient(step: Step, toolchain: Toolchain) -> Step:
-    """The step as it runs with a Rust that CI does not pin."""
-    if step.target in LINT_STEPS:
-        # Without clippy they still find compile errors, for example in the benchmarks.
-        wrapper = "" if "clippy" in toolchain.missing_components else "tools/clippy-capped"
-        return replace(step, variables=(f"CLIPPY_WRAPPER={wrapper}", "RUSTDOC_LINTS=--cap-lints warn"))
-    return replace(step, is_advisory=step.target in VERSION_DEPENDENT_STEPS)
-
-
-def leniency_notes(toolchain: Toolchain) -> tuple[str, ...]:
+def skipped_steps_note(version: str) -> str:
     return (
-        f"This is Rust {toolchain.version}, and CI pins {PINNED_RUST}. "
-        "So lints are capped at warnings, and formatting and the API checks are only reported.",
-        *(f"Only reported: {name} is not installed for this Rust." for name in toolchain.missing_components),
+        f"Skipped: formatting, rustdoc, clippy and the API checks, because this is Rust {version} and CI pins "
+        f"{PINNED_RUST}. `make lint api-check released-api` runs them."
     )
-
-
-def raise_open_file_limit() -> None:
-    """macOS allows 256 by default. A suite runs a test for each core, all with their servers in one process."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
-    with contextlib.suppress(ValueError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
 
 
 def steps_at_once() -> int:
@@ -110,7 +85,6 @@ def clock(seconds: float) -> str:
 class Run:
     def __init__(self, steps: tuple[Step, ...], folder: Path, at_once: int) -> None:
         self.steps = steps
-        self.advisory = {step.target for step in steps if step.is_advisory}
         self.folder = folder
         self.at_once = at_once
         self.began = time.monotonic()
@@ -119,6 +93,8 @@ class Run:
         self.started: dict[str, float] = {}
         # None for a step that could not run, because one that it needs did not pass.
         self.passed: dict[str, bool | None] = {}
+        self.log_sizes: dict[str, int] = {}
+        self.named_failures: set[FailedTest] = set()
 
     def log_path(self, target: str) -> Path:
         return Path("out/test", f"{target}.log")
@@ -136,7 +112,7 @@ class Run:
         make = [os.environ.get("MAKE", "make"), "--keep-going", *(f"--old-file={target}" for target in step.needs)]
         with path.open("wb") as log:
             self.running[step.target] = subprocess.Popen(
-                [*make, *step.variables, step.target],
+                [*make, step.target],
                 cwd=self.folder,
                 env=with_plain_output(os.environ),
                 stdin=subprocess.DEVNULL,
@@ -159,15 +135,27 @@ class Run:
         if started:
             self.report(f"starting {', '.join(started)}")
 
-    def collect_ended_steps(self) -> None:
+    def name_new_failures(self, target: str) -> None:
+        size = (self.folder / self.log_path(target)).stat().st_size
+        if size == self.log_sizes.get(target):
+            return
+        self.log_sizes[target] = size
+        for test in count_tests(self.log(target)).failed:
+            if test not in self.named_failures:
+                self.named_failures.add(test)
+                self.report(f"FAILED in {target}: {test.name}")
+
+    def collect_results(self) -> None:
         for target, process in list(self.running.items()):
-            if process.poll() is None:
+            # In this order, the last reading of a log has all of it.
+            has_ended = process.poll() is not None
+            self.name_new_failures(target)
+            if not has_ended:
                 continue
             del self.running[target]
             self.passed[target] = process.returncode == 0
             took = clock(time.monotonic() - self.started[target])
-            failure = "did not pass, which is only reported" if target in self.advisory else "FAILED"
-            result = "passed" if self.passed[target] else f"{failure}, see {self.log_path(target)}"
+            result = "passed" if self.passed[target] else f"FAILED, see {self.log_path(target)}"
             self.report(f"{target} {result} ({took})")
 
     def progress(self, target: str) -> str:
@@ -181,37 +169,33 @@ class Run:
         while len(self.passed) < len(self.steps):
             self.start_ready_steps()
             time.sleep(POLL_SECONDS)
-            self.collect_ended_steps()
+            self.collect_results()
             if self.running and time.monotonic() - self.last_report > PROGRESS_SECONDS:
                 self.report(f"running {', '.join(map(self.progress, self.running))}")
 
-    def tolerated_findings(self) -> list[str]:
-        findings = []
+    def print_failed_tests(self) -> None:
         for target in self.started:
-            if target in self.advisory and not self.passed[target]:
-                findings.append(f"Only reported: {target} did not pass, see {self.log_path(target)}.")
-            elif target in LINT_STEPS and self.passed[target] and has_lint_warnings(self.log(target)):
-                findings.append(f"Only reported: {target} has warnings, see {self.log_path(target)}.")
-        return findings
+            for test in count_tests(self.log(target)).failed:
+                print(f"Failed test: {test.name}\n    {single_test_command(test, target, os.environ)}")
 
     def summarise(self, notes: tuple[str, ...] = ()) -> bool:
         """Prints the failures, the notes and the counts, and returns whether the run has passed."""
-        failed = [target for target, passed in self.passed.items() if passed is False and target not in self.advisory]
+        failed = [target for target, passed in self.passed.items() if passed is False]
         not_run = [target for target, passed in self.passed.items() if passed is None]
         for target in failed:
             print(f"\n===== {target} =====\n{failure_excerpt(self.log(target))}")
         print()
-        for line in *notes, *self.tolerated_findings():
+        for line in notes:
             print(line)
+        self.print_failed_tests()
+        for target in failed:
+            command = step_command(target, os.environ)
+            print(f"Failed step: `{command}` repeats it, and {self.log_path(target)} has its whole output.")
+        if not_run:
+            print(f"Not run: {', '.join(not_run)}")
         counts = Counts()
         for target in self.started:
             counts.add(count_tests(self.log(target)))
-        for name in counts.failed:
-            print(f"Failed test: {name}")
-        for target in failed:
-            print(f"Failed step: `make {target}` repeats it, and {self.log_path(target)} has its whole output.")
-        if not_run:
-            print(f"Not run: {', '.join(not_run)}")
         print(counts)
         return not failed and counts.passed > 0
 
@@ -231,15 +215,15 @@ def main(is_always_strict: bool) -> int:
         names = " ".join(toolchain.missing_components)
         sys.exit(f"The lints need components that this Rust lacks. With rustup, run: rustup component add {names}")
 
-    raise_open_file_limit()
-    steps = STEPS if is_strict else tuple(lenient(step, toolchain) for step in STEPS)
-    notes = () if is_strict else leniency_notes(toolchain)
+    steps = tuple(step for step in STEPS if is_strict or step.target not in VERSION_DEPENDENT_STEPS)
+    notes = () if is_strict else (skipped_steps_note(toolchain.version),)
     run = Run(steps, ROOT, steps_at_once())
     try:
         run.run_steps()
     except KeyboardInterrupt:
         # The terminal has sent the signal to the steps too.
         print(f"\nInterrupted during {', '.join(run.running)}.")
+        run.print_failed_tests()
         return 130
     return 0 if run.summarise(notes) else 1
 

@@ -15,7 +15,8 @@ from stack import ROOT
 
 sys.path.append(str(ROOT / "tools"))
 from check_logs import count_tests, failure_excerpt, without_colours
-from run_checks import STEPS, Run, Step, raise_open_file_limit
+from isolated import raise_open_file_limit
+from run_checks import STEPS, Run, Step
 
 RUST = """\
 running 4 tests
@@ -82,8 +83,11 @@ surroundings:
 class Logs(unittest.TestCase):
     def test_each_test_is_counted_once(self):
         counts = count_tests(RUST + PYTHON)
-        self.assertEqual(counts.failed, ["a::breaks", "test_links (test_docs.Docs.test_links)"])
+        self.assertEqual([test.name for test in counts.failed], ["a::breaks", "test_docs.Docs.test_links"])
         self.assertEqual(str(counts), "4 passed, 2 failed, 2 skipped")
+
+    def test_python_3_10_names_the_same_test(self):
+        self.assertEqual(count_tests(PYTHON.replace(".test_links)", ")")), count_tests(PYTHON))
 
     def test_an_excerpt_keeps_the_cause_and_is_short(self):
         excerpt = failure_excerpt("test a::passes ... ok\n" * 500 + RUST + "a backtrace\n" * 500 + "the end")
@@ -157,6 +161,14 @@ class Runs(unittest.TestCase):
             with mock.patch("resource.getrlimit", return_value=(soft, hard)), mock.patch("resource.setrlimit") as limit:
                 raise_open_file_limit()
             limit.assert_called_once_with(resource.RLIMIT_NOFILE, (expected, hard))
+
+    def test_four_end_to_end_files_run_at_once_with_the_tutorials_first(self):
+        command = ["make", "--dry-run", "e2e"]
+        script = subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True, timeout=600)
+        files, _, runner = script.splitlines()[-1].removeprefix("echo ").partition(" | ")
+        self.assertEqual(files.split()[:2], ["test_python_tutorial", "test_rust_tutorial"])
+        self.assertCountEqual(files.split(), [file.stem for file in ROOT.glob("tests/e2e/test_*.py")])
+        self.assertIn("xargs -n 1 -P 4 ", runner)
 
     def test_a_run_without_tests_fails(self):
         self.assertFalse(self.play(Step("quiet"))[0])
