@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
+use leasehold_loopback::open_files;
 use nix::sys::signal::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -43,6 +44,7 @@ static WAS_SHIELDED: LazyLock<bool> = LazyLock::new(|| {
 /// # Panics
 /// If `/bin/sh` cannot be run.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
+    open_files::raise_limit();
     let mut command = Command::new(program);
     command.env_clear().envs(VARIABLES).env("TMPDIR", std::env::temp_dir()).stdin(Stdio::null());
     // A signal that the job ignores, such as the hang-up at a logout, must not reach its children either. Otherwise they

@@ -35,9 +35,27 @@ async fn children_and_clients_ignore_the_callers_signals_and_variables() {
     if std::env::var_os(IS_INNER).is_some() {
         return assert_surroundings_are_owned().await;
     }
+    assert_passes_after("trap '' HUP INT QUIT").await;
+}
+
+#[tokio::test]
+async fn first_server_raises_the_limit_of_open_files_up_to_the_hard_one() {
+    if std::env::var_os(IS_INNER).is_none() {
+        return assert_passes_after("ulimit -Sn 64 && ulimit -Hn 256").await;
+    }
+    let open_many = || -> std::io::Result<Vec<_>> {
+        (0..200).map(|_| std::fs::File::open("/dev/null")).collect()
+    };
+    open_many().unwrap_err();
+    let _world = World::start().await;
+    open_many().unwrap();
+}
+
+/// Restarts the current test with the caller's variables, in a shell that has run `setup`.
+async fn assert_passes_after(setup: &str) {
     let test = std::thread::current().name().expect("a test's thread has its name").to_owned();
     let mut command = child::command("sh");
-    command.args(["-c", r#"trap '' HUP INT QUIT; exec "$@""#, "sh"]);
+    command.args(["-c", &format!(r#"{setup} && exec "$@""#), "sh"]);
     command.arg(std::env::current_exe().unwrap()).args([&test, "--exact"]);
     command.envs(CALLERS_VARIABLES).env(IS_INNER, "1");
     let output = wait::output(command).await;

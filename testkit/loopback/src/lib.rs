@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
+pub mod open_files;
 pub mod runtime;
 pub mod server;
 pub mod wait;

@@ -21,10 +21,13 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
+use crate::open_files;
+
 type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Binds `port` on loopback, or any free one.
 pub async fn listen(port: Option<u16>) -> TcpListener {
+    open_files::raise_limit();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port.unwrap_or(0)));
     TcpListener::bind(address)
         .await
