@@ -4,6 +4,7 @@
 //! The scenarios mostly wait for pauses, so those of one kind run side by side in one test.
 
 mod backfill;
+mod backups;
 mod incomplete;
 mod oversized;
 mod page;

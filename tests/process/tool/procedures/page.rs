@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-const TOOL: &str = "leasehold --function order-counts ";
+const TOOL: &str = "leasehold --function ";
 
 /// The text under a heading, up to the next one.
 pub(super) struct Section(String);
@@ -19,10 +19,17 @@ impl Section {
     pub(super) fn commands(&self) -> Vec<String> {
         let arguments = |line: &str| {
             let line = line.trim_start_matches([' ', '$']).strip_prefix(TOOL)?;
+            let (_function, line) = line.split_once(' ')?;
             let line = line.trim_end_matches(" &&");
             Some(line.replace("'2h ago'", "2h"))
         };
         self.0.lines().filter_map(arguments).collect()
+    }
+
+    /// The first line of a step in the section's numbered list.
+    pub(super) fn step(&self, number: u32) -> Self {
+        let step = self.0.lines().find(|line| line.starts_with(&format!("{number}. ")));
+        Self(step.unwrap_or_else(|| panic!("no step {number} in:\n{}", self.0)).to_owned())
     }
 
     #[track_caller]
