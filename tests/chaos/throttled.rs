@@ -2,15 +2,18 @@
 //!
 //! If all rows shared the pattern, one of them could meet only throttles, and its lease would depend on how many retries
 //! the machine fits before the fence. `tests/broker/throttled_writes.rs` covers that on a paused clock.
+//!
+//! A stalled machine may cost any lease. So only `make chaos`, which runs alone, demands that none is lost.
 
+use leasehold_testkit::audit::Audit;
 use leasehold_testkit::producer::{Amount, Producer};
 use leasehold_testkit::proxy::{Error, Rule};
 use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::wait::until;
 
 use super::processes::{
-    self, Kind, LONG_MARGIN, Ledger, STREAM, TABLE, Write, assert_unowned, checkpointed, count,
-    secs, writes,
+    self, Kind, Ledger, STREAM, Write, appending, assert_read, assert_released, checkpointed,
+    count, secs, writes,
 };
 use super::setting;
 
@@ -20,6 +23,12 @@ const THROTTLED: [bool; 10] = [true, true, false, true, true, false, true, true,
 /// By the last of these renewals, a lease has outlived the fence of its acquisition.
 const RENEWALS: usize = 3;
 
+/// The renewals of a shard since it was last acquired. Those of earlier leases would not show that one can survive.
+fn renewals_of_last_lease(writes: &[Write], shard: &str) -> usize {
+    let applied = writes.iter().filter(|write| write.shard == shard && write.applied == Some(true));
+    applied.rev().take_while(|write| write.kind == Kind::Renew).count()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_survive_throttling_of_seven_in_ten_writes() {
     // On a busy machine, only the release binary of `make chaos` keeps up with the calls for many shards.
@@ -28,23 +37,15 @@ async fn leases_survive_throttling_of_seven_in_ten_writes() {
     let world = processes::world(shards).await;
     let rule = Rule::on("UpdateItem").pattern(&THROTTLED).answer(Error::throttled_dynamo());
     let rule = world.dynamo_proxy.rule(rule);
-    let function = world
-        .function(processes::binary(), STREAM, TABLE)
-        .env("LEASEHOLD_HANDLER", "count")
-        .env("LEASEHOLD_START_AT", "trim_horizon")
-        .envs([LONG_MARGIN])
-        .spawn()
-        .await;
+    let output = tempfile::NamedTempFile::new().unwrap();
+    let function = appending(&world, output.path()).spawn().await;
 
     let run = function.invoke(Invocation::default().within(secs(900)));
     let mut producer = Producer::new(world.kinesis.client(), STREAM);
     let put = producer.put_at_rate(200, Amount::For(length)).await;
     checkpointed(&world, &put).await;
     for shard in world.kinesis.shard_ids(STREAM).await {
-        let is_renewal = |write: &Write| {
-            write.shard == shard && write.kind == Kind::Renew && write.applied == Some(true)
-        };
-        let renewals = || writes(&world.dynamo_proxy.log()).into_iter().filter(is_renewal).count();
+        let renewals = || renewals_of_last_lease(&writes(&world.dynamo_proxy.log()), &shard);
         until(format!("renewals of {shard}"), async || renewals() >= RENEWALS).await;
     }
     function.terminate();
@@ -52,15 +53,16 @@ async fn leases_survive_throttling_of_seven_in_ten_writes() {
 
     let counted = count(&summary, "throttled");
     println!("{} throttled, {counted} counted", rule.hits());
-    assert_eq!(
-        (count(&summary, "lost"), count(&summary, "records")),
-        (0, put.total),
-        "{summary:#}"
-    );
-    let outcomes = summary["shards"].as_array().unwrap().iter().map(|shard| &shard["outcome"]);
-    assert_eq!(Vec::from_iter(outcomes), vec!["released"; shards], "once each: {summary:#}");
+    Audit::of_files(&put, [output.path()]).unwrap().assert_clean(0);
+    assert_read(&summary, put.total);
+    if count(&summary, "lost") > 0 {
+        assert!(!is_long, "a lease was lost: {summary:#}");
+    } else {
+        let outcomes = summary["shards"].as_array().unwrap().iter().map(|shard| &shard["outcome"]);
+        assert_eq!(Vec::from_iter(outcomes), vec!["released"; shards], "once each: {summary:#}");
+    }
     // A write that has timed out, or is abandoned for the final release, is throttled unnoticed.
     assert!((rule.hits() / 2..=rule.hits()).contains(&counted), "{summary:#}");
-    assert_unowned(&world).await;
+    assert_released(&world, &summary).await;
     Ledger::of(&world.dynamo_proxy.take_log()).assert_sound();
 }

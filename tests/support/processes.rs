@@ -142,6 +142,11 @@ pub fn assert_read(summary: &Value, records: u64) {
     );
 }
 
+/// How many lost leases the log of a function or of `leasehold run` reports.
+pub fn lost_leases(log: &str) -> usize {
+    log.matches("lost lease").count()
+}
+
 /// A number in a run's summary.
 #[track_caller]
 pub fn count(summary: &Value, name: &str) -> u64 {

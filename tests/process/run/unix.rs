@@ -1,9 +1,11 @@
 //! How `run` treats output, signals, child processes and file descriptors.
 
+use std::collections::BTreeSet;
+
 use leasehold_testkit::producer::Producer;
 
 use super::*;
-use crate::processes::assert_unowned;
+use crate::processes::{assert_unowned, lost_leases};
 
 async fn with_busy_shards(shards: usize, records: u64) -> Laptop {
     let laptop = Laptop::new(shards).await;
@@ -130,10 +132,23 @@ async fn a_hundred_shards_fit_in_256_file_descriptors() {
     let laptop = with_busy_shards(100, 1_000).await;
     let mut command = laptop.command("sh");
     command.args(["-c", r#"ulimit -n 256 && exec "$@""#, "sh", TOOL]).args(DRAIN.split(' '));
-    command.args(["--in-memory", "--", "sh", "-c", "cat >/dev/null; sleep 0.5"]);
+    command.args(["--in-memory", "--", "sh", "-c", "cat > event-$$; sleep 0.5"]);
     let [_, error] = Running::start(command).ends(0).await;
     assert!(!error.contains("open files"), "{error}");
-    assert_last_line(&error, "1000 records handled");
+    assert_last_line(&error, " 0 given up: caught up");
+    if lost_leases(&error) == 0 {
+        assert_last_line(&error, "after 1000 records handled");
+    }
+
+    let mut handled = BTreeSet::new();
+    for file in std::fs::read_dir(&laptop.directory).unwrap() {
+        let event = std::fs::read(file.unwrap().path()).unwrap();
+        // The loss of a lease kills its program, which may then have saved only a part.
+        if let Ok(event) = serde_json::from_slice(&event) {
+            handled.extend(sequences(&event).into_iter().map(str::to_owned));
+        }
+    }
+    assert_eq!(handled.len(), 1_000, "{error}");
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::*;
 use crate::moto_destinations::{bucket, queue, topic};
-use crate::processes::{LONG_MARGIN, WHOLE_BATCHES, binary, secs};
+use crate::processes::{LONG_MARGIN, WHOLE_BATCHES, binary, final_output, lost_leases, secs};
 
 const OTHER: &str = "other-leases";
 
@@ -19,6 +19,8 @@ struct Stacks {
     ours: Tool,
     other: Tool,
     records: Vec<String>,
+    /// How many further copies of its document the other reader may have sent.
+    other_resends: usize,
     _servers: (Target, StreamsServer),
 }
 
@@ -56,26 +58,34 @@ impl Stacks {
         let run = async |tool: &Tool| {
             let reader =
                 Function::builder(binary()).envs(tool.0.clone()).envs([LONG_MARGIN, WHOLE_BATCHES]);
-            reader.spawn().await.invoke(Invocation::default().within(secs(900))).await.unwrap();
+            let reader = reader.spawn().await;
+            reader.invoke(Invocation::default().within(secs(900))).await.unwrap();
+            reported_resends(&final_output(&reader).await)
         };
-        tokio::join!(run(&ours), run(&other));
-        Self { world, ours, other, records, _servers: (target, server) }
+        let (_, other_resends) = tokio::join!(run(&ours), run(&other));
+        Self { world, ours, other, records, other_resends, _servers: (target, server) }
     }
 }
 
+/// On a stalled machine, a reader sends its document again after each lost lease, and each write that has timed out.
+fn reported_resends(log: &str) -> usize {
+    lost_leases(log) + log.matches("give_up_failed").count()
+}
+
 async fn each_takes_its_own(destination: String, is_table: bool) {
-    let Stacks { ours, other, records, .. } = &Stacks::start(&destination, is_table).await;
+    let Stacks { ours, other, records, other_resends, .. } =
+        &Stacks::start(&destination, is_table).await;
     let [json, notices] = ours.run("redrive --apply --keep-going --json", 1).await;
     let report: Value = serde_json::from_str(&json).unwrap();
+    let left = report["left_of_tables"][OTHER].as_u64().unwrap_or(0) as usize;
+    assert!((1..=1 + other_resends).contains(&left), "{other_resends} resends: {report:#}");
     assert_eq!(
         (&report["delivered"], &report["left_of_tables"]),
-        (&json!(1), &json!({ OTHER: 1 }))
+        (&json!(1), &json!({ OTHER: left }))
     );
-    assert!(
-        notices.contains("1 batch of the lease table") && notices.contains("--table other-leases"),
-        "{notices}"
-    );
-
+    let batches = if left == 1 { "batch" } else { "batches" };
+    assert!(notices.contains(&format!("{left} {batches} of the lease table")), "{notices}");
+    assert!(notices.contains("--table other-leases"), "{notices}");
     assert!(notices.contains("see \"Overtaken records\""), "{notices}");
 
     // The remainder has kept its name.

@@ -16,8 +16,7 @@ async fn split_site() -> Site {
     site.write_old_values().await;
     site.world.kinesis.split(STREAM, SHARD).await;
     site.write_new_values().await;
-    site.tick().await;
-    site.assert_right();
+    site.tick_and_assert_right().await;
     site
 }
 
@@ -117,8 +116,7 @@ async fn rebuilt_positions_are_exact_after_a_split() {
         assert!(!notices.contains(OLD_VALUES), "{notices}");
     }
     site.notices("resume").await;
-    site.tick().await;
-    site.assert_right();
+    site.tick_and_assert_right().await;
 }
 
 async fn positions_that_are_rebuilt_by_time_alone_keep_the_copy_right() {

@@ -1,6 +1,6 @@
 //! A producer, a reader with a handler function, and the operator's tool.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
@@ -19,7 +19,8 @@ use tempfile::TempDir;
 
 use super::page::Section;
 use crate::processes::{
-    LONG_MARGIN, STREAM, TABLE, binary, final_output, now_ms, secs, set_page_size, world,
+    LONG_MARGIN, STREAM, TABLE, binary, final_output, lost_leases, now_ms, secs, set_page_size,
+    world,
 };
 use crate::tool::{SHARD, Tool};
 
@@ -47,6 +48,8 @@ type Rejects = fn(&Value) -> bool;
 
 struct Handler {
     data: Data,
+    /// The ids of the records that were applied.
+    applied: BTreeSet<String>,
     rejects: Rejects,
 }
 
@@ -57,11 +60,13 @@ impl Handler {
             let data = STANDARD.decode(record["kinesis"]["data"].as_str().unwrap()).unwrap();
             serde_json::from_slice::<Value>(&data).unwrap()
         };
-        let changes: Vec<_> = event["Records"].as_array().unwrap().iter().map(decode).collect();
+        let records = event["Records"].as_array().unwrap();
+        let changes: Vec<_> = records.iter().map(decode).collect();
         if changes.iter().any(|change| change["bad"] == true || (self.rejects)(change)) {
             return Reply::function_error("LeaseholdInvalid", "a bad change");
         }
         changes.iter().for_each(|change| self.data.apply(change));
+        self.applied.extend(records.iter().map(|record| record["eventID"].to_string()));
         Reply::ok(json!(null))
     }
 }
@@ -81,7 +86,9 @@ impl Site {
     pub(super) async fn start() -> Self {
         let world = world(1).await;
         set_page_size(&world, 1_000);
-        let handler = Arc::new(Mutex::new(Handler { data: Data::default(), rejects: |_| false }));
+        let handler =
+            Handler { data: Data::default(), applied: BTreeSet::new(), rejects: |_| false };
+        let handler = Arc::new(Mutex::new(handler));
         let called = handler.clone();
         let target = Target::start(move |event| called.lock().unwrap().call(&event)).await;
         let tool = Tool::of(&world)
@@ -159,6 +166,19 @@ impl Site {
         let reader = self.reader(&settings).await;
         reader.invoke(Invocation::default().within(secs(900))).await.unwrap();
         final_output(&reader).await
+    }
+
+    /// One run, after which the data must be right. It may repeat records only if it has lost a lease, as on a stalled
+    /// machine. Those repeats are taken out of the totals, so that later assertions stay exact.
+    pub(super) async fn tick_and_assert_right(&self) {
+        let log = self.tick().await;
+        if lost_leases(&log) > 0 {
+            let mut handler = self.handler.lock().unwrap();
+            let written: u32 = self.written.totals.values().sum();
+            assert_eq!(handler.applied.len(), written as usize, "{log}");
+            handler.data.totals.clone_from(&self.written.totals);
+        }
+        self.assert_right();
     }
 
     /// One run, which ends once the first shard is blocked.
