@@ -204,7 +204,7 @@ class Lifecycle(unittest.TestCase):
         program = shlex.quote(str(Path(os.environ["BINARIES"], "examples/rust-handler").resolve()))
         code = zip_archive({"bootstrap": f"#!/bin/sh\nexec {program}\n".encode()})
         self.s3.put_object(Bucket="artifacts", Key="function.zip", Body=code)
-        self.aws.run(manual.block_with("docs/tutorial.md", "aws dynamodb create-table")[2])
+        self.aws.run(manual.block_with("docs/tutorial.md", "aws dynamodb create-table")[1])
         table = self.apply("create", EarlierProject("order-counts"))["LeaseTableName"]
         self.aws.wait_for("a run", lambda: "2 held" in self.aws.run("leasehold --function order-counts status 2>&1 || true"))
         put(1)

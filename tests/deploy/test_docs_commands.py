@@ -22,6 +22,21 @@ RECORDER = """#!/bin/sh
 { printf '%s\\t' "$AWS_REGION,$AWS_DEFAULT_REGION" "${0##*/}" "$@"; echo; } >>"$HOME/calls"
 for argument; do [ "$argument" != "${FAILING--}" ] || exit 1; done
 """
+# These run until Ctrl-C, or open a shell. What is pasted after them is dropped, or runs when the user meant to stop.
+KEEPS_RUNNING = re.compile(
+    r"""
+    \s--(watch|follow)\b
+    | ^make\ (-C\ \S+\ )?(local|watch|stack)\b
+    | \bleasehold\ (--\S+\ \S+\ )*(tail|run)\b(?!.*--no-follow)
+    | \bcargo\ lambda\ watch\b
+    | (?<!--\ )\b(cargo|docker)\ run\b
+    | \btail\ -f\b
+    """,
+    re.VERBOSE,
+)
+NAMES_A_FOLDER = re.compile(
+    r"\b[Ii]n \W?(the reader's folder|this folder|a folder with|(your|the new) checkout|(the|that|its) project)|\$ cd "
+)
 
 
 def commands(text):
@@ -38,6 +53,18 @@ def reader_deployments(text):
 def ignores_saved_parameters(deployment):
     """Without overrides, SAM applies those that `--guided` once saved, which undoes every later change."""
     return bool(re.search(r"--parameter-overrides +[^\s-]", deployment)) and "--guided" not in deployment
+
+
+def deployments_without_a_folder(text):
+    """SAM replaces a stack with what the current folder holds. A link can lead to any section, so each must name it."""
+    sections = re.split(r"^##+ .+", text, flags=re.M)
+    openings = ((it, " ".join(it.partition("sam deploy --")[0].split())) for it in sections)
+    return [it for section, start in openings if not NAMES_A_FOLDER.search(start) for it in reader_deployments(section)]
+
+
+def running_commands_with_a_successor(text):
+    blocks = (printed.block_commands(block[0]) for block in printed.FENCED.finditer(text))
+    return [command for block in blocks for command in block[:-1] if KEEPS_RUNNING.search(command)]
 
 
 def pasted_blocks(text):
@@ -131,8 +158,45 @@ class Syntax(unittest.TestCase):
                 self.assertEqual(printed.commented_messages(name, code), [])
 
 
+class Blocks(unittest.TestCase):
+    maxDiff = None
+
+    def test_a_command_that_keeps_running_ends_its_block(self):
+        found = [(name, it) for name, text in PAGES.items() for it in running_commands_with_a_successor(text)]
+        self.assertEqual(found, [])
+
+    def test_each_command_that_keeps_running_is_found(self):
+        for command, keeps_running in {
+            "leasehold --function a status --watch": True,
+            "aws logs tail a --follow": True,
+            "leasehold tail orders": True,
+            "leasehold --function a run --in-memory --runtime -- cargo run": True,
+            "make -C ../leasehold local": True,
+            "make stack": True,
+            "PATH=a cargo lambda watch": True,
+            "env A=b cargo run --example service": True,
+            "aws logs tail a --since 1h": False,
+            "leasehold run --no-follow -- cat": False,
+            "leasehold redrive --apply --runtime -- cargo run": False,
+        }.items():
+            for block in f"sh\n{command}\n{command}", f"console\n$ {command}\noutput\n$ {command}":
+                with self.subTest(block):
+                    found = running_commands_with_a_successor(f"```{block}\n```")
+                    self.assertEqual(found, [command] if keeps_running else [])
+
+
 class Deployments(unittest.TestCase):
     maxDiff = None
+
+    def test_every_deployment_of_a_reader_names_its_folder(self):
+        self.assertEqual([(name, it) for name, text in PAGES.items() for it in deployments_without_a_folder(text)], [])
+
+    def test_a_folder_counts_only_before_the_command_and_in_its_section(self):
+        block = "\n```sh\nsam deploy --stack-name a\n```\n"
+        folder = "In [the reader's\nfolder](a.md)."
+        self.assertEqual(deployments_without_a_folder(folder + block), [])
+        for text in block + folder, f"{folder}\n## Next{block}":
+            self.assertEqual(deployments_without_a_folder(text), ["sam deploy --stack-name a"])
 
     def test_every_deployment_of_a_reader_has_overrides(self):
         found = [(name, it) for name, text in PAGES.items() for it in reader_deployments(text)]

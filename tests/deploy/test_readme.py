@@ -8,10 +8,11 @@ from stack import ROOT
 
 class Readme(unittest.TestCase):
     def test_the_local_route_is_the_one_that_runs_under_cargo_lambda_watch(self):
-        """tests/e2e/test_cargo_lambda_watch.py runs the block in docs/guides/local.md."""
-        [block] = re.findall(r"```sh\n(make local .+?)```", (ROOT / "docs/guides/local.md").read_text("utf-8"), re.S)
+        """tests/e2e/test_cargo_lambda_watch.py runs the blocks in docs/guides/local.md."""
+        commands = re.findall(r"```sh\n(make .+)\n```", (ROOT / "docs/guides/local.md").read_text("utf-8"))
+        self.assertEqual(len(commands), 3)
         section = (ROOT / "README.md").read_text("utf-8").partition("## Test it locally\n")[2].partition("\n## ")[0]
-        self.assertEqual(re.findall(r"^\d\. `(.+?)`", section, re.M), block.splitlines())
+        self.assertEqual(re.findall(r"^\d\. `(.+?)`", section, re.M), commands)
 
     def test_the_deployment_is_the_guides_first(self) -> None:
         """tests/e2e/test_two_stacks.py runs the block in docs/deploy.md."""

@@ -95,7 +95,7 @@ class Guides(unittest.TestCase):
 
     def test_the_readme_gives_every_program_one_region_whatever_was_set(self):
         readme = self.bundle / "README.md"
-        blocks = block_with(readme, "sam deploy") + block_with(readme, "orders-reader check")
+        blocks = "".join(block_with(readme, text) for text in ("sam deploy", "orders-reader check", "aws logs tail"))
         for preset in {}, {"AWS_REGION": "us-west-2"}, {"AWS_REGION": "us-west-2", "AWS_DEFAULT_REGION": "us-east-2"}:
             calls, errors = self.paste(blocks, **preset)
             self.assertEqual(({call.split()[0] for call in calls}, errors), ({"sam", "leasehold", "aws"}, ""))

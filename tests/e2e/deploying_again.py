@@ -35,7 +35,7 @@ def command(page, text):
 
 FIRST_DEPLOYMENT = command("docs/deploy.md", "StartAt=latest").replace("StartAt=latest", UNSCHEDULED)
 CHANGE = command("docs/deploy.md", "BatchSize=500")
-UPGRADE = command("docs/upgrading.md", "sam deploy")
+UPGRADE = command("docs/upgrading.md", f"--stack-name {READER}")
 
 
 class Deployments(Tutorial):
@@ -113,6 +113,28 @@ class Checkout(Deployments):
             self.aws.step("deploy a template that names a zip")
             self.shell.run("rm -r .aws-sam && cp ../../template.yaml ../../function.zip .")
             self.shell.run(f"{UPGRADE} -t template.yaml")
+            self.assert_delivers()
+
+    def test_a_replaced_stack_is_recovered_at_its_checkpoints(self):
+        with self.users_machine("replaced"):
+            self.build()
+            deployment = f"{FIRST_DEPLOYMENT} Namespace=live"
+            self.shell.run(deployment)
+            self.assert_delivers()
+
+            self.aws.step("change a parameter in a handler function's project")
+            self.shell.run(f"cp -R examples/python-counts .. && (cd ../python-counts && {CHANGE})")
+            resources = self.aws.client("cloudformation").describe_stack_resources(StackName=READER)["StackResources"]
+            self.assertNotIn("LeaseTable", [resource["LogicalResourceId"] for resource in resources])
+            waiting = runs.put_records(self.aws, "waiting")
+
+            self.aws.step("recover")
+            [table] = self.aws.client("dynamodb").list_tables()["TableNames"]
+            self.shell.run(f"{deployment} ExistingLeaseTable={table}")
+            self.assertCountEqual(runs.catch_up(self.aws, self.function(READER)["FunctionName"]), waiting)
+
+            self.aws.step("deploy the built template from another folder")
+            self.shell.run(f"(cd ../python-counts && {CHANGE} -t ../leasehold/.aws-sam/build/template.yaml)")
             self.assert_delivers()
 
     def test_check_warns_of_a_trial_handler(self):
@@ -217,7 +239,9 @@ class Project(Deployments):
 
             self.aws.step("upgrade")
             self.shell.run(command("docs/upgrading.md", "upgrade_template.py"))
-            self.shell.run(f"cp ../leasehold/samconfig.yml . && sam build && {UPGRADE.replace(READER, STACK)}")
+            self.shell.run("cp ../leasehold/samconfig.yml .")
+            for step in manual.block_with("docs/upgrading.md", "cargo update"):
+                self.shell.run(step)
             self.assertEqual(self.physical_ids(), before)
             self.order_and_run(PACKAGE)
             self.assertEqual(self.sold(), 2)

@@ -35,6 +35,7 @@ if [ -n "$example" ]; then
         run | "run "*) exec "$example" ;;
         "build "*) report_binary "$project" "$example" ;;
         "add "*) exec "$REAL_CARGO" "$@" ;;
+        "update leasehold") exit ;;
         "lambda build "*) build_function "$project" "$example" ;;
     esac
 fi

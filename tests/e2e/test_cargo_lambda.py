@@ -59,7 +59,7 @@ class CargoLambda(Scenario):
 
     def test_the_pages_commands_work(self):
         blocks = manual.blocks((ROOT / PAGE).read_text("utf-8"))
-        build, deploy, schedule, check, update, from_file, remove_variable, remove = blocks
+        build, deploy, schedule, check, put, update, from_file, remove_variable, remove = blocks
         with self.emulator("cargo-lambda") as emulator:
             emulator.environment = prebuilt.copy_checkout(emulator.folder / "checkout", emulator.environment)
             orders.prepare_stream(emulator)
@@ -69,7 +69,7 @@ class CargoLambda(Scenario):
             deployed = self.configuration(emulator)
             self.assert_like_the_template(emulator, deployed)
 
-            self.check_and_put(emulator, *check)
+            self.check_and_put(emulator, *check, *put)
             self.assert_every_grant_was_used(emulator)
 
             emulator.step("change the memory and one setting")

@@ -103,7 +103,7 @@ class Watch(unittest.TestCase):
         return numbers
 
     def test_each_event_delivers_records_and_releases_the_leases(self):
-        local, watch, invoke = manual.block_with(PAGE, "make watch")
+        [local], [watch], [invoke] = (manual.block_with(PAGE, f"make {it}") for it in ("local", "watch", "invoke"))
         events = sorted(path.name for path in (ROOT / "events").iterdir())
         self.assertEqual(events, sorted(REASONS))
         self.assertEqual(sorted(re.findall(r"^\| \[events/(.+?)\]", (ROOT / PAGE).read_text("utf-8"), re.M)), events)

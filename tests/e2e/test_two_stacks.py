@@ -24,7 +24,8 @@ class TwoStacks(Scenario):
             self.delete(emulator)
 
     def check_and_put(self, emulator):
-        check, watch, put, tail = manual.block_with(orders.STREAM_GUIDE, "aws logs tail")
+        check, watch = manual.block_with(orders.STREAM_GUIDE, "status --watch")
+        put, tail = manual.block_with(orders.STREAM_GUIDE, "aws logs tail")
         emulator.step("check the stacks")
         emulator.run(check)
         emulator.run(check.replace(orders.STREAM_STACK, orders.TABLE_STACK))

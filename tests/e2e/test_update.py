@@ -49,7 +49,7 @@ class Update(Scenario):
         emulator.step("change the target, and let the next tick take over")
         orders.create_target(emulator, SECOND_TARGET, orders.STREAM_TARGET_SOURCE)
         earlier = self.logged(emulator, "run_superseded")
-        deploy, check, watch = manual.block_with("docs/upgrading.md", "sam deploy")
+        deploy, check, watch = manual.block_with("docs/upgrading.md", "--stack-name orders-reader")
         change = deploy.replace('""', f"TargetFunctionName={SECOND_TARGET}")
         emulator.run(f"{change}\n{check}")
         emulator.wait_for("the old run to give way", lambda: self.logged(emulator, "run_superseded") > earlier)
