@@ -149,7 +149,8 @@ async fn go_back_to_a_backup(is_table: bool) {
 
     page.step(1).assert_says("`pause --wait`, and [deploy the corrected handler]");
     stack.tool().ok("pause --wait").await;
-    stack.tool().fails("redrive --apply", 1, "KeyError").await;
+    let [_, error] = stack.tool().run("redrive --apply", 1).await;
+    assert!(error.contains("KeyError"), "{error}");
     stack.deploy(Code::Correct, OLD);
 
     page.step(2).assert_says("`redrive --apply`");
