@@ -5,7 +5,7 @@ from pathlib import Path
 
 from api_compatibility import breaking_changes
 
-RELEASED = (Path(__file__).parent / "v0.1.9/api.txt").read_text()
+RELEASED = (Path(__file__).parent / "v0.1.10/api.txt").read_text()
 METHOD = "    pub fn read_ahead(self, bytes: usize) -> Self\n"
 RECORD = "exhaustive {arrived_at, data, partition_key, sequence, sub_sequence}"
 START = "exhaustive {AfterSequenceNumber, AtTimestamp, TrimHorizon}"
