@@ -8,9 +8,9 @@ use crate::cli::operator::{ErrorKind, Exit, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::cli::output::text::count;
 
-/// How far a redrive has got.
+/// How far a redrive had got when it failed.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct StateAtFailure {
     /// Whether it has got as far as to collect batches for a delivery.
     pub(super) has_begun: bool,
     /// The file that `--edit` has saved.
@@ -35,12 +35,12 @@ pub(super) struct Advisor<'a> {
     pub(super) from: &'a RedriveSource,
     /// Whether `from` can be read only once.
     pub(super) is_pipe: bool,
-    pub(super) progress: Progress,
+    pub(super) state: StateAtFailure,
 }
 
 impl Advisor<'_> {
     pub(super) fn advise(&self, mut error: ToolError) -> ToolError {
-        let Progress { rest, repeatable, edited_file, .. } = &self.progress;
+        let StateAtFailure { rest, repeatable, edited_file, .. } = &self.state;
         match rest {
             _ if error.is_silent() => return error,
             Rest::Nothing => return error.note("no record is left, so do not repeat this command"),
@@ -62,11 +62,11 @@ impl Advisor<'_> {
         }
         // Elsewhere, the advice to skip the batch names it. `--keep-going` has stored the records under new ids.
         if let ErrorKind::Records { batch } = error.kind.clone()
-            && (self.progress.keeps_order || (self.from.is_fifo() && !self.arguments.keep_going))
+            && (self.state.keeps_order || (self.from.is_fifo() && !self.arguments.keep_going))
         {
             error = error.note(format!("the failed records are from batch {batch}"));
         }
-        if self.progress.has_passed_lost_call {
+        if self.state.has_passed_lost_call {
             error = error.help(WAIT_ADVICE);
         }
         let mut steps = self.steps(&error);
@@ -87,7 +87,7 @@ impl Advisor<'_> {
             // A refusal has its own remedy, which is seldom the same command.
             ErrorKind::Other => {
                 let may_pass =
-                    self.progress.has_begun && matches!(error.exit, Exit::Failed | Exit::Denied);
+                    self.state.has_begun && matches!(error.exit, Exit::Failed | Exit::Denied);
                 if !may_pass && self.new_file().is_none() {
                     return Vec::new();
                 }
@@ -98,13 +98,13 @@ impl Advisor<'_> {
     }
 
     fn for_records(&self, batch: &str) -> Vec<String> {
-        let Self { arguments, progress, .. } = self;
+        let Self { arguments, state, .. } = self;
         let is_file = matches!(self.from, RedriveSource::File(_));
         let mut steps = Vec::new();
         let can_edit = !self.needs_input_again()
-            && !progress.has_whole_aggregate
+            && !state.has_whole_aggregate
             && Unconfirmed::from(arguments.unconfirmed) == Unconfirmed::Keep
-            && (!is_file || progress.left <= MAX_EDITED_RECORDS);
+            && (!is_file || state.left <= MAX_EDITED_RECORDS);
         if can_edit {
             let edit = NextCommand {
                 edit: true,
@@ -114,9 +114,9 @@ impl Advisor<'_> {
             steps.push(format!("if a record is wrong, correct it with {}", arguments.hint(&edit)));
         }
         // Without --edit, the records that were dropped from a queue or bucket would be delivered.
-        let can_pass = !progress.keeps_order && !self.next().edit;
-        if can_pass && (!arguments.keep_going || progress.has_whole_aggregate) {
-            let deaggregate = arguments.deaggregate || progress.has_whole_aggregate;
+        let can_pass = !state.keeps_order && !self.next().edit;
+        if can_pass && (!arguments.keep_going || state.has_whole_aggregate) {
+            let deaggregate = arguments.deaggregate || state.has_whole_aggregate;
             let passing =
                 arguments.hint(&NextCommand { keep_going: true, deaggregate, ..self.next() });
             // A file's lines may have other numbers by now.
@@ -137,7 +137,7 @@ impl Advisor<'_> {
             format!("if its records are gone, delete the message {batch} in the SQS console")
         } else if self.arguments.unpark {
             "replace the object with an intact copy, or else move it out of the bucket".to_owned()
-        } else if matches!(self.from, RedriveSource::File(_)) && self.progress.is_at_last_batch {
+        } else if matches!(self.from, RedriveSource::File(_)) && self.state.is_at_last_batch {
             return "no other batch is left: if you have an intact copy of this one, redrive only that".to_owned();
         } else {
             return self.skipping(batch);
@@ -160,7 +160,7 @@ impl Advisor<'_> {
 
     fn skipping(&self, batch: &str) -> String {
         let mut next = self.next();
-        next.skip.extend(match &self.progress.rest {
+        next.skip.extend(match &self.state.rest {
             Rest::Saved(file) => file.lines.get(batch).map(usize::to_string),
             _ => Some(batch.to_owned()),
         });
@@ -170,7 +170,7 @@ impl Advisor<'_> {
     fn continuing(&self) -> String {
         let next = self.next();
         // A queue's or bucket's edits are not stored. Without --edit, the records that were dropped would be delivered.
-        let edits = if next.edit && self.progress.has_begun {
+        let edits = if next.edit && self.state.has_begun {
             ", where you edit the records that are left again"
         } else {
             ""
@@ -190,9 +190,9 @@ impl Advisor<'_> {
     }
 
     fn new_file(&self) -> Option<String> {
-        match &self.progress.rest {
+        match &self.state.rest {
             Rest::Saved(file) => Some(file.path.display().to_string()),
-            _ => self.progress.edited_file.clone(),
+            _ => self.state.edited_file.clone(),
         }
     }
 

@@ -64,13 +64,13 @@ impl<'a> Applier<'a> {
     }
 
     /// Delivers the collected batches, up to the first error.
-    pub(super) async fn deliver(
+    pub(super) async fn run_pass(
         &mut self,
         redrive: &mut Redrive<'_>,
         report: &mut Report,
     ) -> Result<(), ToolError> {
         let settings = self.prepare(redrive).await?;
-        self.deliver_with(settings, redrive, report).await
+        self.run_prepared_pass(settings, redrive, report).await
     }
 
     /// Warns of the collected batches, and returns the settings for them.
@@ -100,7 +100,7 @@ impl<'a> Applier<'a> {
         Ok(self.settings.insert(settings).clone())
     }
 
-    pub(super) async fn deliver_with(
+    pub(super) async fn run_prepared_pass(
         &mut self,
         settings: HandlingSettings,
         redrive: &mut Redrive<'_>,
@@ -114,7 +114,7 @@ impl<'a> Applier<'a> {
             self.has_started_target = true;
             self.target.start().await?;
         }
-        let result = handle(redrive, settings, report).await;
+        let result = deliver_with_progress(redrive, settings, report).await;
         // A FIFO queue shows a shard's later batches only during the delivery.
         self.note_order(&redrive.list);
         report.note_left(redrive);
@@ -280,7 +280,7 @@ pub(super) fn confirm_trial(
     if arguments.yes { Ok(()) } else { confirm("Redrive anyway?") }
 }
 
-async fn handle(
+async fn deliver_with_progress(
     redrive: &mut Redrive<'_>,
     settings: HandlingSettings,
     report: &mut Report,

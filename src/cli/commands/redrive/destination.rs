@@ -1,6 +1,6 @@
 //! `redrive --apply` on a queue or bucket, with or without `--edit` and `--unpark`.
 
-use super::advice::Progress;
+use super::advice::StateAtFailure;
 use super::apply::Applier;
 use super::edit::Draft;
 use super::report::Report;
@@ -12,7 +12,7 @@ use crate::cli::output::text::{count, progress, say_json, warn, with_progress};
 pub(super) async fn apply(
     mut applier: Applier<'_>,
     access: StoreAccess<'_>,
-    reached: &mut Progress,
+    state: &mut StateAtFailure,
 ) -> Result<(), ToolError> {
     let Applier { session, arguments, target, .. } = applier;
     target.stop_on_signal(applier.stop.clone())?;
@@ -24,7 +24,7 @@ pub(super) async fn apply(
         false => Excerpt::default(),
     };
     if excerpt.records.is_empty() {
-        return deliver(&mut applier, access, None, reached).await;
+        return apply_and_report(&mut applier, access, None, state).await;
     }
     let draft = Draft::create(&excerpt.records)?;
     let work = async {
@@ -32,7 +32,7 @@ pub(super) async fn apply(
         let edited = EditedExcerpt::new(&excerpt, edits);
         // From here on there are messages to give back, and a pause to end.
         drop(exit_on_signal);
-        deliver(&mut applier, access, Some(&edited), reached).await
+        apply_and_report(&mut applier, access, Some(&edited), state).await
     };
     draft.finish(work.await)
 }
@@ -102,11 +102,11 @@ fn why_not_shown(excerpt: &Excerpt, redrive: &Redrive<'_>) -> Option<String> {
     }
 }
 
-async fn deliver(
+async fn apply_and_report(
     applier: &mut Applier<'_>,
     access: StoreAccess<'_>,
     edited: Option<&EditedExcerpt<'_>>,
-    reached: &mut Progress,
+    state: &mut StateAtFailure,
 ) -> Result<(), ToolError> {
     let Applier { session, arguments, target, from, .. } = *applier;
     let context = session.context()?;
@@ -117,7 +117,7 @@ async fn deliver(
         let mut redrive = open(applier, access, edited)?;
         let work = async {
             collect(session, &mut redrive).await?;
-            applier.deliver(&mut redrive, &mut report).await?;
+            applier.run_pass(&mut redrive, &mut report).await?;
             edited.map_or(Ok(()), EditedExcerpt::require_all_used)
         };
         let result = work.await;
@@ -130,7 +130,7 @@ async fn deliver(
     };
     let result = ToolError::after_cleanup(result, target.finish().await);
 
-    *reached = report.progress(applier.is_transactional());
+    *state = report.state_at_failure(applier.is_transactional());
     report.released_keys = released.as_ref().map(|released| released.keys);
     let printed = if arguments.json { say_json(&report) } else { Ok(()) };
     let result = report.conclude(result);

@@ -14,7 +14,7 @@ mod unpark;
 
 use std::path::{Path, PathBuf};
 
-use self::advice::{Advisor, Progress};
+use self::advice::{Advisor, StateAtFailure};
 use self::apply::Applier;
 pub(super) use self::args::RedriveArguments;
 use self::report::{Report, describe_left, totals};
@@ -40,10 +40,10 @@ pub(super) async fn run(
 ) -> Result<(), ToolError> {
     let context = session.context()?;
     let from = source(session, global, &arguments)?;
-    let mut progress = Progress::default();
-    let work = Box::pin(redrive(session, context, global, &arguments, from.clone(), &mut progress));
+    let mut state = StateAtFailure::default();
+    let work = Box::pin(redrive(session, context, global, &arguments, from.clone(), &mut state));
     let Err(error) = work.await else { return Ok(()) };
-    Err(Advisor { arguments: &arguments, from: &from, is_pipe: from.is_pipe(), progress }
+    Err(Advisor { arguments: &arguments, from: &from, is_pipe: from.is_pipe(), state }
         .advise(error))
 }
 
@@ -53,7 +53,7 @@ async fn redrive(
     global: &GlobalArguments,
     arguments: &RedriveArguments,
     from: RedriveSource,
-    reached: &mut Progress,
+    state: &mut StateAtFailure,
 ) -> Result<(), ToolError> {
     if arguments.edit {
         edit::check_source(&from, arguments)?;
@@ -84,7 +84,7 @@ async fn redrive(
     let mut applier = Applier::new(session, &survey, arguments, &target, &from);
     if arguments.apply && matches!(from, RedriveSource::Destination(_)) {
         // Boxed, because the futures would otherwise nest deeper than the compiler allows.
-        return Box::pin(destination::apply(applier, access, reached)).await;
+        return Box::pin(destination::apply(applier, access, state)).await;
     }
     let open = |from: &RedriveSource, selection| {
         Redrive::open(
@@ -132,7 +132,7 @@ async fn redrive(
             apply::confirm_trial(&redrive.list, arguments, &target, &settings)?;
             target.stop_on_signal(applier.stop.clone())?;
             drop(exit_on_signal.take());
-            return applier.deliver_with(settings, &mut redrive, &mut report).await;
+            return applier.run_prepared_pass(settings, &mut redrive, &mut report).await;
         }
         warn_of_batches(session, &redrive.list);
         if redrive.list.may_be_overtaken {
@@ -150,7 +150,7 @@ async fn redrive(
     report.note_left(&redrive);
     let result = redrive.close_after(result).await;
     report.note_rest(redrive.rest());
-    *reached = report.progress(applier.is_transactional());
+    *state = report.state_at_failure(applier.is_transactional());
     let result = ToolError::after_cleanup(result, target.finish().await);
     let printed = if arguments.json { say_json(&report) } else { Ok(()) };
     let result = report.conclude(result);

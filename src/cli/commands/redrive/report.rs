@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::RedriveArguments;
-use super::advice::Progress;
+use super::advice::StateAtFailure;
 use super::states::Finding;
 use crate::cli::operator::redrive::{
     BatchOutcome, DOUBT_ADVICE, Kept, KeptBecause, Redrive, RedriveSource, Rest, StoredBatch,
@@ -140,12 +140,12 @@ impl Report {
 
     /// Adds a batch that was handled, and prints what became of it.
     pub(super) fn handled(&mut self, outcome: &BatchOutcome) {
-        let BatchOutcome { batch, delivered, repeated, .. } = outcome;
+        let BatchOutcome { batch, delivered, dropped, .. } = outcome;
         if outcome.is_postponed {
             self.delivered += delivered;
             return;
         }
-        if let Some(error) = &outcome.repeated_after {
+        if let Some(error) = &outcome.retried_after {
             warn(format!(
                 "batch {} failed beside other calls and was repeated alone, so whatever its first call wrote was \
                  written again: {error}",
@@ -191,7 +191,7 @@ impl Report {
         let unconfirmed = outcome.kept.iter().filter(|kept| !kept.because.is_failure());
         self.unconfirmed += unconfirmed.map(|kept| kept.records.len()).sum::<usize>();
         self.delivered += delivered;
-        self.repeated += repeated;
+        self.repeated += dropped;
         self.deleted += outcome.deleted;
         self.kept += outcome.kept_records();
         self.listed(batch, None, Vec::new());
@@ -230,9 +230,9 @@ impl Report {
         }
     }
 
-    pub(super) fn progress(&self, is_transactional: bool) -> Progress {
+    pub(super) fn state_at_failure(&self, is_transactional: bool) -> StateAtFailure {
         let is_stored_again = self.kept_file.is_some() || (self.keeps_going && !self.keeps_order);
-        Progress {
+        StateAtFailure {
             has_begun: self.applied,
             edited_file: self.edited_file.clone(),
             rest: self.rest.clone(),
@@ -251,7 +251,7 @@ impl Report {
     }
 
     /// What a redrive has done that ended early. The records that it did not reach have not failed.
-    fn state(&self) -> String {
+    fn early_end_summary(&self) -> String {
         let counts = self.counts(0);
         match &self.rest {
             Rest::Saved(file) => format!("{counts}, and {} left in {:?}", file.records, file.path),
@@ -307,7 +307,7 @@ impl Report {
         let left = describe_left(self.left_alone, self.left_of_mapping);
         match (result, self.unconfirmed) {
             (Err(error), _) if error.is_silent() => Err(error),
-            (Err(error), _) => Err(error.note(self.state())),
+            (Err(error), _) => Err(error.note(self.early_end_summary())),
             _ if self.kept == 0 => {
                 let records = self.batches.iter().map(|batch| batch.records).sum();
                 let is_exact = self.batches.iter().all(|batch| batch.exact);

@@ -103,7 +103,7 @@ pub(super) async fn run(
     };
     let passes = unpark.run(async |redrive| {
         display.take();
-        applier.deliver(redrive, report).await
+        applier.run_pass(redrive, report).await
     });
     passes.await
 }

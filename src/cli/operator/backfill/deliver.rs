@@ -126,7 +126,7 @@ impl Backfill<'_> {
             let mut count =
                 settings.transactions.is_on().then_some(CountJournal { context, settings, row });
             let Delivered { outcomes, halt, .. } =
-                deliverer.deliver(origin, records, count.as_mut()).await;
+                deliverer.deliver_records(origin, records, count.as_mut()).await;
             // Without transactions, nothing has counted them yet.
             let delivered = before + outcomes.len() as u64;
             if row.delivered < delivered {

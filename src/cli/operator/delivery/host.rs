@@ -56,7 +56,7 @@ pub(super) struct ToolHost<'a, J> {
     turn: Option<Turn>,
     /// Whether the records have failed beside another shard's call, so that they are retried alone.
     is_exclusive: bool,
-    repeated_after: Option<String>,
+    retried_after: Option<String>,
     lost_call: Option<LostCall>,
     /// Whether the last call that failed may have applied records which do not count as done.
     may_have_written: bool,
@@ -80,13 +80,13 @@ impl<'a, J: Journal> ToolHost<'a, J> {
             failing_since: None,
             turn: None,
             is_exclusive: false,
-            repeated_after: None,
+            retried_after: None,
             lost_call: None,
             may_have_written: false,
         }
     }
 
-    pub(super) async fn deliver(mut self, delivery: &mut Delivery, items: Vec<Item>) -> Delivered {
+    pub(super) async fn run(mut self, delivery: &mut Delivery, items: Vec<Item>) -> Delivered {
         let mut items = VecDeque::from(items);
         items.iter_mut().zip(0..).for_each(|(item, index)| item.mark.index = index);
         let halt = loop {
@@ -99,8 +99,8 @@ impl<'a, J: Journal> ToolHost<'a, J> {
                 break Some(halt);
             }
         };
-        let Self { outcomes, repeated_after, lost_call, .. } = self;
-        Delivered { outcomes, halt, repeated_after, lost_call }
+        let Self { outcomes, retried_after, lost_call, .. } = self;
+        Delivered { outcomes, halt, retried_after, lost_call }
     }
 
     fn batch_of(&self, records: Vec<Record>) -> Batch {
@@ -139,7 +139,7 @@ impl<'a, J: Journal> ToolHost<'a, J> {
         is_first
     }
 
-    fn is_unanswered(&self, batch: &Batch) -> bool {
+    fn may_still_run(&self, batch: &Batch) -> bool {
         self.settings.handler.function_arn(self.origin.stream_arn).is_some()
             && batch.reply().is_none()
     }
@@ -249,7 +249,7 @@ impl<J: Journal> Host for ToolHost<'_, J> {
             let Called::Failed(failure) = &called else { return (called, done) };
             let may_have_written = !failure.is_rejection() && self.journal.is_none();
             // Its writes could land after those of later records.
-            let may_still_run = may_have_written && self.is_unanswered(&prepared.batch);
+            let may_still_run = may_have_written && self.may_still_run(&prepared.batch);
             if may_still_run && failure.error.is_unanswered() {
                 self.lost_call = Some(LostCall::Unanswered);
             }
@@ -259,7 +259,7 @@ impl<J: Journal> Host for ToolHost<'_, J> {
                 return (called, done);
             }
             if may_have_written {
-                self.repeated_after = Some(failure.error.text().to_owned());
+                self.retried_after = Some(failure.error.text().to_owned());
             }
             prepared.batch = work.batch(|records| self.batch_of(records));
         }

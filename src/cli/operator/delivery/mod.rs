@@ -109,7 +109,7 @@ pub(super) struct Delivered {
     pub(super) outcomes: Vec<Outcome>,
     pub(super) halt: Option<Halt>,
     /// The error of a call that was repeated alone, and may have made some of its writes twice.
-    pub(super) repeated_after: Option<String>,
+    pub(super) retried_after: Option<String>,
     /// Never set with transactions.
     pub(super) lost_call: Option<LostCall>,
 }
@@ -134,7 +134,7 @@ impl Deliverer {
     }
 
     /// Delivers `items` in batches. The `journal` must be given if transactions are on.
-    pub(super) async fn deliver(
+    pub(super) async fn deliver_records(
         &mut self,
         origin: Origin<'_>,
         items: Vec<Item>,
@@ -145,7 +145,7 @@ impl Deliverer {
         let (_, delivery) = shard.get_or_insert_with(|| {
             (origin.shard.to_owned(), Delivery::new(settings.rules(origin)))
         });
-        ToolHost::new(settings, origin, failures, journal).deliver(delivery, items).await
+        ToolHost::new(settings, origin, failures, journal).run(delivery, items).await
     }
 }
 

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::document::FailureDocument;
 use super::mode::{Mode, Pass};
 use super::outage::Outages;
-use super::store::{FailureStore, MAX_CONCURRENCY, Remainder};
+use super::store::{FailureStore, MAX_CONCURRENCY, UndeliveredRecords};
 use super::worklist::Worklist;
 use crate::aws::{Keys, causes, no_retries};
 use crate::cli::operator::failures::{LARGEST_DOCUMENT, too_large};
@@ -191,8 +191,8 @@ impl FailureStore for FailureBucket {
         })
     }
 
-    async fn replace_with(&mut self, remainder: &Remainder) -> Result<bool, ToolError> {
-        let Remainder { batch, receipt, table, has_failed, is_whole, .. } = remainder;
+    async fn replace_with(&mut self, undelivered: &UndeliveredRecords) -> Result<bool, ToolError> {
+        let UndeliveredRecords { batch, receipt, table, has_failed, is_whole, .. } = undelivered;
         // The object stays as it is if a copy would be the same, or if its receipt already shows what is left.
         if *is_whole || !has_failed {
             return Ok(false);

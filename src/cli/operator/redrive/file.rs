@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::document::FailureDocument;
 use super::spool::{Spool, Spooled};
-use super::store::{FailureStore, KeptFile, Remainder, Rest};
+use super::store::{FailureStore, KeptFile, Rest, UndeliveredRecords};
 use super::worklist::Worklist;
 use crate::cli::operator::failures::{LARGEST_DOCUMENT, documents, too_large};
 use crate::cli::operator::files::{NewFile, decode_text, open_input, unreadable};
@@ -116,11 +116,11 @@ impl FailureStore for FailureFile {
         self.spool.get(*self.lines.get(id).ok_or_else(unknown)?)
     }
 
-    async fn replace_with(&mut self, remainder: &Remainder) -> Result<bool, ToolError> {
-        if self.kept_path.is_none() || !remainder.has_failed {
+    async fn replace_with(&mut self, undelivered: &UndeliveredRecords) -> Result<bool, ToolError> {
+        if self.kept_path.is_none() || !undelivered.has_failed {
             return Ok(false);
         }
-        let Remainder { batch, receipt, table, .. } = remainder;
+        let UndeliveredRecords { batch, receipt, table, .. } = undelivered;
         for document in documents(batch, receipt.as_ref(), table.as_deref()) {
             self.failed.push(self.spool.push(document?.as_bytes())?);
         }

@@ -114,7 +114,7 @@ impl Handling {
     }
 
     /// Delivers the `records` of a stored batch. If it fails, the whole batch must stay stored.
-    pub(super) async fn deliver(
+    pub(super) async fn deliver_batch(
         &mut self,
         context: &StreamContext,
         list: &Worklist,
@@ -163,16 +163,16 @@ impl Handling {
         };
 
         // Another redrive or a rewind may change the ledger meanwhile. The open records are then chosen again.
-        let (halt, repeated_after, lost_call) = loop {
+        let (halt, retried_after, lost_call) = loop {
             entries = choose(entries, ledger.as_mut(), choice);
             let is_open = |entry: &&mut StoredRecord| entry.outcome == RecordOutcome::Open;
             let open: Vec<_> = entries.iter_mut().filter(is_open).collect();
             let items = open.iter().map(|entry| entry.item.clone()).collect();
-            let Delivered { outcomes, halt, repeated_after, lost_call } =
-                deliverer.deliver(origin, items, ledger.as_mut()).await;
+            let Delivered { outcomes, halt, retried_after, lost_call } =
+                deliverer.deliver_records(origin, items, ledger.as_mut()).await;
             open.into_iter().zip(outcomes).for_each(|(entry, new)| entry.outcome = new.into());
             if !matches!(halt, Some(Halt::Outdated)) {
-                break (halt, repeated_after, lost_call);
+                break (halt, retried_after, lost_call);
             }
         };
         if let Some(ledger) = &ledger {
@@ -187,7 +187,7 @@ impl Handling {
         }
 
         *has_applied |= has_delivered;
-        let mut batch = BatchOutcome { repeated_after, lost_call, ..BatchOutcome::of(stored) };
+        let mut batch = BatchOutcome { retried_after, lost_call, ..BatchOutcome::of(stored) };
         for StoredRecord { item, outcome } in entries {
             // A record that was never tried says nothing about its copies, which may have receipts of their own.
             let decides_copies = match outcome {
@@ -195,7 +195,7 @@ impl Handling {
                 RecordOutcome::Open
                 | RecordOutcome::Deleted
                 | RecordOutcome::Kept(KeptBecause::Unconfirmed(_)) => false,
-                RecordOutcome::Repeated | RecordOutcome::Kept(_) => drops_copies,
+                RecordOutcome::AlreadyApplied | RecordOutcome::Kept(_) => drops_copies,
             };
             if decides_copies {
                 shard.seen.insert(RecordIdentity::of(&item.record), outcome.clone());
@@ -289,8 +289,8 @@ fn choose(
         };
         *outcome = match (ledger.as_ref().map(|ledger| ledger.verdict(&item.record)), earlier) {
             (Some(Verdict::Applied | Verdict::Superseded), _)
-            | (_, Some(RecordOutcome::Delivered | RecordOutcome::Repeated)) => {
-                RecordOutcome::Repeated
+            | (_, Some(RecordOutcome::Delivered | RecordOutcome::AlreadyApplied)) => {
+                RecordOutcome::AlreadyApplied
             }
             // Also if a later rewind has put it in doubt: dropping a record applies nothing twice.
             _ if batch.drops(&item.record) => RecordOutcome::Deleted,
@@ -317,7 +317,7 @@ fn choose(
 async fn write_off(ledger: &Ledger<'_>, entries: &[StoredRecord]) -> Result<(), ToolError> {
     let is_unmarked = |entry: &&StoredRecord| match entry.outcome {
         RecordOutcome::Delivered => entry.item.what == Disposition::Skip,
-        RecordOutcome::Repeated => ledger.verdict(&entry.item.record) != Verdict::Applied,
+        RecordOutcome::AlreadyApplied => ledger.verdict(&entry.item.record) != Verdict::Applied,
         RecordOutcome::Deleted => true,
         RecordOutcome::Open | RecordOutcome::Kept(_) => false,
     };

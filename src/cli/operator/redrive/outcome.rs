@@ -45,7 +45,7 @@ pub(crate) struct BatchOutcome {
     pub(crate) batch: StoredBatch,
     pub(crate) delivered: usize,
     /// How many records were dropped: as applied before, as copies, or on the operator's word.
-    pub(crate) repeated: usize,
+    pub(crate) dropped: usize,
     /// How many of those were dropped on the operator's word: in doubt, or deleted in an edit.
     pub(crate) deleted: usize,
     /// The records that were dropped as applied before or as copies.
@@ -60,7 +60,7 @@ pub(crate) struct BatchOutcome {
     /// Whether the first record that is kept was stored as a whole aggregate, or inside one.
     pub(crate) has_kept_aggregate: bool,
     /// The error of a call that failed beside others, and was repeated alone.
-    pub(crate) repeated_after: Option<String>,
+    pub(crate) retried_after: Option<String>,
     pub(crate) lost_call: Option<LostCall>,
     /// Set if the records could not be loaded. The batch is then kept.
     pub(crate) unreadable: Option<ToolError>,
@@ -73,7 +73,7 @@ impl BatchOutcome {
         Self {
             batch,
             delivered: 0,
-            repeated: 0,
+            dropped: 0,
             deleted: 0,
             applied_before: BTreeSet::new(),
             is_covered: false,
@@ -81,7 +81,7 @@ impl BatchOutcome {
             kept: Vec::new(),
             has_failed_in_aggregate: false,
             has_kept_aggregate: false,
-            repeated_after: None,
+            retried_after: None,
             lost_call: None,
             unreadable: None,
             error: None,
@@ -89,7 +89,7 @@ impl BatchOutcome {
     }
 
     pub(super) fn covered(batch: StoredBatch) -> Self {
-        Self { repeated: batch.records, is_covered: true, ..Self::of(batch) }
+        Self { dropped: batch.records, is_covered: true, ..Self::of(batch) }
     }
 
     pub(super) fn unreadable(batch: StoredBatch, error: ToolError) -> Self {
@@ -113,13 +113,13 @@ impl BatchOutcome {
     pub(super) fn add(&mut self, record: Record, outcome: RecordOutcome) {
         match outcome {
             RecordOutcome::Delivered => self.delivered += 1,
-            RecordOutcome::Repeated => {
-                self.repeated += 1;
+            RecordOutcome::AlreadyApplied => {
+                self.dropped += 1;
                 self.applied_before.insert(number_of(&record));
             }
             RecordOutcome::Deleted => {
                 self.deleted += 1;
-                self.repeated += 1;
+                self.dropped += 1;
             }
             RecordOutcome::Open => self.keep(record, KeptBecause::NotReached),
             RecordOutcome::Kept(because) => self.keep(record, because),
@@ -153,14 +153,14 @@ pub(crate) enum RecordState {
 pub(super) enum RecordOutcome {
     Open,
     Delivered,
-    Repeated,
+    AlreadyApplied,
     Deleted,
     Kept(KeptBecause),
 }
 
 impl RecordOutcome {
     pub(super) fn is_applied(&self) -> bool {
-        matches!(self, Self::Delivered | Self::Repeated)
+        matches!(self, Self::Delivered | Self::AlreadyApplied)
     }
 }
 

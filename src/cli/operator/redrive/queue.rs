@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::document::FailureDocument;
 use super::spool::{Spool, Spooled};
-use super::store::{CLOCK_MARGIN, FailureStore, Remainder};
+use super::store::{CLOCK_MARGIN, FailureStore, UndeliveredRecords};
 use super::worklist::Worklist;
 use crate::cli::operator::retry::retry;
 use crate::cli::operator::{Exit, ToolError};
@@ -315,9 +315,16 @@ impl FailureStore for FailureQueue {
 
     /// In a FIFO queue even a whole batch is sent again, because it would hide the later ones of its shard. One that
     /// was cut short keeps its place instead.
-    async fn replace_with(&mut self, remainder: &Remainder) -> Result<bool, ToolError> {
-        let Remainder { batch, receipt, table, has_payload, has_failed, is_cut_short, is_whole } =
-            remainder;
+    async fn replace_with(&mut self, undelivered: &UndeliveredRecords) -> Result<bool, ToolError> {
+        let UndeliveredRecords {
+            batch,
+            receipt,
+            table,
+            has_payload,
+            has_failed,
+            is_cut_short,
+            is_whole,
+        } = undelivered;
         let stays = if self.arn.is_fifo() { *is_cut_short } else { *is_whole || !has_failed };
         if stays {
             return Ok(false);

@@ -16,7 +16,7 @@ pub(super) const NOT_DELETED: &str = "it was handled, but not deleted";
 const HAS_COPIES: &str = "it overlaps applied records, and may have copies of them";
 
 /// Names a batch, unless the error does so already.
-pub(super) fn may_repeat(error: ToolError, batch: &str, why: &str) -> ToolError {
+pub(super) fn note_may_repeat(error: ToolError, batch: &str, why: &str) -> ToolError {
     let subject = format!("batch {batch} may repeat: ");
     let is_named = error
         .details
@@ -27,12 +27,16 @@ pub(super) fn may_repeat(error: ToolError, batch: &str, why: &str) -> ToolError 
 
 impl Redrive<'_> {
     /// Saves or names what the `error` leaves of the batches that were not begun or not deleted.
-    pub(super) async fn stop(&mut self, handling: &Handling, mut error: ToolError) -> ToolError {
+    pub(super) async fn trim_or_report_repeats(
+        &mut self,
+        handling: &Handling,
+        mut error: ToolError,
+    ) -> ToolError {
         if !handling.can_repeat() {
             return error;
         }
         for id in self.deletions.ids() {
-            error = may_repeat(error, id, NOT_DELETED);
+            error = note_may_repeat(error, id, NOT_DELETED);
         }
 
         let last = handling.last_applied();
@@ -51,7 +55,7 @@ impl Redrive<'_> {
                 false
             };
             if has_copies {
-                error = may_repeat(error, &batch.id, HAS_COPIES);
+                error = note_may_repeat(error, &batch.id, HAS_COPIES);
             }
         }
         error

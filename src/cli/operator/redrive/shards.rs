@@ -35,7 +35,7 @@ impl Redrive<'_> {
         }
         match result {
             Ok(()) => Ok(()),
-            Err(error) => Err(Box::pin(self.stop(&handling, error)).await),
+            Err(error) => Err(Box::pin(self.trim_or_report_repeats(&handling, error)).await),
         }
     }
 
@@ -95,7 +95,7 @@ impl Redrive<'_> {
 
             if let Err(error) = ended {
                 stop.cancel();
-                errors.push(Box::pin(part.stop(&handling, error)).await);
+                errors.push(Box::pin(part.trim_or_report_repeats(&handling, error)).await);
             }
             if part.postponed.is_empty() {
                 waiting.values_mut().for_each(|before| _ = before.remove(&shard));
@@ -127,7 +127,7 @@ impl Redrive<'_> {
             handling.forget_before(&outcome.batch.sequence);
             if self.list.stop.is_cancelled()
                 && outcome.error.is_some()
-                && outcome.delivered + outcome.repeated == 0
+                && outcome.delivered + outcome.dropped == 0
             {
                 // Its records have not failed, and must not be counted so.
                 self.list.batches.insert(outcome.batch);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::document::{FailureDocument, StoredBatch};
 use super::order::{Deletions, RecordNumber, number_of, predecessors};
 use super::outcome::{BatchOutcome, DOUBT_ADVICE, KeptBecause};
-use super::rest::{NOT_DELETED, may_repeat};
-use super::store::Remainder;
+use super::rest::{NOT_DELETED, note_may_repeat};
+use super::store::UndeliveredRecords;
 use super::worklist::hidden_by_other_stack;
 use super::{Handling, Redrive, edit};
 use crate::cli::operator::delivery::LostCall;
@@ -40,22 +40,23 @@ impl Redrive<'_> {
         handling: &mut Handling,
     ) -> Result<Option<BatchOutcome>, ToolError> {
         let Some(batch) = self.next_batch().await? else { return Ok(None) };
-        let outcome = self.handle(handling, batch.clone()).await;
+        let outcome = self.process_batch(handling, batch.clone()).await;
         if outcome.is_err() {
             self.list.batches.insert(batch);
         }
         outcome.map(Some)
     }
 
-    async fn handle(
+    async fn process_batch(
         &mut self,
         handling: &mut Handling,
         batch: StoredBatch,
     ) -> Result<BatchOutcome, ToolError> {
         let outcome = match self.load_for(handling, &batch).await {
             Ok(Loaded::Records(document, records)) => {
-                let outcome = self.deliver(handling, batch, &document, records.clone()).await?;
-                self.conclude(handling, &document, &records, outcome).await
+                let outcome =
+                    self.edit_and_deliver(handling, batch, &document, records.clone()).await?;
+                self.delete_or_keep(handling, &document, &records, outcome).await
             }
             Ok(Loaded::Covered(document)) => {
                 let mut outcome = BatchOutcome::covered(batch);
@@ -123,7 +124,7 @@ impl Redrive<'_> {
         Ok(Loaded::Records(document, records))
     }
 
-    async fn deliver(
+    async fn edit_and_deliver(
         &self,
         handling: &mut Handling,
         mut batch: StoredBatch,
@@ -132,7 +133,7 @@ impl Redrive<'_> {
     ) -> Result<BatchOutcome, ToolError> {
         let edits = self.mode.edited.map_or(&[][..], |edited| &edited.edits);
         let made = edit::apply(edits, &mut batch, &mut records);
-        let delivery = handling.deliver(
+        let delivery = handling.deliver_batch(
             self.context,
             &self.list,
             batch,
@@ -148,7 +149,7 @@ impl Redrive<'_> {
     }
 
     /// Deletes, replaces or keeps a batch after the delivery of its stored `records`.
-    async fn conclude(
+    async fn delete_or_keep(
         &mut self,
         handling: &Handling,
         document: &FailureDocument,
@@ -193,11 +194,11 @@ impl Redrive<'_> {
         };
         outcome.error = error.map(|error| match outcome.lost_call {
             Some(LostCall::Unanswered) => {
-                may_repeat(error, id, "a call got no reply").help(WAIT_ADVICE)
+                note_may_repeat(error, id, "a call got no reply").help(WAIT_ADVICE)
             }
-            Some(LostCall::Stopped) => may_repeat(error, id, "its last call was stopped"),
+            Some(LostCall::Stopped) => note_may_repeat(error, id, "its last call was stopped"),
             Some(LostCall::Failed) => {
-                may_repeat(error, id, "the call may have applied records before it failed")
+                note_may_repeat(error, id, "the call may have applied records before it failed")
             }
             None => error,
         });
@@ -213,18 +214,18 @@ impl Redrive<'_> {
         outcome: &BatchOutcome,
         error: ToolError,
     ) -> ToolError {
-        let BatchOutcome { batch, delivered, repeated, deleted, .. } = outcome;
+        let BatchOutcome { batch, delivered, dropped, deleted, .. } = outcome;
         if !handling.can_repeat()
             || (self.store.is_file() && self.trim(handling, batch, document, records).is_ok())
         {
             return error;
         }
-        match (delivered + repeated - deleted, outcome.kept_records()) {
+        match (delivered + dropped - deleted, outcome.kept_records()) {
             (0, _) => error,
-            (_, 0) => may_repeat(error, &batch.id, NOT_DELETED),
+            (_, 0) => note_may_repeat(error, &batch.id, NOT_DELETED),
             (applied, kept) => {
                 let why = format!("it stays whole after {applied} of {} records", applied + kept);
-                may_repeat(error, &batch.id, &why)
+                note_may_repeat(error, &batch.id, &why)
             }
         }
     }
@@ -244,7 +245,10 @@ impl Redrive<'_> {
     ) -> Result<(), ToolError> {
         self.deletions.add(handled, numbers, &self.list.batches);
         while let Some(id) = self.deletions.pop_due(&self.list.batches) {
-            self.store.delete(&id).await.map_err(|error| may_repeat(error, &id, NOT_DELETED))?;
+            self.store
+                .delete(&id)
+                .await
+                .map_err(|error| note_may_repeat(error, &id, NOT_DELETED))?;
         }
         Ok(())
     }
@@ -258,8 +262,8 @@ impl Redrive<'_> {
     ) -> Result<bool, ToolError> {
         let id = &outcome.batch.id;
         let mut handled = std::mem::take(&mut self.overlapped);
-        if let Some(remainder) = self.remainder(document, outcome)
-            && !self.store.replace_with(&remainder).await?
+        if let Some(undelivered) = self.undelivered(document, outcome)
+            && !self.store.replace_with(&undelivered).await?
         {
             return Ok(false);
         }
@@ -278,7 +282,11 @@ impl Redrive<'_> {
         Ok(true)
     }
 
-    fn remainder(&self, document: &FailureDocument, outcome: &BatchOutcome) -> Option<Remainder> {
+    fn undelivered(
+        &self,
+        document: &FailureDocument,
+        outcome: &BatchOutcome,
+    ) -> Option<UndeliveredRecords> {
         // A failure takes precedence over a doubt, because its error goes into the new document.
         let first_failure = outcome.kept.iter().find(|kept| kept.because.is_failure());
         let first = first_failure.or(outcome.kept.first())?;
@@ -287,14 +295,14 @@ impl Redrive<'_> {
         if let KeptBecause::Failed(error) = &first.because {
             batch.error = Some(error.clone());
         }
-        Some(Remainder {
+        Some(UndeliveredRecords {
             batch,
             receipt: outcome.batch.receipt.clone(),
             table: document.table().map(str::to_owned),
             has_payload: document.has_payload(),
             has_failed: first.because.is_failure(),
             is_cut_short: outcome.kept.iter().any(|kept| kept.because == KeptBecause::NotReached),
-            is_whole: outcome.delivered + outcome.repeated == 0 && !outcome.has_failed_in_aggregate,
+            is_whole: outcome.delivered + outcome.dropped == 0 && !outcome.has_failed_in_aggregate,
         })
     }
 }

@@ -19,7 +19,7 @@ pub(super) const CLOCK_MARGIN: Duration = Duration::from_secs(2);
 pub(super) const MAX_CONCURRENCY: usize = 16;
 
 /// Records of a stored batch that a redrive has not delivered.
-pub(super) struct Remainder {
+pub(super) struct UndeliveredRecords {
     pub(super) batch: FailedBatch,
     pub(super) receipt: Option<ReceiptId>,
     /// The lease table that the stored batch names.
@@ -111,8 +111,8 @@ pub(super) trait FailureStore: Send {
 
     async fn delete(&mut self, id: &str) -> Result<(), ToolError>;
 
-    /// Saves a remainder durably if it should take the place of its batch, and returns whether it did.
-    async fn replace_with(&mut self, remainder: &Remainder) -> Result<bool, ToolError>;
+    /// Saves these records durably if they should take the place of their batch, and returns whether it did.
+    async fn replace_with(&mut self, undelivered: &UndeliveredRecords) -> Result<bool, ToolError>;
 
     /// For a file: these `documents` take the place of a batch in the [rest](Self::keep_rest), unless it is deleted.
     fn rewrite(&mut self, _id: &str, _documents: &[String]) -> Result<(), ToolError> {
