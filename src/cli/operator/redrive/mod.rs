@@ -1,7 +1,26 @@
 //! Passes given-up batches to a handler again: in order, and each deleted when it is done (§redrive-in-order).
 //!
-//! This module finds and loads the batches, and [`step`] takes each up to its deletion. [`handling`] chooses the records
-//! to deliver, and with transactions [`ledger`] has each applied once.
+//! | Part | Job |
+//! |---|---|
+//! | [`Redrive`], [`worklist`], [`document`] | Find, select and load the batches. |
+//! | [`store`], [`queue`], [`bucket`], [`mod@file`] | Read, replace and delete a batch where it is stored. |
+//! | [`shards`] | Loops over the batches: shard after shard, or side by side. |
+//! | [`step`] | Takes one batch from its loading to its deletion. |
+//! | [`handling`] | Chooses a batch's records, and passes them to [`delivery`](super::delivery), which calls the handler. |
+//! | [`ledger`], [`evidence`] | With transactions, have each record applied once. |
+//! | [`rest`] | Without transactions, saves a file's rest after a failure, or names the batches that may repeat. |
+//! | [`edit`], [`excerpt`] | Make the corrections and drops of `--edit`. |
+//! | [`unpark`], [`pace`] | Run the passes of `--unpark`, and release the keys. |
+//!
+//! A file is never changed: "deleting" one of its batches only leaves that batch out of the saved rest.
+//!
+//! | The batch | Is deleted |
+//! |---|---|
+//! | has all its records applied or dropped, or a backfill covers it | At once, except in the next two cases. |
+//! | is done without transactions, in a redrive that [keeps the order](Redrive::keeps_order) | Once the later batches with copies of its records are handled: see [`order`]. |
+//! | is done with transactions, has no receipt, and the next batch overlaps it | After that batch. |
+//! | has records that `--keep-going` has passed, or that are in doubt | Only if the store [saves those](FailureStore::replace_with) as a new batch first. |
+//! | stops a redrive without `--keep-going`, cannot be read, or is left to the next pass | No. It stays whole. |
 
 mod access;
 mod bucket;

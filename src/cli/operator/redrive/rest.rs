@@ -61,6 +61,8 @@ impl Redrive<'_> {
         error
     }
 
+    /// This also runs after Ctrl-C, so unlike [`Self::load`] it must not check for an interruption. The saved rest would
+    /// then keep the copies of applied records.
     async fn load_and_trim(
         &mut self,
         handling: &Handling,

@@ -172,7 +172,8 @@ impl<'a> Unpark<'a> {
                 let must_be_sure = redrive.store.is_fifo() && may_have_hidden_parent(redrive);
                 redrive.store.await_current_counts(&mut redrive.list, must_be_sure).await?;
             }
-            // Also without a batch, since what was left alone must be reported, and may hide one.
+            // This runs even if no batch was found. It reports the messages of other stacks, which in a FIFO queue may
+            // hide a batch of this one.
             deliver(redrive).await.map(|()| is_needed)
         };
         let result = work.await;

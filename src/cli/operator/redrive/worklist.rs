@@ -42,7 +42,7 @@ pub(crate) struct LeftAlone {
     pub(crate) of_tables: BTreeMap<String, usize>,
     /// The shards of those. In a FIFO queue, both stacks' messages of a shard are in one group.
     pub(super) shared_shards: BTreeSet<String>,
-    /// The keys of all those in a bucket. A later pass does not read them again, least of all during the pause.
+    /// The keys of the objects that were left alone. A later pass does not read them again, which would prolong the pause.
     pub(super) objects: BTreeSet<String>,
 }
 
