@@ -151,6 +151,8 @@ pub(super) struct ErrorContent {
     /// Set if the request to Lambda failed, and not the function.
     #[cfg(feature = "cli")]
     pub(super) failed_request: Option<Box<crate::aws::SdkFailure>>,
+    #[cfg(feature = "cli")]
+    pub(super) stage: Option<super::CallStage>,
 }
 
 /// Ignores the summary and the causes, so that an error converted by `?` equals one created from its text.

@@ -7,6 +7,8 @@
 mod any;
 mod batch;
 mod builder;
+#[cfg(feature = "cli")]
+mod call_stage;
 mod causes;
 mod convert;
 mod count;
@@ -38,6 +40,8 @@ pub(crate) use any::ErasedHandler;
 pub use batch::{Batch, BatchParts};
 pub(crate) use batch::{BatchContext, RecentSteps, Release, ReplyCharge, ReplyMemory, StopRule};
 pub use builder::BatchBuilder;
+#[cfg(feature = "cli")]
+pub(crate) use call_stage::CallStage;
 pub use count::Count;
 pub use each::{Each, each, each_with};
 #[cfg(all(feature = "esm", feature = "dynamodb-streams"))]
@@ -152,6 +156,8 @@ impl HandlerError {
             fault: None,
             #[cfg(feature = "cli")]
             failed_request: None,
+            #[cfg(feature = "cli")]
+            stage: None,
         })
     }
 

@@ -22,7 +22,7 @@ use super::process::{Process, stopping_signal};
 use super::{Printer, Sink, language};
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::text::warn;
-use crate::handler::{HandlerError, WritesFault};
+use crate::handler::{CallStage, HandlerError, WritesFault};
 use crate::util::sync::lock;
 
 /// How often a busy process is checked for having been stopped.
@@ -134,7 +134,9 @@ impl Launcher {
         mut command: Command,
         has_reply: bool,
     ) -> Result<(Process, ProcessOutput), HandlerError> {
-        let mut child = command.spawn().map_err(|error| self.cannot_run(error))?;
+        let mut child = command
+            .spawn()
+            .map_err(|error| self.cannot_run(error).at_stage(CallStage::Starting))?;
         let output = ProcessOutput {
             stdout: Forwarder::in_one_piece(
                 child.stdout.take(),
@@ -210,7 +212,10 @@ impl Launcher {
             self.name,
             self.timeout.unwrap_or_default().as_millis()
         );
-        HandlerError::new(text).payload_free().with_fault(WritesFault::Oversized)
+        HandlerError::new(text)
+            .payload_free()
+            .with_fault(WritesFault::Oversized)
+            .at_stage(CallStage::Overdue)
     }
 
     /// Stops the command for a mistake in its command line. The running calls then count as not started.

@@ -8,6 +8,8 @@ use std::time::Duration;
 use super::refusal::Refusal;
 use super::request::Unfit;
 use crate::aws::{Meaning, SdkFailure, causes, region_text};
+#[cfg(feature = "cli")]
+use crate::handler::CallStage;
 use crate::handler::error_type::{declared_kind, exceeds_limit};
 use crate::handler::load_failure::is_load_failure;
 use crate::handler::reply::SMALL_REPLY;
@@ -231,6 +233,8 @@ pub(crate) fn failed(
     let error = HandlerError::classified(error, class)
         .with_summary(format!("{summary} {WITHHELD}"))
         .prefixed_with(&origin);
+    #[cfg(feature = "cli")]
+    let error = if has_started { error } else { error.at_stage(CallStage::Starting) };
     if is_oversized { error.with_fault(WritesFault::Oversized) } else { error }
 }
 

@@ -271,6 +271,11 @@ impl LambdaTarget {
                 let status = answer.raw().status().as_u16();
                 failure::refused(function, Refusal::of(&failure, status), &failure)
             }
+            #[cfg(feature = "cli")]
+            SdkError::TimeoutError(_) if was_sent && self.options.timeout.is_some() => {
+                failure::unanswered(function, self.options.timeout, &failure)
+                    .at_stage(super::CallStage::Overdue)
+            }
             _ if was_sent => failure::unanswered(function, self.options.timeout, &failure),
             _ => failure::unsent(function, &failure),
         }

@@ -10,7 +10,8 @@ use super::RedriveArguments;
 use super::advice::StateAtFailure;
 use super::states::Finding;
 use crate::cli::operator::redrive::{
-    BatchOutcome, DOUBT_ADVICE, Kept, KeptBecause, Redrive, RedriveSource, Rest, StoredBatch,
+    BatchOutcome, DOUBT_ADVICE, Kept, KeptBecause, LostCall, Redrive, RedriveSource, Rest,
+    StoredBatch,
 };
 use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError};
 use crate::cli::output::hint::quoted;
@@ -145,20 +146,7 @@ impl Report {
             self.delivered += delivered;
             return;
         }
-        if let Some(error) = &outcome.retried_after {
-            warn(format!(
-                "batch {} failed beside other calls and was repeated alone, so whatever its first call wrote was \
-                 written again: {error}",
-                batch.id
-            ));
-        }
-        if outcome.lost_call.is_some() && outcome.error.is_none() {
-            self.has_passed_lost_call = true;
-            warn(format!(
-                "batch {} may repeat: a call got no reply, and --keep-going went on",
-                batch.id
-            ));
-        }
+        self.warn_of_repeats(outcome);
         if outcome.is_covered {
             let records = count(batch.records, "record");
             progress(format!("{}  {records} dropped: a later backfill covers them", batch.shard));
@@ -185,7 +173,7 @@ impl Report {
         }
         let has_failed =
             outcome.kept.iter().any(|kept| matches!(kept.because, KeptBecause::Failed(_)));
-        if has_failed && outcome.lost_call.is_none() {
+        if has_failed && outcome.lost_call != Some(LostCall::Unanswered) {
             self.failed_batch = Some(batch.id.clone());
         }
         let unconfirmed = outcome.kept.iter().filter(|kept| !kept.because.is_failure());
@@ -198,6 +186,30 @@ impl Report {
         if let Some(last) = self.batches.last_mut().filter(|_| self.has_details) {
             last.delivered = *delivered;
             last.kept = outcome.kept.iter().map(Finding::of_kept).collect();
+        }
+    }
+
+    fn warn_of_repeats(&mut self, outcome: &BatchOutcome) {
+        let id = &outcome.batch.id;
+        if let Some(error) = &outcome.retried_after {
+            warn(format!(
+                "batch {id} failed beside other calls and was repeated alone, so whatever its first call wrote was \
+                 written again: {error}"
+            ));
+        }
+        match outcome.lost_call {
+            // The error names the batch.
+            _ if outcome.error.is_some() => {}
+            Some(LostCall::Unanswered) => {
+                self.has_passed_lost_call = true;
+                warn(format!(
+                    "batch {id} may repeat: a call got no reply, and --keep-going went on"
+                ));
+            }
+            Some(LostCall::Failed) if outcome.retried_after.is_none() => warn(format!(
+                "batch {id} may repeat: a failed call was retried, and may already have applied records"
+            )),
+            Some(LostCall::Failed | LostCall::Stopped) | None => {}
         }
     }
 

@@ -58,8 +58,6 @@ pub(super) struct ToolHost<'a, J> {
     is_exclusive: bool,
     retried_after: Option<String>,
     lost_call: Option<LostCall>,
-    /// Whether the last call that failed may have applied records which do not count as done.
-    may_have_written: bool,
 }
 
 impl<'a, J: Journal> ToolHost<'a, J> {
@@ -82,7 +80,6 @@ impl<'a, J: Journal> ToolHost<'a, J> {
             is_exclusive: false,
             retried_after: None,
             lost_call: None,
-            may_have_written: false,
         }
     }
 
@@ -247,13 +244,16 @@ impl<J: Journal> Host for ToolHost<'_, J> {
             let (called, done) =
                 call(&self.settings.handler, &prepared.batch, &CancellationToken::new()).await;
             let Called::Failed(failure) = &called else { return (called, done) };
-            let may_have_written = !failure.is_rejection() && self.journal.is_none();
+            let may_have_written = failure.error.may_have_run() && self.journal.is_none();
             // Its writes could land after those of later records.
-            let may_still_run = may_have_written && self.may_still_run(&prepared.batch);
+            let may_still_run =
+                may_have_written && !failure.is_rejection() && self.may_still_run(&prepared.batch);
             if may_still_run && failure.error.is_unanswered() {
                 self.lost_call = Some(LostCall::Unanswered);
+            } else if may_have_written && !failure.names_first {
+                // Its records do not count as done, so they come again: in a retry, or in the next redrive.
+                self.lost_call.get_or_insert(LostCall::Failed);
             }
-            self.may_have_written = may_have_written && !failure.names_first;
             let repeats = may_succeed_alone(failure) && self.detect_contention() && done == 0;
             if !repeats || may_still_run || self.take_turn().await.is_err() {
                 return (called, done);
@@ -356,9 +356,6 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         let problem = last_call.map_or_else(without_call, |failed| failed.error);
         check_returns_writes(&problem)?;
         let OnFailure::KeepGoing(keep_going) = self.settings.on_failure else {
-            if self.may_have_written {
-                self.lost_call.get_or_insert(LostCall::Failed);
-            }
             return Err(match is_unanswered(&problem) {
                 true => Halt::Error(ended_by(&problem)),
                 false => Halt::Failed(shortened(problem, self.origin.shard, work.records())),

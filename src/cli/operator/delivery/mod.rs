@@ -100,7 +100,7 @@ pub(crate) enum LostCall {
     Unanswered,
     /// A signal has ended the program.
     Stopped,
-    /// It has failed without saying on which record, and has thereby ended the delivery.
+    /// The handler has failed or reported an outage, without saying at which record.
     Failed,
 }
 

@@ -15,7 +15,7 @@ use super::launcher::Launcher;
 use crate::cli::operator::{Exit, ToolError};
 use crate::handler::delivery::{self, InvokedFunction};
 use crate::handler::reply::ReplyReader;
-use crate::handler::{Batch, Handled, HandlerError};
+use crate::handler::{Batch, CallStage, Handled, HandlerError};
 use crate::util::sync::lock;
 
 /// Each later attempt at a batch gets a new process.
@@ -92,7 +92,8 @@ impl InvokedFunction for LocalFunction<'_> {
         event: Vec<u8>,
         _: impl Fn() -> Option<Vec<u8>> + Send + Sync,
     ) -> Result<Vec<u8>, HandlerError> {
-        let instance = self.pool.ready_instance(self.launcher).await?;
+        let instance = self.pool.ready_instance(self.launcher).await;
+        let instance = instance.map_err(|error| error.at_stage(CallStage::Starting))?;
         let (reply, survivor) = instance.invoke(self.launcher, batch, event).await;
         lock(&self.pool.idle).extend(survivor);
         reply

@@ -5,6 +5,7 @@
 
 mod causes;
 mod files;
+mod retries;
 mod storage;
 
 use std::process::Stdio;
@@ -34,7 +35,11 @@ const UNPARK: &str = "--unpark";
 struct Handler {
     applied: Vec<u64>,
     is_broken: bool,
+    fault: Option<Fault>,
 }
+
+/// Gets a call's numbers. If the call is to fail, it returns how many of them are applied first, and the reply.
+type Fault = Box<dyn FnMut(&[u64]) -> Option<(usize, Reply)> + Send>;
 
 impl Handler {
     fn call(&mut self, event: &Value) -> Reply {
@@ -44,6 +49,10 @@ impl Handler {
             String::from_utf8(data).ok()?.parse::<u64>().ok()
         };
         let numbers = Vec::from_iter(records.iter().map_while(number));
+        if let Some((applied, reply)) = self.fault.as_mut().and_then(|fault| fault(&numbers)) {
+            self.applied.extend(&numbers[..applied]);
+            return reply;
+        }
         let wrong = records.get(numbers.len());
         let is_transactional = event["transactional"] == true;
         if self.is_broken || (is_transactional && wrong.is_some()) {
@@ -201,11 +210,16 @@ impl Incident {
         self.storage().fault = Some(("", "ExpiredToken"));
     }
 
+    fn fail_calls(&self, fault: impl FnMut(&[u64]) -> Option<(usize, Reply)> + Send + 'static) {
+        self.handler.lock().unwrap().fault = Some(Box::new(fault));
+    }
+
     fn end_faults(&self) {
         self.lambda.clear();
         self.world.dynamo_proxy.clear();
         self.storage().fault = None;
         self.handler.lock().unwrap().is_broken = false;
+        self.handler.lock().unwrap().fault = None;
     }
 
     /// With repeats.
