@@ -8,6 +8,8 @@ use crate::cli::operator::{ErrorKind, Exit, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::cli::output::text::count;
 
+const UNSAVED_EDITS: &str = "the edits are NOT saved: in the next redrive, repeat your corrections and drops of the records that are left";
+
 /// How far a redrive had got when it failed.
 #[derive(Debug, Default)]
 pub(super) struct StateAtFailure {
@@ -15,6 +17,8 @@ pub(super) struct StateAtFailure {
     pub(super) has_begun: bool,
     /// The file that `--edit` has saved.
     pub(super) edited_file: Option<String>,
+    /// Whether records of a queue or bucket were edited. The batches that stay there have the originals.
+    pub(super) has_unsaved_edits: bool,
     pub(super) rest: Rest,
     /// How many records are not applied.
     pub(super) left: usize,
@@ -22,6 +26,8 @@ pub(super) struct StateAtFailure {
     pub(super) repeatable: usize,
     /// Whether no batch may be left out or passed.
     pub(super) keeps_order: bool,
+    /// Whether the reader is known to park keys.
+    pub(super) has_parking: bool,
     /// Whether a record that has failed stays in a whole aggregate, which the editor cannot show.
     pub(super) has_whole_aggregate: bool,
     /// Whether one batch is left, which was not begun.
@@ -45,24 +51,20 @@ impl Advisor<'_> {
             _ if error.is_silent() => return error,
             Rest::Nothing => return error.note("no record is left, so do not repeat this command"),
             Rest::InPlace if *repeatable > 0 => {
-                let records = count(*repeatable, "record");
-                return error.note(format!(
-                    "the rest is NOT saved: redriving the same file would apply {records} twice"
-                ));
+                return error.note(format!("the rest is NOT saved: {}", self.doubling()));
             }
-            Rest::Saved(_) if *repeatable > 0 => {
-                let records = count(*repeatable, "record");
-                error =
-                    error.note(format!("redriving the old file again would apply {records} twice"));
-            }
+            Rest::Saved(_) if *repeatable > 0 => error = error.note(self.doubling()),
             Rest::InPlace | Rest::Saved(_) => {}
         }
         if edited_file.is_some() {
-            error = error.note("the edits are saved");
+            error = error.note(format!("the edits are saved, but not in {}", self.from));
         }
-        // Elsewhere, the advice to skip the batch names it. `--keep-going` has stored the records under new ids.
+        if self.state.has_unsaved_edits {
+            error = error.note(UNSAVED_EDITS);
+        }
         if let ErrorKind::Records { batch } = error.kind.clone()
-            && (self.state.keeps_order || (self.from.is_fifo() && !self.arguments.keep_going))
+            && self.keeps_batch_ids()
+            && !self.offers_skip()
         {
             error = error.note(format!("the failed records are from batch {batch}"));
         }
@@ -74,6 +76,34 @@ impl Advisor<'_> {
             steps.push("pipe the same input into the next redrive".to_owned());
         }
         steps.into_iter().fold(error, ToolError::help)
+    }
+
+    /// Names the files that still hold applied records.
+    fn doubling(&self) -> String {
+        let files = match (&self.state.edited_file, &self.state.rest) {
+            (Some(edited), _) => format!("{} or {edited:?} again", self.from),
+            (None, Rest::Saved(_)) => "the old file again".to_owned(),
+            (None, _) => "the same file".to_owned(),
+        };
+        format!("redriving {files} would apply {} twice", count(self.state.repeatable, "record"))
+    }
+
+    /// A file's lines may have other numbers by now, and `--keep-going` stores the failed records under new ids.
+    fn keeps_batch_ids(&self) -> bool {
+        let has_kept_going = self.arguments.keep_going && !self.state.keeps_order;
+        !matches!(self.from, RedriveSource::File(_)) && !has_kept_going
+    }
+
+    /// Whether the next command may go on past records that fail.
+    fn can_pass(&self) -> bool {
+        // `--keep-going` excludes `--edit` on a queue or bucket, so the records that were dropped would be delivered.
+        !self.state.keeps_order && !self.next().edit
+    }
+
+    /// Whether the advice for failed records includes `--skip`. Unlike `--keep-going`, that would deliver the later records
+    /// of a parked key.
+    fn offers_skip(&self) -> bool {
+        self.can_pass() && self.keeps_batch_ids() && !self.from.is_fifo() && !self.state.has_parking
     }
 
     fn steps(&self, error: &ToolError) -> Vec<String> {
@@ -113,16 +143,13 @@ impl Advisor<'_> {
             };
             steps.push(format!("if a record is wrong, correct it with {}", arguments.hint(&edit)));
         }
-        // Without --edit, the records that were dropped from a queue or bucket would be delivered.
-        let can_pass = !state.keeps_order && !self.next().edit;
-        if can_pass && (!arguments.keep_going || state.has_whole_aggregate) {
+        if self.can_pass() && (!arguments.keep_going || state.has_whole_aggregate) {
             let deaggregate = arguments.deaggregate || state.has_whole_aggregate;
             let passing =
                 arguments.hint(&NextCommand { keep_going: true, deaggregate, ..self.next() });
-            // A file's lines may have other numbers by now.
-            let skip = match is_file || self.from.is_fifo() || arguments.keep_going {
-                true => String::new(),
-                false => format!(", or leave their batch out with --skip {}", quoted(batch)),
+            let skip = match self.offers_skip() {
+                true => format!(", or leave their batch out with --skip {}", quoted(batch)),
+                false => String::new(),
             };
             steps.push(format!(
                 "if the order does not matter, set the wrong records aside with {passing}{skip}"
@@ -168,14 +195,7 @@ impl Advisor<'_> {
     }
 
     fn continuing(&self) -> String {
-        let next = self.next();
-        // A queue's or bucket's edits are not stored. Without --edit, the records that were dropped would be delivered.
-        let edits = if next.edit && self.state.has_begun {
-            ", where you edit the records that are left again"
-        } else {
-            ""
-        };
-        format!("continue with {}{edits}", self.arguments.hint(&next))
+        format!("continue with {}", self.arguments.hint(&self.next()))
     }
 
     fn next(&self) -> NextCommand {

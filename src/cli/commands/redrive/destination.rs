@@ -130,6 +130,9 @@ async fn apply_and_report(
     };
     let result = ToolError::after_cleanup(result, target.finish().await);
 
+    if let Some(edited) = edited {
+        report.note_edits(edited);
+    }
     *state = report.state_at_failure(applier.is_transactional());
     report.released_keys = released.as_ref().map(|released| released.keys);
     let printed = if arguments.json { say_json(&report) } else { Ok(()) };

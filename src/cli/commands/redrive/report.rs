@@ -10,8 +10,8 @@ use super::RedriveArguments;
 use super::advice::StateAtFailure;
 use super::states::Finding;
 use crate::cli::operator::redrive::{
-    BatchOutcome, DOUBT_ADVICE, Kept, KeptBecause, LostCall, Redrive, RedriveSource, Rest,
-    StoredBatch,
+    BatchOutcome, DOUBT_ADVICE, EditedExcerpt, Kept, KeptBecause, LostCall, Redrive, RedriveSource,
+    Rest, StoredBatch,
 };
 use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError};
 use crate::cli::output::hint::quoted;
@@ -61,6 +61,10 @@ pub(super) struct Report {
     records_not_reached: usize,
     #[serde(skip)]
     keeps_order: bool,
+    #[serde(skip)]
+    has_parking: bool,
+    #[serde(skip)]
+    has_unsaved_edits: bool,
     /// The id of the last batch in which the handler has failed on a record.
     #[serde(skip)]
     failed_batch: Option<String>,
@@ -225,11 +229,20 @@ impl Report {
     pub(super) fn note_left(&mut self, redrive: &Redrive<'_>) {
         let list = &redrive.list;
         self.keeps_order = redrive.keeps_order();
+        self.has_parking = redrive.has_parking();
         self.records_not_reached = list.batches.iter().map(|batch| batch.records).sum();
         self.left_alone = list.left.unselected;
         self.left_of_tables = list.left.of_tables.clone();
         self.left_of_mapping = list.left.of_mapping;
         self.not_reached = if self.applied { list.batches.len() } else { 0 };
+    }
+
+    /// Takes back the drops whose batches are still in their queue or bucket. Call this after the last pass, because a
+    /// batch's deletion may wait for later batches.
+    pub(super) fn note_edits(&mut self, edited: &EditedExcerpt<'_>) {
+        self.has_unsaved_edits = edited.has_edits();
+        self.deleted -= edited.unsaved_drops();
+        self.repeated -= edited.unsaved_drops();
     }
 
     pub(super) fn note_rest(&mut self, rest: Rest) {
@@ -254,6 +267,8 @@ impl Report {
             },
             repeatable: if self.is_file && !is_transactional { self.delivered } else { 0 },
             keeps_order: self.keeps_order,
+            has_parking: self.has_parking,
+            has_unsaved_edits: self.has_unsaved_edits,
             has_whole_aggregate: self
                 .is_aggregate_unpacked
                 .is_some_and(|is_unpacked| !(is_unpacked && is_stored_again)),

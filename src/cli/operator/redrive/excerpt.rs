@@ -1,7 +1,7 @@
 //! The records of a queue or bucket that an editor gets, and what its edits mean for the redrive that follows.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::edit::{Edit, Editable, MAX_RECORDS};
 use super::order::number_of;
@@ -29,11 +29,22 @@ pub(crate) struct EditedExcerpt<'a> {
     pub(super) edits: Vec<Edit<'a>>,
     /// The indexes of the edits that have had no effect yet.
     unused: RefCell<BTreeSet<usize>>,
+    /// The number of dropped records in each batch that still holds them, by its id.
+    unsaved_drops: RefCell<BTreeMap<String, usize>>,
 }
 
 impl<'a> EditedExcerpt<'a> {
     pub(crate) fn new(excerpt: &'a Excerpt, edits: Vec<Edit<'a>>) -> Self {
-        Self { excerpt, unused: RefCell::new((0..edits.len()).collect()), edits }
+        Self {
+            excerpt,
+            unused: RefCell::new((0..edits.len()).collect()),
+            unsaved_drops: RefCell::default(),
+            edits,
+        }
+    }
+
+    pub(crate) fn has_edits(&self) -> bool {
+        !self.edits.is_empty()
     }
 
     /// An operator who drops overtaken records means all of them, so a drop ends the redrive where the excerpt ends.
@@ -64,6 +75,19 @@ impl<'a> EditedExcerpt<'a> {
                 self.unused.borrow_mut().remove(index);
             }
         }
+    }
+
+    pub(super) fn note_unsaved_drops(&self, outcome: &BatchOutcome) {
+        self.unsaved_drops.borrow_mut().insert(outcome.batch.id.clone(), outcome.deleted);
+    }
+
+    pub(super) fn note_deleted(&self, batch: &str) {
+        self.unsaved_drops.borrow_mut().remove(batch);
+    }
+
+    /// How many of the records that the outcomes count as deleted would be delivered by the next redrive.
+    pub(crate) fn unsaved_drops(&self) -> usize {
+        self.unsaved_drops.borrow().values().sum()
     }
 
     /// Call this after the last pass.

@@ -144,6 +144,10 @@ impl Redrive<'_> {
         let outcome = delivery.await?;
         if let Some(edited) = self.mode.edited {
             edited.note_used(&made, &outcome);
+            // With transactions, the receipt has the drops by now. Without them, only the batch's deletion saves a drop.
+            if !handling.is_transactional() {
+                edited.note_unsaved_drops(&outcome);
+            }
         }
         Ok(outcome)
     }
@@ -224,7 +228,8 @@ impl Redrive<'_> {
             (0, _) => error,
             (_, 0) => note_may_repeat(error, &batch.id, NOT_DELETED),
             (applied, kept) => {
-                let why = format!("it stays whole after {applied} of {} records", applied + kept);
+                let all = applied + kept + deleted;
+                let why = format!("it stays whole after {applied} of {all} records");
                 note_may_repeat(error, &batch.id, &why)
             }
         }
@@ -238,6 +243,14 @@ impl Redrive<'_> {
         BatchOutcome { is_postponed: true, ..outcome }
     }
 
+    async fn delete(&mut self, id: &str) -> Result<(), ToolError> {
+        self.store.delete(id).await?;
+        if let Some(edited) = self.mode.edited {
+            edited.note_deleted(id);
+        }
+        Ok(())
+    }
+
     async fn delete_in_order(
         &mut self,
         handled: &StoredBatch,
@@ -245,10 +258,7 @@ impl Redrive<'_> {
     ) -> Result<(), ToolError> {
         self.deletions.add(handled, numbers, &self.list.batches);
         while let Some(id) = self.deletions.pop_due(&self.list.batches) {
-            self.store
-                .delete(&id)
-                .await
-                .map_err(|error| note_may_repeat(error, &id, NOT_DELETED))?;
+            self.delete(&id).await.map_err(|error| note_may_repeat(error, &id, NOT_DELETED))?;
         }
         Ok(())
     }
@@ -277,7 +287,7 @@ impl Redrive<'_> {
         }
         // Newest first: after an interruption, no batch is left without the earlier ones whose marks it depends on.
         for id in handled.iter().rev() {
-            self.store.delete(id).await?;
+            self.delete(id).await?;
         }
         Ok(true)
     }

@@ -230,3 +230,18 @@ async fn text_from_outside_cannot_start_a_line() {
         "{error}"
     );
 }
+
+#[tokio::test]
+async fn with_parking_no_advice_reorders_a_key() {
+    for from in [QUEUE, BUCKET] {
+        let incident = Incident::start(1).await.with("LEASEHOLD_PARK_FAILING_KEYS", "true");
+        incident.store(&incident.batch(0, &[1], &[1]));
+        incident.store(&incident.batch(0, &[2], &[]));
+        let error = incident.run(&format!("leasehold redrive {from} --apply"), 1).await;
+        assert!(error.contains("are from batch 1\n") && !error.contains("--skip"), "{error}");
+
+        let error = incident.run(advised(&error, "aside"), 1).await;
+        incident.run(advised(&error, "correct it"), 0).await;
+        assert_eq!(incident.applied().await, [1, 2]);
+    }
+}

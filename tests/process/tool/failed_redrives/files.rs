@@ -7,10 +7,6 @@ use super::*;
 const APPLY: &str = "leasehold redrive --from skipped --apply";
 
 impl Incident {
-    fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.folder.path().join(name)).unwrap()
-    }
-
     fn kept_files(&self) -> Vec<String> {
         let names = self.folder.path().read_dir().unwrap();
         let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -25,10 +21,6 @@ impl Incident {
             records: [Record { data, ..batch.records[0].clone() }].into(),
             ..batch
         });
-    }
-
-    fn editing_with(self, script: &str) -> Self {
-        self.with("VISUAL", &format!("sed -i.old -e '{script}'"))
     }
 }
 

@@ -4,6 +4,7 @@
 #![cfg(unix)]
 
 mod causes;
+mod edits;
 mod files;
 mod retries;
 mod storage;
@@ -113,6 +114,14 @@ impl Incident {
 
     fn with(self, name: &str, value: &str) -> Self {
         Self { tool: self.tool.with(name, value), ..self }
+    }
+
+    fn editing_with(self, script: &str) -> Self {
+        self.with("VISUAL", &format!("sed -i.old -e '{script}'"))
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.folder.path().join(name)).unwrap()
     }
 
     fn batch(&self, shard: u32, numbers: &[u64], wrong: &[u64]) -> FailedBatch {

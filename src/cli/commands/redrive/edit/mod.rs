@@ -69,7 +69,7 @@ pub(super) async fn run(
     let work = async {
         let (edits, exit_on_signal) = draft.edit(arguments).await?;
         redrive.save_edited(&edits, file).await?;
-        progress(summary(&edits, &path));
+        progress(summary(&edits, &path, arguments.apply));
         Ok(Some(Edited { path, exit_on_signal }))
     };
     draft.finish(work.await)
@@ -155,10 +155,12 @@ fn confirm_drops(edits: &[Edit<'_>], is_confirmed: bool) -> Result<(), ToolError
     confirm(&format!("Drop {records}?"))
 }
 
-fn summary(edits: &[Edit<'_>], path: &Path) -> String {
+fn summary(edits: &[Edit<'_>], path: &Path, is_applied: bool) -> String {
     let corrected = edits.iter().filter(|edit| edit.corrected.is_some()).count();
+    // Once some of its records are applied, the file must not be given again. An error names the file that continues.
+    let next = if is_applied { "" } else { " From now on, give that file in --from." };
     format!(
-        "Saved the edits in {path:?}: {} corrected, {} dropped. From now on, give that file in --from.",
+        "Saved the edits in {path:?}: {} corrected, {} dropped.{next}",
         count(corrected, "record"),
         edits.len() - corrected
     )
