@@ -38,6 +38,17 @@ pub(super) fn exceeds_limit(error_type: Option<&str>, message: &str) -> bool {
     }
 }
 
+/// [`exceeds_limit`] for a root error in a lease row, which stores only the text: `TYPE: MESSAGE`, either part alone, or
+/// the type of a redacted error.
+#[cfg(feature = "cli")]
+pub(crate) fn text_exceeds_limit(root_error: &str) -> bool {
+    let text = root_error.trim_end_matches(super::WITHHELD).trim_end();
+    let head = text.split_once(": ").map_or(text, |(head, _)| head);
+    // Lambda's messages without a type begin with a time and an id, or with this label.
+    let is_type = !head.contains(' ') && head != "RequestId";
+    text.starts_with(super::TIMED_OUT) || exceeds_limit(is_type.then_some(head), text)
+}
+
 /// A type's own name, without what its runtime puts around it.
 ///
 /// Python, Node, .NET and Go report the bare name. Java reports `app.Handler$Name`, or `app.Handler$1Name` for a local
@@ -69,6 +80,30 @@ mod tests {
             assert_eq!(kind("LeaseholdUnavailable"), Some(FailureKind::NotTried.into()), "{form}");
             assert_eq!(kind("LeaseholdThrottled"), Some(FailureKind::Throttled.into()), "{form}");
             assert_eq!(kind("LeaseholdInvalid"), Some(Classification::INVALID), "{form}");
+        }
+    }
+
+    #[cfg(feature = "cli")]
+    #[test]
+    fn a_limit_is_recognised_in_a_rows_text() {
+        for (text, is_limit) in [
+            ("Sandbox.Timedout: RequestId: 1-2 Error: Task timed out after 3.00 seconds", true),
+            ("Runtime.OutOfMemory (message withheld)", true),
+            ("java.lang.OutOfMemoryError: Java heap space", true),
+            ("MemoryError", true),
+            ("2023-06-04T12:04:07Z 1-2 Task timed out after 3.00 seconds", true),
+            ("RequestId: 1-2 Error: Runtime exited with error: signal: killed", true),
+            (
+                "the call timed out after 5000 ms without progress: give the handler's requests",
+                true,
+            ),
+            ("RuntimeError: Task timed out after 3 seconds", false),
+            ("KeyError: MemoryError", false),
+            ("unknown variant MemoryError", false),
+            ("the handler failed (message withheld)", false),
+            ("", false),
+        ] {
+            assert_eq!(text_exceeds_limit(text), is_limit, "{text}");
         }
     }
 

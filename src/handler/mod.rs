@@ -44,6 +44,8 @@ pub use builder::BatchBuilder;
 pub(crate) use call_stage::CallStage;
 pub use count::Count;
 pub use each::{Each, each, each_with};
+#[cfg(feature = "cli")]
+pub(crate) use error_type::text_exceeds_limit;
 #[cfg(all(feature = "esm", feature = "dynamodb-streams"))]
 pub use esm::dynamodb::{EsmDynamoDb, esm_dynamodb};
 #[cfg(feature = "esm")]
@@ -136,6 +138,9 @@ pub(crate) enum FailureKind {
     /// The first unfinished record can never be handled.
     Hopeless(GivenUp),
 }
+
+/// How the error of a Rust handler's timeout begins. The tool recognises it in the rows of all releases.
+const TIMED_OUT: &str = "the call timed out after";
 
 /// Stands in for the text that [`HandlerError::type_only`] drops.
 pub(crate) const WITHHELD: &str = "(message withheld)";

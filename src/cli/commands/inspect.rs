@@ -11,7 +11,8 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{StreamContext, ToolError};
 use crate::cli::output::blockage::{
     MANY_INVALID, describe, describe_lane_failure, describe_pending, how_to_end_a_call,
-    how_to_find_the_cause, how_to_make_room, only_the_first, why_skip_must_wait,
+    how_to_find_the_cause, how_to_fit_the_limit, how_to_make_room, only_the_first,
+    why_skip_must_wait,
 };
 use crate::cli::output::hint::{Hint, with_typed_options};
 use crate::cli::output::records::{record_json, record_lines};
@@ -59,6 +60,8 @@ struct Inspection<'a> {
     limit: Option<usize>,
     /// How to repair parked keys with this destination and handler.
     repair: String,
+    /// The reader's setting.
+    batch_size: usize,
 }
 
 pub(super) async fn run(session: &Session, arguments: InspectArguments) -> Result<(), ToolError> {
@@ -74,6 +77,7 @@ pub(super) async fn run(session: &Session, arguments: InspectArguments) -> Resul
         pending: survey.pending_call(shard),
         limit: records,
         repair: repair_advice(session, context, &[]),
+        batch_size: session.batch_size(),
     };
     // The reader's error may suggest a command.
     let mut heading = inspection.heading().into_iter().map(|line| with_typed_options(&line));
@@ -205,24 +209,28 @@ impl Inspection<'_> {
     }
 
     /// What to do about `blockage`. The `remedy` applies if one record is known to be the cause.
-    fn advice(&self, blockage: &Blockage, reader_bisects: bool, remedy: String) -> Option<String> {
+    fn advice(&self, blockage: &Blockage, reader_bisects: bool, remedy: String) -> Vec<String> {
         if blockage.is_at_parking_limit() {
             let parked = self.survey.row(self.shard).and_then(|row| row.parked.as_ref());
-            return Some(how_to_make_room(parked.map_or(0, |keys| keys.len()), &self.repair));
+            return vec![how_to_make_room(parked.map_or(0, |keys| keys.len()), &self.repair)];
         }
         if blockage.follows_invalid_streak() {
-            return Some(MANY_INVALID.to_owned());
+            return vec![MANY_INVALID.to_owned()];
+        }
+        if let Some(records) = blockage.records_over_limit() {
+            // The row also counts the records that a filter excludes, so half of them could be a larger batch.
+            return how_to_fit_the_limit(records.min(self.batch_size), reader_bisects);
         }
         // With `--records`, the record that stands for the batch is one of many that were printed.
         if let Some(records) = blockage.first_of().filter(|_| self.limit.is_none()) {
-            return Some(only_the_first(records, reader_bisects));
+            return vec![only_the_first(records, reader_bisects)];
         }
         if let Some(records) = blockage.first_of().or(blockage.failing_records()) {
             let advice = how_to_find_the_cause(reader_bisects);
-            return Some(format!(
+            return vec![format!(
                 "any of the {records} blocking records may be the cause; {advice}"
-            ));
+            )];
         }
-        blockage.require_bad_records(self.shard).is_ok().then_some(remedy)
+        Vec::from_iter(blockage.require_bad_records(self.shard).is_ok().then_some(remedy))
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::backlog::{user_records, visit_backlog};
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError};
+use crate::handler::text_exceeds_limit;
 use crate::lease::Partial;
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::record::{Record, SequenceNumber};
@@ -79,6 +80,16 @@ impl Blockage {
             Self::Reported(_) => return None,
         };
         (batch_records > 1).then_some(batch_records as usize)
+    }
+
+    /// The size of the failing batch, if it has several records, and their call has run out of time or memory.
+    pub(crate) fn records_over_limit(&self) -> Option<usize> {
+        match self {
+            Self::Reported(blocked) if text_exceeds_limit(&blocked.root_error) => {
+                self.first_of().or(self.failing_records())
+            }
+            _ => None,
+        }
     }
 
     /// Whether the blocking records follow a streak of invalid ones, so that skipping them is unlikely to be enough.

@@ -90,6 +90,23 @@ pub(in crate::cli) fn only_the_first(records: usize, reader_bisects: bool) -> St
     format!("this is the first of {records} records, any of which may be the cause; {advice}")
 }
 
+/// The notes for several `records` whose call has run out of time or memory. Bisecting comes last: if a full batch is too
+/// large, every batch would still fail once before it is halved.
+pub(in crate::cli) fn how_to_fit_the_limit(records: usize, reader_bisects: bool) -> Vec<String> {
+    vec![
+        "the call seems to run out of time or memory: either a dependency hangs, or the batch is too large".to_owned(),
+        format!(
+            "if the dependencies are healthy, deploy with BatchSize={} (LEASEHOLD_BATCH_SIZE), or raise the handler's \
+             memory or timeout; TargetTimeoutMs must rise with that timeout",
+            records.div_ceil(2)
+        ),
+        format!(
+            "if small batches fail too, one record may be the cause; {}",
+            how_to_find_the_cause(reader_bisects)
+        ),
+    ]
+}
+
 /// A reader that bisects is blocked on several records until it is down to one, which takes long if its calls time out.
 pub(in crate::cli) fn how_to_find_the_cause(reader_bisects: bool) -> String {
     match reader_bisects {

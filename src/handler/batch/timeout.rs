@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::Batch;
-use crate::handler::{HandlerError, WritesFault};
+use crate::handler::{HandlerError, TIMED_OUT, WritesFault};
 
 impl Batch {
     /// Sets the timeout of the call that is about to start.
@@ -30,7 +30,7 @@ impl Batch {
         }
 
         let text = format!(
-            "the call timed out after {} ms without progress: give the handler's requests a timeout, or raise \
+            "{TIMED_OUT} {} ms without progress: give the handler's requests a timeout, or raise \
              LEASEHOLD_TARGET_TIMEOUT_MS (TargetTimeoutMs)",
             timeout.as_millis()
         );

@@ -2,11 +2,12 @@
 
 use super::args::{NextCommand, RedriveArguments};
 use crate::cli::operator::redrive::{
-    MAX_EDITED_RECORDS, RedriveSource, Rest, Unconfirmed, WAIT_ADVICE,
+    LimitHit, MAX_EDITED_RECORDS, RedriveSource, Rest, Unconfirmed, WAIT_ADVICE,
 };
 use crate::cli::operator::{ErrorKind, Exit, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::cli::output::text::count;
+use crate::cli::session::variables::TARGET_TIMEOUT;
 
 const UNSAVED_EDITS: &str = "the edits are NOT saved: in the next redrive, repeat your corrections and drops of the records that are left";
 
@@ -34,6 +35,7 @@ pub(super) struct StateAtFailure {
     pub(super) is_at_last_batch: bool,
     /// Whether `--keep-going` has gone on after a call without a reply.
     pub(super) has_passed_lost_call: bool,
+    pub(super) limit_hit: Option<LimitHit>,
 }
 
 pub(super) struct Advisor<'a> {
@@ -41,6 +43,8 @@ pub(super) struct Advisor<'a> {
     pub(super) from: &'a RedriveSource,
     /// Whether `from` can be read only once.
     pub(super) is_pipe: bool,
+    /// Whether the settings come from a deployed function, so that a variable in the shell has no effect.
+    pub(super) has_function: bool,
     pub(super) state: StateAtFailure,
 }
 
@@ -109,6 +113,9 @@ impl Advisor<'_> {
     fn steps(&self, error: &ToolError) -> Vec<String> {
         let first = match &error.kind {
             ErrorKind::Records { batch } => return self.for_records(batch),
+            ErrorKind::Unanswered if self.state.limit_hit.is_some_and(|hit| hit.is_own_wait) => {
+                return self.for_limit();
+            }
             ErrorKind::Unreadable { batch } => return vec![self.for_unreadable(batch)],
             ErrorKind::Archived { batch } => return self.for_archived(batch),
             ErrorKind::Credentials => "sign in again or renew the credentials, and ",
@@ -127,10 +134,34 @@ impl Advisor<'_> {
         vec![format!("{first}{}", self.continuing())]
     }
 
+    /// A dependency that hangs, or a record that crashes the handler, gives the same errors. So each step has an "if".
+    fn for_limit(&self) -> Vec<String> {
+        let mut steps = Vec::new();
+        let Some(LimitHit { records, is_own_wait }) = self.state.limit_hit else { return steps };
+        if records > 1 {
+            let halved = NextCommand { batch_size: Some(records.div_ceil(2)), ..self.next() };
+            steps.push(format!(
+                "if {records} records take too much time or memory for one call, continue with {}",
+                self.arguments.hint(&halved)
+            ));
+        }
+        if is_own_wait {
+            let remedy = match self.has_function {
+                true => format!("deploy a higher TargetTimeoutMs ({TARGET_TIMEOUT})"),
+                false => format!("raise {TARGET_TIMEOUT}"),
+            };
+            steps.push(format!(
+                "if the handler needs longer than the tool waits, {remedy}, and {}",
+                self.continuing()
+            ));
+        }
+        steps
+    }
+
     fn for_records(&self, batch: &str) -> Vec<String> {
         let Self { arguments, state, .. } = self;
         let is_file = matches!(self.from, RedriveSource::File(_));
-        let mut steps = Vec::new();
+        let mut steps = self.for_limit();
         let can_edit = !self.needs_input_again()
             && !state.has_whole_aggregate
             && Unconfirmed::from(arguments.unconfirmed) == Unconfirmed::Keep

@@ -93,6 +93,7 @@ pub(super) struct NextCommand {
     pub(super) apply: bool,
     pub(super) keep_going: bool,
     pub(super) deaggregate: bool,
+    pub(super) batch_size: Option<usize>,
 }
 
 impl RedriveArguments {
@@ -134,6 +135,7 @@ impl RedriveArguments {
             apply: self.apply,
             keep_going: self.keep_going,
             deaggregate: self.deaggregate,
+            batch_size: self.batch_size,
         }
     }
 
@@ -177,7 +179,7 @@ impl RedriveArguments {
             .options("--max-failures", has_limit.then_some(self.max_failures))
             .options("--kept", next.kept.as_deref().map(Path::display))
             .options("--unconfirmed", unconfirmed)
-            .options("--batch-size", self.batch_size)
+            .options("--batch-size", next.batch_size)
             .options("--export", self.export.as_deref().map(Path::display))
             .options("--concurrency", self.program.concurrency)
             .words(&self.handler_words())

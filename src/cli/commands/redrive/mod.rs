@@ -43,8 +43,15 @@ pub(super) async fn run(
     let mut state = StateAtFailure::default();
     let work = Box::pin(redrive(session, context, global, &arguments, from.clone(), &mut state));
     let Err(error) = work.await else { return Ok(()) };
-    Err(Advisor { arguments: &arguments, from: &from, is_pipe: from.is_pipe(), state }
-        .advise(error))
+    let has_function = global.function.is_some();
+    let advisor = Advisor {
+        arguments: &arguments,
+        from: &from,
+        is_pipe: from.is_pipe(),
+        has_function,
+        state,
+    };
+    Err(advisor.advise(error))
 }
 
 async fn redrive(

@@ -10,8 +10,8 @@ use super::RedriveArguments;
 use super::advice::StateAtFailure;
 use super::states::Finding;
 use crate::cli::operator::redrive::{
-    BatchOutcome, DOUBT_ADVICE, EditedExcerpt, Kept, KeptBecause, LostCall, Redrive, RedriveSource,
-    Rest, StoredBatch,
+    BatchOutcome, DOUBT_ADVICE, EditedExcerpt, Kept, KeptBecause, LimitHit, LostCall, Redrive,
+    RedriveSource, Rest, StoredBatch,
 };
 use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError};
 use crate::cli::output::hint::quoted;
@@ -73,6 +73,8 @@ pub(super) struct Report {
     has_passed_lost_call: bool,
     #[serde(skip)]
     keeps_going: bool,
+    #[serde(skip)]
+    limit_hit: Option<LimitHit>,
     /// Set if a kept record was stored in a whole aggregate: whether this redrive has unpacked that.
     #[serde(skip)]
     is_aggregate_unpacked: Option<bool>,
@@ -151,6 +153,7 @@ impl Report {
             return;
         }
         self.warn_of_repeats(outcome);
+        self.limit_hit = self.limit_hit.or(outcome.limit_hit);
         if outcome.is_covered {
             let records = count(batch.records, "record");
             progress(format!("{}  {records} dropped: a later backfill covers them", batch.shard));
@@ -274,6 +277,7 @@ impl Report {
                 .is_some_and(|is_unpacked| !(is_unpacked && is_stored_again)),
             is_at_last_batch: self.not_reached == 1 && self.kept == 0,
             has_passed_lost_call: self.has_passed_lost_call,
+            limit_hit: self.limit_hit,
         }
     }
 

@@ -1,6 +1,8 @@
 //! Describes the problem that has ended a delivery. Pure.
 
+use super::LimitHit;
 use crate::cli::operator::{ErrorKind, Exit, ToolError};
+use crate::handler::WritesFault;
 use crate::record::Record;
 use crate::report::problem::{Cause, Problem};
 
@@ -27,6 +29,14 @@ pub(super) fn ended_by(problem: &Problem) -> ToolError {
 
 pub(super) fn is_unanswered(problem: &Problem) -> bool {
     matches!(problem.cause(), Cause::Handler(error) if error.is_unanswered())
+}
+
+/// `None` unless the `problem` of so many `records` is a limit that fewer may keep to.
+pub(super) fn limit_hit(problem: &Problem, records: usize) -> Option<LimitHit> {
+    let Cause::Handler(error) = problem.cause() else { return None };
+    let is_own_wait = error.is_overdue();
+    let is_limit = is_own_wait || error.fault() == Some(WritesFault::Oversized);
+    is_limit.then_some(LimitHit { records, is_own_wait })
 }
 
 /// The handler's failure on these `records`, without the two sequence numbers of 56 digits that a run logs.

@@ -7,10 +7,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::errors::{ended_by, is_unanswered, shortened};
+use super::errors::{ended_by, is_unanswered, limit_hit, shortened};
 use super::journal::{Entered, Journal};
 use super::turns::Turn;
-use super::{Delivered, DeliverySettings, Halt, LostCall, OnFailure, Origin, Outcome, Retry};
+use super::{
+    Delivered, DeliverySettings, Halt, LimitHit, LostCall, OnFailure, Origin, Outcome, Retry,
+};
 use crate::cli::operator::{Exit, ToolError};
 use crate::destination::GivenUp;
 use crate::engine::processor::call::{BatchFailure, Called, call};
@@ -58,6 +60,7 @@ pub(super) struct ToolHost<'a, J> {
     is_exclusive: bool,
     retried_after: Option<String>,
     lost_call: Option<LostCall>,
+    limit_hit: Option<LimitHit>,
 }
 
 impl<'a, J: Journal> ToolHost<'a, J> {
@@ -80,6 +83,7 @@ impl<'a, J: Journal> ToolHost<'a, J> {
             is_exclusive: false,
             retried_after: None,
             lost_call: None,
+            limit_hit: None,
         }
     }
 
@@ -96,8 +100,8 @@ impl<'a, J: Journal> ToolHost<'a, J> {
                 break Some(halt);
             }
         };
-        let Self { outcomes, retried_after, lost_call, .. } = self;
-        Delivered { outcomes, halt, retried_after, lost_call }
+        let Self { outcomes, retried_after, lost_call, limit_hit, .. } = self;
+        Delivered { outcomes, halt, retried_after, lost_call, limit_hit }
     }
 
     fn batch_of(&self, records: Vec<Record>) -> Batch {
@@ -355,6 +359,7 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         };
         let problem = last_call.map_or_else(without_call, |failed| failed.error);
         check_returns_writes(&problem)?;
+        self.limit_hit = self.limit_hit.or(limit_hit(&problem, work.records().len()));
         let OnFailure::KeepGoing(keep_going) = self.settings.on_failure else {
             return Err(match is_unanswered(&problem) {
                 true => Halt::Error(ended_by(&problem)),

@@ -104,6 +104,15 @@ pub(crate) enum LostCall {
     Failed,
 }
 
+/// A call that ran out of time or memory, and was not retried.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LimitHit {
+    /// How many records it left unfinished.
+    pub(crate) records: usize,
+    /// Whether the limit was the tool's own wait.
+    pub(crate) is_own_wait: bool,
+}
+
 pub(super) struct Delivered {
     /// One for each of the leading records.
     pub(super) outcomes: Vec<Outcome>,
@@ -112,6 +121,7 @@ pub(super) struct Delivered {
     pub(super) retried_after: Option<String>,
     /// Never set with transactions.
     pub(super) lost_call: Option<LostCall>,
+    pub(super) limit_hit: Option<LimitHit>,
 }
 
 /// The deliveries of one command.

@@ -163,16 +163,16 @@ impl Handling {
         };
 
         // Another redrive or a rewind may change the ledger meanwhile. The open records are then chosen again.
-        let (halt, retried_after, lost_call) = loop {
+        let Delivered { halt, retried_after, lost_call, limit_hit, .. } = loop {
             entries = choose(entries, ledger.as_mut(), choice);
             let is_open = |entry: &&mut StoredRecord| entry.outcome == RecordOutcome::Open;
             let open: Vec<_> = entries.iter_mut().filter(is_open).collect();
             let items = open.iter().map(|entry| entry.item.clone()).collect();
-            let Delivered { outcomes, halt, retried_after, lost_call } =
-                deliverer.deliver_records(origin, items, ledger.as_mut()).await;
+            let mut delivered = deliverer.deliver_records(origin, items, ledger.as_mut()).await;
+            let outcomes = std::mem::take(&mut delivered.outcomes);
             open.into_iter().zip(outcomes).for_each(|(entry, new)| entry.outcome = new.into());
-            if !matches!(halt, Some(Halt::Outdated)) {
-                break (halt, retried_after, lost_call);
+            if !matches!(delivered.halt, Some(Halt::Outdated)) {
+                break delivered;
             }
         };
         if let Some(ledger) = &ledger {
@@ -187,7 +187,8 @@ impl Handling {
         }
 
         *has_applied |= has_delivered;
-        let mut batch = BatchOutcome { retried_after, lost_call, ..BatchOutcome::of(stored) };
+        let mut batch =
+            BatchOutcome { retried_after, lost_call, limit_hit, ..BatchOutcome::of(stored) };
         for StoredRecord { item, outcome } in entries {
             // A record that was never tried says nothing about its copies, which may have receipts of their own.
             let decides_copies = match outcome {

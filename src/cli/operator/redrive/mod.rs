@@ -74,7 +74,7 @@ use self::store::FailureStore;
 pub(crate) use self::store::Rest;
 pub(crate) use self::unpark::{Released, Unpark, UnparkStep};
 pub(crate) use self::worklist::{Selection, Worklist};
-pub(crate) use super::delivery::{KeepGoing, LostCall};
+pub(crate) use super::delivery::{KeepGoing, LimitHit, LostCall};
 use super::failures::{documents, failed_batch};
 use super::survey::Survey;
 use super::{ErrorKind, Exit, StreamContext, ToolError, backfill, seek};

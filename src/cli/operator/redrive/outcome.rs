@@ -7,7 +7,7 @@ use super::document::StoredBatch;
 use super::ledger::Uncertainty;
 use super::order::{RecordNumber, number_of};
 use crate::cli::operator::ToolError;
-use crate::cli::operator::delivery::{LostCall, Outcome};
+use crate::cli::operator::delivery::{LimitHit, LostCall, Outcome};
 use crate::engine::processor::item::Item;
 use crate::record::Record;
 
@@ -62,6 +62,7 @@ pub(crate) struct BatchOutcome {
     /// The error of a call that failed beside others, and was repeated alone.
     pub(crate) retried_after: Option<String>,
     pub(crate) lost_call: Option<LostCall>,
+    pub(crate) limit_hit: Option<LimitHit>,
     /// Set if the records could not be loaded. The batch is then kept.
     pub(crate) unreadable: Option<ToolError>,
     /// Set if the redrive must end.
@@ -83,6 +84,7 @@ impl BatchOutcome {
             has_kept_aggregate: false,
             retried_after: None,
             lost_call: None,
+            limit_hit: None,
             unreadable: None,
             error: None,
         }

@@ -154,6 +154,9 @@ impl Delivery {
 
         // Some failures are not the records' fault, and get a free retry.
         let excess = match &called {
+            // Only transactions learn a size from a timeout or a lack of memory. A dependency that hangs looks the same,
+            // and would shrink the batches just as a backlog builds up: in a model, a hang of 20 s made catching up seven
+            // times slower. The operator can tell the two causes apart, so `inspect` names both.
             Called::Failed(failure) if batch.is_transactional() => {
                 excess_of(failure, cancellation.as_ref())
             }

@@ -1,11 +1,12 @@
 //! Redrives that fail, and the commands that their errors print (§redrive-names-repeats).
 //!
-//! A record's payload is its number, with a question mark if it is wrong.
+//! A record's payload is its number, with a question mark if it is wrong. A table's item has its number as its id.
 #![cfg(unix)]
 
 mod causes;
 mod edits;
 mod files;
+mod limits;
 mod retries;
 mod storage;
 
@@ -46,6 +47,9 @@ impl Handler {
     fn call(&mut self, event: &Value) -> Reply {
         let records = event["Records"].as_array().unwrap();
         let number = |record: &Value| {
+            if let Some(id) = record["dynamodb"]["Keys"]["id"]["S"].as_str() {
+                return id.parse().ok();
+            }
             let data = STANDARD.decode(record["kinesis"]["data"].as_str().unwrap()).unwrap();
             String::from_utf8(data).ok()?.parse::<u64>().ok()
         };
@@ -112,7 +116,8 @@ impl Incident {
         Self { world, tool, storage, handler, lambda, folder, process, printed, _target: target }
     }
 
-    fn with(self, name: &str, value: &str) -> Self {
+    fn with(mut self, name: &str, value: &str) -> Self {
+        self.tool.0.retain(|(other, _)| other != name);
         Self { tool: self.tool.with(name, value), ..self }
     }
 
@@ -128,7 +133,11 @@ impl Incident {
         let batch = failed(&self.world, shard, numbers);
         let with_payload = |(record, number): (&Record, &u64)| {
             let flaw = if wrong.contains(number) { "?" } else { "" };
-            Record { data: format!("{number}{flaw}").into(), ..record.clone() }
+            Record {
+                data: format!("{number}{flaw}").into(),
+                partition_key: Some("key".into()),
+                ..record.clone()
+            }
         };
         FailedBatch {
             records: batch.records.iter().zip(numbers).map(with_payload).collect(),
