@@ -71,6 +71,8 @@ use self::preview::Preview;
 pub(crate) use self::settings::HandlingSettings;
 pub(crate) use self::step::WAIT_ADVICE;
 use self::store::FailureStore;
+#[cfg(test)]
+pub(crate) use self::store::KeptFile;
 pub(crate) use self::store::Rest;
 pub(crate) use self::unpark::{Released, Unpark, UnparkStep};
 pub(crate) use self::worklist::{Selection, Worklist};

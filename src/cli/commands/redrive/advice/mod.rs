@@ -251,3 +251,6 @@ impl Advisor<'_> {
         self.is_pipe && self.new_file().is_none()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,299 @@
+//! Whole errors, so that a contradiction between their lines can be seen.
+
+use clap::Parser;
+
+use super::*;
+use crate::cli::operator::redrive::KeptFile;
+
+const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:failed";
+const FIFO: &str = "arn:aws:sqs:us-east-1:123456789012:failed.fifo";
+const BUCKET: &str = "arn:aws:s3:::failed";
+const FILE: &str = "skipped";
+
+#[derive(Parser)]
+struct CommandLine {
+    #[arg(long)]
+    function: Option<String>,
+    #[command(flatten)]
+    arguments: RedriveArguments,
+}
+
+struct Case {
+    from: &'static str,
+    options: &'static str,
+    kind: ErrorKind,
+    state: StateAtFailure,
+    /// All lines after the failure itself.
+    expected: &'static str,
+}
+
+fn check(cases: impl IntoIterator<Item = Case>) {
+    for Case { from, options, kind, state, expected } in cases {
+        let line =
+            CommandLine::try_parse_from(["redrive"].into_iter().chain(options.split(' '))).unwrap();
+        let source = from
+            .parse()
+            .map_or_else(|_| RedriveSource::File(from.into()), RedriveSource::Destination);
+        let advisor = Advisor {
+            arguments: &line.arguments,
+            from: &source,
+            is_pipe: from == "-",
+            has_function: line.function.is_some(),
+            state,
+        };
+        let lines = advisor.advise(ToolError::new(Exit::Failed, "failed").with_kind(kind)).lines();
+        assert_eq!(
+            Vec::from_iter(lines[1..].iter().map(|line| line.trim())),
+            Vec::from_iter(expected.trim().lines().map(str::trim)),
+            "{options} from {from}"
+        );
+    }
+}
+
+fn begun() -> StateAtFailure {
+    StateAtFailure { has_begun: true, ..StateAtFailure::default() }
+}
+
+fn records() -> ErrorKind {
+    ErrorKind::Records { batch: "7".into() }
+}
+
+fn unreadable() -> ErrorKind {
+    ErrorKind::Unreadable { batch: "7".into() }
+}
+
+fn saved() -> Rest {
+    Rest::Saved(KeptFile { path: "kept".into(), records: 5, lines: [("7".into(), 1)].into() })
+}
+
+#[test]
+fn advice_for_failed_records() {
+    check([
+        Case {
+            from: QUEUE,
+            options: "--apply",
+            kind: records(),
+            state: begun(),
+            expected: "
+                help: if a record is wrong, correct it with `leasehold redrive --edit --apply`
+                help: if the order does not matter, set the wrong records aside with `leasehold redrive --apply --keep-going`, or leave their batch out with --skip 7
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply`",
+        },
+        Case {
+            from: QUEUE,
+            options: "--apply",
+            kind: records(),
+            state: StateAtFailure { has_parking: true, ..begun() },
+            expected: "
+                note: the failed records are from batch 7
+                help: if a record is wrong, correct it with `leasehold redrive --edit --apply`
+                help: if the order does not matter, set the wrong records aside with `leasehold redrive --apply --keep-going`
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply`",
+        },
+        Case {
+            from: FIFO,
+            options: "--apply",
+            kind: records(),
+            state: begun(),
+            expected: "
+                note: the failed records are from batch 7
+                help: if a record is wrong, correct it with `leasehold redrive --edit --apply`
+                help: if the order does not matter, set the wrong records aside with `leasehold redrive --apply --keep-going`
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply`",
+        },
+        Case {
+            from: FIFO,
+            options: "--apply --unpark",
+            kind: records(),
+            state: StateAtFailure { keeps_order: true, ..begun() },
+            expected: "
+                note: the failed records are from batch 7
+                help: if a record is wrong, correct it with `leasehold redrive --edit --apply --unpark`
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply --unpark`",
+        },
+        Case {
+            from: QUEUE,
+            options: "--apply --keep-going",
+            kind: records(),
+            state: StateAtFailure { has_parking: true, ..begun() },
+            expected: "
+                help: if a record is wrong, correct it with `leasehold redrive --edit --apply`
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply --keep-going`",
+        },
+        Case {
+            from: QUEUE,
+            options: "--apply",
+            kind: records(),
+            state: StateAtFailure { has_whole_aggregate: true, ..begun() },
+            expected: "
+                help: if the order does not matter, set the wrong records aside with `leasehold redrive --apply --keep-going --deaggregate`, or leave their batch out with --skip 7
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply`",
+        },
+        Case {
+            from: "-",
+            options: "--apply",
+            kind: records(),
+            state: begun(),
+            expected: "
+                help: if the order does not matter, set the wrong records aside with `leasehold redrive --from=- --apply --keep-going`
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --from=- --apply`
+                help: pipe the same input into the next redrive",
+        },
+    ]);
+}
+
+#[test]
+fn advice_for_edits_and_saved_files() {
+    check([
+        Case {
+            from: QUEUE,
+            options: "--edit --apply",
+            kind: records(),
+            state: StateAtFailure { has_unsaved_edits: true, ..begun() },
+            expected: "
+                note: the edits are NOT saved: in the next redrive, repeat your corrections and drops of the records that are left
+                note: the failed records are from batch 7
+                help: if a record is wrong, correct it with `leasehold redrive --edit --apply`
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --edit --apply`",
+        },
+        Case {
+            from: QUEUE,
+            options: "--edit --apply",
+            kind: ErrorKind::Interrupted,
+            state: StateAtFailure { has_unsaved_edits: true, ..begun() },
+            expected: "
+                note: the edits are NOT saved: in the next redrive, repeat your corrections and drops of the records that are left
+                help: continue with `leasehold redrive --edit --apply`",
+        },
+        Case {
+            from: FILE,
+            options: "--edit --apply",
+            kind: records(),
+            state: StateAtFailure { edited_file: Some("edited".into()), rest: saved(), repeatable: 35, ..begun() },
+            expected: r#"
+                note: redriving the file "skipped" or "edited" again would apply 35 records twice
+                note: the edits are saved, but not in the file "skipped"
+                help: if a record is wrong, correct it with `leasehold redrive --from kept --edit --apply`
+                help: if the order does not matter, set the wrong records aside with `leasehold redrive --from kept --apply --keep-going`
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --from kept --apply`"#,
+        },
+        Case {
+            from: FILE,
+            options: "--edit --apply",
+            kind: ErrorKind::Unavailable,
+            state: StateAtFailure { edited_file: Some("edited".into()), ..begun() },
+            expected: r#"
+                note: the edits are saved, but not in the file "skipped"
+                help: once the service answers again, continue with `leasehold redrive --from edited --apply`"#,
+        },
+        Case {
+            from: FILE,
+            options: "--apply",
+            kind: records(),
+            state: StateAtFailure { repeatable: 35, ..begun() },
+            expected: "
+                note: the rest is NOT saved: redriving the same file would apply 35 records twice",
+        },
+        Case {
+            from: FILE,
+            options: "--edit --apply",
+            kind: ErrorKind::Interrupted,
+            state: StateAtFailure { edited_file: Some("edited".into()), rest: Rest::Nothing, ..begun() },
+            expected: "
+                note: no record is left, so do not repeat this command",
+        },
+    ]);
+}
+
+#[test]
+fn advice_for_limits_of_time_and_memory() {
+    check([
+        Case {
+            from: QUEUE,
+            options: "--apply",
+            kind: records(),
+            state: StateAtFailure { limit_hit: Some(LimitHit { records: 100, is_own_wait: false }), ..begun() },
+            expected: "
+                help: if 100 records take too much time or memory for one call, continue with `leasehold redrive --apply --batch-size 50`
+                help: if a record is wrong, correct it with `leasehold redrive --edit --apply`
+                help: if the order does not matter, set the wrong records aside with `leasehold redrive --apply --keep-going`, or leave their batch out with --skip 7
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply`",
+        },
+        Case {
+            from: QUEUE,
+            options: "--apply",
+            kind: records(),
+            state: StateAtFailure { limit_hit: Some(LimitHit { records: 1, is_own_wait: false }), ..begun() },
+            expected: "
+                help: if a record is wrong, correct it with `leasehold redrive --edit --apply`
+                help: if the order does not matter, set the wrong records aside with `leasehold redrive --apply --keep-going`, or leave their batch out with --skip 7
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply`",
+        },
+        Case {
+            from: QUEUE,
+            options: "--apply",
+            kind: ErrorKind::Unanswered,
+            state: StateAtFailure { limit_hit: Some(LimitHit { records: 100, is_own_wait: true }), ..begun() },
+            expected: "
+                help: if 100 records take too much time or memory for one call, continue with `leasehold redrive --apply --batch-size 50`
+                help: if the handler needs longer than the tool waits, raise LEASEHOLD_TARGET_TIMEOUT_MS, and continue with `leasehold redrive --apply`",
+        },
+        Case {
+            from: QUEUE,
+            options: "--function reader --apply --keep-going",
+            kind: ErrorKind::Unanswered,
+            state: StateAtFailure { limit_hit: Some(LimitHit { records: 1, is_own_wait: true }), has_passed_lost_call: true, ..begun() },
+            expected: "
+                help: first wait for the handler's timeout, because the call may still be running
+                help: if the handler needs longer than the tool waits, deploy a higher TargetTimeoutMs (LEASEHOLD_TARGET_TIMEOUT_MS), and continue with `leasehold redrive --apply --keep-going`",
+        },
+        Case {
+            from: QUEUE,
+            options: "--apply",
+            kind: ErrorKind::Unanswered,
+            state: begun(),
+            expected: "
+                help: continue with `leasehold redrive --apply`",
+        },
+    ]);
+}
+
+#[test]
+fn advice_for_batches_that_cannot_be_read() {
+    check([
+        Case {
+            from: QUEUE,
+            options: "--apply",
+            kind: unreadable(),
+            state: StateAtFailure { has_parking: true, ..begun() },
+            expected: "
+                help: leave that batch out with `leasehold redrive --apply --skip 7`",
+        },
+        Case {
+            from: FIFO,
+            options: "--apply",
+            kind: unreadable(),
+            state: begun(),
+            expected: "
+                help: if its records are gone, delete the message 7 in the SQS console, and continue with `leasehold redrive --apply`",
+        },
+        Case {
+            from: FILE,
+            options: "--apply",
+            kind: unreadable(),
+            state: StateAtFailure { rest: saved(), repeatable: 35, ..begun() },
+            expected: "
+                note: redriving the old file again would apply 35 records twice
+                help: leave that batch out with `leasehold redrive --from kept --apply --skip 1`",
+        },
+        Case {
+            from: BUCKET,
+            options: "--apply",
+            kind: ErrorKind::Archived { batch: "7".into() },
+            state: StateAtFailure { has_parking: true, ..begun() },
+            expected: "
+                help: restore the object in S3, which can take hours, and then continue with `leasehold redrive --apply`
+                help: if the order does not matter, leave that batch out with `leasehold redrive --apply --skip 7`",
+        },
+    ]);
+}
