@@ -9,7 +9,7 @@ use crate::cli::output::hint::quoted;
 use crate::cli::output::text::count;
 use crate::cli::session::variables::TARGET_TIMEOUT;
 
-const UNSAVED_EDITS: &str = "the edits are NOT saved: in the next redrive, repeat your corrections and drops of the records that are left";
+const UNSAVED_EDITS: &str = "any records that are left are stored UNEDITED: repeat your corrections and drops of them in the next redrive";
 
 /// How far a redrive had got when it failed.
 #[derive(Debug, Default)]

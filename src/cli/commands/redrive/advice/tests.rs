@@ -151,7 +151,7 @@ fn advice_for_edits_and_saved_files() {
             kind: records(),
             state: StateAtFailure { has_unsaved_edits: true, ..begun() },
             expected: "
-                note: the edits are NOT saved: in the next redrive, repeat your corrections and drops of the records that are left
+                note: any records that are left are stored UNEDITED: repeat your corrections and drops of them in the next redrive
                 note: the failed records are from batch 7
                 help: if a record is wrong, correct it with `leasehold redrive --edit --apply`
                 help: if the handler is wrong, fix it, and continue with `leasehold redrive --edit --apply`",
@@ -162,14 +162,19 @@ fn advice_for_edits_and_saved_files() {
             kind: ErrorKind::Interrupted,
             state: StateAtFailure { has_unsaved_edits: true, ..begun() },
             expected: "
-                note: the edits are NOT saved: in the next redrive, repeat your corrections and drops of the records that are left
+                note: any records that are left are stored UNEDITED: repeat your corrections and drops of them in the next redrive
                 help: continue with `leasehold redrive --edit --apply`",
         },
         Case {
             from: FILE,
             options: "--edit --apply",
             kind: records(),
-            state: StateAtFailure { edited_file: Some("edited".into()), rest: saved(), repeatable: 35, ..begun() },
+            state: StateAtFailure {
+                edited_file: Some("edited".into()),
+                rest: saved(),
+                repeatable: 35,
+                ..begun()
+            },
             expected: r#"
                 note: redriving the file "skipped" or "edited" again would apply 35 records twice
                 note: the edits are saved, but not in the file "skipped"
@@ -198,7 +203,11 @@ fn advice_for_edits_and_saved_files() {
             from: FILE,
             options: "--edit --apply",
             kind: ErrorKind::Interrupted,
-            state: StateAtFailure { edited_file: Some("edited".into()), rest: Rest::Nothing, ..begun() },
+            state: StateAtFailure {
+                edited_file: Some("edited".into()),
+                rest: Rest::Nothing,
+                ..begun()
+            },
             expected: "
                 note: no record is left, so do not repeat this command",
         },
@@ -212,7 +221,10 @@ fn advice_for_limits_of_time_and_memory() {
             from: QUEUE,
             options: "--apply",
             kind: records(),
-            state: StateAtFailure { limit_hit: Some(LimitHit { records: 100, is_own_wait: false }), ..begun() },
+            state: StateAtFailure {
+                limit_hit: Some(LimitHit { records: 100, is_own_wait: false }),
+                ..begun()
+            },
             expected: "
                 help: if 100 records take too much time or memory for one call, continue with `leasehold redrive --apply --batch-size 50`
                 help: if a record is wrong, correct it with `leasehold redrive --edit --apply`
@@ -223,7 +235,10 @@ fn advice_for_limits_of_time_and_memory() {
             from: QUEUE,
             options: "--apply",
             kind: records(),
-            state: StateAtFailure { limit_hit: Some(LimitHit { records: 1, is_own_wait: false }), ..begun() },
+            state: StateAtFailure {
+                limit_hit: Some(LimitHit { records: 1, is_own_wait: false }),
+                ..begun()
+            },
             expected: "
                 help: if a record is wrong, correct it with `leasehold redrive --edit --apply`
                 help: if the order does not matter, set the wrong records aside with `leasehold redrive --apply --keep-going`, or leave their batch out with --skip 7
@@ -233,7 +248,10 @@ fn advice_for_limits_of_time_and_memory() {
             from: QUEUE,
             options: "--apply",
             kind: ErrorKind::Unanswered,
-            state: StateAtFailure { limit_hit: Some(LimitHit { records: 100, is_own_wait: true }), ..begun() },
+            state: StateAtFailure {
+                limit_hit: Some(LimitHit { records: 100, is_own_wait: true }),
+                ..begun()
+            },
             expected: "
                 help: if 100 records take too much time or memory for one call, continue with `leasehold redrive --apply --batch-size 50`
                 help: if the handler needs longer than the tool waits, raise LEASEHOLD_TARGET_TIMEOUT_MS, and continue with `leasehold redrive --apply`",
@@ -242,7 +260,11 @@ fn advice_for_limits_of_time_and_memory() {
             from: QUEUE,
             options: "--function reader --apply --keep-going",
             kind: ErrorKind::Unanswered,
-            state: StateAtFailure { limit_hit: Some(LimitHit { records: 1, is_own_wait: true }), has_passed_lost_call: true, ..begun() },
+            state: StateAtFailure {
+                limit_hit: Some(LimitHit { records: 1, is_own_wait: true }),
+                has_passed_lost_call: true,
+                ..begun()
+            },
             expected: "
                 help: first wait for the handler's timeout, because the call may still be running
                 help: if the handler needs longer than the tool waits, deploy a higher TargetTimeoutMs (LEASEHOLD_TARGET_TIMEOUT_MS), and continue with `leasehold redrive --apply --keep-going`",
