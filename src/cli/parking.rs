@@ -17,26 +17,27 @@ pub(super) fn allows_unpark(destination: &DestinationArn) -> bool {
     }
 }
 
-/// The commands that release the keys in order. `handler` are the words with which the operator has named a handler.
+/// The commands that release the keys in order. Their redrive gets these `options`, which the operator has typed.
 pub(super) fn repair_advice(
     session: &Session,
     context: &StreamContext,
-    handler: &[String],
+    options: &[String],
 ) -> String {
     let hint = |command| match session.contexts.len() {
         1 => Hint::new(command),
         _ => Hint::new(command).on_stream(context.stream.name()),
     };
-    let with_handler = |redrive: Hint| match (handler, &session.handler) {
-        ([], HandlerSetting::Count | HandlerSetting::Jsonl(_)) => {
-            format!("{redrive} with {PROGRAM}")
+    let names_handler = options.iter().any(|word| word == "--handler" || word == "--");
+    let with_options = |redrive: Hint| match &session.handler {
+        HandlerSetting::Count | HandlerSetting::Jsonl(_) if !names_handler => {
+            format!("{} with {PROGRAM}", redrive.words(options))
         }
-        _ => redrive.words(handler).to_string(),
+        _ => redrive.words(options).to_string(),
     };
     let redrive = hint("redrive").word("--apply");
     let redrive = match &session.destination {
         Some(arn) if allows_unpark(arn) => {
-            return format!("run {}", with_handler(redrive.word("--unpark")));
+            return format!("run {}", with_options(redrive.word("--unpark")));
         }
         Some(arn) if arn.service() == Service::Sqs => redrive,
         Some(_topic) => redrive.option("--from", "QUEUE"),
@@ -45,7 +46,7 @@ pub(super) fn repair_advice(
     format!(
         "run {}, {}, {} for each key, and {}",
         hint("pause").word("--wait"),
-        with_handler(redrive),
+        with_options(redrive),
         hint("parked").option("--release", "KEY"),
         hint("resume")
     )
@@ -55,7 +56,7 @@ pub(super) fn warn_of_parked_keys(
     session: &Session,
     context: &StreamContext,
     survey: &Survey,
-    handler: &[String],
+    options: &[String],
 ) {
     let keys = survey.parked_keys().len();
     if keys > 0 {
@@ -64,7 +65,7 @@ pub(super) fn warn_of_parked_keys(
             count(keys, "key"),
             context.stream_key(),
             if keys == 1 { "is" } else { "are" },
-            repair_advice(session, context, handler)
+            repair_advice(session, context, options)
         ));
     }
 }

@@ -129,7 +129,7 @@ impl<'a> Applier<'a> {
         // A failed read must not fail a redrive that has succeeded.
         let fresh = self.survey.reread(context).await;
         let survey = fresh.as_ref().unwrap_or(self.survey);
-        parking::warn_of_parked_keys(self.session, context, survey, &self.repair_handler());
+        parking::warn_of_parked_keys(self.session, context, survey, &self.repair_options());
         let has_file = self.target.file().is_some() || matches!(self.from, RedriveSource::File(_));
         if has_file && !survey.parked_keys().is_empty() {
             warn(
@@ -139,11 +139,11 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// The words that name the handler in a command that releases keys. `jsonl:` would only move their records.
-    pub(super) fn repair_handler(&self) -> Vec<String> {
+    /// The typed options for a command that releases keys. `jsonl:` would only move their records.
+    pub(super) fn repair_options(&self) -> Vec<String> {
         match self.target {
             Target::Setting(HandlerSetting::Jsonl(_), _) => Vec::new(),
-            _ => self.arguments.handler_words(),
+            _ => self.arguments.repair_options(self.session.destination.as_ref()),
         }
     }
 

@@ -112,8 +112,34 @@ impl RedriveArguments {
         }
     }
 
+    /// The typed options that also hold for a redrive of all batches in the reader's `own` destination.
+    pub(super) fn repair_options(&self, own: Option<&DestinationArn>) -> Vec<String> {
+        let mut words = Vec::new();
+        let is_from_own = self
+            .from
+            .as_ref()
+            .is_none_or(|from| matches!(from, RedriveSource::Destination(arn) if Some(arn) == own));
+        if is_from_own && self.include_mapping {
+            words.push("--include-mapping".to_owned());
+        }
+        if is_from_own && let Some(owner) = &self.bucket_owner {
+            words.extend(["--bucket-owner".to_owned(), owner.clone()]);
+        }
+        if self.deaggregate {
+            words.push("--deaggregate".to_owned());
+        }
+        if let Some(size) = self.batch_size {
+            words.extend(["--batch-size".to_owned(), size.to_string()]);
+        }
+        if let Some(calls) = self.program.concurrency {
+            words.extend(["--concurrency".to_owned(), calls.to_string()]);
+        }
+        words.extend(self.handler_words());
+        words
+    }
+
     /// The words that give the same handler to another command.
-    pub(super) fn handler_words(&self) -> Vec<String> {
+    fn handler_words(&self) -> Vec<String> {
         match &self.handler {
             Some(handler) => vec!["--handler".to_owned(), handler.clone()],
             None if self.program.is_given() => self.program.words(),

@@ -78,7 +78,7 @@ async fn advise(applier: &Applier<'_>, totals: &str) -> Result<(), ToolError> {
             return dry_run_advising(format!(
                 "found {totals}. To handle all batches and release {}, {}",
                 count(keys, "parked key"),
-                repair_advice(session, session.context()?, &applier.repair_handler())
+                repair_advice(session, session.context()?, &applier.repair_options())
             ));
         }
         RedriveSource::Destination(_) => "handle and delete",

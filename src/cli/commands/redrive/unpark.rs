@@ -39,7 +39,7 @@ pub(super) async fn prepare(
         let edit = if arguments.edit { "; put --edit before --apply" } else { "" };
         return refuse(&format!(
             "needs a bucket or a FIFO queue, because it cannot tell that nothing is left in {own}: instead, {}{edit}",
-            repair_advice(session, context, &arguments.handler_words())
+            repair_advice(session, context, &arguments.repair_options(Some(own)))
         ));
     }
     if !matches!(access.from, RedriveSource::Destination(from) if from == own) {

@@ -144,3 +144,17 @@ async fn killed_program_finishes_with_a_longer_wait() {
     incident.run(advised(&error, "raise LEASEHOLD_TARGET_TIMEOUT_MS"), 0).await;
     assert!(incident.storage().documents.is_empty());
 }
+
+#[tokio::test]
+async fn advised_repair_of_parked_keys_keeps_the_batch_size() {
+    let incident =
+        Incident::start(1).await.with("LEASEHOLD_ON_FAILURE", QUEUE.trim_start_matches("--from "));
+    incident.store(&incident.batch(0, &[1, 2], &[]));
+    incident.fail_calls(|numbers| {
+        (numbers.len() > 1).then(|| (0, Reply::function_error("MemoryError", "")))
+    });
+    let refusal = incident.run("leasehold redrive --apply --unpark --batch-size 1", 2).await;
+    let redrive = refusal.split('`').find(|part| part.starts_with("leasehold redrive"));
+    incident.run(redrive.unwrap(), 0).await;
+    assert_eq!(incident.applied().await, [1, 2]);
+}
