@@ -7,6 +7,8 @@
 mod any;
 mod batch;
 mod builder;
+#[cfg(feature = "cli")]
+mod call_stage;
 mod causes;
 mod convert;
 mod count;
@@ -38,8 +40,12 @@ pub(crate) use any::ErasedHandler;
 pub use batch::{Batch, BatchParts};
 pub(crate) use batch::{BatchContext, RecentSteps, Release, ReplyCharge, ReplyMemory, StopRule};
 pub use builder::BatchBuilder;
+#[cfg(feature = "cli")]
+pub(crate) use call_stage::CallStage;
 pub use count::Count;
 pub use each::{Each, each, each_with};
+#[cfg(feature = "cli")]
+pub(crate) use error_type::text_exceeds_limit;
 #[cfg(all(feature = "esm", feature = "dynamodb-streams"))]
 pub use esm::dynamodb::{EsmDynamoDb, esm_dynamodb};
 #[cfg(feature = "esm")]
@@ -133,6 +139,9 @@ pub(crate) enum FailureKind {
     Hopeless(GivenUp),
 }
 
+/// How the error of a Rust handler's timeout begins. The tool recognises it in the rows of all releases.
+const TIMED_OUT: &str = "the call timed out after";
+
 /// Stands in for the text that [`HandlerError::type_only`] drops.
 pub(crate) const WITHHELD: &str = "(message withheld)";
 
@@ -152,6 +161,8 @@ impl HandlerError {
             fault: None,
             #[cfg(feature = "cli")]
             failed_request: None,
+            #[cfg(feature = "cli")]
+            stage: None,
         })
     }
 

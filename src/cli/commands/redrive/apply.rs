@@ -64,13 +64,13 @@ impl<'a> Applier<'a> {
     }
 
     /// Delivers the collected batches, up to the first error.
-    pub(super) async fn deliver(
+    pub(super) async fn run_pass(
         &mut self,
         redrive: &mut Redrive<'_>,
         report: &mut Report,
     ) -> Result<(), ToolError> {
         let settings = self.prepare(redrive).await?;
-        self.deliver_with(settings, redrive, report).await
+        self.run_prepared_pass(settings, redrive, report).await
     }
 
     /// Warns of the collected batches, and returns the settings for them.
@@ -100,7 +100,7 @@ impl<'a> Applier<'a> {
         Ok(self.settings.insert(settings).clone())
     }
 
-    pub(super) async fn deliver_with(
+    pub(super) async fn run_prepared_pass(
         &mut self,
         settings: HandlingSettings,
         redrive: &mut Redrive<'_>,
@@ -114,7 +114,7 @@ impl<'a> Applier<'a> {
             self.has_started_target = true;
             self.target.start().await?;
         }
-        let result = handle(redrive, settings, report).await;
+        let result = deliver_with_progress(redrive, settings, report).await;
         // A FIFO queue shows a shard's later batches only during the delivery.
         self.note_order(&redrive.list);
         report.note_left(redrive);
@@ -129,7 +129,7 @@ impl<'a> Applier<'a> {
         // A failed read must not fail a redrive that has succeeded.
         let fresh = self.survey.reread(context).await;
         let survey = fresh.as_ref().unwrap_or(self.survey);
-        parking::warn_of_parked_keys(self.session, context, survey, &self.repair_handler());
+        parking::warn_of_parked_keys(self.session, context, survey, &self.repair_options());
         let has_file = self.target.file().is_some() || matches!(self.from, RedriveSource::File(_));
         if has_file && !survey.parked_keys().is_empty() {
             warn(
@@ -139,11 +139,11 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// The words that name the handler in a command that releases keys. `jsonl:` would only move their records.
-    pub(super) fn repair_handler(&self) -> Vec<String> {
+    /// The typed options for a command that releases keys. `jsonl:` would only move their records.
+    pub(super) fn repair_options(&self) -> Vec<String> {
         match self.target {
             Target::Setting(HandlerSetting::Jsonl(_), _) => Vec::new(),
-            _ => self.arguments.handler_words(),
+            _ => self.arguments.repair_options(self.session.destination.as_ref()),
         }
     }
 
@@ -280,7 +280,7 @@ pub(super) fn confirm_trial(
     if arguments.yes { Ok(()) } else { confirm("Redrive anyway?") }
 }
 
-async fn handle(
+async fn deliver_with_progress(
     redrive: &mut Redrive<'_>,
     settings: HandlingSettings,
     report: &mut Report,

@@ -93,6 +93,7 @@ pub(super) struct NextCommand {
     pub(super) apply: bool,
     pub(super) keep_going: bool,
     pub(super) deaggregate: bool,
+    pub(super) batch_size: Option<usize>,
 }
 
 impl RedriveArguments {
@@ -111,8 +112,34 @@ impl RedriveArguments {
         }
     }
 
+    /// The typed options that also hold for a redrive of all batches in the reader's `own` destination.
+    pub(super) fn repair_options(&self, own: Option<&DestinationArn>) -> Vec<String> {
+        let mut words = Vec::new();
+        let is_from_own = self
+            .from
+            .as_ref()
+            .is_none_or(|from| matches!(from, RedriveSource::Destination(arn) if Some(arn) == own));
+        if is_from_own && self.include_mapping {
+            words.push("--include-mapping".to_owned());
+        }
+        if is_from_own && let Some(owner) = &self.bucket_owner {
+            words.extend(["--bucket-owner".to_owned(), owner.clone()]);
+        }
+        if self.deaggregate {
+            words.push("--deaggregate".to_owned());
+        }
+        if let Some(size) = self.batch_size {
+            words.extend(["--batch-size".to_owned(), size.to_string()]);
+        }
+        if let Some(calls) = self.program.concurrency {
+            words.extend(["--concurrency".to_owned(), calls.to_string()]);
+        }
+        words.extend(self.handler_words());
+        words
+    }
+
     /// The words that give the same handler to another command.
-    pub(super) fn handler_words(&self) -> Vec<String> {
+    fn handler_words(&self) -> Vec<String> {
         match &self.handler {
             Some(handler) => vec!["--handler".to_owned(), handler.clone()],
             None if self.program.is_given() => self.program.words(),
@@ -134,6 +161,7 @@ impl RedriveArguments {
             apply: self.apply,
             keep_going: self.keep_going,
             deaggregate: self.deaggregate,
+            batch_size: self.batch_size,
         }
     }
 
@@ -177,7 +205,7 @@ impl RedriveArguments {
             .options("--max-failures", has_limit.then_some(self.max_failures))
             .options("--kept", next.kept.as_deref().map(Path::display))
             .options("--unconfirmed", unconfirmed)
-            .options("--batch-size", self.batch_size)
+            .options("--batch-size", next.batch_size)
             .options("--export", self.export.as_deref().map(Path::display))
             .options("--concurrency", self.program.concurrency)
             .words(&self.handler_words())

@@ -7,10 +7,11 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::RedriveArguments;
-use super::advice::Progress;
+use super::advice::StateAtFailure;
 use super::states::Finding;
 use crate::cli::operator::redrive::{
-    BatchOutcome, DOUBT_ADVICE, Kept, KeptBecause, Redrive, RedriveSource, Rest, StoredBatch,
+    BatchOutcome, DOUBT_ADVICE, EditedExcerpt, Kept, KeptBecause, LimitHit, LostCall, Redrive,
+    RedriveSource, Rest, StoredBatch,
 };
 use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError};
 use crate::cli::output::hint::quoted;
@@ -60,6 +61,10 @@ pub(super) struct Report {
     records_not_reached: usize,
     #[serde(skip)]
     keeps_order: bool,
+    #[serde(skip)]
+    has_parking: bool,
+    #[serde(skip)]
+    has_unsaved_edits: bool,
     /// The id of the last batch in which the handler has failed on a record.
     #[serde(skip)]
     failed_batch: Option<String>,
@@ -68,6 +73,8 @@ pub(super) struct Report {
     has_passed_lost_call: bool,
     #[serde(skip)]
     keeps_going: bool,
+    #[serde(skip)]
+    limit_hit: Option<LimitHit>,
     /// Set if a kept record was stored in a whole aggregate: whether this redrive has unpacked that.
     #[serde(skip)]
     is_aggregate_unpacked: Option<bool>,
@@ -140,25 +147,13 @@ impl Report {
 
     /// Adds a batch that was handled, and prints what became of it.
     pub(super) fn handled(&mut self, outcome: &BatchOutcome) {
-        let BatchOutcome { batch, delivered, repeated, .. } = outcome;
+        let BatchOutcome { batch, delivered, dropped, .. } = outcome;
         if outcome.is_postponed {
             self.delivered += delivered;
             return;
         }
-        if let Some(error) = &outcome.repeated_after {
-            warn(format!(
-                "batch {} failed beside other calls and was repeated alone, so whatever its first call wrote was \
-                 written again: {error}",
-                batch.id
-            ));
-        }
-        if outcome.lost_call.is_some() && outcome.error.is_none() {
-            self.has_passed_lost_call = true;
-            warn(format!(
-                "batch {} may repeat: a call got no reply, and --keep-going went on",
-                batch.id
-            ));
-        }
+        self.warn_of_repeats(outcome);
+        self.limit_hit = self.limit_hit.or(outcome.limit_hit);
         if outcome.is_covered {
             let records = count(batch.records, "record");
             progress(format!("{}  {records} dropped: a later backfill covers them", batch.shard));
@@ -185,19 +180,43 @@ impl Report {
         }
         let has_failed =
             outcome.kept.iter().any(|kept| matches!(kept.because, KeptBecause::Failed(_)));
-        if has_failed && outcome.lost_call.is_none() {
+        if has_failed && outcome.lost_call != Some(LostCall::Unanswered) {
             self.failed_batch = Some(batch.id.clone());
         }
         let unconfirmed = outcome.kept.iter().filter(|kept| !kept.because.is_failure());
         self.unconfirmed += unconfirmed.map(|kept| kept.records.len()).sum::<usize>();
         self.delivered += delivered;
-        self.repeated += repeated;
+        self.repeated += dropped;
         self.deleted += outcome.deleted;
         self.kept += outcome.kept_records();
         self.listed(batch, None, Vec::new());
         if let Some(last) = self.batches.last_mut().filter(|_| self.has_details) {
             last.delivered = *delivered;
             last.kept = outcome.kept.iter().map(Finding::of_kept).collect();
+        }
+    }
+
+    fn warn_of_repeats(&mut self, outcome: &BatchOutcome) {
+        let id = &outcome.batch.id;
+        if let Some(error) = &outcome.retried_after {
+            warn(format!(
+                "batch {id} failed beside other calls and was repeated alone, so whatever its first call wrote was \
+                 written again: {error}"
+            ));
+        }
+        match outcome.lost_call {
+            // The error names the batch.
+            _ if outcome.error.is_some() => {}
+            Some(LostCall::Unanswered) => {
+                self.has_passed_lost_call = true;
+                warn(format!(
+                    "batch {id} may repeat: a call got no reply, and --keep-going went on"
+                ));
+            }
+            Some(LostCall::Failed) if outcome.retried_after.is_none() => warn(format!(
+                "batch {id} may repeat: a failed call was retried, and may already have applied records"
+            )),
+            Some(LostCall::Failed | LostCall::Stopped) | None => {}
         }
     }
 
@@ -213,11 +232,20 @@ impl Report {
     pub(super) fn note_left(&mut self, redrive: &Redrive<'_>) {
         let list = &redrive.list;
         self.keeps_order = redrive.keeps_order();
+        self.has_parking = redrive.has_parking();
         self.records_not_reached = list.batches.iter().map(|batch| batch.records).sum();
         self.left_alone = list.left.unselected;
         self.left_of_tables = list.left.of_tables.clone();
         self.left_of_mapping = list.left.of_mapping;
         self.not_reached = if self.applied { list.batches.len() } else { 0 };
+    }
+
+    /// Takes back the drops whose batches are still in their queue or bucket. Call this after the last pass, because a
+    /// batch's deletion may wait for later batches.
+    pub(super) fn note_edits(&mut self, edited: &EditedExcerpt<'_>) {
+        self.has_unsaved_edits = edited.has_edits();
+        self.deleted -= edited.unsaved_drops();
+        self.repeated -= edited.unsaved_drops();
     }
 
     pub(super) fn note_rest(&mut self, rest: Rest) {
@@ -230,9 +258,9 @@ impl Report {
         }
     }
 
-    pub(super) fn progress(&self, is_transactional: bool) -> Progress {
+    pub(super) fn state_at_failure(&self, is_transactional: bool) -> StateAtFailure {
         let is_stored_again = self.kept_file.is_some() || (self.keeps_going && !self.keeps_order);
-        Progress {
+        StateAtFailure {
             has_begun: self.applied,
             edited_file: self.edited_file.clone(),
             rest: self.rest.clone(),
@@ -242,16 +270,19 @@ impl Report {
             },
             repeatable: if self.is_file && !is_transactional { self.delivered } else { 0 },
             keeps_order: self.keeps_order,
+            has_parking: self.has_parking,
+            has_unsaved_edits: self.has_unsaved_edits,
             has_whole_aggregate: self
                 .is_aggregate_unpacked
                 .is_some_and(|is_unpacked| !(is_unpacked && is_stored_again)),
             is_at_last_batch: self.not_reached == 1 && self.kept == 0,
             has_passed_lost_call: self.has_passed_lost_call,
+            limit_hit: self.limit_hit,
         }
     }
 
     /// What a redrive has done that ended early. The records that it did not reach have not failed.
-    fn state(&self) -> String {
+    fn early_end_summary(&self) -> String {
         let counts = self.counts(0);
         match &self.rest {
             Rest::Saved(file) => format!("{counts}, and {} left in {:?}", file.records, file.path),
@@ -307,7 +338,7 @@ impl Report {
         let left = describe_left(self.left_alone, self.left_of_mapping);
         match (result, self.unconfirmed) {
             (Err(error), _) if error.is_silent() => Err(error),
-            (Err(error), _) => Err(error.note(self.state())),
+            (Err(error), _) => Err(error.note(self.early_end_summary())),
             _ if self.kept == 0 => {
                 let records = self.batches.iter().map(|batch| batch.records).sum();
                 let is_exact = self.batches.iter().all(|batch| batch.exact);

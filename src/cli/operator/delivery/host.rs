@@ -7,10 +7,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::errors::{ended_by, is_unanswered, shortened};
+use super::errors::{ended_by, is_unanswered, limit_hit, shortened};
 use super::journal::{Entered, Journal};
 use super::turns::Turn;
-use super::{Delivered, DeliverySettings, Halt, LostCall, OnFailure, Origin, Outcome, Retry};
+use super::{
+    Delivered, DeliverySettings, Halt, LimitHit, LostCall, OnFailure, Origin, Outcome, Retry,
+};
 use crate::cli::operator::{Exit, ToolError};
 use crate::destination::GivenUp;
 use crate::engine::processor::call::{BatchFailure, Called, call};
@@ -56,10 +58,9 @@ pub(super) struct ToolHost<'a, J> {
     turn: Option<Turn>,
     /// Whether the records have failed beside another shard's call, so that they are retried alone.
     is_exclusive: bool,
-    repeated_after: Option<String>,
+    retried_after: Option<String>,
     lost_call: Option<LostCall>,
-    /// Whether the last call that failed may have applied records which do not count as done.
-    may_have_written: bool,
+    limit_hit: Option<LimitHit>,
 }
 
 impl<'a, J: Journal> ToolHost<'a, J> {
@@ -80,13 +81,13 @@ impl<'a, J: Journal> ToolHost<'a, J> {
             failing_since: None,
             turn: None,
             is_exclusive: false,
-            repeated_after: None,
+            retried_after: None,
             lost_call: None,
-            may_have_written: false,
+            limit_hit: None,
         }
     }
 
-    pub(super) async fn deliver(mut self, delivery: &mut Delivery, items: Vec<Item>) -> Delivered {
+    pub(super) async fn run(mut self, delivery: &mut Delivery, items: Vec<Item>) -> Delivered {
         let mut items = VecDeque::from(items);
         items.iter_mut().zip(0..).for_each(|(item, index)| item.mark.index = index);
         let halt = loop {
@@ -99,8 +100,8 @@ impl<'a, J: Journal> ToolHost<'a, J> {
                 break Some(halt);
             }
         };
-        let Self { outcomes, repeated_after, lost_call, .. } = self;
-        Delivered { outcomes, halt, repeated_after, lost_call }
+        let Self { outcomes, retried_after, lost_call, limit_hit, .. } = self;
+        Delivered { outcomes, halt, retried_after, lost_call, limit_hit }
     }
 
     fn batch_of(&self, records: Vec<Record>) -> Batch {
@@ -139,7 +140,7 @@ impl<'a, J: Journal> ToolHost<'a, J> {
         is_first
     }
 
-    fn is_unanswered(&self, batch: &Batch) -> bool {
+    fn may_still_run(&self, batch: &Batch) -> bool {
         self.settings.handler.function_arn(self.origin.stream_arn).is_some()
             && batch.reply().is_none()
     }
@@ -247,19 +248,22 @@ impl<J: Journal> Host for ToolHost<'_, J> {
             let (called, done) =
                 call(&self.settings.handler, &prepared.batch, &CancellationToken::new()).await;
             let Called::Failed(failure) = &called else { return (called, done) };
-            let may_have_written = !failure.is_rejection() && self.journal.is_none();
+            let may_have_written = failure.error.may_have_run() && self.journal.is_none();
             // Its writes could land after those of later records.
-            let may_still_run = may_have_written && self.is_unanswered(&prepared.batch);
+            let may_still_run =
+                may_have_written && !failure.is_rejection() && self.may_still_run(&prepared.batch);
             if may_still_run && failure.error.is_unanswered() {
                 self.lost_call = Some(LostCall::Unanswered);
+            } else if may_have_written && !failure.names_first {
+                // Its records do not count as done, so they come again: in a retry, or in the next redrive.
+                self.lost_call.get_or_insert(LostCall::Failed);
             }
-            self.may_have_written = may_have_written && !failure.names_first;
             let repeats = may_succeed_alone(failure) && self.detect_contention() && done == 0;
             if !repeats || may_still_run || self.take_turn().await.is_err() {
                 return (called, done);
             }
             if may_have_written {
-                self.repeated_after = Some(failure.error.text().to_owned());
+                self.retried_after = Some(failure.error.text().to_owned());
             }
             prepared.batch = work.batch(|records| self.batch_of(records));
         }
@@ -355,10 +359,8 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         };
         let problem = last_call.map_or_else(without_call, |failed| failed.error);
         check_returns_writes(&problem)?;
+        self.limit_hit = self.limit_hit.or(limit_hit(&problem, work.records().len()));
         let OnFailure::KeepGoing(keep_going) = self.settings.on_failure else {
-            if self.may_have_written {
-                self.lost_call.get_or_insert(LostCall::Failed);
-            }
             return Err(match is_unanswered(&problem) {
                 true => Halt::Error(ended_by(&problem)),
                 false => Halt::Failed(shortened(problem, self.origin.shard, work.records())),

@@ -100,8 +100,17 @@ pub(crate) enum LostCall {
     Unanswered,
     /// A signal has ended the program.
     Stopped,
-    /// It has failed without saying on which record, and has thereby ended the delivery.
+    /// The handler has failed or reported an outage, without saying at which record.
     Failed,
+}
+
+/// A call that ran out of time or memory, and was not retried.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LimitHit {
+    /// How many records it left unfinished.
+    pub(crate) records: usize,
+    /// Whether the limit was the tool's own wait.
+    pub(crate) is_own_wait: bool,
 }
 
 pub(super) struct Delivered {
@@ -109,9 +118,10 @@ pub(super) struct Delivered {
     pub(super) outcomes: Vec<Outcome>,
     pub(super) halt: Option<Halt>,
     /// The error of a call that was repeated alone, and may have made some of its writes twice.
-    pub(super) repeated_after: Option<String>,
+    pub(super) retried_after: Option<String>,
     /// Never set with transactions.
     pub(super) lost_call: Option<LostCall>,
+    pub(super) limit_hit: Option<LimitHit>,
 }
 
 /// The deliveries of one command.
@@ -134,7 +144,7 @@ impl Deliverer {
     }
 
     /// Delivers `items` in batches. The `journal` must be given if transactions are on.
-    pub(super) async fn deliver(
+    pub(super) async fn deliver_records(
         &mut self,
         origin: Origin<'_>,
         items: Vec<Item>,
@@ -145,7 +155,7 @@ impl Deliverer {
         let (_, delivery) = shard.get_or_insert_with(|| {
             (origin.shard.to_owned(), Delivery::new(settings.rules(origin)))
         });
-        ToolHost::new(settings, origin, failures, journal).deliver(delivery, items).await
+        ToolHost::new(settings, origin, failures, journal).run(delivery, items).await
     }
 }
 

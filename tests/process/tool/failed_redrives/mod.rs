@@ -1,10 +1,13 @@
 //! Redrives that fail, and the commands that their errors print (§redrive-names-repeats).
 //!
-//! A record's payload is its number, with a question mark if it is wrong.
+//! A record's payload is its number, with a question mark if it is wrong. A table's item has its number as its id.
 #![cfg(unix)]
 
 mod causes;
+mod edits;
 mod files;
+mod limits;
+mod retries;
 mod storage;
 
 use std::process::Stdio;
@@ -34,16 +37,27 @@ const UNPARK: &str = "--unpark";
 struct Handler {
     applied: Vec<u64>,
     is_broken: bool,
+    fault: Option<Fault>,
 }
+
+/// Gets a call's numbers. If the call is to fail, it returns how many of them are applied first, and the reply.
+type Fault = Box<dyn FnMut(&[u64]) -> Option<(usize, Reply)> + Send>;
 
 impl Handler {
     fn call(&mut self, event: &Value) -> Reply {
         let records = event["Records"].as_array().unwrap();
         let number = |record: &Value| {
+            if let Some(id) = record["dynamodb"]["Keys"]["id"]["S"].as_str() {
+                return id.parse().ok();
+            }
             let data = STANDARD.decode(record["kinesis"]["data"].as_str().unwrap()).unwrap();
             String::from_utf8(data).ok()?.parse::<u64>().ok()
         };
         let numbers = Vec::from_iter(records.iter().map_while(number));
+        if let Some((applied, reply)) = self.fault.as_mut().and_then(|fault| fault(&numbers)) {
+            self.applied.extend(&numbers[..applied]);
+            return reply;
+        }
         let wrong = records.get(numbers.len());
         let is_transactional = event["transactional"] == true;
         if self.is_broken || (is_transactional && wrong.is_some()) {
@@ -102,15 +116,28 @@ impl Incident {
         Self { world, tool, storage, handler, lambda, folder, process, printed, _target: target }
     }
 
-    fn with(self, name: &str, value: &str) -> Self {
+    fn with(mut self, name: &str, value: &str) -> Self {
+        self.tool.0.retain(|(other, _)| other != name);
         Self { tool: self.tool.with(name, value), ..self }
+    }
+
+    fn editing_with(self, script: &str) -> Self {
+        self.with("VISUAL", &format!("sed -i.old -e '{script}'"))
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.folder.path().join(name)).unwrap()
     }
 
     fn batch(&self, shard: u32, numbers: &[u64], wrong: &[u64]) -> FailedBatch {
         let batch = failed(&self.world, shard, numbers);
         let with_payload = |(record, number): (&Record, &u64)| {
             let flaw = if wrong.contains(number) { "?" } else { "" };
-            Record { data: format!("{number}{flaw}").into(), ..record.clone() }
+            Record {
+                data: format!("{number}{flaw}").into(),
+                partition_key: Some("key".into()),
+                ..record.clone()
+            }
         };
         FailedBatch {
             records: batch.records.iter().zip(numbers).map(with_payload).collect(),
@@ -201,11 +228,16 @@ impl Incident {
         self.storage().fault = Some(("", "ExpiredToken"));
     }
 
+    fn fail_calls(&self, fault: impl FnMut(&[u64]) -> Option<(usize, Reply)> + Send + 'static) {
+        self.handler.lock().unwrap().fault = Some(Box::new(fault));
+    }
+
     fn end_faults(&self) {
         self.lambda.clear();
         self.world.dynamo_proxy.clear();
         self.storage().fault = None;
         self.handler.lock().unwrap().is_broken = false;
+        self.handler.lock().unwrap().fault = None;
     }
 
     /// With repeats.

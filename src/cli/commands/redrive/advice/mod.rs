@@ -2,19 +2,24 @@
 
 use super::args::{NextCommand, RedriveArguments};
 use crate::cli::operator::redrive::{
-    MAX_EDITED_RECORDS, RedriveSource, Rest, Unconfirmed, WAIT_ADVICE,
+    LimitHit, MAX_EDITED_RECORDS, RedriveSource, Rest, Unconfirmed, WAIT_ADVICE,
 };
 use crate::cli::operator::{ErrorKind, Exit, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::cli::output::text::count;
+use crate::cli::session::variables::TARGET_TIMEOUT;
 
-/// How far a redrive has got.
+const UNSAVED_EDITS: &str = "any records that are left are stored UNEDITED: repeat your corrections and drops of them in the next redrive";
+
+/// How far a redrive had got when it failed.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct StateAtFailure {
     /// Whether it has got as far as to collect batches for a delivery.
     pub(super) has_begun: bool,
     /// The file that `--edit` has saved.
     pub(super) edited_file: Option<String>,
+    /// Whether records of a queue or bucket were edited. The batches that stay there have the originals.
+    pub(super) has_unsaved_edits: bool,
     pub(super) rest: Rest,
     /// How many records are not applied.
     pub(super) left: usize,
@@ -22,12 +27,15 @@ pub(super) struct Progress {
     pub(super) repeatable: usize,
     /// Whether no batch may be left out or passed.
     pub(super) keeps_order: bool,
+    /// Whether the reader is known to park keys.
+    pub(super) has_parking: bool,
     /// Whether a record that has failed stays in a whole aggregate, which the editor cannot show.
     pub(super) has_whole_aggregate: bool,
     /// Whether one batch is left, which was not begun.
     pub(super) is_at_last_batch: bool,
     /// Whether `--keep-going` has gone on after a call without a reply.
     pub(super) has_passed_lost_call: bool,
+    pub(super) limit_hit: Option<LimitHit>,
 }
 
 pub(super) struct Advisor<'a> {
@@ -35,38 +43,36 @@ pub(super) struct Advisor<'a> {
     pub(super) from: &'a RedriveSource,
     /// Whether `from` can be read only once.
     pub(super) is_pipe: bool,
-    pub(super) progress: Progress,
+    /// Whether the settings come from a deployed function, so that a variable in the shell has no effect.
+    pub(super) has_function: bool,
+    pub(super) state: StateAtFailure,
 }
 
 impl Advisor<'_> {
     pub(super) fn advise(&self, mut error: ToolError) -> ToolError {
-        let Progress { rest, repeatable, edited_file, .. } = &self.progress;
+        let StateAtFailure { rest, repeatable, edited_file, .. } = &self.state;
         match rest {
             _ if error.is_silent() => return error,
             Rest::Nothing => return error.note("no record is left, so do not repeat this command"),
             Rest::InPlace if *repeatable > 0 => {
-                let records = count(*repeatable, "record");
-                return error.note(format!(
-                    "the rest is NOT saved: redriving the same file would apply {records} twice"
-                ));
+                return error.note(format!("the rest is NOT saved: {}", self.doubling()));
             }
-            Rest::Saved(_) if *repeatable > 0 => {
-                let records = count(*repeatable, "record");
-                error =
-                    error.note(format!("redriving the old file again would apply {records} twice"));
-            }
+            Rest::Saved(_) if *repeatable > 0 => error = error.note(self.doubling()),
             Rest::InPlace | Rest::Saved(_) => {}
         }
         if edited_file.is_some() {
-            error = error.note("the edits are saved");
+            error = error.note(format!("the edits are saved, but not in {}", self.from));
         }
-        // Elsewhere, the advice to skip the batch names it. `--keep-going` has stored the records under new ids.
+        if self.state.has_unsaved_edits {
+            error = error.note(UNSAVED_EDITS);
+        }
         if let ErrorKind::Records { batch } = error.kind.clone()
-            && (self.progress.keeps_order || (self.from.is_fifo() && !self.arguments.keep_going))
+            && self.keeps_batch_ids()
+            && !self.offers_skip()
         {
             error = error.note(format!("the failed records are from batch {batch}"));
         }
-        if self.progress.has_passed_lost_call {
+        if self.state.has_passed_lost_call {
             error = error.help(WAIT_ADVICE);
         }
         let mut steps = self.steps(&error);
@@ -76,9 +82,40 @@ impl Advisor<'_> {
         steps.into_iter().fold(error, ToolError::help)
     }
 
+    /// Names the files that still hold applied records.
+    fn doubling(&self) -> String {
+        let files = match (&self.state.edited_file, &self.state.rest) {
+            (Some(edited), _) => format!("{} or {edited:?} again", self.from),
+            (None, Rest::Saved(_)) => "the old file again".to_owned(),
+            (None, _) => "the same file".to_owned(),
+        };
+        format!("redriving {files} would apply {} twice", count(self.state.repeatable, "record"))
+    }
+
+    /// A file's lines may have other numbers by now, and `--keep-going` stores the failed records under new ids.
+    fn keeps_batch_ids(&self) -> bool {
+        let has_kept_going = self.arguments.keep_going && !self.state.keeps_order;
+        !matches!(self.from, RedriveSource::File(_)) && !has_kept_going
+    }
+
+    /// Whether the next command may go on past records that fail.
+    fn can_pass(&self) -> bool {
+        // `--keep-going` excludes `--edit` on a queue or bucket, so the records that were dropped would be delivered.
+        !self.state.keeps_order && !self.next().edit
+    }
+
+    /// Whether the advice for failed records includes `--skip`. Unlike `--keep-going`, that would deliver the later records
+    /// of a parked key.
+    fn offers_skip(&self) -> bool {
+        self.can_pass() && self.keeps_batch_ids() && !self.from.is_fifo() && !self.state.has_parking
+    }
+
     fn steps(&self, error: &ToolError) -> Vec<String> {
         let first = match &error.kind {
             ErrorKind::Records { batch } => return self.for_records(batch),
+            ErrorKind::Unanswered if self.state.limit_hit.is_some_and(|hit| hit.is_own_wait) => {
+                return self.for_limit();
+            }
             ErrorKind::Unreadable { batch } => return vec![self.for_unreadable(batch)],
             ErrorKind::Archived { batch } => return self.for_archived(batch),
             ErrorKind::Credentials => "sign in again or renew the credentials, and ",
@@ -87,7 +124,7 @@ impl Advisor<'_> {
             // A refusal has its own remedy, which is seldom the same command.
             ErrorKind::Other => {
                 let may_pass =
-                    self.progress.has_begun && matches!(error.exit, Exit::Failed | Exit::Denied);
+                    self.state.has_begun && matches!(error.exit, Exit::Failed | Exit::Denied);
                 if !may_pass && self.new_file().is_none() {
                     return Vec::new();
                 }
@@ -97,14 +134,38 @@ impl Advisor<'_> {
         vec![format!("{first}{}", self.continuing())]
     }
 
-    fn for_records(&self, batch: &str) -> Vec<String> {
-        let Self { arguments, progress, .. } = self;
-        let is_file = matches!(self.from, RedriveSource::File(_));
+    /// A dependency that hangs, or a record that crashes the handler, gives the same errors. So each step has an "if".
+    fn for_limit(&self) -> Vec<String> {
         let mut steps = Vec::new();
+        let Some(LimitHit { records, is_own_wait }) = self.state.limit_hit else { return steps };
+        if records > 1 {
+            let halved = NextCommand { batch_size: Some(records.div_ceil(2)), ..self.next() };
+            steps.push(format!(
+                "if {records} records take too much time or memory for one call, continue with {}",
+                self.arguments.hint(&halved)
+            ));
+        }
+        if is_own_wait {
+            let remedy = match self.has_function {
+                true => format!("deploy a higher TargetTimeoutMs ({TARGET_TIMEOUT})"),
+                false => format!("raise {TARGET_TIMEOUT}"),
+            };
+            steps.push(format!(
+                "if the handler needs longer than the tool waits, {remedy}, and {}",
+                self.continuing()
+            ));
+        }
+        steps
+    }
+
+    fn for_records(&self, batch: &str) -> Vec<String> {
+        let Self { arguments, state, .. } = self;
+        let is_file = matches!(self.from, RedriveSource::File(_));
+        let mut steps = self.for_limit();
         let can_edit = !self.needs_input_again()
-            && !progress.has_whole_aggregate
+            && !state.has_whole_aggregate
             && Unconfirmed::from(arguments.unconfirmed) == Unconfirmed::Keep
-            && (!is_file || progress.left <= MAX_EDITED_RECORDS);
+            && (!is_file || state.left <= MAX_EDITED_RECORDS);
         if can_edit {
             let edit = NextCommand {
                 edit: true,
@@ -113,16 +174,13 @@ impl Advisor<'_> {
             };
             steps.push(format!("if a record is wrong, correct it with {}", arguments.hint(&edit)));
         }
-        // Without --edit, the records that were dropped from a queue or bucket would be delivered.
-        let can_pass = !progress.keeps_order && !self.next().edit;
-        if can_pass && (!arguments.keep_going || progress.has_whole_aggregate) {
-            let deaggregate = arguments.deaggregate || progress.has_whole_aggregate;
+        if self.can_pass() && (!arguments.keep_going || state.has_whole_aggregate) {
+            let deaggregate = arguments.deaggregate || state.has_whole_aggregate;
             let passing =
                 arguments.hint(&NextCommand { keep_going: true, deaggregate, ..self.next() });
-            // A file's lines may have other numbers by now.
-            let skip = match is_file || self.from.is_fifo() || arguments.keep_going {
-                true => String::new(),
-                false => format!(", or leave their batch out with --skip {}", quoted(batch)),
+            let skip = match self.offers_skip() {
+                true => format!(", or leave their batch out with --skip {}", quoted(batch)),
+                false => String::new(),
             };
             steps.push(format!(
                 "if the order does not matter, set the wrong records aside with {passing}{skip}"
@@ -137,7 +195,7 @@ impl Advisor<'_> {
             format!("if its records are gone, delete the message {batch} in the SQS console")
         } else if self.arguments.unpark {
             "replace the object with an intact copy, or else move it out of the bucket".to_owned()
-        } else if matches!(self.from, RedriveSource::File(_)) && self.progress.is_at_last_batch {
+        } else if matches!(self.from, RedriveSource::File(_)) && self.state.is_at_last_batch {
             return "no other batch is left: if you have an intact copy of this one, redrive only that".to_owned();
         } else {
             return self.skipping(batch);
@@ -160,7 +218,7 @@ impl Advisor<'_> {
 
     fn skipping(&self, batch: &str) -> String {
         let mut next = self.next();
-        next.skip.extend(match &self.progress.rest {
+        next.skip.extend(match &self.state.rest {
             Rest::Saved(file) => file.lines.get(batch).map(usize::to_string),
             _ => Some(batch.to_owned()),
         });
@@ -168,14 +226,7 @@ impl Advisor<'_> {
     }
 
     fn continuing(&self) -> String {
-        let next = self.next();
-        // A queue's or bucket's edits are not stored. Without --edit, the records that were dropped would be delivered.
-        let edits = if next.edit && self.progress.has_begun {
-            ", where you edit the records that are left again"
-        } else {
-            ""
-        };
-        format!("continue with {}{edits}", self.arguments.hint(&next))
+        format!("continue with {}", self.arguments.hint(&self.next()))
     }
 
     fn next(&self) -> NextCommand {
@@ -190,9 +241,9 @@ impl Advisor<'_> {
     }
 
     fn new_file(&self) -> Option<String> {
-        match &self.progress.rest {
+        match &self.state.rest {
             Rest::Saved(file) => Some(file.path.display().to_string()),
-            _ => self.progress.edited_file.clone(),
+            _ => self.state.edited_file.clone(),
         }
     }
 
@@ -200,3 +251,6 @@ impl Advisor<'_> {
         self.is_pipe && self.new_file().is_none()
     }
 }
+
+#[cfg(test)]
+mod tests;
