@@ -19,7 +19,28 @@ pub(crate) async fn predecessor(context: &StreamContext) -> Result<Option<Stream
     if context.stream.table().is_none() {
         return Ok(None);
     }
-    let Some(stored) = context.own_row().await?.row.arn else { return Ok(None) };
+    retained_predecessor(context, context.own_row().await?.row.arn).await
+}
+
+/// A table's [`predecessor`], or `None` after an error, because each command reports the errors of the calls that it needs.
+///
+/// # Errors
+/// If the lease table is unavailable. Every command needs that table, and would wait for as long again.
+pub(crate) async fn known_predecessor(
+    context: &StreamContext,
+) -> Result<Option<StreamName>, ToolError> {
+    match context.own_row().await {
+        Ok(own) => Ok(retained_predecessor(context, own.row.arn).await.ok().flatten()),
+        Err(error) if error.is_transient => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
+async fn retained_predecessor(
+    context: &StreamContext,
+    stored_arn: Option<String>,
+) -> Result<Option<StreamName>, ToolError> {
+    let Some(stored) = stored_arn else { return Ok(None) };
     let describe = || async {
         match context.source.describe(&context.stream).await {
             Err(error) if error.lacks_stream => Ok(None),

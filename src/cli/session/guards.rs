@@ -36,8 +36,7 @@ impl Session {
                 TableStream::PreviousUntilDrained => {
                     recreated::undrained_predecessor(context).await?
                 }
-                // The command reports the errors of the calls that it needs.
-                TableStream::Previous => recreated::predecessor(context).await.ok().flatten(),
+                TableStream::Previous => recreated::known_predecessor(context).await?,
             };
             if let Some(previous) = previous {
                 progress(format!(

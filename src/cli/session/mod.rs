@@ -101,7 +101,7 @@ impl Session {
         let client = aws_sdk_dynamodb::Client::new(&aws);
         let store: Arc<dyn LeaseStore> = match lease_table.is_empty() {
             true => Arc::new(MemoryLeaseStore::new()),
-            false => Arc::new(DynamoLeaseStore::new(client.clone(), &lease_table)),
+            false => Arc::new(DynamoLeaseStore::for_operator(client.clone(), &lease_table)),
         };
         let scan = Arc::new(RawTable { client, name: lease_table.clone() });
         let aws_for_streams = with_stream_role(config.stream_role.as_ref(), &aws).await?;

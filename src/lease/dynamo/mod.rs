@@ -105,6 +105,14 @@ impl DynamoLeaseStore {
         }
     }
 
+    /// A store whose every call gets [`FIRST_CALL_TIMEOUT`]. An operator may be far from the table, and renews no lease.
+    #[cfg(feature = "cli")]
+    pub(crate) fn for_operator(client: Client, table: &str) -> Self {
+        let mut store = Self::new(client, table);
+        store.clients.usual = store.clients.first.clone();
+        store
+    }
+
     /// Uses `clock` instead of the system clock.
     #[must_use]
     pub fn clock(mut self, clock: SharedClock) -> Self {

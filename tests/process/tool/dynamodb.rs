@@ -10,6 +10,7 @@ use leasehold_testkit::client;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::local::Local;
 use leasehold_testkit::moto::Moto;
+use leasehold_testkit::proxy::{Error, Rule};
 use leasehold_testkit::streams::{Options, Streams, StreamsServer, Table};
 use leasehold_testkit::target::{Reply, Target};
 use leasehold_testkit::wait::until;
@@ -289,6 +290,16 @@ async fn a_reset_moves_to_a_new_stream_only_after_the_old_one_is_read() {
     assert!(warning.contains("rebuild it with `leasehold backfill"), "{warning}");
     tool.ok("check").await;
     assert_eq!(changed_items(tool).await.unwrap(), "c");
+}
+
+/// Eight attempts of three seconds, with their backoff, end within 35 s.
+#[tokio::test]
+async fn status_makes_one_series_of_attempts_at_an_unavailable_lease_table() {
+    let Orders { world, tool, .. } = &Orders::start().await;
+    let outage = Error::new(503, "ServiceUnavailable", "try later");
+    let attempts = world.dynamo_proxy.rule(Rule::on("GetItem").answer(outage));
+    tool.fails("status", 1, "received no valid response").await;
+    assert!(attempts.hits() <= 8, "{} attempts", attempts.hits());
 }
 
 #[tokio::test]

@@ -27,6 +27,7 @@ mod record_age;
 mod redrive;
 mod rewinds;
 mod safeguards;
+mod slow_table;
 mod stack_name;
 mod timeouts;
 mod transaction_tables;

@@ -1,6 +1,8 @@
-//! A backfill whose function reports an outage (§what-is-an-attempt) or an invalid item.
+//! A backfill whose function reports an outage (§what-is-an-attempt) or an invalid item, or whose table loses a reply.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use leasehold_testkit::proxy::Gate;
 
 use super::*;
 
@@ -34,5 +36,17 @@ async fn a_backfill_retries_an_item_that_is_declared_invalid() {
     let orders = Orders::start(StreamViewType::NewImage, handler).await;
     orders.fill(vec![AttributeValue::Bool(true)]).await;
     orders.tool.ok(APPLY).await;
+    assert_eq!(orders.counted().await, "1");
+}
+
+#[tokio::test]
+async fn a_backfill_survives_a_lost_reply() {
+    let orders = Orders::start(StreamViewType::NewImage, |event| count_items(&event)).await;
+    orders.put(0, AttributeValue::Null(true)).await;
+    let never = Gate::new();
+    let new_phase = Rule::on("UpdateItem").containing("delivering").once();
+    let lost = orders.world.dynamo_proxy.rule(new_phase.hold_reply(&never));
+    orders.tool.ok(APPLY).await;
+    assert_eq!(lost.hits(), 1);
     assert_eq!(orders.counted().await, "1");
 }
