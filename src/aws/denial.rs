@@ -5,25 +5,73 @@ use std::fmt::Display;
 /// How IAM names this kind of policy, after "with an explicit deny in a" or "because no". Some services capitalise it.
 const SERVICE_CONTROL_POLICY: &str = "service control policy";
 
+/// The other kinds of policy that limit what a grant to the role can allow.
+const LIMITING_POLICIES: [&str; 4] =
+    ["permissions boundary", "VPC endpoint policy", "session policy", "resource control policy"];
+
+/// The kinds of policy that grant. They overrule another grant only by an explicit deny.
+const GRANTING_POLICIES: [&str; 3] =
+    ["identity-based policy", "resource-based policy", "role trust policy"];
+
 /// Describes a page that a proxy sent in place of the service's reply.
 pub(super) const NOT_FROM_AWS: &str = "the reply is not from AWS";
 
 /// The advice to `grant` a permission, unless the `denial` shows that no grant would help.
 pub(crate) fn remedy_for_denial(denial: &str, grant: impl Display) -> String {
-    if denial.to_ascii_lowercase().contains(SERVICE_CONTROL_POLICY) {
+    let lowercase = denial.to_ascii_lowercase();
+    let mentions = |words: &str| lowercase.contains(&words.to_ascii_lowercase());
+    let limiting = LIMITING_POLICIES.into_iter().find(|kind| mentions(kind));
+    let action = denied_action(denial).unwrap_or("this action");
+
+    if mentions(SERVICE_CONTROL_POLICY) {
         "a service control policy denies it, so check the account's plan and region, or ask the organization's \
          administrator"
             .to_owned()
     } else if denial.contains(NOT_FROM_AWS) {
         "check the proxy".to_owned()
+    } else if mentions("explicit deny") {
+        let granting = GRANTING_POLICIES.into_iter().find(|kind| mentions(kind));
+        let policy =
+            limiting.or(granting).map_or("a policy".to_owned(), |kind| format!("the {kind}"));
+        format!("{policy} denies it explicitly, so change that Deny statement to allow {action}")
+    } else if let Some(kind) = limiting {
+        format!("the {kind} must allow {action}")
     } else {
         grant.to_string()
     }
 }
 
+/// The action that IAM names. It need not be the call's own: a read may lack `kms:Decrypt`.
+fn denied_action(denial: &str) -> Option<&str> {
+    let (_, rest) = denial.split_once("perform: ").or_else(|| denial.split_once(" allows the "))?;
+    rest.split_whitespace().next().filter(|word| word.contains(':'))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn remedy_names_the_policy_and_the_action() {
+        for (denial, remedy) in [
+            (
+                "because no session policy allows the s3:PutObject action",
+                "the session policy must allow s3:PutObject",
+            ),
+            ("No VPC Endpoint Policy allows it", "the VPC endpoint policy must allow this action"),
+            (
+                "to perform: kms:Decrypt on resource: key with an explicit deny in a resource-based policy",
+                "the resource-based policy denies it explicitly, so change that Deny statement to allow kms:Decrypt",
+            ),
+            (
+                "to perform: sns:Publish with an explicit deny",
+                "a policy denies it explicitly, so change that Deny statement to allow sns:Publish",
+            ),
+            ("on resource: table/permissions-boundary", "grant"),
+        ] {
+            assert_eq!(remedy_for_denial(denial, "grant"), remedy);
+        }
+    }
 
     #[test]
     fn grant_is_advised_unless_a_service_control_policy_denies() {

@@ -38,6 +38,28 @@ async fn service_control_policy_gets_no_advice_to_grant() {
 }
 
 #[tokio::test]
+async fn policy_that_overrules_a_grant_is_named_with_the_action() {
+    for (reason, remedy) in [
+        ("because no permissions boundary allows it", "the permissions boundary must allow"),
+        ("because no VPC endpoint policy allows it", "the VPC endpoint policy must allow"),
+        (
+            "with an explicit deny in an identity-based policy",
+            "the identity-based policy denies it explicitly, so change that Deny statement to allow",
+        ),
+    ] {
+        let message = format!("User: ops is not authorized to perform: service:Action {reason}");
+        let reply = json!({"__type": "AccessDeniedException", "message": message});
+        let (tool, _) = denied_with(reply.to_string()).await;
+        let tool = tool.with("LEASEHOLD_TRANSACTION_TABLES", "counts");
+        for line in ["streams", "check --stream orders,dynamodb:items --handler lambda:worker"] {
+            let text = tool.run(line, 4).await.concat();
+            assert!(text.contains(&format!("{remedy} service:Action")), "{text}");
+            assert!(!text.contains("give the role") && !text.contains("to the policy"), "{text}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn service_control_policy_is_blamed_for_the_stream_role() {
     let reply = "<ErrorResponse><Error><Code>AccessDenied</Code><Message>no service control policy allows it\
                  </Message></Error></ErrorResponse>";
