@@ -38,6 +38,18 @@ pub(crate) use keys::reloading::reloading_credentials;
 #[cfg(feature = "lambda")]
 pub(crate) use logs::is_from_transport;
 
+/// The remedy for credentials that fail during a call. They may be a function's, a service's or an operator's.
+#[cfg(any(
+    feature = "kinesis",
+    feature = "dynamodb-streams",
+    feature = "dynamodb-lease",
+    feature = "sqs",
+    feature = "sns",
+    feature = "s3"
+))]
+pub(crate) const RENEW_CREDENTIALS: &str = "renew them or sign in again, check where they come from (AWS_PROFILE, \
+                                            AWS_ACCESS_KEY_ID or a role), and check this host's clock";
+
 /// Long enough for TCP to resend its first packet once, after a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{DestinationArn, DestinationError, DestinationErrorKind, FailedBatch, Service};
-use crate::aws::{Meaning, SdkFailure, region_text};
+use crate::aws::{Meaning, RENEW_CREDENTIALS, SdkFailure, region_text};
 
 /// The timeout for sending a message.
 #[cfg(any(feature = "sqs", feature = "sns"))]
@@ -89,11 +89,9 @@ impl Call<'_> {
                 "{self} failed: there is no such {noun} in {region}; create it, or set \
                  LEASEHOLD_ON_FAILURE to one that exists ({failure})"
             ),
-            Meaning::Credentials => format!(
-                "{self} found no valid AWS credentials: give the function a role, or set AWS_PROFILE \
-                 or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; if they are set, renew them and check \
-                 this host's clock ({failure})"
-            ),
+            Meaning::Credentials => {
+                format!("{self} found no valid AWS credentials: {RENEW_CREDENTIALS} ({failure})")
+            }
             Meaning::Setup => format!(
                 "{self} could not be sent: check AWS_REGION and AWS_ENDPOINT_URL_{} ({failure})",
                 self.to.service()

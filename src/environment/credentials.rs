@@ -27,13 +27,14 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::aws::{behavior_version, causes, http_client};
 use crate::report::error::Error;
 use crate::time::{SharedClock, SystemClock, Timestamp};
+use crate::util::shell::quoted;
 use crate::util::truncate::{ONE_NAME, cut};
 
 /// The timeout for the EC2 metadata service. On a host without one, the SDK would keep retrying for many seconds.
 const METADATA_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The timeout for a load from a container's endpoint, a process or STS. It equals the SDK's for a container.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The SDK renews credentials about ten seconds before they expire. A request earlier than this means that a service
 /// has rejected them.
@@ -57,14 +58,15 @@ pub(super) async fn config() -> Result<SdkConfig, Error> {
     let load = load.credentials_provider(EnvironmentVariableCredentialsProvider::new()).load();
     // Only the metadata service can make this slow.
     let aws = timeout(METADATA_TIMEOUT, load).await.map_err(|_| no_region())?;
-    with_credentials(aws, http, None).await
+    with_credentials(aws, http, None, LOAD_TIMEOUT).await
 }
 
-/// Adds credentials to `aws`, after loading them once. If a profile is named, no other source is used.
+/// Adds credentials to `aws`, after loading them once within `first_timeout`. If a profile is named, no other source is used.
 pub(crate) async fn with_credentials(
     aws: SdkConfig,
     http: SharedHttpClient,
     profile: Option<String>,
+    first_timeout: Duration,
 ) -> Result<SdkConfig, Error> {
     aws.region().ok_or_else(no_region)?;
     let config = aws.clone();
@@ -72,7 +74,7 @@ pub(crate) async fn with_credentials(
     let provider = Provider::new(Arc::new(SystemClock), move || {
         Box::pin(build_chain(config.clone(), http.clone(), name.clone()))
     });
-    provider.preload().await.map_err(|error| {
+    provider.preload(first_timeout).await.map_err(|error| {
         let message = match profile {
             Some(name) => format!(
                 "the profile {name} does not exist, or provides no credentials ({})",
@@ -140,6 +142,11 @@ fn no_region() -> Error {
 }
 
 fn no_credentials(error: &CredentialsError) -> String {
+    let profile = std::env::var("AWS_PROFILE").unwrap_or_else(|_| "default".to_owned());
+    if let Some(text) = unsupported_sign_in(&causes(error), &profile) {
+        return text;
+    }
+
     let found_none = matches!(error, CredentialsError::CredentialsNotLoaded(_));
     let set = SOURCE_VARIABLES.iter().filter_map(|name| {
         let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
@@ -156,10 +163,28 @@ fn no_credentials(error: &CredentialsError) -> String {
     let set = set.collect::<Vec<_>>().join(", ");
     let from = if set.is_empty() { String::new() } else { format!("; {set}") };
     format!(
-        "there are no AWS credentials ({}{from}): give the function a role, or set \
-         AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE",
+        "there are no AWS credentials ({}{from}): sign in and set AWS_PROFILE, set AWS_ACCESS_KEY_ID and \
+         AWS_SECRET_ACCESS_KEY, or run on a host with a role",
         causes(error)
     )
+}
+
+/// The error for a `profile` whose provider is not in this build, if that is the `cause`. Only the feature `cli` enables
+/// these providers, because they would add 35 crates to every function.
+fn unsupported_sign_in(cause: &str, profile: &str) -> Option<String> {
+    // The SDK reports this only as text.
+    let (_, feature) = cause.split_once("cargo feature(s) enabled: ")?;
+    let method = match feature.split('.').next()? {
+        "sso" => "IAM Identity Center (SSO)",
+        "credentials-login" => "`aws login`",
+        _ => return None,
+    };
+    let name = quoted(&cut(profile, ONE_NAME));
+    Some(format!(
+        "there are no AWS credentials, because the profile {name} uses {method}, which this program is built \
+         without: add a second profile to ~/.aws/config, with the region and `credential_process = aws configure \
+         export-credentials --profile {name}`, and give that profile in the tool's --profile, or in AWS_PROFILE"
+    ))
 }
 
 /// Loads credentials from `source` now, and returns a provider that refreshes them on the calling runtime.
@@ -168,13 +193,13 @@ pub(super) async fn refreshing(
 ) -> Result<SharedCredentialsProvider, CredentialsError> {
     let provider =
         Provider::new(Arc::new(SystemClock), move || Box::pin(std::future::ready(source.clone())));
-    provider.preload().await?;
+    provider.preload(LOAD_TIMEOUT).await?;
     Ok(SharedCredentialsProvider::new(provider))
 }
 
 type MakeProvider = dyn Fn() -> BoxFuture<'static, SharedCredentialsProvider> + Send + Sync;
 
-/// Loads credentials, each time within [`LOAD_TIMEOUT`].
+/// Loads credentials, and renews them within [`LOAD_TIMEOUT`].
 ///
 /// A load continues if its caller times out, because a call to the lease table has only a second and a provider may
 /// always need more. Concurrent callers share one load. The chain is rebuilt, which rereads the profile files, unless
@@ -221,21 +246,25 @@ impl Provider {
     }
 
     /// Loads credentials now, and keeps them for the first request.
-    async fn preload(&self) -> Result<(), CredentialsError> {
-        self.credentials().await?;
+    async fn preload(&self, limit: Duration) -> Result<(), CredentialsError> {
+        self.credentials_within(limit).await?;
         self.shared.state.lock().await.is_fresh = true;
         Ok(())
     }
 
     async fn credentials(&self) -> Provided {
+        self.credentials_within(LOAD_TIMEOUT).await
+    }
+
+    async fn credentials_within(&self, limit: Duration) -> Provided {
         let shared = self.shared.clone();
-        let task = self.runtime.spawn(async move { shared.credentials().await });
+        let task = self.runtime.spawn(async move { shared.credentials(limit).await });
         AbortOnDropHandle::new(task).await.map_err(CredentialsError::unhandled)?
     }
 }
 
 impl ProviderCache {
-    async fn credentials(&self) -> Provided {
+    async fn credentials(&self, limit: Duration) -> Provided {
         let seen = self.completed_loads.load(Ordering::Acquire);
         let mut state = self.state.lock().await;
         let State { chain, load, latest, is_fresh } = &mut *state;
@@ -251,7 +280,11 @@ impl ProviderCache {
         let running = load.get_or_insert_with(|| {
             let end = latest.as_ref().and_then(expiry);
             let is_near_expiry = end.is_some_and(|end| end < self.clock.wall() + NEAR_EXPIRY);
-            tokio::spawn(load_from(chain.take().filter(|_| is_near_expiry), self.make.clone()))
+            tokio::spawn(load_from(
+                chain.take().filter(|_| is_near_expiry),
+                self.make.clone(),
+                limit,
+            ))
         });
         let outcome = running.await;
         *load = None;
@@ -265,13 +298,17 @@ impl ProviderCache {
 }
 
 /// Loads credentials from `chain`, or from a new one if that is `None`.
-async fn load_from(chain: Option<SharedCredentialsProvider>, make: Arc<MakeProvider>) -> Loaded {
+async fn load_from(
+    chain: Option<SharedCredentialsProvider>,
+    make: Arc<MakeProvider>,
+    limit: Duration,
+) -> Loaded {
     let chain = match chain {
         Some(chain) => chain,
         None => make().await,
     };
-    let provided = timeout(LOAD_TIMEOUT, chain.provide_credentials()).await;
-    let timed_out = |_| Err(CredentialsError::provider_timed_out(LOAD_TIMEOUT));
+    let provided = timeout(limit, chain.provide_credentials()).await;
+    let timed_out = |_| Err(CredentialsError::provider_timed_out(limit));
     (chain, provided.unwrap_or_else(timed_out))
 }
 
@@ -360,6 +397,38 @@ mod tests {
         assert!(matches!(error, CredentialsError::ProviderTimedOut(_)), "{error:?}");
     }
 
+    #[seeded::test]
+    async fn a_longer_timeout_applies_only_to_the_first_load() {
+        let limit = SECOND * 120;
+        let error = fixture(limit + SECOND, None).provider.preload(limit).await.unwrap_err();
+        assert!(causes(&error).contains("timed out after 120 seconds"), "{error}");
+
+        let provider = fixture(limit - SECOND, None).provider;
+        provider.preload(limit).await.unwrap();
+        provider.credentials().await.unwrap();
+        let error = provider.credentials().await.unwrap_err();
+        assert!(causes(&error).contains("timed out after 5 seconds"), "{error}");
+    }
+
+    /// The tests' build has both providers, so the SDK's error is copied from a build without them.
+    #[test]
+    fn a_missing_sign_in_provider_leads_to_a_second_profile() {
+        for (feature, method) in [("sso", "(SSO)"), ("credentials-login", "`aws login`")] {
+            let cause = format!(
+                "ProfileFile provider could not be built: This behavior requires following cargo feature(s) \
+                 enabled: {feature}. "
+            );
+            let text = no_credentials(&CredentialsError::invalid_configuration(cause.clone()));
+            assert!(text.contains(method) && text.contains("add a second profile"), "{text}");
+            let text = unsupported_sign_in(&cause, "my work").unwrap();
+            assert!(
+                text.contains("aws configure export-credentials --profile 'my work'`"),
+                "{text}"
+            );
+        }
+        assert_eq!(unsupported_sign_in("the SSO token has expired", "work"), None);
+    }
+
     #[tokio::test]
     async fn a_load_started_by_a_handler_does_not_need_its_thread() {
         let fixture = fixture(Duration::from_millis(50), None);
@@ -408,7 +477,7 @@ mod tests {
     #[seeded::test]
     async fn preloaded_credentials_serve_the_first_request() {
         let fixture = fixture(SECOND * 3, None);
-        fixture.provider.preload().await.unwrap();
+        fixture.provider.preload(LOAD_TIMEOUT).await.unwrap();
         timeout(SECOND, fixture.provider.credentials()).await.unwrap().unwrap();
         assert_eq!(fixture.requests.load(Ordering::SeqCst), 1);
         fixture.provider.credentials().await.unwrap();
@@ -429,7 +498,7 @@ mod tests {
     #[seeded::test]
     async fn credentials_that_expired_before_their_first_use_are_loaded_again() {
         let fixture = fixture(SECOND, Some(SECOND * 3_600));
-        fixture.provider.preload().await.unwrap();
+        fixture.provider.preload(LOAD_TIMEOUT).await.unwrap();
         fixture.clock.skew(7_200_000);
         fixture.provider.credentials().await.unwrap();
         assert_eq!(fixture.requests.load(Ordering::SeqCst), 2);

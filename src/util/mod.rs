@@ -12,6 +12,8 @@ pub(crate) mod pace;
 pub(crate) mod panics;
 pub(crate) mod random;
 pub(crate) mod secrets;
+#[cfg(feature = "environment")]
+pub(crate) mod shell;
 #[cfg(any(feature = "lambda", feature = "cli"))]
 pub(crate) mod signals;
 pub(crate) mod sync;

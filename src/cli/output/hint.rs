@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::OnceLock;
 
 use crate::cli::args::global::GlobalArguments;
+pub(in crate::cli) use crate::util::shell::quoted;
 
 /// How a suggested command begins in a message.
 const OPENING: &str = "`leasehold ";
@@ -110,24 +111,6 @@ fn option(flag: &str, value: &str) -> String {
     // As a word of its own, such a value would be taken for a flag.
     let separator = if value.starts_with('-') { '=' } else { ' ' };
     format!("{flag}{separator}{}", quoted(value))
-}
-
-/// The word as a POSIX shell takes it.
-pub(in crate::cli) fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@+".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        // A terminal is shown an escape in place of such a character, which only these quotes turn back.
-        false if word.contains(|c: char| c.is_ascii_control()) => {
-            let escape = |c: char| match c {
-                '\\' | '\'' => format!("\\{c}"),
-                _ if c.is_ascii_control() => format!("\\x{:02x}", c as u8),
-                _ => c.to_string(),
-            };
-            format!("$'{}'", word.chars().map(escape).collect::<String>())
-        }
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use crate::aws::reloading_credentials;
 use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::{Exit, ToolError};
 use crate::config::StreamRole;
-use crate::environment::credentials::with_credentials;
 use crate::environment::stream_role::aws_for_streams;
 use crate::handler::FunctionName;
 
@@ -42,13 +41,7 @@ pub(super) async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolE
         let text = "no AWS region is given: use --region, AWS_REGION, or a --profile that exists and has one";
         return Err(ToolError::new(Exit::Usage, text));
     };
-    match with_credentials(aws, http, global.profile.clone()).await {
-        Ok(aws) => Ok(reloading_credentials(aws)),
-        Err(error) => {
-            let text = sign_in::explain(&error, global.profile.as_deref(), &region).await;
-            Err(ToolError::new(Exit::Denied, text))
-        }
-    }
+    sign_in::load(aws, http, global.profile.as_deref(), &region).await.map(reloading_credentials)
 }
 
 /// `aws` with the credentials of the stream role, if one is set.

@@ -1,39 +1,91 @@
-//! Explains why a profile has provided no credentials, and how to sign in.
+//! Loads the operator's credentials, or explains why a profile has provided none, and how to sign in.
 
 use std::error::Error;
-use std::iter::successors;
+use std::iter::{once, successors};
+use std::time::Duration;
 
-use aws_config::Region;
 use aws_config::profile::{self, Profile, ProfileSet};
+use aws_config::{Region, SdkConfig};
+use aws_smithy_runtime_api::client::http::SharedHttpClient;
 
 use crate::aws::causes;
+use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::hint::quoted;
+use crate::cli::output::text::progress;
+use crate::environment::credentials::{LOAD_TIMEOUT, with_credentials};
+use crate::time::with_reminders;
+
+/// The timeout for the first load from a `credential_process`, which may ask for a code or open a browser.
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The settings of a profile that the SDK prefers to its `credential_process`.
+const OVERRIDE_A_PROCESS: [&str; 5] = [
+    "credential_source",
+    "web_identity_token_file",
+    "sso_session",
+    "sso_start_url",
+    "login_session",
+];
 
 // The SDK distinguishes these errors only by their text.
 const LOGIN: [&str; 2] = ["Login token", "login/cache"];
 const SSO: [&str; 3] = ["SSO token", "sso/cache", "UnauthorizedException"];
 
-/// The message for an `error` in loading the credentials. `named` is the value of `--profile`.
-pub(super) async fn explain(error: &impl Error, named: Option<&str>, region: &Region) -> String {
+/// Adds credentials to `aws`. `named` is the value of `--profile`. No command listens for signals yet, so Ctrl-C ends
+/// the wait.
+pub(super) async fn load(
+    aws: SdkConfig,
+    http: SharedHttpClient,
+    named: Option<&str>,
+    region: &Region,
+) -> Result<SdkConfig, ToolError> {
+    let profiles = load_profiles(named).await;
+    let load_within = |limit| with_credentials(aws, http, named.map(str::to_owned), limit);
+    let loaded = match profiles.as_ref().and_then(profile_with_process) {
+        Some(profile) => {
+            let note = format!(
+                "note: waiting up to {} s for the credential_process of the profile {}; Ctrl-C ends this command",
+                PROCESS_TIMEOUT.as_secs(),
+                profile.name()
+            );
+            with_reminders(load_within(PROCESS_TIMEOUT), once(LOAD_TIMEOUT), |_| progress(&note))
+                .await
+        }
+        None => load_within(LOAD_TIMEOUT).await,
+    };
+    loaded.map_err(|error| {
+        ToolError::new(Exit::Denied, explain(&error, profiles.as_ref(), named, region))
+    })
+}
+
+/// The message for an `error` in loading the credentials.
+fn explain(
+    error: &impl Error,
+    profiles: Option<&ProfileSet>,
+    named: Option<&str>,
+    region: &Region,
+) -> String {
     let text = error.to_string();
+    // A process may report the expired session of another profile. Signing in to this one would fail.
+    let has_process = profiles.and_then(profile_with_process).is_some();
     let option = named.map(|name| format!(" --profile {}", quoted(name))).unwrap_or_default();
-    if LOGIN.iter().any(|sign| text.contains(sign)) {
+    if !has_process && LOGIN.iter().any(|sign| text.contains(sign)) {
         return format!(
             "the session of `aws login` is missing or cannot be renewed: run `aws login{option}`, then repeat the \
              command ({text})"
         );
     }
-    if SSO.iter().any(|sign| text.contains(sign)) {
+    if !has_process && SSO.iter().any(|sign| text.contains(sign)) {
         return format!(
             "the IAM Identity Center (SSO) session is missing or has expired: run `aws sso login{option}`, then \
              repeat the command"
         );
     }
 
-    let Some(profiles) = load_profiles(named).await else { return text };
+    let Some(profiles) = profiles else { return text };
     let name = profiles.selected_profile();
     let cause = error.source().map(causes).unwrap_or_default();
-    if let Some(protected) = profile_with_mfa(&profiles) {
+    if let Some(protected) = profile_with_mfa(profiles) {
         // Exported keys take precedence over AWS_PROFILE, but not over --profile, which may also have given the region.
         let change = match named {
             Some(_) => format!(" with --region {region} and without --profile"),
@@ -63,8 +115,24 @@ async fn load_profiles(named: Option<&str>) -> Option<ProfileSet> {
 
 /// The selected profile or one of its sources, if it asks for an MFA code. The SDK ignores that setting.
 fn profile_with_mfa(profiles: &ProfileSet) -> Option<&Profile> {
+    source_chain(profiles).find(|it| it.get("mfa_serial").is_some())
+}
+
+/// The selected profile or one of its sources, if the SDK runs its `credential_process`.
+fn profile_with_process(profiles: &ProfileSet) -> Option<&Profile> {
+    let delegates = |it: &Profile| {
+        it.get("role_arn").is_some()
+            && it.get("source_profile").is_some_and(|name| name != it.name())
+    };
+    let base = source_chain(profiles).find(|it| !delegates(it))?;
+    let has = |setting| base.get(setting).is_some();
+    (has("credential_process") && !OVERRIDE_A_PROCESS.into_iter().any(has)).then_some(base)
+}
+
+/// The selected profile, followed by its sources.
+fn source_chain(profiles: &ProfileSet) -> impl Iterator<Item = &Profile> {
     let selected = profiles.get_profile(profiles.selected_profile());
     let chain = successors(selected, |it| profiles.get_profile(it.get("source_profile")?));
     // A profile may be its own source.
-    chain.take(profiles.profiles().count()).find(|it| it.get("mfa_serial").is_some())
+    chain.take(profiles.profiles().count())
 }

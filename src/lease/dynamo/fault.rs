@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::codec::KEY;
-use crate::aws::{CallErrorKey, CallKind, Meaning, Reaction, SdkFailure};
+use crate::aws::{CallErrorKey, CallKind, Meaning, RENEW_CREDENTIALS, Reaction, SdkFailure};
 use crate::lease::{StoreError, StoreErrorKind};
 
 /// Follows each error about a wrong table. A reader whose lost table is created again would skip its backlog in silence.
@@ -126,11 +126,9 @@ impl Call<'_> {
                 "{wrong_name}: it must have the string key {KEY} and no sort key; set LEASEHOLD_TABLE \
                  to one that has; {EMPTY_TABLE} ({failure})"
             ),
-            Meaning::Credentials => format!(
-                "{self} found no valid AWS credentials: give the function a role, or set \
-                 AWS_PROFILE or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; if they are set, \
-                 renew them and check this host's clock ({failure})"
-            ),
+            Meaning::Credentials => {
+                format!("{self} found no valid AWS credentials: {RENEW_CREDENTIALS} ({failure})")
+            }
             Meaning::Setup => format!(
                 "{self} could not be sent: check AWS_REGION and AWS_ENDPOINT_URL_DYNAMODB \
                  ({failure})"

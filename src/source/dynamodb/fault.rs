@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::aws::{CallErrorKey, Meaning, SdkFailure};
+use crate::aws::{CallErrorKey, Meaning, RENEW_CREDENTIALS, SdkFailure};
 use crate::source::{SourceError, SourceErrorKind, StreamName};
 
 /// A call, as messages name it.
@@ -99,11 +99,9 @@ impl Call<'_> {
             Meaning::Missing if self.shard.is_none() => format!(
                 "{wrong_name}: enable one, and set LEASEHOLD_STREAMS (or Subscription::new) to dynamodb:{table}"
             ),
-            Meaning::Credentials => format!(
-                "{self} found no valid AWS credentials: give the function a role, or set AWS_PROFILE or \
-                 AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; if they are set, renew them and check this \
-                 host's clock ({failure})"
-            ),
+            Meaning::Credentials => {
+                format!("{self} found no valid AWS credentials: {RENEW_CREDENTIALS} ({failure})")
+            }
             Meaning::Setup => format!(
                 "{self} could not be sent: check AWS_REGION and AWS_ENDPOINT_URL_DYNAMODB{} ({failure})",
                 if is_table_call { "" } else { "_STREAMS" }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::aws::{CallErrorKey, CallKind, Meaning, Reaction, SdkFailure};
+use crate::aws::{CallErrorKey, CallKind, Meaning, RENEW_CREDENTIALS, Reaction, SdkFailure};
 use crate::source::{SourceError, SourceErrorKind, StreamName};
 
 /// A call, as error messages name it.
@@ -100,11 +100,9 @@ impl Call<'_> {
                 "{}: create it, or set LEASEHOLD_STREAMS (or Subscription::new) to one that does",
                 self.missing()
             ),
-            Meaning::Credentials => format!(
-                "{self} found no valid AWS credentials: give the function a role, or set \
-                 AWS_PROFILE or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; if they are set, \
-                 renew them and check this host's clock ({failure})"
-            ),
+            Meaning::Credentials => {
+                format!("{self} found no valid AWS credentials: {RENEW_CREDENTIALS} ({failure})")
+            }
             Meaning::ExpiredIterator => format!("{self}: the iterator has expired ({failure})"),
             Meaning::Setup => format!(
                 "{self} could not be sent: check AWS_REGION and AWS_ENDPOINT_URL_KINESIS \

@@ -465,7 +465,8 @@ async fn unusable_table_error_names_the_remedy() {
         (
             "ExpiredTokenException",
             "The security token included in the request is expired",
-            "renew them and check this host's clock",
+            "renew them or sign in again, check where they come from (AWS_PROFILE, AWS_ACCESS_KEY_ID or a role), and \
+             check this host's clock",
         ),
         (
             "UnrecognizedClientException",

@@ -27,6 +27,7 @@ mod record_age;
 mod redrive;
 mod rewinds;
 mod safeguards;
+mod sign_in;
 mod slow_table;
 mod stack_name;
 mod timeouts;
