@@ -6,9 +6,13 @@ use std::time::Duration;
 use super::operator::order::LateParent;
 use super::operator::paused::PauseState;
 use super::operator::survey::Survey;
+use super::output::text::count;
 use super::reposition::{ForwardMove, Plan};
 
 const RULE: &str = "see \"A handler that overwrites\" in docs/handlers.md";
+
+const REDRIVE_BEFORE_RESET: &str = "first run `leasehold redrive --apply` (without --unpark). After the new stream is \
+                                    read, a redrive leaves a handler that overwrites with OLD values";
 
 pub(super) fn redrive_note() -> String {
     format!(
@@ -56,4 +60,17 @@ pub(super) fn reset_warning(survey: &Survey, plan: &Plan, has_windows: bool) -> 
         "{parent} will be read, but its child {child} stays past later records of the same keys, so a handler that \
          overwrites ends with OLD values: reset all shards to one time instead ({RULE})"
     ))
+}
+
+/// For a reset to a new stream, if no key is known to be parked.
+pub(super) fn new_stream_note() -> String {
+    format!("note: if records of the old stream were given up, {REDRIVE_BEFORE_RESET}")
+}
+
+/// For a reset to a new stream. A redrive without `--unpark` leaves the keys in the rows, so it may have happened.
+pub(super) fn forgotten_keys_warning(keys: usize) -> String {
+    format!(
+        "this FORGETS {} of the old stream: unless the parked records are redriven already, {REDRIVE_BEFORE_RESET}",
+        count(keys, "parked key")
+    )
 }

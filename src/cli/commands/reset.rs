@@ -12,8 +12,11 @@ use crate::cli::operator::reset::{ResetPlan, ResetTo};
 use crate::cli::operator::reset_request::{ResetRequest, ResetTarget};
 use crate::cli::operator::snapshot::{Snapshot, UnknownField};
 use crate::cli::operator::survey::{Recreation, Survey};
-use crate::cli::operator::{Exit, StreamContext, ToolError, effect};
-use crate::cli::output::text::{plan, report, reserve_stdout, say_json, warn, with_progress};
+use crate::cli::operator::{Exit, StreamContext, ToolError, effect, recreated};
+use crate::cli::output::hint::with_typed_options;
+use crate::cli::output::text::{
+    plan, progress, report, reserve_stdout, say_json, warn, with_progress,
+};
 use crate::cli::overwrites;
 use crate::cli::reposition::{
     Consent, ConsumerSettings, ForwardMove, Plan, finish, owed, warnings,
@@ -128,6 +131,9 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
         warnings.extend(snapshot.and_then(|it| warnings::unsaved(&it, &survey, &planned.moves)));
         warnings.extend(consumer.warnings(&survey, &planned.moves));
         warnings.extend(owed_warning);
+        if survey.recreated.is_some() {
+            warnings.extend(advise_redrive(context).await);
+        }
         warnings.extend(overwrites::reset_warning(&survey, &planned, consumer.has_windows()));
         warnings.extend(changes_stream.then(|| warnings::REPLACED.to_owned()));
         warnings.extend(disabled_warning);
@@ -141,6 +147,18 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
     let printed = say_json(&planned.json(context, &survey, &warnings, applied));
     // An exit code other than 0 would make a script repeat the reset.
     if applied.is_some() { Ok(()) } else { printed }
+}
+
+/// Says to redrive before the move to a new stream. Only parked keys make that a warning, which needs a confirmation.
+async fn advise_redrive(context: &StreamContext) -> Option<String> {
+    match with_progress("Looking for parked keys", recreated::parked_keys(context)).await {
+        Ok(keys) if !keys.is_empty() => Some(overwrites::forgotten_keys_warning(keys.len())),
+        // A dry run must work without the permission to scan.
+        _ => {
+            progress(with_typed_options(&overwrites::new_stream_note()));
+            None
+        }
+    }
 }
 
 async fn find_moves(

@@ -29,8 +29,11 @@ impl Survey {
     /// Shards with their parked keys. Those of a finished shard count until its children have inherited them.
     pub(crate) fn parked(&self) -> Vec<(&str, &str)> {
         let is_begun = |child: &str| self.row(child).is_some_and(Row::is_begun_by_us);
+        // The last shards of a disabled stream have no children, so their keys stay.
+        let is_inherited =
+            |id: &str| self.children(id).next().is_some() && self.children(id).all(is_begun);
         let rows = self.rows.keys().filter_map(|id| Some((id, self.row(id)?.parked.as_ref()?)));
-        rows.filter(|(id, _)| !self.is_finished(id) || !self.children(id).all(is_begun))
+        rows.filter(|(id, _)| !self.is_finished(id) || !is_inherited(id))
             .flat_map(|(id, keys)| keys.iter().map(|key| (id.as_str(), key.as_str())))
             .collect()
     }

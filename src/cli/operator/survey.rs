@@ -9,7 +9,7 @@ use super::context::RowsByShard;
 use super::paused::{Pause, PauseState};
 use super::retry::retry;
 use super::{Exit, StreamContext, ToolError};
-use crate::engine::coordinator::opening::{disabled_remedy, foreign_rows};
+use crate::engine::coordinator::opening::{REDRIVE_THEN_RESET, disabled_remedy, foreign_rows};
 use crate::engine::same_stream::{Relation, relation};
 use crate::lease::consumption::Consumption;
 use crate::lease::extras::Extras;
@@ -21,10 +21,6 @@ use crate::util::visits::visit;
 
 /// How many holders an error names.
 const HOLDERS_NAMED: usize = 3;
-
-/// How to go on when a table has a new stream, which lacks the changes since the old one ended.
-const TO_NEW_STREAM: &str = "move to the table's new stream: rebuild the view with `leasehold backfill --apply`, or, if \
-                             nothing was written between the two streams, run `leasehold reset --to trim_horizon --apply`";
 
 /// The creation times of a deleted stream, and of the one that has taken its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -231,15 +227,21 @@ pub(super) fn identity_of(description: &StreamDescription) -> StreamRow {
     }
 }
 
+/// How to go on when a table has a new stream, which lacks the changes since the old one ended.
+fn replaced_remedy() -> String {
+    format!(
+        "move to the table's new stream: rebuild the view with `leasehold backfill --apply`, or, if nothing was \
+         written between the two streams, {REDRIVE_THEN_RESET}"
+    )
+}
+
 /// The error of every command but the recovery.
 fn recreation_refusal(context: &StreamContext, recreation: &Recreation) -> ToolError {
     let Recreation { old, new, old_arn } = recreation;
     let what = if old_arn.is_some() { "replaced" } else { "deleted and recreated" };
     let remedy = match old_arn {
-        Some(_) => TO_NEW_STREAM,
-        None => {
-            "run `leasehold reset --to trim_horizon --apply` to read the new stream from its first record"
-        }
+        Some(_) => replaced_remedy(),
+        None => format!("to read the new stream from its first record, {REDRIVE_THEN_RESET}"),
     };
     let text = format!(
         "stream {} was {what} at {new}, but its rows in {} belong to the stream created at {old}: {remedy}",
@@ -261,11 +263,8 @@ impl Survey {
         if !self.is_disabled {
             return None;
         }
-        let remedy = if context.is_previous {
-            TO_NEW_STREAM.to_owned()
-        } else {
-            disabled_remedy(&context.stream)
-        };
+        let remedy =
+            if context.is_previous { replaced_remedy() } else { disabled_remedy(&context.stream) };
         // Until this stream is drained, a reset would replay it instead of moving to the new one.
         let first =
             if self.is_drained() { "" } else { "wait until they have read it all, and only then " };

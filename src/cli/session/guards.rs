@@ -41,7 +41,7 @@ impl Session {
             if let Some(previous) = previous {
                 progress(format!(
                     "note: this command works on the table's previous stream {previous:?}; once runs have read that \
-                     to its end, reset moves to a new one"
+                     to its end and its given-up records are redriven, reset moves to a new one"
                 ));
                 context.stream = previous;
                 context.is_previous = true;

@@ -177,6 +177,11 @@ async fn why_ended(context: &Context, stream: &OpenStream) -> Problem {
     })
 }
 
+/// How to move to a stream's successor. The reset forgets the parked keys, so a later redrive would deliver their old
+/// records after new ones. `--unpark` is refused once the old stream is gone.
+pub(crate) const REDRIVE_THEN_RESET: &str = "first redrive any given-up records with `leasehold redrive --apply` \
+                                             (without --unpark), and then run `leasehold reset --to trim_horizon --apply`";
+
 /// How to go on from a disabled stream that the settings call `name`.
 pub(crate) fn disabled_remedy(name: &StreamName) -> String {
     // While the settings name the old stream, a reset would replay that one.
@@ -187,7 +192,7 @@ pub(crate) fn disabled_remedy(name: &StreamName) -> String {
     };
     format!(
         "enable a new one,{deploy} rebuild the view with `leasehold backfill --apply`, or, if nothing was written \
-         between the two streams, run `leasehold reset --to trim_horizon --apply`"
+         between the two streams, {REDRIVE_THEN_RESET}"
     )
 }
 
@@ -284,19 +289,18 @@ fn check_same_stream(context: &Context, row: &StreamRow, found: &StreamRow) -> R
         Relation::Same => return Ok(()),
         Relation::Replaced { old_arn, new_arn } => format!(
             "the stream {old_arn} was replaced by {new_arn}, and changes between the two are in neither{}",
-            context.tool_advice(
-                ": rebuild the view with `leasehold backfill --apply`, or, if there were none, run \
-                 `leasehold reset --to trim_horizon --apply`"
-            )
+            context.tool_advice(&format!(
+                ": rebuild the view with `leasehold backfill --apply`, or, if there were none, {REDRIVE_THEN_RESET}"
+            ))
         ),
         Relation::Foreign { stored_arn, found_arn } => foreign_rows(stream, stored_arn, found_arn),
         Relation::Recreated { old, new } => format!(
             "the stream {stream} was deleted and recreated at {new}, but the lease table's checkpoints \
              (\"{}\") belong to the stream created at {old}{}",
             context.stream_key(),
-            context.tool_advice(
-                ": run `leasehold reset --to trim_horizon --apply` to read the new stream from its first record"
-            )
+            context.tool_advice(&format!(
+                ": to read the new stream from its first record, {REDRIVE_THEN_RESET}"
+            ))
         ),
     };
     Err(Problem::new(Cause::OtherStream, text))

@@ -46,7 +46,10 @@ async fn one_reset_recovers_a_recreated_stream_without_loss() {
     let advice = "reset --to trim_horizon --apply";
     tool.fails("status", 5, advice).await;
     tool.fails("reset --shard 0 --to trim_horizon --apply", 5, advice).await;
-    assert!(tool.ok(advice).await.contains("skips nothing"));
+    let [plan, note] = tool.run(advice, 0).await;
+    assert!(plan.contains("skips nothing"), "{plan}");
+    assert!(note.contains("first run `leasehold redrive --apply`"), "{note}");
+    assert!(!note.contains("warning"), "a terminal would be asked: {note}");
     let keys: Vec<_> = world.dynamo.rows(TABLE).await.into_keys().collect();
     assert_eq!(keys, [STREAM.to_owned(), format!("{STREAM}:{SHARD}")]);
 

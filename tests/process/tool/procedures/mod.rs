@@ -5,6 +5,7 @@
 
 mod backfill;
 mod incomplete;
+mod new_stream;
 mod oversized;
 mod page;
 mod parked;

@@ -11,6 +11,7 @@ use leasehold::time::Timestamp;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::moto::Moto;
 use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::streams::Table;
 use leasehold_testkit::target::{Reply, Target};
 use leasehold_testkit::wait::{self, until};
 use leasehold_testkit::{World, child};
@@ -54,6 +55,9 @@ impl Handler {
     /// Validates the whole batch before it writes.
     fn call(&mut self, event: &Value) -> Reply {
         let decode = |record: &Value| {
+            if let Some(change) = record["dynamodb"]["NewImage"]["change"]["S"].as_str() {
+                return serde_json::from_str(change).unwrap();
+            }
             let data = STANDARD.decode(record["kinesis"]["data"].as_str().unwrap()).unwrap();
             serde_json::from_slice::<Value>(&data).unwrap()
         };
@@ -125,6 +129,12 @@ impl Site {
         request.data(change.to_string().into_bytes().into()).send().await.unwrap();
     }
 
+    /// Like [`Self::write`], for a reader of a table's stream.
+    pub(super) fn write_to(&mut self, table: &Table, change: Value) {
+        self.written.apply(&change);
+        table.put(json!({ "id": { "S": change["key"] }, "change": { "S": change.to_string() } }));
+    }
+
     /// `a=1, b=1`
     pub(super) async fn write_old_values(&mut self) {
         self.write(json!({ "key": "a", "value": 1 })).await;
@@ -159,6 +169,13 @@ impl Site {
         let reader = self.reader(&settings).await;
         reader.invoke(Invocation::default().within(secs(900))).await.unwrap();
         final_output(&reader).await
+    }
+
+    /// One run that must fail. Returns the first line of its error.
+    pub(super) async fn failing_tick(&self) -> String {
+        let reader = self.reader(&[("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true")]).await;
+        let error = reader.invoke(Invocation::default().within(secs(900))).await.unwrap_err();
+        error.message.lines().next().unwrap().to_owned()
     }
 
     /// One run, which ends once the first shard is blocked.

@@ -1,0 +1,82 @@
+//! The move to a new stream while keys of the old one are parked.
+
+use leasehold_testkit::streams::{Options, Streams};
+use serde_json::json;
+
+use super::parked::{assert_has, parking_in};
+use super::redrives::give_up_old_values;
+use super::site::Site;
+use crate::moto_destinations::queue;
+use crate::processes::STREAM;
+
+/// The commands in `advice`, without the backfill that it offers in their place.
+fn commands(advice: &str) -> Vec<&str> {
+    let all = advice.split('`').filter_map(|part| part.strip_prefix("leasehold "));
+    all.filter(|command| !command.starts_with("backfill")).collect()
+}
+
+/// Follows the reader's error, with which `check` and the reset's dry run must agree.
+async fn follow_the_advice(site: &Site) {
+    let error = site.failing_tick().await;
+    assert_eq!(commands(&site.run("check", 5).await[1]), commands(&error));
+    let dry_run = site.notices("reset --to trim_horizon").await;
+
+    for command in commands(&error) {
+        site.notices(command).await;
+    }
+    site.tick().await;
+    // Any batch that is left would now restore an old value.
+    site.notices("redrive --apply").await;
+    site.assert_right();
+    assert_has(&dry_run, &["warning: this FORGETS", "first run `leasehold redrive --apply`"]);
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test"]
+async fn recreated_stream_is_redriven_before_its_reset() {
+    let mut site = parking_in(&queue("recreated.fifo").await.arn).await;
+    give_up_old_values(&mut site).await;
+    site.world.kinesis.delete_stream(STREAM).await;
+    site.next_second().await;
+    site.world.kinesis.create_stream(STREAM, 1).await;
+    site.write(json!({ "key": "a", "value": 3 })).await;
+
+    follow_the_advice(&site).await;
+}
+
+async fn replace_a_tables_stream(has_expired: bool) {
+    let mut site = parking_in(&queue(&format!("replaced-{has_expired}.fifo")).await.arn).await;
+    let service = Streams::new(Options::default());
+    let server = service.serve().await;
+    let old = service.enable("orders", 1);
+    site.set("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", server.url());
+    site.set("LEASEHOLD_STREAMS", old.stream_arn());
+
+    site.reject(|change| change["value"] == 1);
+    site.write_to(&old, json!({ "key": "a", "value": 1 }));
+    let last_shard = old.roll_over(&old.open_shards()[0]);
+    site.write_to(&old, json!({ "key": "a", "value": 2 }));
+    old.disable();
+    let disabled = site.failing_tick().await;
+    site.reject(|_| false);
+
+    let new = service.enable("orders", 1);
+    site.set("LEASEHOLD_STREAMS", new.stream_arn());
+    site.write_to(&new, json!({ "key": "a", "value": 3 }));
+    let [parked, note] = site.run("parked", 0).await;
+    assert!(parked.contains(&last_shard) && parked.lines().count() == 2, "{parked}");
+    assert_has(&note, &["are redriven, reset moves"]);
+    assert_has(&site.run("status", 0).await[0], &["1 key PARKED", "first redrive"]);
+    assert_eq!(commands(&disabled), ["redrive --apply", "reset --to trim_horizon --apply"]);
+
+    if has_expired {
+        old.remove_stream();
+    }
+    follow_the_advice(&site).await;
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test"]
+async fn replaced_stream_is_redriven_before_its_reset() {
+    tokio::join!(Box::pin(replace_a_tables_stream(false)), Box::pin(replace_a_tables_stream(true)));
+}
