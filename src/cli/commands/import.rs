@@ -7,6 +7,7 @@ use crate::cli::args::parse::trimmed;
 use crate::cli::operator::moves::Unwritten;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::table::RawTable;
+use crate::cli::operator::tumbling::MovedBy;
 use crate::cli::operator::{ToolError, import};
 use crate::cli::output::text::{count, plan, with_progress};
 use crate::cli::reposition::{Consent, ConsumerSettings, finish, move_lines, owed};
@@ -83,7 +84,7 @@ pub(super) async fn run(session: &Session, arguments: ImportArguments) -> Result
     } else {
         plan("The KCL application is stopped: no lease is being renewed.")?;
     }
-    warnings.extend(consumer.warnings(&survey, &moves));
+    warnings.extend(consumer.warnings(&survey, &moves, MovedBy::Import));
     finish(session, &survey, &moves, Unwritten::default(), &warnings, Consent { apply, yes })
         .await
         .map(drop)

@@ -12,6 +12,7 @@ use crate::cli::operator::reset::{ResetPlan, ResetTo};
 use crate::cli::operator::reset_request::{ResetRequest, ResetTarget};
 use crate::cli::operator::snapshot::{Snapshot, UnknownField};
 use crate::cli::operator::survey::{Recreation, Survey};
+use crate::cli::operator::tumbling::MovedBy;
 use crate::cli::operator::{Exit, StreamContext, ToolError, effect, recreated};
 use crate::cli::output::hint::with_typed_options;
 use crate::cli::output::text::{
@@ -129,7 +130,7 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
         warnings.extend(planned.forward_warning());
         warnings.extend(warnings::incomplete_edit(&survey, &planned.unmoved));
         warnings.extend(snapshot.and_then(|it| warnings::unsaved(&it, &survey, &planned.moves)));
-        warnings.extend(consumer.warnings(&survey, &planned.moves));
+        warnings.extend(consumer.warnings(&survey, &planned.moves, MovedBy::Reset));
         warnings.extend(owed_warning);
         if survey.recreated.is_some() {
             warnings.extend(advise_redrive(context).await);

@@ -12,6 +12,26 @@ use crate::lease::tumbling::{RowWindow, StoredWindow};
 use crate::lease::{Change, Condition, Edit, Update, rows};
 use crate::time::Timestamp;
 
+/// The command that has planned some moves.
+#[derive(Clone, Copy)]
+pub(crate) enum MovedBy {
+    Reset,
+    Import,
+}
+
+impl MovedBy {
+    /// How to have reading resume at the `start` of a window.
+    pub(crate) fn advice_to_start_at(self, start: Timestamp) -> String {
+        match self {
+            // A whole command would drop typed options, such as `--rewind-only` and `--shard`.
+            Self::Reset => format!("repeat this command with `--to {start}` as its position"),
+            Self::Import => {
+                format!("follow the import with `leasehold reset --to {start} --rewind-only`")
+            }
+        }
+    }
+}
+
 impl Move {
     /// Whether reading may resume in the middle of a window of this length, which is zero if it is unknown.
     fn splits_window(&self, length: Duration) -> bool {
@@ -69,7 +89,12 @@ impl Survey {
 
     /// Warns that these moves begin a window in its middle. `length` is the setting, or zero if the tool does not see
     /// it; then only the rows show that windows are on.
-    pub(crate) fn split_window_warning(&self, moves: &[Move], length: Duration) -> Option<String> {
+    pub(crate) fn split_window_warning(
+        &self,
+        moves: &[Move],
+        length: Duration,
+        by: MovedBy,
+    ) -> Option<String> {
         let is_on = !length.is_zero() || self.shards.keys().any(|id| self.window(id).is_some());
         if !is_on {
             return None;
@@ -79,7 +104,7 @@ impl Survey {
         let earliest_start =
             splitting.map(|planned| window_start(planned.to.time()?, length)).min()?;
         let remedy = match earliest_start {
-            Some(start) => format!("`leasehold reset --to {start}` computes it in full"),
+            Some(start) => format!("to compute it in full, {}", by.advice_to_start_at(start)),
             None => {
                 "reset to a multiple of LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS to compute it in full"
                     .to_owned()

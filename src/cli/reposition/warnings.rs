@@ -6,6 +6,7 @@ use crate::cli::operator::edits::Place;
 use crate::cli::operator::moves::Move;
 use crate::cli::operator::snapshot::Snapshot;
 use crate::cli::operator::survey::Survey;
+use crate::cli::operator::tumbling::MovedBy;
 use crate::cli::operator::{StreamContext, ToolError};
 use crate::cli::output::text::{count, short_shard, span};
 use crate::cli::session::Session;
@@ -59,7 +60,12 @@ impl ConsumerSettings {
         repeats.then(|| format!("applies writes AGAIN to {}", self.transaction_tables.join(", ")))
     }
 
-    pub(in crate::cli) fn warnings(&self, survey: &Survey, moves: &[Move]) -> Vec<String> {
+    pub(in crate::cli) fn warnings(
+        &self,
+        survey: &Survey,
+        moves: &[Move],
+        by: MovedBy,
+    ) -> Vec<String> {
         let transactions = self.repeated_writes(survey, moves).map(|clause| {
             format!(
                 "the replay {clause}, so its records count twice, unless those tables are restored to that \
@@ -69,14 +75,15 @@ impl ConsumerSettings {
         let lost_window = survey.lost_window(moves).map(|start| {
             format!(
                 "this DISCARDS the state of open tumbling windows, whose results will lack their earlier records; \
-                 `leasehold reset --to {start}` replays them in full"
+                 to replay them in full, {}",
+                by.advice_to_start_at(start)
             )
         });
         let warnings = [
             transactions,
             self.too_old(survey, moves),
             lost_window,
-            survey.split_window_warning(moves, self.window),
+            survey.split_window_warning(moves, self.window, by),
             self.stored_results(survey, moves),
         ];
         warnings.into_iter().flatten().collect()

@@ -50,6 +50,19 @@ async fn file_is_put_in_batches_with_keys_from_a_field() {
 }
 
 #[tokio::test]
+async fn advice_to_put_a_file_keeps_the_typed_key() {
+    let world = world(1).await;
+    let tool = Tool::of(&world);
+    let input = file("contents");
+    for typed in ["put --key a", "put orders --key a", "put --stream orders --key a"] {
+        let [_, note] = tool.run(&format!("{typed} --data @{}", input.path().display()), 0).await;
+        let operands = note.split('`').nth(1).unwrap().replace('\'', "");
+        tool.ok(&format!("{typed} {operands}")).await;
+        assert_eq!(stored(&tool).await.pop().unwrap(), ("a".to_owned(), "contents".to_owned()));
+    }
+}
+
+#[tokio::test]
 async fn data_that_names_a_file_is_put_as_text_with_a_note() {
     let world = world(1).await;
     let tool = Tool::of(&world);
@@ -60,7 +73,7 @@ async fn data_that_names_a_file_is_put_as_text_with_a_note() {
         let [_, note] = tool.run(&format!("put orders --data {text}"), 0).await;
         // The path is quoted if it has a space.
         let note = note.replace('\'', "");
-        assert_eq!(note.contains(&format!("`leasehold put orders {path}`")), has_note, "{note}");
+        assert_eq!(note.contains(&format!("end the command with `{path}`")), has_note, "{note}");
     }
     assert_eq!(Vec::from_iter(stored(&tool).await.into_iter().map(|(_, text)| text)), texts);
 }

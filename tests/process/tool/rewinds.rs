@@ -30,6 +30,9 @@ async fn rewind_names_the_tables_that_are_written_again() {
         world.dynamo.client().put_item().table_name("kcl").item("leaseKey", S(SHARD.into()));
     let lease = lease.item("checkpoint", S(all[0].clone())).item("leaseCounter", N("1".into()));
     lease.send().await.unwrap();
+    let windowed = plain.with("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", 60);
+    let [_, warning] = windowed.run("import --from kcl --overwrite", 0).await;
+    assert!(warning.contains("follow the import with `leasehold reset --to"), "{warning}");
     for line in ["import --from kcl --overwrite", rewind] {
         let [plan, warning] = tool.run(&format!("{line} --apply"), 0).await;
         assert!(plan.contains("applies writes AGAIN to balances, ledger."), "{plan}");
@@ -63,6 +66,30 @@ async fn rewind_with_windows_says_which_results_to_delete() {
     let advice = format!("DELETE the stored results of the replayed shards from {start} on");
     assert!(warning.contains(&advice), "{warning}");
     assert!(!tool.run("reset --to latest", 0).await[1].contains("DELETE"));
+}
+
+/// One shard lags, so the advised position would skip its records without the typed option.
+#[tokio::test]
+async fn advice_to_start_at_a_window_keeps_the_typed_options() {
+    let world = world(2).await;
+    let tool = Tool::of(&world).with("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", 1);
+    let mut unread = Producer::new(world.kinesis.client(), STREAM).put(20).await.shards;
+    unread.remove(SHARD);
+    let unread = Vec::from_iter(unread.into_values().flatten().map(|(sequence, _)| sequence));
+    assert!(!unread.is_empty());
+    let start = Timestamp::from_secs(now_ms() / 1_000 + 2);
+    wait::until("a later window", async || now_ms() > start.as_millis() + 1_000).await;
+
+    let inside = format!("--to {}", Timestamp::from_millis(start.as_millis() + 500));
+    let typed = format!("reset --shard 0 {inside}");
+    let [_, warning] = tool.run(&typed, 0).await;
+    let advice = warning.split_once("INSIDE").unwrap().1.split('`').nth(1).unwrap();
+    let advised =
+        advice.strip_prefix("leasehold ").map_or(typed.replace(&inside, advice), str::to_owned);
+    let [_, warning] = tool.run(&format!("{advised} --apply"), 0).await;
+
+    assert!(!warning.contains("INSIDE"), "{warning}");
+    assert_eq!(handled(&world).await, unread);
 }
 
 #[tokio::test]

@@ -25,6 +25,10 @@ async fn commands_account_for_tumbling_windows() {
     let checkpoint = row["checkpoint"].as_s().unwrap().clone();
     let [_, warnings] = tool.run("reset --to latest", 0).await;
     assert!(warnings.contains("DISCARDS the state of open tumbling windows"), "{warnings}");
+    assert!(
+        warnings.contains("replay them in full, repeat this command with `--to 2"),
+        "{warnings}"
+    );
     let [_, warnings] = tool.run(&format!("reset --shard {SHARD} --after {checkpoint}"), 0).await;
     assert!(warnings.contains("INSIDE a tumbling window"), "{warnings}");
     let [_, warnings] = tool.run("reset --to trim_horizon", 0).await;

@@ -21,7 +21,7 @@ use crate::cli::operator::files::is_dash;
 use crate::cli::operator::put::{Producer, WrittenRecord};
 use crate::cli::operator::streams::describe;
 use crate::cli::operator::{Exit, ToolError};
-use crate::cli::output::hint::Hint;
+use crate::cli::output::hint::quoted;
 use crate::cli::output::text::{ProgressDisplay, count, progress, report, say, short_shard, warn};
 use crate::cli::session::Account;
 use crate::source::StreamName;
@@ -92,13 +92,14 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
         return Err(ToolError::new(Exit::Usage, text));
     }
     if let Some(file) = named_file {
-        let mut hint = Hint::new("put");
-        if global.stream.is_none() {
-            hint = hint.word(typed.as_deref().unwrap_or(stream.name()));
+        // The first operand is the stream, unless `--stream` names it.
+        let mut operands = quoted(&file);
+        if typed.is_none() {
+            operands = format!("{} {operands}", quoted(stream.name()));
         }
-        let hint = hint.word(&file);
         progress(format!(
-            "note: --data puts its text as it is; for the contents of {file}, use {hint}"
+            "note: --data puts its text as it is; for the contents of {file}, leave --data out, and end the command \
+             with `{operands}`"
         ));
     }
     let kinesis = account.kinesis().await?;

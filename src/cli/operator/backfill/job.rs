@@ -22,9 +22,8 @@ use crate::time::{SharedClock, Timestamp};
 /// The part of the limit after which the stream is not resumed. Runs need the rest to read the oldest changes.
 const USABLE_PART: f64 = 0.9;
 
-/// The advice when a backfill cannot be completed.
-pub(super) const START_OVER: &str =
-    "empty the view and start over with `leasehold backfill --apply --restart`";
+/// The advice when a backfill cannot be completed. A whole command would drop typed options, such as `--read-units`.
+pub(super) const START_OVER: &str = "empty the view and repeat this command with --restart";
 
 #[derive(Clone)]
 pub(crate) struct BackfillSettings {

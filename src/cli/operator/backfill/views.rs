@@ -98,9 +98,11 @@ impl Backfill<'_> {
             return Err(emptied(table));
         }
         if !self.settings.accepts_emptied_tables {
+            let options =
+                if self.settings.restarts { "--yes in place of --restart" } else { "--yes" };
             return Err(final_refusal(format!(
                 "cannot continue the backfill, because the table {table} is empty, and would lack the delivered \
-                 items: if that is intended, as for an outbox, continue with `leasehold backfill --apply --yes`; \
+                 items: if that is intended, as for an outbox, repeat this command with {options}; \
                  otherwise {START_OVER}"
             )));
         }

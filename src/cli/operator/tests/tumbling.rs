@@ -5,6 +5,7 @@ use crate::cli::operator::blockage::blocking_records;
 use crate::cli::operator::clean::UNUSED_AFTER;
 use crate::cli::operator::skip::SkipStore;
 use crate::cli::operator::status::StreamStatus;
+use crate::cli::operator::tumbling::MovedBy;
 use crate::cli::operator::tumbling::remove_void_window;
 use crate::cli::operator::{clean, reset, skip};
 use crate::destination::AnyDestination;
@@ -55,7 +56,7 @@ impl Site {
     async fn split_warning(&self, to: ResetTo, length: Duration) -> Option<String> {
         let survey = self.survey().await;
         let moves = reset::plan(&self.context, &survey, &[id(0)], &to).await.unwrap().moves;
-        survey.split_window_warning(&moves, length)
+        survey.split_window_warning(&moves, length, MovedBy::Reset)
     }
 
     async fn state_keys(&self) -> Vec<String> {
@@ -164,7 +165,7 @@ async fn a_reset_into_a_finished_window_warns_and_names_its_start() {
 
     for inside in [at(FIRST_END + secs(30)), ResetTo::After(first)] {
         let warning = site.split_warning(inside.clone(), length).await.unwrap();
-        assert!(warning.contains(&format!("`leasehold reset --to {FIRST_END}`")), "{warning}");
+        assert!(warning.contains(&format!("`--to {FIRST_END}`")), "{warning}");
         let warning = site.split_warning(inside, Duration::ZERO).await.unwrap();
         assert!(warning.contains("a multiple of"), "only the row shows the windows: {warning}");
     }

@@ -275,6 +275,25 @@ async fn a_failed_scan_continues_after_its_last_key() {
     assert_eq!(orders.spools.path().read_dir().unwrap().count(), 0);
 }
 
+#[tokio::test]
+async fn advice_to_start_over_keeps_the_typed_options() {
+    let orders = Orders::start(StreamViewType::NewImage, |event| count_items(&event)).await;
+    for id in 0..25 {
+        orders.put(id, AttributeValue::Null(true)).await;
+    }
+    let second_page = pages().containing("ExclusiveStartKey");
+    orders.world.dynamo_proxy.rule(second_page.once().answer(Error::denied_dynamo("Scan")));
+    let typed = format!("{APPLY} --read-units 25");
+    orders.tool.run(&typed, 4).await;
+
+    let tool = orders.tool.clone().with("LEASEHOLD_FILTER", r#"{"eventName":["INSERT"]}"#);
+    let [_, error] = tool.run(&typed, 5).await;
+    let (_, option) = error.trim_end().split_once("repeat this command with ").expect(&error);
+    tool.fails("resume", 5, "continue it by repeating its command").await;
+    assert_has(&tool.ok(&format!("{typed} {option}")).await, ["at most 25 a second"]);
+    assert_eq!(orders.counted().await, "25");
+}
+
 /// Refuses the second item as too large, which is never retried.
 fn refusing_second_item(reply: Value) -> impl Fn(Value) -> Reply {
     move |event| match event.to_string().contains("000000000000000000002") {

@@ -76,12 +76,23 @@ fn with_outbox() -> Orders {
 async fn an_emptied_outbox_is_refused_until_it_is_accepted() {
     let mut orders = with_outbox();
     for _ in 0..2 {
-        assert_fails(orders.backfill().await, Exit::Refused, "backfill --apply --yes");
+        assert_fails(orders.backfill().await, Exit::Refused, "this command with --yes;");
     }
     assert!(!orders.has_noted("is empty"));
     orders.settings.accepts_emptied_tables = true;
     assert_eq!(orders.backfill().await.unwrap().items, 20);
     assert!(orders.has_noted("outbox is empty") && orders.is_exact().await);
+}
+
+#[seeded::test]
+async fn an_emptied_outbox_does_not_lead_to_a_second_restart() {
+    let mut orders = with_outbox();
+    orders.settings.restarts = true;
+    assert_fails(orders.backfill().await, Exit::Refused, "with --yes in place of --restart");
+    orders.settings.restarts = false;
+    orders.settings.accepts_emptied_tables = true;
+    assert_eq!(orders.backfill().await.unwrap().items, 20);
+    assert!(orders.is_exact().await);
 }
 
 #[seeded::test]
