@@ -111,10 +111,17 @@ impl Environment {
     }
 
     /// Like [`Environment::of`], with the caller's SDK configuration.
-    pub(crate) async fn with(config: Config, aws: SdkConfig) -> Result<Self, Error> {
+    async fn with(config: Config, aws: SdkConfig) -> Result<Self, Error> {
         let aws_for_streams =
             stream_role::aws_for_streams(config.stream_role.as_ref(), &aws).await?;
         Ok(Self::new(config, aws, aws_for_streams))
+    }
+
+    /// For the tool, whose handler is another process and blocks no thread. So all clients can share the credentials
+    /// that `aws` has loaded: a second load might ask the operator for another code.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn for_operator(config: Config, aws: SdkConfig) -> Result<Self, Error> {
+        Ok(Self { aws_for_handlers: aws.clone(), ..Self::with(config, aws).await? })
     }
 
     fn new(config: Config, aws: SdkConfig, aws_for_streams: SdkConfig) -> Self {

@@ -29,8 +29,6 @@ fn with_profiles(world: &World) -> (Tool, NamedTempFile) {
     let tool = Tool::of(world)
         .with("AWS_ACCESS_KEY_ID", "")
         .with("AWS_SECRET_ACCESS_KEY", "")
-        .with("AWS_EC2_METADATA_DISABLED", true)
-        .with("AWS_ENDPOINT_URL", world.dynamo_proxy.url())
         .with("AWS_CONFIG_FILE", config.path().display());
     (tool, config)
 }
@@ -50,6 +48,10 @@ async fn waiting_for_a_code(tool: &Tool, line: &str) -> Child {
 async fn credential_process_gets_time_for_one_code() {
     let world = world(1).await;
     let (tool, _config) = with_profiles(&world);
+    put(&world, 1).await;
+    let bucket = serve(Router::new().fallback(async |_object: String| ())).await;
+    let tool = tool.with("AWS_ENDPOINT_URL_S3", bucket);
+    let give_up = "run --since trim_horizon --no-follow --retries 0 --on-failure arn:aws:s3:::failed -- false";
     let answer = async |tool: Tool, line| {
         let mut process = waiting_for_a_code(&tool, line).await;
         process.stdin.take().unwrap().write_all(b"123456\n").await.unwrap();
@@ -57,8 +59,8 @@ async fn credential_process_gets_time_for_one_code() {
         assert!(output.status.success(), "{line}: {output:?}");
     };
     tokio::join!(
-        answer(tool.clone(), "--profile vault clean"),
-        answer(tool.clone().with("AWS_PROFILE", "vault"), "run --no-follow -- true")
+        answer(tool.clone(), "--profile vault --namespace other clean"),
+        answer(tool.clone().with("AWS_PROFILE", "vault"), give_up)
     );
 }
 

@@ -102,7 +102,8 @@ async fn run_with(
         redacts_errors: config.subscriptions.iter().any(|it| it.read.redacts_errors),
     };
     logs::init(log_settings, program.last_failures());
-    let environment = Environment::with(config.clone(), account.aws).await.map_err(tool_error)?;
+    let environment =
+        Environment::for_operator(config.clone(), account.aws).await.map_err(tool_error)?;
     let broker = broker(&environment, &program, failures).await.map_err(tool_error)?;
     let run = Run { is_local: true, ..environment.run() }
         .named(LOCAL_RUN)
