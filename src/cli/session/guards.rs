@@ -36,13 +36,12 @@ impl Session {
                 TableStream::PreviousUntilDrained => {
                     recreated::undrained_predecessor(context).await?
                 }
-                // The command reports the errors of the calls that it needs.
-                TableStream::Previous => recreated::predecessor(context).await.ok().flatten(),
+                TableStream::Previous => recreated::known_predecessor(context).await?,
             };
             if let Some(previous) = previous {
                 progress(format!(
                     "note: this command works on the table's previous stream {previous:?}; once runs have read that \
-                     to its end, reset moves to a new one"
+                     to its end and its given-up records are redriven, reset moves to a new one"
                 ));
                 context.stream = previous;
                 context.is_previous = true;

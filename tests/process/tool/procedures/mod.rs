@@ -6,6 +6,7 @@
 mod backfill;
 mod backups;
 mod incomplete;
+mod new_stream;
 mod oversized;
 mod page;
 mod parked;
