@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use indicatif::HumanBytes;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::job::{Backfill, refusal, running, superseded};
 use super::row::{BackfillRow, Phase};
@@ -34,9 +34,11 @@ impl Backfill<'_> {
         let checks = async {
             let mut delivered = None;
             loop {
+                // From the beat's start, so that slow or lost replies do not add up to the heartbeat's timeout.
+                let next = Instant::now() + INTERVAL;
                 match self.beat(id, spool, &mut delivered).await {
                     Err(error) if !error.is_transient => return error,
-                    _ => sleep(INTERVAL).await,
+                    _ => sleep_until(next).await,
                 }
             }
         };
