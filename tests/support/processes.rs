@@ -144,7 +144,7 @@ pub fn assert_read(summary: &Value, records: u64) {
 
 /// How many lost leases the log of a function or of `leasehold run` reports.
 pub fn lost_leases(log: &str) -> usize {
-    log.matches("lost lease").count()
+    log.lines().filter(|line| line.contains("lease_ended") && line.contains("lost lease")).count()
 }
 
 /// A number in a run's summary.

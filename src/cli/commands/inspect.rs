@@ -218,8 +218,10 @@ impl Inspection<'_> {
             return vec![MANY_INVALID.to_owned()];
         }
         if let Some(records) = blockage.records_over_limit() {
-            // The row also counts the records that a filter excludes, so half of them could be a larger batch.
-            return how_to_fit_the_limit(records.min(self.batch_size), reader_bisects);
+            // Bisecting ends at one record, whatever would fit. And the row also counts the records that a filter excludes.
+            let too_many =
+                if reader_bisects { self.batch_size } else { records.min(self.batch_size) };
+            return how_to_fit_the_limit(too_many, reader_bisects);
         }
         // With `--records`, the record that stands for the batch is one of many that were printed.
         if let Some(records) = blockage.first_of().filter(|_| self.limit.is_none()) {

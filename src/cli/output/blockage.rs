@@ -101,7 +101,7 @@ pub(in crate::cli) fn how_to_fit_the_limit(records: usize, reader_bisects: bool)
             records.div_ceil(2)
         ),
         format!(
-            "if small batches fail too, one record may be the cause; {}",
+            "if small batches fail too, restore BatchSize, because one record may be the cause; {}",
             how_to_find_the_cause(reader_bisects)
         ),
     ]

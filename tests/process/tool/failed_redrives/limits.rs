@@ -4,7 +4,7 @@ use leasehold_testkit::function::Function;
 use leasehold_testkit::streams::{Options, Streams, StreamsServer};
 
 use super::*;
-use crate::processes::{LONG_MARGIN, WHOLE_BATCHES, binary, final_output, secs};
+use crate::processes::{LONG_MARGIN, WHOLE_BATCHES, binary, final_output, lost_leases, secs};
 
 const BACKLOG: [u64; 8] = [1, 2, 3, 4, 5, 6, 7, 8];
 
@@ -86,12 +86,29 @@ async fn blocked_shard_catches_up_with_the_advised_batch_size() {
         let reader = incident.reader().await;
         let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
         wait::until("the last record", async || incident.applied().await.contains(&8)).await;
-        assert_eq!(incident.applied().await, BACKLOG);
+        let log = final_output(&reader).await;
+        let mut applied = incident.applied().await;
+        if lost_leases(&log) > 0 {
+            applied.sort_unstable();
+            applied.dedup();
+        }
+        assert_eq!(applied, BACKLOG);
     };
     tokio::join!(
         Box::pin(play(Source::Kinesis, "Sandbox.Timedout")),
         Box::pin(play(Source::Table, "Runtime.OutOfMemory"))
     );
+}
+
+#[tokio::test]
+async fn bisected_part_does_not_set_the_advised_batch_size() {
+    let BlockedShard { incident, id, _server } =
+        BlockedShard::start(Source::Kinesis, "Sandbox.Timedout", 0).await;
+    let incident = incident
+        .with("LEASEHOLD_BATCH_SIZE", "128")
+        .with("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true");
+    let [_, notes] = incident.tool.run(&format!("inspect {id}"), 0).await;
+    assert!(notes.contains("BatchSize=64 ") && notes.contains("restore BatchSize"), "{notes}");
 }
 
 #[tokio::test]

@@ -114,7 +114,8 @@ impl Advisor<'_> {
         let first = match &error.kind {
             ErrorKind::Records { batch } => return self.for_records(batch),
             ErrorKind::Unanswered if self.state.limit_hit.is_some_and(|hit| hit.is_own_wait) => {
-                return self.for_limit();
+                let retry = format!("if the delay was temporary, {}", self.continuing());
+                return [self.for_limit(), vec![retry]].concat();
             }
             ErrorKind::Unreadable { batch } => return vec![self.for_unreadable(batch)],
             ErrorKind::Archived { batch } => return self.for_archived(batch),

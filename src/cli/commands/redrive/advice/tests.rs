@@ -254,7 +254,8 @@ fn advice_for_limits_of_time_and_memory() {
             },
             expected: "
                 help: if 100 records take too much time or memory for one call, continue with `leasehold redrive --apply --batch-size 50`
-                help: if the handler needs longer than the tool waits, raise LEASEHOLD_TARGET_TIMEOUT_MS, and continue with `leasehold redrive --apply`",
+                help: if the handler needs longer than the tool waits, raise LEASEHOLD_TARGET_TIMEOUT_MS, and continue with `leasehold redrive --apply`
+                help: if the delay was temporary, continue with `leasehold redrive --apply`",
         },
         Case {
             from: QUEUE,
@@ -267,7 +268,8 @@ fn advice_for_limits_of_time_and_memory() {
             },
             expected: "
                 help: first wait for the handler's timeout, because the call may still be running
-                help: if the handler needs longer than the tool waits, deploy a higher TargetTimeoutMs (LEASEHOLD_TARGET_TIMEOUT_MS), and continue with `leasehold redrive --apply --keep-going`",
+                help: if the handler needs longer than the tool waits, deploy a higher TargetTimeoutMs (LEASEHOLD_TARGET_TIMEOUT_MS), and continue with `leasehold redrive --apply --keep-going`
+                help: if the delay was temporary, continue with `leasehold redrive --apply --keep-going`",
         },
         Case {
             from: QUEUE,
