@@ -6,13 +6,11 @@ use std::time::Duration;
 use super::operator::order::LateParent;
 use super::operator::paused::PauseState;
 use super::operator::survey::Survey;
-use super::output::text::count;
 use super::reposition::{ForwardMove, Plan};
+use crate::engine::coordinator::opening::redrive_first;
+use crate::source::StreamName;
 
 const RULE: &str = "see \"A handler that overwrites\" in docs/handlers.md";
-
-const REDRIVE_BEFORE_RESET: &str = "first run `leasehold redrive --apply` (without --unpark). After the new stream is \
-                                    read, a redrive leaves a handler that overwrites with OLD values";
 
 pub(super) fn redrive_note() -> String {
     format!(
@@ -62,15 +60,10 @@ pub(super) fn reset_warning(survey: &Survey, plan: &Plan, has_windows: bool) -> 
     ))
 }
 
-/// For a reset to a new stream, if no key is known to be parked.
-pub(super) fn new_stream_note() -> String {
-    format!("note: if records of the old stream were given up, {REDRIVE_BEFORE_RESET}")
-}
-
-/// For a reset to a new stream. A redrive without `--unpark` leaves the keys in the rows, so it may have happened.
-pub(super) fn forgotten_keys_warning(keys: usize) -> String {
+pub(super) fn new_stream_warning(stream: &StreamName) -> String {
     format!(
-        "this FORGETS {} of the old stream: unless the parked records are redriven already, {REDRIVE_BEFORE_RESET}",
-        count(keys, "parked key")
+        "this FORGETS any parked keys, and a later redrive can leave a handler that overwrites with OLD values: unless \
+         you have done so, {}",
+        redrive_first(stream)
     )
 }

@@ -37,7 +37,7 @@ impl Row {
     /// Decodes a shard's row. Also returns the first malformed attribute that was ignored.
     ///
     /// # Errors If an attribute that the lease depends on is malformed.
-    pub(crate) fn read(row: &Attributes) -> Result<(Self, Option<Odd>), Odd> {
+    pub(super) fn read(row: &Attributes) -> Result<(Self, Option<Odd>), Odd> {
         let (row, ignored) = Self::decode(row)?;
         if row.owner.is_some() && row.expiry.is_none() {
             return Err(Odd::new(EXPIRY, "not there, though the row has an owner"));

@@ -13,11 +13,8 @@ use crate::cli::operator::reset_request::{ResetRequest, ResetTarget};
 use crate::cli::operator::snapshot::{Snapshot, UnknownField};
 use crate::cli::operator::survey::{Recreation, Survey};
 use crate::cli::operator::tumbling::MovedBy;
-use crate::cli::operator::{Exit, StreamContext, ToolError, effect, recreated};
-use crate::cli::output::hint::with_typed_options;
-use crate::cli::output::text::{
-    plan, progress, report, reserve_stdout, say_json, warn, with_progress,
-};
+use crate::cli::operator::{Exit, StreamContext, ToolError, effect};
+use crate::cli::output::text::{plan, report, reserve_stdout, say_json, warn, with_progress};
 use crate::cli::overwrites;
 use crate::cli::reposition::{
     Consent, ConsumerSettings, ForwardMove, Plan, finish, owed, warnings,
@@ -133,7 +130,8 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
         warnings.extend(consumer.warnings(&survey, &planned.moves, MovedBy::Reset));
         warnings.extend(owed_warning);
         if survey.recreated.is_some() {
-            warnings.extend(advise_redrive(context).await);
+            // This asks for no confirmation, because the rows do not show whether the redrive has happened.
+            warn(overwrites::new_stream_warning(&context.stream));
         }
         warnings.extend(overwrites::reset_warning(&survey, &planned, consumer.has_windows()));
         warnings.extend(changes_stream.then(|| warnings::REPLACED.to_owned()));
@@ -148,18 +146,6 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
     let printed = say_json(&planned.json(context, &survey, &warnings, applied));
     // An exit code other than 0 would make a script repeat the reset.
     if applied.is_some() { Ok(()) } else { printed }
-}
-
-/// Says to redrive before the move to a new stream. Only parked keys make that a warning, which needs a confirmation.
-async fn advise_redrive(context: &StreamContext) -> Option<String> {
-    match with_progress("Looking for parked keys", recreated::parked_keys(context)).await {
-        Ok(keys) if !keys.is_empty() => Some(overwrites::forgotten_keys_warning(keys.len())),
-        // A dry run must work without the permission to scan.
-        _ => {
-            progress(with_typed_options(&overwrites::new_stream_note()));
-            None
-        }
-    }
 }
 
 async fn find_moves(

@@ -3,8 +3,6 @@
 //! Runs refuse the new stream while its row names the old one (§same-stream). That row is therefore written last: an
 //! interrupted recovery lets no run start, and can be repeated.
 
-use std::collections::BTreeSet;
-
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::moves::Move;
@@ -13,8 +11,7 @@ use super::paused::PauseState;
 use super::retry::retry;
 use super::survey::{Recreation, Survey};
 use super::table::RawTable;
-use super::{Exit, SHARDS_AT_ONCE, ScanLimit, StreamContext, ToolError, moves, pause, receipts};
-use crate::lease::Row;
+use super::{Exit, SHARDS_AT_ONCE, StreamContext, ToolError, moves, pause, receipts};
 use crate::source::StreamName;
 
 /// The stream that the rows belong to, if it is still retained, and the table has a newer one or none.
@@ -85,12 +82,6 @@ pub(crate) async fn why_runs_fail(context: &StreamContext) -> Option<ToolError> 
         }
         Err(error) => (error.exit == Exit::Refused).then_some(error),
     }
-}
-
-/// The keys that are parked in the old stream's rows. It scans, because that stream may no longer list its shards.
-pub(crate) async fn parked_keys(context: &StreamContext) -> Result<BTreeSet<String>, ToolError> {
-    let found = context.scan.rows_with(context.shard_key("").as_str(), ScanLimit::Whole).await?;
-    Ok(found.rows.values().filter_map(|row| Row::read(row).ok()?.0.parked).flatten().collect())
 }
 
 /// Replaces all rows of the deleted stream by these positions.

@@ -9,7 +9,7 @@ use super::context::RowsByShard;
 use super::paused::{Pause, PauseState};
 use super::retry::retry;
 use super::{Exit, StreamContext, ToolError};
-use crate::engine::coordinator::opening::{REDRIVE_THEN_RESET, disabled_remedy, foreign_rows};
+use crate::engine::coordinator::opening::{disabled_remedy, foreign_rows, redrive_then_reset};
 use crate::engine::same_stream::{Relation, relation};
 use crate::lease::consumption::Consumption;
 use crate::lease::extras::Extras;
@@ -228,10 +228,11 @@ pub(super) fn identity_of(description: &StreamDescription) -> StreamRow {
 }
 
 /// How to go on when a table has a new stream, which lacks the changes since the old one ended.
-fn replaced_remedy() -> String {
+fn replaced_remedy(context: &StreamContext) -> String {
     format!(
         "move to the table's new stream: rebuild the view with `leasehold backfill --apply`, or, if nothing was \
-         written between the two streams, {REDRIVE_THEN_RESET}"
+         written between the two streams, {}",
+        redrive_then_reset(&context.stream)
     )
 }
 
@@ -240,8 +241,11 @@ fn recreation_refusal(context: &StreamContext, recreation: &Recreation) -> ToolE
     let Recreation { old, new, old_arn } = recreation;
     let what = if old_arn.is_some() { "replaced" } else { "deleted and recreated" };
     let remedy = match old_arn {
-        Some(_) => replaced_remedy(),
-        None => format!("to read the new stream from its first record, {REDRIVE_THEN_RESET}"),
+        Some(_) => replaced_remedy(context),
+        None => format!(
+            "to read the new stream from its first record, {}",
+            redrive_then_reset(&context.stream)
+        ),
     };
     let text = format!(
         "stream {} was {what} at {new}, but its rows in {} belong to the stream created at {old}: {remedy}",
@@ -263,8 +267,11 @@ impl Survey {
         if !self.is_disabled {
             return None;
         }
-        let remedy =
-            if context.is_previous { replaced_remedy() } else { disabled_remedy(&context.stream) };
+        let remedy = if context.is_previous {
+            replaced_remedy(context)
+        } else {
+            disabled_remedy(&context.stream)
+        };
         // Until this stream is drained, a reset would replay it instead of moving to the new one.
         let first =
             if self.is_drained() { "" } else { "wait until they have read it all, and only then " };

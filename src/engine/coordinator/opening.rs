@@ -177,10 +177,21 @@ async fn why_ended(context: &Context, stream: &OpenStream) -> Problem {
     })
 }
 
-/// How to move to a stream's successor. The reset forgets the parked keys, so a later redrive would deliver their old
-/// records after new ones. `--unpark` is refused once the old stream is gone.
-pub(crate) const REDRIVE_THEN_RESET: &str = "first redrive any given-up records with `leasehold redrive --apply` \
-                                             (without --unpark), and then run `leasehold reset --to trim_horizon --apply`";
+/// The step before the reset to the successor of `stream`. That reset forgets the parked keys, so a later redrive would
+/// deliver their old records after new ones.
+pub(crate) fn redrive_first(stream: &StreamName) -> String {
+    // `--unpark` needs the old stream, and only a table's is retained.
+    let unpark = if stream.table().is_some() { "" } else { " without --unpark" };
+    format!(
+        "first redrive any given-up records{unpark} (`leasehold redrive --apply`; give skipped ones in --from; if the \
+         handler overwrites and the keys were not parked, add --edit and drop the overtaken ones)"
+    )
+}
+
+/// How to move to the successor of `stream`.
+pub(crate) fn redrive_then_reset(stream: &StreamName) -> String {
+    format!("{}, and then run `leasehold reset --to trim_horizon --apply`", redrive_first(stream))
+}
 
 /// How to go on from a disabled stream that the settings call `name`.
 pub(crate) fn disabled_remedy(name: &StreamName) -> String {
@@ -192,7 +203,8 @@ pub(crate) fn disabled_remedy(name: &StreamName) -> String {
     };
     format!(
         "enable a new one,{deploy} rebuild the view with `leasehold backfill --apply`, or, if nothing was written \
-         between the two streams, {REDRIVE_THEN_RESET}"
+         between the two streams, {}",
+        redrive_then_reset(name)
     )
 }
 
@@ -290,7 +302,8 @@ fn check_same_stream(context: &Context, row: &StreamRow, found: &StreamRow) -> R
         Relation::Replaced { old_arn, new_arn } => format!(
             "the stream {old_arn} was replaced by {new_arn}, and changes between the two are in neither{}",
             context.tool_advice(&format!(
-                ": rebuild the view with `leasehold backfill --apply`, or, if there were none, {REDRIVE_THEN_RESET}"
+                ": rebuild the view with `leasehold backfill --apply`, or, if there were none, {}",
+                redrive_then_reset(stream)
             ))
         ),
         Relation::Foreign { stored_arn, found_arn } => foreign_rows(stream, stored_arn, found_arn),
@@ -299,7 +312,8 @@ fn check_same_stream(context: &Context, row: &StreamRow, found: &StreamRow) -> R
              (\"{}\") belong to the stream created at {old}{}",
             context.stream_key(),
             context.tool_advice(&format!(
-                ": to read the new stream from its first record, {REDRIVE_THEN_RESET}"
+                ": to read the new stream from its first record, {}",
+                redrive_then_reset(stream)
             ))
         ),
     };

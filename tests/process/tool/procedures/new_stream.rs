@@ -1,4 +1,4 @@
-//! The move to a new stream while keys of the old one are parked.
+//! The move to a new stream while records of the old one await a redrive.
 
 use leasehold_testkit::streams::{Options, Streams};
 use serde_json::json;
@@ -24,11 +24,35 @@ async fn follow_the_advice(site: &Site) {
     for command in commands(&error) {
         site.notices(command).await;
     }
-    site.tick().await;
+    site.tick_and_assert_right().await;
     // Any batch that is left would now restore an old value.
     site.notices("redrive --apply").await;
     site.assert_right();
-    assert_has(&dry_run, &["warning: this FORGETS", "first run `leasehold redrive --apply`"]);
+    assert_has(&dry_run, &["warning: this FORGETS", "first redrive any"]);
+}
+
+async fn recreate_the_stream(site: &Site) {
+    site.world.kinesis.delete_stream(STREAM).await;
+    site.next_second().await;
+    site.world.kinesis.create_stream(STREAM, 1).await;
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test"]
+async fn overtaken_records_are_dropped_before_the_reset() {
+    let mut site = Site::start().await;
+    site.go_to_production(&queue("recreated-without-parking").await.arn);
+    give_up_old_values(&mut site).await;
+    recreate_the_stream(&site).await;
+
+    let error = site.failing_tick().await;
+    assert_has(&error, &["without --unpark", "were not parked, add --edit and drop"]);
+    let [redrive, reset] = commands(&error)[..] else { panic!("{error}") };
+    site.edit_with("/^[0-9]*:/d");
+    site.notices(&format!("{redrive} --edit --yes")).await;
+    site.notices(reset).await;
+    site.notices(redrive).await;
+    assert_eq!(site.handled().copy, site.written().copy);
 }
 
 #[tokio::test]
@@ -36,9 +60,7 @@ async fn follow_the_advice(site: &Site) {
 async fn recreated_stream_is_redriven_before_its_reset() {
     let mut site = parking_in(&queue("recreated.fifo").await.arn).await;
     give_up_old_values(&mut site).await;
-    site.world.kinesis.delete_stream(STREAM).await;
-    site.next_second().await;
-    site.world.kinesis.create_stream(STREAM, 1).await;
+    recreate_the_stream(&site).await;
     site.write(json!({ "key": "a", "value": 3 })).await;
 
     follow_the_advice(&site).await;
