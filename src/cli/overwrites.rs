@@ -60,10 +60,10 @@ pub(super) fn reset_warning(survey: &Survey, plan: &Plan, has_windows: bool) -> 
     ))
 }
 
-pub(super) fn new_stream_warning(stream: &StreamName) -> String {
+pub(super) fn new_stream_note(stream: &StreamName) -> String {
     format!(
-        "this FORGETS any parked keys, and a later redrive can leave a handler that overwrites with OLD values: unless \
-         you have done so, {}",
+        "note: this FORGETS any parked keys, and a later redrive can leave a handler that overwrites with OLD values: \
+         unless you have done so, {}",
         redrive_first(stream)
     )
 }

@@ -14,7 +14,10 @@ use crate::cli::operator::snapshot::{Snapshot, UnknownField};
 use crate::cli::operator::survey::{Recreation, Survey};
 use crate::cli::operator::tumbling::MovedBy;
 use crate::cli::operator::{Exit, StreamContext, ToolError, effect};
-use crate::cli::output::text::{plan, report, reserve_stdout, say_json, warn, with_progress};
+use crate::cli::output::hint::with_typed_options;
+use crate::cli::output::text::{
+    plan, progress, report, reserve_stdout, say_json, warn, with_progress,
+};
 use crate::cli::overwrites;
 use crate::cli::reposition::{
     Consent, ConsumerSettings, ForwardMove, Plan, finish, owed, warnings,
@@ -130,8 +133,8 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
         warnings.extend(consumer.warnings(&survey, &planned.moves, MovedBy::Reset));
         warnings.extend(owed_warning);
         if survey.recreated.is_some() {
-            // This asks for no confirmation, because the rows do not show whether the redrive has happened.
-            warn(overwrites::new_stream_warning(&context.stream));
+            // A warning would need a confirmation even after the redrive, which leaves no trace in the rows.
+            progress(with_typed_options(&overwrites::new_stream_note(&context.stream)));
         }
         warnings.extend(overwrites::reset_warning(&survey, &planned, consumer.has_windows()));
         warnings.extend(changes_stream.then(|| warnings::REPLACED.to_owned()));

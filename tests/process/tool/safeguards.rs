@@ -48,7 +48,7 @@ async fn one_reset_recovers_a_recreated_stream_without_loss() {
     tool.fails("reset --shard 0 --to trim_horizon --apply", 5, advice).await;
     let [plan, note] = tool.run(advice, 0).await;
     assert!(plan.contains("skips nothing"), "{plan}");
-    assert!(note.contains("first run `leasehold redrive --apply`"), "{note}");
+    assert!(note.contains("without --unpark (`leasehold redrive --apply`"), "{note}");
     assert!(!note.contains("warning"), "a terminal would be asked: {note}");
     let keys: Vec<_> = world.dynamo.rows(TABLE).await.into_keys().collect();
     assert_eq!(keys, [STREAM.to_owned(), format!("{STREAM}:{SHARD}")]);

@@ -28,7 +28,7 @@ async fn follow_the_advice(site: &Site) {
     // Any batch that is left would now restore an old value.
     site.notices("redrive --apply").await;
     site.assert_right();
-    assert_has(&dry_run, &["warning: this FORGETS", "first redrive any"]);
+    assert_has(&dry_run, &["note: this FORGETS", "first redrive any"]);
 }
 
 async fn recreate_the_stream(site: &Site) {
