@@ -19,7 +19,7 @@ class Readme(unittest.TestCase):
         [block] = re.findall(r"```sh\nmake build .+?```", (ROOT / "docs/deploy.md").read_text("utf-8"), re.S)
         self.assertIn(block, (ROOT / "README.md").read_text("utf-8"))
 
-    def test_the_time_of_make_test_is_the_measured_one(self):
+    def test_the_time_of_a_first_make_test_is_the_measured_one(self):
         measured = (ROOT / "docs/internals/measurements.md").read_text("utf-8")
-        [minutes] = re.findall(r"^\| `make test` from a clean clone, with .+? \| (.+?) min \|", measured, re.M)
+        [minutes] = re.findall(r"^\| The first `make test`, .+? \| (.+?) min \|", measured, re.M)
         self.assertIn(f"[{minutes} minutes]", (ROOT / "README.md").read_text("utf-8"))

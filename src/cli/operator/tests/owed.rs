@@ -226,7 +226,7 @@ async fn clean_keeps_incomplete_receipts_and_rewind_logs() {
     assert_eq!(receipts::spent(&site.context, &keys).await.unwrap().len(), 1);
 }
 
-/// The procedure of the guide.
+/// Documents that outlive their redrive add nothing afterwards. tests/process/tool/procedures/backups.rs follows the manual.
 #[seeded::test]
 async fn a_backup_taken_during_a_pause_is_restored_exactly() {
     for stream in SOURCES {
