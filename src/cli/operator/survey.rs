@@ -52,7 +52,9 @@ pub(crate) struct Survey {
     pub(crate) opened_at: Option<Timestamp>,
     pub(crate) pause: PauseState,
     /// Whether the pause is that of a `redrive --unpark`.
-    pub(crate) is_unparking: bool,
+    pub(super) is_unparking: bool,
+    /// Whether the pause is that of a reset to a new stream.
+    pub(super) is_switching: bool,
     /// How the stream is consumed, if its row says so.
     pub(crate) consumption: Option<Consumption>,
     /// Set if the rows belong to a deleted stream. They count as absent.
@@ -159,9 +161,9 @@ async fn survey_of(
     let recreated = find_recreation(context, &own.row, &description)?;
 
     let pinned = context.stream.pinned(&description.arn);
-    let pause = Pause::of(&own).state;
+    let pause = Pause::of(&own);
     // A finished shard is reopened only during an edit's pause (§edit-while-paused). A new stream reuses its id.
-    let earlier = earlier.filter(|it| it.pause == pause && it.opened_at == own.row.opened_at);
+    let earlier = earlier.filter(|it| it.pause == pause.state && it.opened_at == own.row.opened_at);
     let (rows, extras) = match recreated {
         // A new Kinesis stream reuses the shard ids, so the old rows would pass for its positions.
         Some(_) => Default::default(),
@@ -180,8 +182,9 @@ async fn survey_of(
         presumed_done: BTreeSet::new(),
         opened_at: own.row.opened_at,
         consumption: Consumption::of(&own.attributes),
-        pause,
-        is_unparking: Pause::of(&own).is_of_unpark(),
+        pause: pause.state,
+        is_unparking: pause.is_of_unpark(),
+        is_switching: pause.is_of_switch(),
         now,
     };
 
@@ -280,6 +283,11 @@ impl Survey {
         Some(format!("stream {key} is DISABLED, and runs fail at its end: {first}{remedy}"))
     }
 
+    /// Whether a command that moves shards is under way, or was interrupted.
+    pub(crate) fn has_unfinished_edit(&self) -> bool {
+        self.pause.is_editing() && !self.is_unparking
+    }
+
     pub(super) fn is_drained(&self) -> bool {
         self.shards.keys().all(|shard| self.is_finished(shard))
     }
@@ -289,7 +297,7 @@ impl Survey {
     pub(super) fn may_have_lost_rows(&self) -> bool {
         let has_unfinished_row =
             self.shards.keys().any(|shard| self.row(shard).is_some() && !self.is_finished(shard));
-        self.pause.is_editing() && !self.is_unparking && !self.is_drained() && !has_unfinished_row
+        self.has_unfinished_edit() && !self.is_drained() && !has_unfinished_row
     }
 
     /// Whether any row shows that runs have finished records.

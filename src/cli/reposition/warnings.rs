@@ -136,7 +136,7 @@ pub(in crate::cli) fn disabled(stream: &StreamName) -> String {
 
 /// Warns that a reset with `--rewind-only` ends an interrupted edit, although it does not write every row.
 pub(in crate::cli) fn incomplete_edit(survey: &Survey, unmoved: &[String]) -> Option<String> {
-    (survey.pause.is_editing() && !survey.is_unparking && !unmoved.is_empty()).then(|| {
+    (survey.has_unfinished_edit() && !unmoved.is_empty()).then(|| {
         format!(
             "an earlier reset or import was INTERRUPTED, and this reset leaves {} unmoved and ends its pause: unless \
              it repeats that command, repeat that one first",

@@ -64,7 +64,7 @@ impl<'a> Unpark<'a> {
         access: StoreAccess<'_>,
     ) -> Result<(), ToolError> {
         let survey = Survey::read(context).await?;
-        if survey.pause.is_editing() && !survey.is_unparking {
+        if survey.has_unfinished_edit() {
             return Err(pause::unfinished_edit(context));
         }
         survey.rows_with_parked_keys()?;
