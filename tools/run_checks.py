@@ -15,7 +15,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from check_logs import Counts, FailedTest, count_tests, failure_excerpt, without_colours
+from check_logs import Counts, count_tests, failure_excerpt, without_colours
 from isolated import with_plain_output
 from repeat_commands import single_test_command, step_command
 from toolchain import PINNED_RUST, installed_toolchain, missing_programs
@@ -97,7 +97,8 @@ class Run:
         # None for a step that could not run, because one that it needs did not pass.
         self.passed: dict[str, bool | None] = {}
         self.log_sizes: dict[str, int] = {}
-        self.named_failures: set[FailedTest] = set()
+        # As of the last reading of each step's log.
+        self.counts: dict[str, Counts] = {}
 
     def log_path(self, target: str) -> Path:
         return Path("out/test", f"{target}.log")
@@ -138,26 +139,28 @@ class Run:
         if started:
             self.report(f"starting {', '.join(started)}")
 
-    def name_new_failures(self, target: str) -> None:
+    def update_counts(self, target: str) -> None:
+        """Reads the step's log if it has grown, and reports each new failure."""
         size = (self.folder / self.log_path(target)).stat().st_size
         if size == self.log_sizes.get(target):
             return
         self.log_sizes[target] = size
-        for test in count_tests(self.log(target)).failed:
-            if test not in self.named_failures:
-                self.named_failures.add(test)
+        reported = self.counts.get(target, Counts()).failed
+        self.counts[target] = count_tests(self.log(target))
+        for test in self.counts[target].failed:
+            if test not in reported:
                 self.report(f"FAILED in {target}: {test.name}")
 
     def collect_results(self) -> None:
         for target, process in list(self.running.items()):
             # In this order, the last reading of a log has all of it.
             has_ended = process.poll() is not None
-            self.name_new_failures(target)
+            self.update_counts(target)
             if not has_ended:
                 continue
             del self.running[target]
             # A pipe or a wrapper in a recipe can lose a suite's exit code.
-            self.passed[target] = process.returncode == 0 and not count_tests(self.log(target)).failed
+            self.passed[target] = process.returncode == 0 and not self.counts[target].failed
             took = clock(time.monotonic() - self.started[target])
             result = "passed" if self.passed[target] else f"FAILED, see {self.log_path(target)}"
             self.report(f"{target} {result} ({took})")
@@ -178,8 +181,8 @@ class Run:
                 self.report(f"running {', '.join(map(self.progress, self.running))}")
 
     def print_failed_tests(self) -> None:
-        for target in self.started:
-            for test in count_tests(self.log(target)).failed:
+        for target, counts in self.counts.items():
+            for test in counts.failed:
                 print(f"Failed test: {test.name}\n    {single_test_command(test, target, os.environ)}")
 
     def summarise(self, notes: tuple[str, ...] = ()) -> bool:
@@ -198,11 +201,11 @@ class Run:
             print(f"Failed step: `{command}` repeats it, and {self.log_path(target)} has its whole output.")
         if not_run:
             print(f"Not run: {', '.join(not_run)}")
-        counts = Counts()
-        for target in self.started:
-            counts.add(count_tests(self.log(target)))
-        print(counts)
-        return not failed and counts.passed > 0
+        total = Counts()
+        for counts in self.counts.values():
+            total.add(counts)
+        print(total)
+        return not failed and total.passed > 0
 
 
 def main(is_always_strict: bool) -> int:
