@@ -82,6 +82,18 @@ async fn serve_bucket(objects: Objects) -> String {
     serve(axum::Router::new().fallback(answer)).await
 }
 
+/// The settings of a stack that parks a key at its first failure, and stores its batches in `objects`.
+async fn parking_tool(world: &World, objects: &Objects, target: &Target) -> Tool {
+    Tool::of(world)
+        .with("AWS_ENDPOINT_URL", serve_bucket(objects.clone()).await)
+        .with("AWS_ENDPOINT_URL_LAMBDA", target.url())
+        .with("LEASEHOLD_HANDLER", "lambda:handler")
+        .with("LEASEHOLD_START_AT", "trim_horizon")
+        .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed")
+        .with("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0)
+        .with("LEASEHOLD_PARK_FAILING_KEYS", true)
+}
+
 /// A parked key gets a batch a second, and each call takes two.
 #[cfg(unix)]
 #[tokio::test]
@@ -103,15 +115,7 @@ async fn advised_window_lets_the_repair_catch_up() {
         Reply::ok(json!(null)).after(secs(2))
     })
     .await;
-    let tool = Tool::of(&world)
-        .with("AWS_ENDPOINT_URL", serve_bucket(objects.clone()).await)
-        .with("AWS_ENDPOINT_URL_LAMBDA", target.url())
-        .with("LEASEHOLD_HANDLER", "lambda:handler")
-        .with("LEASEHOLD_START_AT", "trim_horizon")
-        .with("LEASEHOLD_POLL_MS", 1_000)
-        .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed")
-        .with("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0)
-        .with("LEASEHOLD_PARK_FAILING_KEYS", true);
+    let tool = parking_tool(&world, &objects, &target).await.with("LEASEHOLD_POLL_MS", 1_000);
     let deploy = async |tool: &Tool| {
         let reader = Function::builder(binary()).envs(tool.0.clone()).spawn().await;
         let ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
@@ -196,14 +200,8 @@ async fn measure_pause(shards: usize, lanes: usize, keys: usize, call_ms: u64) {
         Reply::ok(json!(null)).after(millis(call_ms))
     })
     .await;
-    let tool = Tool::of(&world)
-        .with("AWS_ENDPOINT_URL", serve_bucket(objects.clone()).await)
-        .with("AWS_ENDPOINT_URL_LAMBDA", target.url())
-        .with("LEASEHOLD_HANDLER", "lambda:handler")
-        .with("LEASEHOLD_START_AT", "trim_horizon")
-        .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed")
-        .with("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0)
-        .with("LEASEHOLD_PARK_FAILING_KEYS", true)
+    let tool = parking_tool(&world, &objects, &target)
+        .await
         .with("LEASEHOLD_PARALLELIZATION_FACTOR", lanes);
     let reader = Function::builder(binary()).envs(tool.0.clone()).spawn().await;
     let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
