@@ -7,7 +7,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::moves::Move;
 use super::pause::Editor;
-use super::paused::PauseState;
+use super::paused::{Pause, PauseState};
 use super::retry::retry;
 use super::survey::{Recreation, Survey};
 use super::table::RawTable;
@@ -65,12 +65,15 @@ pub(crate) async fn undrained_predecessor(
     context: &StreamContext,
 ) -> Result<Option<StreamName>, ToolError> {
     let Some(stream) = predecessor(context).await? else { return Ok(None) };
-    let previous = StreamContext { stream, ..context.clone() };
-    let survey = Survey::read(&previous).await?;
     // An interrupted reset has found it drained, and may have deleted the rows that show this. Its repeat must finish
     // the move, and not replay the previous stream.
-    let was_drained = survey.is_drained() || survey.is_switching;
-    Ok((!was_drained).then_some(previous.stream))
+    if Pause::of(&context.own_row().await?).is_of_switch() {
+        return Ok(None);
+    }
+
+    let previous = StreamContext { stream, ..context.clone() };
+    let survey = Survey::read(&previous).await?;
+    Ok((!survey.is_drained()).then_some(previous.stream))
 }
 
 /// Why runs fail on this stream now, or once they have read it to its end. Calls that fail are left to other checks.

@@ -53,8 +53,6 @@ pub(crate) struct Survey {
     pub(crate) pause: PauseState,
     /// Whether the pause is that of a `redrive --unpark`.
     pub(super) is_unparking: bool,
-    /// Whether the pause is that of a reset to a new stream.
-    pub(super) is_switching: bool,
     /// How the stream is consumed, if its row says so.
     pub(crate) consumption: Option<Consumption>,
     /// Set if the rows belong to a deleted stream. They count as absent.
@@ -161,9 +159,9 @@ async fn survey_of(
     let recreated = find_recreation(context, &own.row, &description)?;
 
     let pinned = context.stream.pinned(&description.arn);
-    let pause = Pause::of(&own);
+    let pause = Pause::of(&own).state;
     // A finished shard is reopened only during an edit's pause (§edit-while-paused). A new stream reuses its id.
-    let earlier = earlier.filter(|it| it.pause == pause.state && it.opened_at == own.row.opened_at);
+    let earlier = earlier.filter(|it| it.pause == pause && it.opened_at == own.row.opened_at);
     let (rows, extras) = match recreated {
         // A new Kinesis stream reuses the shard ids, so the old rows would pass for its positions.
         Some(_) => Default::default(),
@@ -182,9 +180,8 @@ async fn survey_of(
         presumed_done: BTreeSet::new(),
         opened_at: own.row.opened_at,
         consumption: Consumption::of(&own.attributes),
-        pause: pause.state,
-        is_unparking: pause.is_of_unpark(),
-        is_switching: pause.is_of_switch(),
+        pause,
+        is_unparking: Pause::of(&own).is_of_unpark(),
         now,
     };
 

@@ -2,6 +2,7 @@
 //!
 //! A move deletes the previous stream's rows before it stores the new ARN. In between, that stream looks unread.
 
+use super::paused::Pause;
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError, backfill};
 
@@ -15,8 +16,9 @@ pub(crate) async fn require_no_unfinished_move(
     }
 
     // A backfill marks its view as incomplete before it moves. Only the rows show a reset whose pause has no `switch` id,
-    // because an earlier release has set that pause, or a backfill has taken it over.
-    let remedy = if survey.is_switching {
+    // because an earlier release has set that pause, or a backfill has taken it over. The pause is read again, because a
+    // reset may have begun during the survey.
+    let remedy = if Pause::of(&context.own_row().await?).is_of_switch() {
         "let that reset finish, or run it again"
     } else if survey.may_have_lost_rows()
         || backfill::read_row(context).await?.incomplete_since().is_some()
