@@ -231,6 +231,8 @@ def main(is_always_strict: bool) -> int:
     except KeyboardInterrupt:
         # The terminal has sent the signal to the steps too.
         print(f"\nInterrupted during {', '.join(run.running)}.")
+        for target in run.running:
+            run.update_counts(target)
         run.print_failed_tests()
         return 130
     return 0 if run.summarise(notes) else 1
