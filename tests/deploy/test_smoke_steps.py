@@ -5,6 +5,7 @@ import io
 import itertools
 import json
 import re
+import signal
 import sys
 import tempfile
 import unittest
@@ -19,6 +20,7 @@ from stack import ROOT
 sys.path.append(str(ROOT / "tools"))
 from smoke import __main__ as command
 from smoke import report, stack
+from smoke.__main__ import on_signals
 from smoke.cloud import Cloud, Unexpected
 from smoke.probes import PROBES, recovery
 from smoke.scenario import Scenario
@@ -214,7 +216,7 @@ class WholeTest(WithAccount):
         self.enter(patch.multiple(command.Tool, create=True, **self.tool))
         self.enter(patch.multiple(command, on_signals=Mock(), bill=Mock(), connect=Mock(return_value=self.cloud)))
         self.enter(patch.object(stack, "create", return_value=OUTPUTS))
-        self.enter(patch.object(stack, "delete", return_value=[]))
+        self.delete = self.enter(patch.object(stack, "delete", return_value=[]))
         self.enter(patch("smoke.scenario.ROOT", self.root))
 
     def run_command(self):
@@ -237,6 +239,54 @@ class WholeTest(WithAccount):
         self.steps["fan_out"].side_effect = SystemExit(130)
         self.assertEqual((self.run_command(), self.steps["transact"].called), (130, False))
         self.assertIn("lease_acquired", self.saved_log())
+
+    def test_a_failure_waits_for_late_log_lines(self):
+        def crash(*_):
+            self.log(self.now + 9, event=f"crash at {self.now}")
+            raise Unexpected("a run failed")
+
+        for step in self.steps["put"], self.steps["release"], self.check, self.tool["redrive"]:
+            began = self.now
+            step.side_effect = crash
+            self.assertEqual(self.run_command(), 1)
+            self.assertIn(f"crash at {began}", self.saved_log())
+            self.assertEqual(self.now - began, 60)
+            step.side_effect = None
+        self.assertEqual(self.output.getvalue().count("Waiting 60 s"), 4)
+
+    def test_a_signal_ends_only_the_wait_for_the_log(self):
+        def send(*_):
+            signal.raise_signal(number)
+            return []
+
+        for number in command.SIGNALS:
+            self.addCleanup(signal.signal, number, signal.getsignal(number))
+        self.enter(patch.object(command, "on_signals", on_signals))
+        self.steps["put"].side_effect = Unexpected("a run failed")
+        self.cloud.idle = Mock(side_effect=lambda seconds: send() or self.sleep(seconds))
+        self.delete.side_effect = send
+        for number in command.SIGNALS:
+            self.log(0, event=number.name)
+            self.assertEqual((self.run_command(), self.now), (1, 0))
+            self.assertIn(number.name, self.saved_log())
+        self.assertEqual((self.cloud.idle.call_count, self.output.getvalue().count("Nothing is left")), (3, 3))
+
+    def test_an_interruption_does_not_wait_for_the_log(self):
+        hidden = Unexpected("a restoration failed")
+        hidden.__context__ = SystemExit(130)
+        self.steps["release"].side_effect = Unexpected("an earlier failure")
+        for interruption in SystemExit(130), hidden:
+            self.steps["split"].side_effect = interruption
+            self.assertEqual((self.run_command(), self.now), (130, 0))
+
+    def test_a_pass_a_failed_creation_and_the_stand_ins_do_not_wait(self):
+        self.assertEqual(self.run_command(), 0)
+        with patch.object(stack, "create", side_effect=Unexpected("sam deploy failed")):
+            self.assertEqual(self.run_command(), 1)
+        self.cloud.is_account = False
+        self.steps["put"].side_effect = Unexpected("a run failed")
+        self.assertEqual((self.run_command(), self.now), (1, 0))
+        self.assertNotIn("Waiting", self.output.getvalue())
 
     def test_a_failed_restoration_does_not_hide_an_interruption(self):
         def interrupted(*_):

@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 from . import bill, credentials, protocols, report, stack
-from .cloud import FAILURES, Cloud, expect, say
+from .cloud import FAILURES, Cloud, expect, raise_interruption, say
 from .probes import PROBES
 from .scenario import Scenario
 from .tool import Tool
@@ -20,6 +20,8 @@ from .tool import Tool
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 # botocore reads both, and prefers the first.
 PROFILE_VARIABLES = ("AWS_DEFAULT_PROFILE", "AWS_PROFILE")
+# A function's lines usually reach CloudWatch Logs after about 9 s.
+LOG_WAIT_SECONDS = 60
 
 
 def options(arguments):
@@ -71,6 +73,18 @@ def clean_up(cloud, name):
     return not left
 
 
+def wait_for_log(cloud: Cloud) -> None:
+    """Lets the lines that explain a failure arrive, before the log is saved and then deleted with the stack."""
+    # A signal ends only the wait: the test has already failed, and the log and the deletion must follow.
+    with contextlib.suppress(SystemExit):
+        try:
+            on_signals(interrupted)
+            say(f"Waiting {LOG_WAIT_SECONDS} s for the functions' last log lines; Ctrl-C skips only this wait")
+            cloud.idle(LOG_WAIT_SECONDS)
+        finally:
+            on_signals(signal.SIG_IGN)
+
+
 def smoke(cloud, name, binary, tool):
     """Runs the test, and deletes its resources however it ends. Returns the exit code."""
     scenario = Scenario(cloud, name)
@@ -84,6 +98,9 @@ def smoke(cloud, name, binary, tool):
             Tool(scenario, tool).play()
             bill.show(scenario)
             code = 0 if held and not scenario.failed_steps else 1
+        except Exception as error:
+            raise_interruption(error)
+            raise
         finally:
             on_signals(signal.SIG_IGN)
     except SystemExit as stop:
@@ -93,6 +110,8 @@ def smoke(cloud, name, binary, tool):
         code = 1
     try:
         scenario.producer.stop()
+        if code == 1 and cloud.is_account and scenario.outputs:  # Without outputs, no function has run.
+            wait_for_log(cloud)
         scenario.save_log()
     finally:
         clean = clean_up(cloud, name)
