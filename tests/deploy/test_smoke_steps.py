@@ -305,18 +305,22 @@ class WholeTest(WithAccount):
             raise LoginRefreshRequired
 
         self.log(0, event="lease_acquired")
-        self.tool["status"].side_effect = expire
+        self.tool["resume"].side_effect = expire
         self.assertEqual(self.run_command(), 1)
         self.assertIn("lease_acquired", self.saved_log())
 
     def test_the_test_goes_on_after_an_independent_step_and_fails(self):
         failing = {name: self.steps[name] for name in ("release", "fan_out", "transact", "windows", "hand_over")}
-        failing["tail"] = self.tool["tail"]
+        failing |= {name: self.steps[name] for name in ("give_up", "metrics", "alarms")}
+        failing |= {name: self.tool[name] for name in ("tail", "status", "check")}
         for (name, step), error in itertools.product(failing.items(), [Unexpected("no"), KeyError("bug")]):
-            self.tool["redrive"].reset_mock()
+            everything = [*self.steps.values(), self.check, *self.tool.values()]
+            for part in everything:
+                part.reset_mock()
             step.side_effect = error
-            self.assertEqual((self.run_command(), self.tool["redrive"].called), (1, True), name)
-            self.assertRegex(self.output.getvalue(), f"FAILED: the step {name.replace('_', ' ')},.*\nFailed.\n$")
+            with self.subTest(name):
+                self.assertEqual((self.run_command(), all(part.called for part in everything)), (1, True))
+                self.assertRegex(self.output.getvalue(), f"FAILED: the step {name.replace('_', ' ')},.*\nFailed.\n$")
             step.side_effect = None
 
     def test_the_step_after_a_failed_mode_gets_plain_runs_that_work(self):

@@ -73,7 +73,9 @@ class Scenario:
                 modes.return_to_plain_runs(self)
         self.require(self.fail, self.schedule)
         self.attempt(self.hand_over)
-        self.require(self.split, self.count, self.give_up, self.metrics, self.alarms)
+        self.require(self.split, self.count)
+        for step in self.give_up, self.metrics, self.alarms:
+            self.attempt(step)
         # The probes need the shards' quotas for themselves. Ticks go on, and return at once.
         self.set_paused(True)
         self.cloud.until("all leases to be released", lambda: not self.owners())

@@ -40,8 +40,9 @@ class Tool:
 
     def play(self) -> None:
         say("\nRunning the tool")
-        self.test.attempt(self.tail)
-        self.test.require(self.status, self.check, self.resume, self.pause, self.redrive)
+        for step in self.tail, self.status, self.check:
+            self.test.attempt(step)
+        self.test.require(self.resume, self.pause, self.redrive)
 
     def tail(self) -> str:
         """The only step in which leasehold's own code reads a table's stream."""
