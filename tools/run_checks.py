@@ -144,9 +144,10 @@ class Run:
         size = (self.folder / self.log_path(target)).stat().st_size
         if size == self.log_sizes.get(target):
             return
-        self.log_sizes[target] = size
         reported = self.counts.get(target, Counts()).failed
         self.counts[target] = count_tests(self.log(target))
+        # Only now, so that a reading which Ctrl-C interrupts is repeated for the list of failures.
+        self.log_sizes[target] = size
         for test in self.counts[target].failed:
             if test not in reported:
                 self.report(f"FAILED in {target}: {test.name}")

@@ -201,6 +201,26 @@ class Runs(unittest.TestCase):
         self.assertLessEqual({"built", "lint-format", "lint-scripts", "packing", "dependencies"}, started)
 
 
+class Progress(unittest.TestCase):
+    def run_with_log(self, target: str, log: str) -> Run:
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        run = Run((Step(target),), Path(folder.name), at_once=1)
+        path = run.folder / run.log_path(target)
+        path.parent.mkdir(parents=True)
+        path.write_text(log)
+        return run
+
+    def test_an_interrupted_reading_of_a_log_is_repeated(self) -> None:
+        run = self.run_with_log("tests", RUST)
+        with mock.patch("run_checks.count_tests", side_effect=KeyboardInterrupt), self.assertRaises(KeyboardInterrupt):
+            run.update_counts("tests")
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            run.update_counts("tests")
+            run.print_failed_tests()
+        self.assertIn("Failed test: a::breaks", output.getvalue())
+
+
 class PythonSuites(unittest.TestCase):
     def run_suite(self, body, *arguments):
         with tempfile.TemporaryDirectory() as folder:
