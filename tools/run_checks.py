@@ -35,6 +35,16 @@ class Step:
     target: str
     # Steps that must have passed. make is told not to repeat them.
     needs: tuple[str, ...] = ()
+    # Steps that must have ended, with any result.
+    after: tuple[str, ...] = ()
+
+
+def rust_step(target: str) -> Step:
+    """A step that needs only Rust, and so runs even if a tool cannot be installed.
+
+    It still waits for the installation. After a quick build, it would otherwise take the place of a longer step.
+    """
+    return Step(target, needs=("built",), after=("test-tools",))
 
 
 READY = ("built", "test-tools")
@@ -49,15 +59,17 @@ STEPS = (
     Step("dependencies"),
     Step("lint-scripts", ("test-tools",)),
     Step("packing", ("test-tools",)),
-    *(Step(target, READY) for target in WAITING),
-    Step("broker-tests", READY),
-    Step("unit-tests", READY),
-    Step("other-tests", READY),
-    Step("client-tests", READY),
-    Step("doc-tests", READY),
+    rust_step("process-tests"),
+    Step("e2e", READY),
+    Step("tests-needing-tools", READY),
+    rust_step("broker-tests"),
+    rust_step("unit-tests"),
+    rust_step("other-tests"),
+    rust_step("client-tests"),
+    rust_step("doc-tests"),
     # rustdoc and clippy lock the build directory, so they come after every `cargo test`.
-    Step("rustdoc", READY),
-    Step("lint-rust", (*READY, "rustdoc")),
+    rust_step("rustdoc"),
+    Step("lint-rust", ("built", "rustdoc")),
     # These two are long and cannot use a second core, so they run side by side.
     Step("template", READY),
     Step("released-interface", READY),
@@ -125,15 +137,20 @@ class Run:
             )
         self.started[step.target] = time.monotonic()
 
+    def has_room(self) -> bool:
+        """Whether another step may start. A waiting suite that cannot run frees no core, so its place stays empty."""
+        unused = sum(target in WAITING and passed is None for target, passed in self.passed.items())
+        return len(self.running) + unused < self.at_once
+
     def start_ready_steps(self) -> None:
         waiting = [step for step in self.steps if step.target not in self.started.keys() | self.passed.keys()]
         started = []
         for step in waiting:
-            if any(target not in self.passed for target in step.needs):
+            if any(target not in self.passed for target in (*step.needs, *step.after)):
                 continue
             if not all(self.passed[target] for target in step.needs):
                 self.passed[step.target] = None
-            elif len(self.running) < self.at_once:
+            elif self.has_room():
                 self.start(step)
                 started.append(step.target)
         if started:
@@ -171,7 +188,9 @@ class Run:
         if tests := log.count(" ... ok\n"):
             return f"{target} ({tests} tests)"
         crates = log.count(" Compiling ") + log.count(" Checking ")
-        return f"{target} ({crates} crates)" if crates else target
+        # The largest crates come last, so the count stands still near the end.
+        note = "; the last ones take minutes" if target == "built" else ""
+        return f"{target} ({crates} crates{note})" if crates else target
 
     def run_steps(self) -> None:
         while len(self.passed) < len(self.steps):

@@ -129,9 +129,9 @@ class Logs(unittest.TestCase):
 
 
 class Runs(unittest.TestCase):
-    def play(self, *steps, at_once=4):
+    def play(self, *steps, at_once=4, makefile=MAKEFILE):
         with tempfile.TemporaryDirectory() as folder, contextlib.redirect_stdout(io.StringIO()) as output:
-            Path(folder, "Makefile").write_text(MAKEFILE)
+            Path(folder, "Makefile").write_text(makefile)
             run = Run(steps, Path(folder), at_once)
             run.run_steps()
             return run.summarise(), run.passed, output.getvalue()
@@ -147,6 +147,29 @@ class Runs(unittest.TestCase):
         self.assertFalse(has_passed)
         self.assertEqual(results, {"broken": False, "quiet": None, "tests": True})
         self.assertIn("the cause", output)
+
+    def test_without_the_tools_rust_suites_run_and_the_run_fails(self) -> None:
+        makefile = "test-tools:\n\tfalse\n.DEFAULT:\n\t@echo 'Ran 1 test in 0.1s'\n"
+        has_passed, results, _ = self.play(*STEPS, at_once=len(STEPS), makefile=makefile)
+        self.assertFalse(has_passed)
+        not_run = dict.fromkeys(
+            ["lint-scripts", "packing", "e2e", "tests-needing-tools", "template", "released-interface"]
+        )
+        self.assertEqual(results, {step.target: True for step in STEPS} | not_run | {"test-tools": False})
+
+    def test_rust_suites_take_no_place_of_a_waiting_suite(self) -> None:
+        early = dict.fromkeys(["built", "lint-format", "foreign-urls", "dependencies", "lint-scripts", "packing"], True)
+        for tools, expected in (
+            ({}, ["test-tools"]),
+            ({"test-tools": True}, ["process-tests", "e2e", "tests-needing-tools", "broker-tests"]),
+            ({"test-tools": False}, ["process-tests", "broker-tests"]),
+        ):
+            with self.subTest(tools), tempfile.TemporaryDirectory() as folder:
+                run = Run(STEPS, Path(folder), at_once=4)
+                run.passed = early | tools
+                with mock.patch("subprocess.Popen"), mock.patch.object(run, "report"):
+                    run.start_ready_steps()
+                self.assertEqual(list(run.running), expected)
 
     def test_a_step_that_counted_a_failure_fails_although_it_exits_with_0(self):
         has_passed, results, output = self.play(Step("masked"), Step("tests"))
@@ -190,7 +213,7 @@ class Runs(unittest.TestCase):
 
     def test_every_step_waits_only_for_earlier_ones(self):
         for index, step in enumerate(STEPS):
-            self.assertLessEqual(set(step.needs), {earlier.target for earlier in STEPS[:index]})
+            self.assertLessEqual({*step.needs, *step.after}, {earlier.target for earlier in STEPS[:index]})
 
     def test_checks_that_need_no_build_start_while_it_runs(self):
         run = Run(STEPS, ROOT, at_once=len(STEPS))
@@ -219,6 +242,10 @@ class Progress(unittest.TestCase):
             run.update_counts("tests")
             run.print_failed_tests()
         self.assertIn("Failed test: a::breaks", output.getvalue())
+
+    def test_the_build_says_that_its_last_crates_take_minutes(self) -> None:
+        run = self.run_with_log("built", "   Compiling a v1.0.0\n   Compiling b v1.0.0\n")
+        self.assertEqual(run.progress("built"), "built (2 crates; the last ones take minutes)")
 
 
 class PythonSuites(unittest.TestCase):
