@@ -40,14 +40,16 @@ def traps(command: str) -> list[str]:
     return found + [name for name, pattern in EXPANSION_TRAPS.items() if re.search(pattern, expanded)]
 
 
-def tracked(*patterns: str) -> list[str]:
-    listed = subprocess.check_output(["git", "ls-files", "--", *patterns], cwd=ROOT, text=True, timeout=60)
-    return [name for name in listed.splitlines() if (ROOT / name).is_file()]
+def source_files(*patterns: str) -> list[str]:
+    """The matching files that git does not ignore. After `git init` in a downloaded archive, none is tracked."""
+    command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", *patterns]
+    listed = subprocess.check_output(command, cwd=ROOT, text=True, timeout=60)
+    return [name for name in listed.split("\0") if (ROOT / name).is_file()]
 
 
 def pages() -> dict[str, str]:
     """Every page by its path, with those of a generated project. The bundle's other pages are copies."""
-    found = {name: (ROOT / name).read_text("utf-8") for name in tracked("*.md")}
+    found = {name: (ROOT / name).read_text("utf-8") for name in source_files("*.md")}
     found[BUNDLE_README] = bundle_readme(found["README.md"].encode(), found[GUIDE].encode(), "v1.0.0").decode()
     return {name: re.sub(r"\{\{ *project_name.*?\}\}", "order-counts", text) for name, text in found.items()}
 

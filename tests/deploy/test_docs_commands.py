@@ -1,11 +1,13 @@
 """Printed commands can be pasted into bash and into an interactive zsh, and deploy only the parameters they name."""
 
+import os
 import re
 import shutil
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import printed
 from stack import ROOT
@@ -99,6 +101,20 @@ def paste(shell, block, **variables):
         return [line.split("\t")[:-1] for line in calls.read_text("utf-8").splitlines()]
 
 
+class Sources(unittest.TestCase):
+    def test_untracked_files_are_listed_unless_ignored(self) -> None:
+        # In a git hook, these variables would select the real repository.
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
+        with tempfile.TemporaryDirectory() as folder, mock.patch.dict(os.environ, environment, clear=True):
+            for name in "tracked.md", "untracked.md", "ignored.md":
+                Path(folder, name).touch()
+            Path(folder, ".gitignore").write_text("ignored.md\n")
+            for command in ["git", "init"], ["git", "add", "tracked.md"]:
+                subprocess.run(command, cwd=folder, capture_output=True, timeout=600, check=True)
+            with mock.patch("printed.ROOT", Path(folder)):
+                self.assertCountEqual(printed.source_files("*.md"), ["tracked.md", "untracked.md"])
+
+
 class Syntax(unittest.TestCase):
     maxDiff = None
 
@@ -119,7 +135,7 @@ class Syntax(unittest.TestCase):
 
     def test_messages_have_no_command_with_a_comment(self):
         places = "src", "tools", "examples", "deploy", "benches", "testkit/*.rs", "Makefile", "template.yaml"
-        names = printed.tracked(*places, ":!*.md", ":!*/tests/*", ":!*/tests.rs")
+        names = printed.source_files(*places, ":!*.md", ":!*/tests/*", ":!*/tests.rs")
         self.assertIn("src/cli/help.rs", names)
         sources = {name: (ROOT / name).read_text("utf-8", errors="replace") for name in names}
         found = [(name, it) for name, text in sources.items() for it in printed.commented_messages(name, text)]
