@@ -14,12 +14,8 @@ import uuid
 from decimal import Decimal
 from types import SimpleNamespace
 
-if not os.environ.get("AWS_LAMBDA_RUNTIME_API"):
-    sys.exit("AWS_LAMBDA_RUNTIME_API is not set: start this script with `leasehold run --runtime -- python3 ...`")
-api = http.client.HTTPConnection(os.environ["AWS_LAMBDA_RUNTIME_API"])
 
-
-def call(path: str, body: bytes | None = None) -> tuple[http.client.HTTPMessage, bytes]:
+def call(api: http.client.HTTPConnection, path: str, body: bytes | None = None) -> tuple[http.client.HTTPMessage, bytes]:
     sys.stdout.flush()
     api.request("GET" if body is None else "POST", f"/2018-06-01/runtime/invocation/{path}", body)
     response = api.getresponse()
@@ -61,23 +57,34 @@ def encode(reply: object) -> bytes:
     return json.dumps(reply, default=convert).replace(f'"{mark}', "").replace(f'{mark}"', "").encode()
 
 
-# As on Lambda, the root logger has a handler, so that a function only needs to set the level.
-logging.basicConfig(
-    stream=sys.stdout,
-    format="[%(levelname)s]\t%(asctime)s\t%(message)s",
-    level=os.environ.get("AWS_LAMBDA_LOG_LEVEL", "WARNING").replace("TRACE", "DEBUG"),
-)
-sys.path.insert(0, os.getcwd())
-module, name = sys.argv[1].rsplit(".", 1)
-handler = getattr(importlib.import_module(module.replace("/", ".")), name)
-while True:
-    headers, event = call("next")
-    context = context_of(headers)
-    os.environ["_X_AMZN_TRACE_ID"] = headers.get("Lambda-Runtime-Trace-Id", "")
-    try:
-        outcome, reply = "response", encode(handler(json.loads(event), context))
-    except Exception as error:
-        traceback.print_exc()
-        document = {"errorType": type(error).__name__, "errorMessage": str(error), "requestId": context.aws_request_id}
-        outcome, reply = "error", encode(document)
-    call(f"{context.aws_request_id}/{outcome}", reply)
+def main() -> None:
+    if not os.environ.get("AWS_LAMBDA_RUNTIME_API"):
+        sys.exit("AWS_LAMBDA_RUNTIME_API is not set: start this script with `leasehold run --runtime -- python3 ...`")
+    api = http.client.HTTPConnection(os.environ["AWS_LAMBDA_RUNTIME_API"])
+
+    # As on Lambda, the root logger has a handler, so that a function only needs to set the level.
+    logging.basicConfig(
+        stream=sys.stdout,
+        format="[%(levelname)s]\t%(asctime)s\t%(message)s",
+        level=os.environ.get("AWS_LAMBDA_LOG_LEVEL", "WARNING").replace("TRACE", "DEBUG"),
+    )
+    sys.path.insert(0, os.getcwd())
+    module, name = sys.argv[1].rsplit(".", 1)
+    handler = getattr(importlib.import_module(module.replace("/", ".")), name)
+
+    while True:
+        headers, event = call(api, "next")
+        context = context_of(headers)
+        os.environ["_X_AMZN_TRACE_ID"] = headers.get("Lambda-Runtime-Trace-Id", "")
+        try:
+            outcome, reply = "response", encode(handler(json.loads(event), context))
+        except Exception as error:
+            traceback.print_exc()
+            document = {"errorType": type(error).__name__, "errorMessage": str(error)}
+            outcome, reply = "error", encode({**document, "requestId": context.aws_request_id})
+        call(api, f"{context.aws_request_id}/{outcome}", reply)
+
+
+# With `spawn` or `forkserver`, multiprocessing imports this script in other processes, which must not ask for events.
+if __name__ == "__main__":
+    main()
