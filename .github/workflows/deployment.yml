@@ -13,6 +13,27 @@ jobs:
   slow:
     uses: ./.github/workflows/slow.yml
 
+  # Each run draws new inputs, so these are not in slow.yml, which a release's tag must pass.
+  explore:
+    name: make ${{ matrix.target }}
+    strategy:
+      fail-fast: false
+      matrix:
+        target:
+          # A second attempt plays the same seeds.
+          - simulate FROM=${{ github.run_id }}0000 SEEDS=5000
+          - fuzz FUZZ_RUNS=1000000
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$(cat .ci/rust-version)" --profile minimal --component rustfmt && rustup default "$(cat .ci/rust-version)"
+      - run: make ${{ matrix.target }}
+
   check:
     name: make ${{ matrix.target }}
     strategy:

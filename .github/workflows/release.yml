@@ -33,6 +33,7 @@ jobs:
 
   function:
     strategy:
+      fail-fast: false
       matrix:
         arch: [aarch64, x86_64]
     runs-on: ubuntu-24.04
@@ -51,6 +52,7 @@ jobs:
 
   tool:
     strategy:
+      fail-fast: false
       matrix:
         include:
           # The Makefile's TOOL_GLIBC, not the runner, decides which glibc the tool needs.

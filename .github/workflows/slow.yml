@@ -1,4 +1,5 @@
 # Checks that need builds of their own. They run weekly and before a release.
+# All seeds here are fixed, or a tag could fail after its rehearsal has passed. deployment.yml plays new ones.
 name: Long explorations, interoperation and single features
 
 on:
@@ -16,23 +17,18 @@ jobs:
       matrix:
         target:
           - simulate NAME=full
-          # Other seeds in each run, whichever workflow calls this one. A second attempt plays the same ones.
-          - simulate FROM=${{ github.run_id }}0000 SEEDS=5000
           - mutants
           - upgrade
           - interop
           - postgres
           - e2e E2E=archive_page
           - e2e E2E=deploying_again
-          - fuzz FUZZ_RUNS=1000000
           - clocks LIBFAKETIME=/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1
           - features FEATURES="test-util kinesis dynamodb-lease dynamodb-streams lambda sqs esm otel cli"
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     env:
       CARGO_INCREMENTAL: "0"
-      # The property tests try other cases each time.
-      PROPTEST_RNG_SEED: ${{ github.run_number }}
     steps:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
