@@ -85,9 +85,11 @@ class TwoStacks(Scenario):
     def raise_a_test_alarm(self, emulator):
         emulator.step("raise a test alarm")
         commands = "\n".join(manual.block_with("docs/production.md", "set-alarm-state"))
-        emulator.run(commands.replace("order-counts", orders.STREAM_STACK))
-        raised = emulator.client("cloudwatch").describe_alarms(StateValue="ALARM")["MetricAlarms"]
-        self.assertIn("test", [alarm["StateReason"] for alarm in raised])
+        # Only a change of state sends a notice, so the second test must not choose the alarm that is still firing.
+        for count in 1, 2:
+            emulator.run(commands.replace("order-counts", orders.STREAM_STACK))
+            raised = emulator.client("cloudwatch").describe_alarms(StateValue="ALARM")["MetricAlarms"]
+            self.assertEqual([alarm["StateReason"] for alarm in raised].count("test"), count)
 
     def delete(self, emulator):
         emulator.step("delete one stack, and keep its lease table and the other's zip")
