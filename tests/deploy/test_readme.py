@@ -19,6 +19,14 @@ class Readme(unittest.TestCase):
         [block] = re.findall(r"```sh\nmake build .+?```", (ROOT / "docs/deploy.md").read_text("utf-8"), re.S)
         self.assertIn(block, (ROOT / "README.md").read_text("utf-8"))
 
+    def test_the_tool_is_installed_as_on_its_page(self) -> None:
+        [command] = re.findall(r"^cargo install .+", (ROOT / "docs/reference/tool.md").read_text("utf-8"), re.M)
+        self.assertIn(f"`{command}`", (ROOT / "README.md").read_text("utf-8"))
+
+    def test_the_api_reference_has_all_features_and_no_dependencies(self) -> None:
+        [options] = re.findall(r"`cargo doc (.+?)`", (ROOT / "README.md").read_text("utf-8"))
+        self.assertLessEqual({"--no-deps", "--all-features"}, set(options.split()))
+
     def test_the_time_of_a_first_make_test_is_the_measured_one(self):
         measured = (ROOT / "docs/internals/measurements.md").read_text("utf-8")
         [minutes] = re.findall(r"^\| The first `make test`, .+? \| (.+?) min \|", measured, re.M)
