@@ -3,16 +3,19 @@
 import contextlib
 import hashlib
 import io
+import itertools
 import json
 import os
 import sys
 import tempfile
 import unittest
 from datetime import datetime, timedelta, timezone
+from functools import partial
 from pathlib import Path
 from unittest.mock import Mock, patch
 
 import boto3
+from botocore.credentials import AssumeRoleProvider, ProcessProvider
 from botocore.exceptions import ClientError, LoginRefreshRequired, TokenRetrievalError
 
 from stack import ROOT
@@ -33,6 +36,11 @@ role_arn = arn:aws:iam::{ACCOUNT}:role/admin
 source_profile = sandbox
 """
 KEYS = {"AWS_ACCESS_KEY_ID": "exported-id", "AWS_SECRET_ACCESS_KEY": "exported-secret"}
+PASTED = KEYS | {"AWS_SESSION_TOKEN": "exported-token"}
+STORED = {"aws_access_key_id": "stored-id", "aws_secret_access_key": "stored-secret"}
+STORED_TOKEN = STORED | {"aws_session_token": "stored-token"}
+ROLE = {"role_arn": f"arn:aws:iam::{ACCOUNT}:role/admin"}
+MFA = {"mfa_serial": f"arn:aws:iam::{ACCOUNT}:mfa/owner"}
 DELETE = ("--delete", "leasehold-smoke-00000000")
 
 
@@ -42,6 +50,15 @@ def in_minutes(minutes):
 
 def exported(minutes):
     return KEYS | {"AWS_CREDENTIAL_EXPIRATION": in_minutes(minutes)}
+
+
+def issued(minutes):
+    keys = dict.fromkeys(("AccessKeyId", "SecretAccessKey", "SessionToken"), "issued")
+    return keys | {"Expiration": in_minutes(minutes)}
+
+
+def role(source, **settings):
+    return ROLE | {"source_profile": source} | settings
 
 
 def refusal(code, operation="GetRecords"):
@@ -68,7 +85,8 @@ class WithProfiles(unittest.TestCase):
     def cloud(self, variables):
         files = {
             "AWS_CONFIG_FILE": str(self.folder / "config"),
-            "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+            "AWS_SHARED_CREDENTIALS_FILE": str(self.folder / "credentials"),
+            "BOTO_CONFIG": os.devnull,
             "AWS_LOGIN_CACHE_DIRECTORY": str(self.folder),
             "AWS_EC2_METADATA_DISABLED": "true",
         }
@@ -92,8 +110,6 @@ class WithProfiles(unittest.TestCase):
         ):
             return command.main(["--endpoint", "local", *consent, *programs, *arguments]), output.getvalue()
 
-
-class Beginning(WithProfiles):
     def assert_refused(self, variables, remedy):
         code, output = self.run_command(variables)
         self.assertEqual((code, self.play.called), (2, False))
@@ -103,6 +119,8 @@ class Beginning(WithProfiles):
         self.run_command(variables)
         self.play.assert_called_once()
 
+
+class Beginning(WithProfiles):
     def test_a_session_of_another_region_is_refused(self):
         self.sign_in(signInRegion="us-east-2")
         remedy = "AWS_REGION=us-east-2, or first run `aws login --profile sandbox --region eu-west-1`"
@@ -153,6 +171,133 @@ class Beginning(WithProfiles):
 
     def test_the_pages_command_sets_no_region(self):
         self.assertNotRegex(report.PAGE.read_text(), r"\$ .*AWS_REGION=.* make smoke-aws\n")
+
+
+class TemporaryKeys(WithProfiles):
+    """botocore's own providers, with stubs for all that they would ask: STS, the user, a program and the metadata."""
+
+    def setUp(self):
+        super().setUp()
+        self.prompt = Mock(return_value="123456")
+        self.program = Mock(returncode=0)
+        self.container = Mock()
+        self.instance = Mock()
+        stubs = patch.multiple(
+            "botocore.credentials",
+            create_nested_client=Mock(return_value=Mock(assume_role=self.assume_role)),
+            AssumeRoleProvider=partial(AssumeRoleProvider, prompter=self.prompt),
+            ProcessProvider=partial(ProcessProvider, popen=Mock(return_value=self.program)),
+            ContainerMetadataFetcher=Mock(return_value=Mock(retrieve_full_uri=self.container)),
+            InstanceMetadataFetcher=Mock(return_value=Mock(retrieve_iam_role_credentials=self.instance)),
+        )
+        stubs.start()
+        self.addCleanup(stubs.stop)
+
+    def assume_role(self, **request):
+        return {"Credentials": issued(request.get("DurationSeconds", 3600) / 60)}
+
+    def store(self, file="config", **profiles):
+        lines = []
+        for name, settings in profiles.items():
+            lines.append(f"[profile {name}]" if file == "config" else f"[{name}]")
+            lines += [f"{key} = {value}" for key, value in settings.items()]
+        (self.folder / file).write_text("\n".join(lines))
+
+    def test_an_exported_token_needs_an_expiry(self):
+        for name in "AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN":
+            for remedy in "SSO", "`aws login`", "set AWS_CREDENTIAL_EXPIRATION", name:
+                self.assert_refused(KEYS | {name: "token"}, remedy)
+            self.assert_begins(exported(91) | {name: "token"})
+            self.assert_begins(KEYS | {name: ""})
+
+    def test_a_stored_token_needs_an_expiry(self):
+        for file, name in itertools.product(("config", "credentials"), ("aws_session_token", "aws_security_token")):
+            self.store(file, default=STORED | {name: "token"})
+            self.assert_refused({}, "set AWS_CREDENTIAL_EXPIRATION")
+            self.assert_refused({"AWS_CREDENTIAL_EXPIRATION": in_minutes(89)}, "needs 90 minutes")
+            self.assert_refused({"AWS_CREDENTIAL_EXPIRATION": "soon"}, "give a time with its zone")
+            self.assert_begins({"AWS_CREDENTIAL_EXPIRATION": in_minutes(91)})
+
+    def test_an_mfa_role_needs_100_minutes(self):
+        for duration in {}, {"duration_seconds": 99 * 60}:
+            self.store(default=role("user", **MFA, **duration), user=STORED)
+            for remedy in "SSO", "`aws login`", "duration_seconds = 7200":
+                self.assert_refused({}, remedy)
+        self.store(default=role("user", **MFA, duration_seconds=101 * 60), user=STORED)
+        self.prompt.reset_mock()
+        self.assert_begins({})
+        self.prompt.assert_called_once()
+
+    def test_an_mfa_role_is_checked_again_after_the_question(self):
+        def answer_late():
+            clock.return_value += timedelta(minutes=30)
+            return True
+
+        self.store(default=role("user", **MFA, duration_seconds=7200), user=STORED)
+        clock = Mock(return_value=datetime.now(timezone.utc))
+        with patch("botocore.credentials._local_now", clock), patch.object(command, "confirmed", answer_late):
+            code, output = self.run_command({}, consent=())
+        self.assertEqual((code, self.play.called), (2, False))
+        self.assertRegex(output, "(?s)Target: .*duration_seconds")
+
+    def test_a_role_is_refused_if_its_source_cannot_renew_it(self):
+        for source, remedy in (STORED_TOKEN, "AWS_CREDENTIAL_EXPIRATION"), (role("user", **MFA), "duration_seconds"):
+            self.store(default=role("middle"), middle=role("source"), source=source, user=STORED)
+            self.assert_refused({}, remedy)
+        self.store(default=role("default") | STORED_TOKEN)
+        self.assert_refused({}, "AWS_CREDENTIAL_EXPIRATION")
+
+    def test_a_role_that_needs_no_renewal_begins(self):
+        for mfa in {}, MFA:
+            self.store(default=role("pasted", **mfa, duration_seconds=7200), pasted=STORED_TOKEN)
+            self.assert_begins({})
+
+    def test_lasting_profiles_and_their_roles_begin(self):
+        self.sign_in()
+        sso = dict.fromkeys(("sso_start_url", "sso_region", "sso_role_name", "sso_account_id"), "made-up")
+        for source in (
+            STORED,
+            STORED | MFA,  # botocore ignores `mfa_serial` without a role.
+            sso,
+            {"login_session": SESSION},
+            ROLE | {"web_identity_token_file": os.devnull},
+            role("user", **MFA, duration_seconds=7200),
+        ):
+            self.store(default=role("source"), source=source, user=STORED)
+            self.assert_begins({})
+            self.assert_begins({"AWS_PROFILE": "source"})
+
+    def test_a_programs_keys_begin_with_or_without_an_expiry(self):
+        self.store(default={"credential_process": "stub"})
+        for keys in issued(30), issued(30) | {"Expiration": None}:
+            self.program.communicate.return_value = json.dumps(keys | {"Version": 1}).encode(), b""
+            self.assert_begins({})
+
+    def test_a_containers_keys_begin(self):
+        self.container.return_value = issued(30) | {"Token": "issued"}
+        for profile in {}, ROLE | {"credential_source": "EcsContainer"}:
+            self.store(default=profile)
+            self.assert_begins({"AWS_CONTAINER_CREDENTIALS_FULL_URI": "http://127.0.0.1/stub"})
+        self.assertEqual(self.container.call_count, 2)
+
+    def test_an_instances_keys_begin(self):
+        keys = dict.fromkeys(("role_name", "access_key", "secret_key", "token"), "issued")
+        self.instance.return_value = keys | {"expiry_time": in_minutes(30)}
+        for profile in {}, ROLE | {"credential_source": "Ec2InstanceMetadata"}:
+            self.store(default=profile)
+            self.assert_begins({})
+        self.assertEqual(self.instance.call_count, 2)
+
+    def test_unused_temporary_keys_do_not_count(self):
+        self.store(default=STORED, pasted=STORED_TOKEN, mfa=role("default", **MFA))
+        self.assert_begins({"AWS_SESSION_TOKEN": "stale", "AWS_CREDENTIAL_EXPIRATION": in_minutes(-1)})
+        for profile in "pasted", "mfa":
+            self.assert_begins(KEYS | {"AWS_PROFILE": profile})
+
+    def test_a_deletion_is_never_refused(self):
+        self.store(default=STORED, pasted=STORED_TOKEN, mfa=role("default", **MFA))
+        for variables in PASTED, {"AWS_PROFILE": "pasted"}, {"AWS_PROFILE": "mfa"}:
+            self.assertEqual(self.run_command(variables, *DELETE)[0], 0)
 
 
 class Leftovers(WithProfiles):
