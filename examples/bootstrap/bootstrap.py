@@ -15,7 +15,9 @@ from decimal import Decimal
 from types import SimpleNamespace
 
 
-def call(api: http.client.HTTPConnection, path: str, body: bytes | None = None) -> tuple[http.client.HTTPMessage, bytes]:
+def call(
+    api: http.client.HTTPConnection, path: str, body: bytes | None = None
+) -> tuple[http.client.HTTPMessage, bytes]:
     sys.stdout.flush()
     api.request("GET" if body is None else "POST", f"/2018-06-01/runtime/invocation/{path}", body)
     response = api.getresponse()

@@ -5,6 +5,7 @@ import unittest
 from typing import Any
 
 import yaml
+
 from stack import ROOT
 
 FOLDER = "./.github/workflows"
