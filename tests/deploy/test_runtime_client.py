@@ -1,6 +1,7 @@
 """examples/bootstrap/bootstrap.py against a scripted runtime API. tests/process/run has it under the real tool."""
 
 import multiprocessing
+import os
 import subprocess
 import sys
 import tempfile
@@ -48,7 +49,7 @@ def requests_of(app: str, event: bytes) -> list[str]:
 
     with tempfile.TemporaryDirectory() as folder, HTTPServer(("127.0.0.1", 0), Api) as server:
         Path(folder, "app.py").write_text(app)
-        environment = {f"AWS_LAMBDA_{name}": "1" for name in VARIABLES}
+        environment = os.environ | {f"AWS_LAMBDA_{name}": "1" for name in VARIABLES}
         environment["AWS_LAMBDA_RUNTIME_API"] = f"127.0.0.1:{server.server_port}"
         command = [sys.executable, ROOT / "examples/bootstrap/bootstrap.py", "app.handler"]
         threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01}).start()
