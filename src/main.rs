@@ -20,7 +20,8 @@ const HELP: &str =
 
 Usage: shard-processor [-h | --help] [-V | --version]
 
-Lambda starts it. To try it on your machine, use `cargo lambda watch`.
+Lambda starts it. To try it on your machine with `cargo lambda watch`, follow
+\"Test it locally\" in leasehold's README.md.
 
 Its settings are environment variables, for example:
   LEASEHOLD_STREAMS=orders

@@ -1,4 +1,4 @@
-"""The manual's `make local`, `make watch` and `make invoke`, with every file in events/."""
+"""The manual's `make local`, `make watch` and `make invoke`, with every file in events/, and the plain commands."""
 
 import base64
 import contextlib
@@ -15,7 +15,7 @@ from collections import defaultdict
 from pathlib import Path
 
 import prebuilt
-from emulator import ROOT, manual, network, workspace
+from emulator import LOOPBACK, ROOT, manual, network, workspace
 from emulator.instance import POLL_SECONDS, WAIT_SECONDS
 from emulator.processes import exit_on_signals, process_group, signal_group
 
@@ -43,9 +43,9 @@ class Watch(unittest.TestCase):
         del confined["no_proxy"], confined["NO_PROXY"]
         self.environment = prebuilt.copy_checkout(self.checkout, confined)
 
-    def start(self, command, is_ready):
+    def start(self, name, command, is_ready):
         """Starts a command that lasts until Ctrl-C, and waits until `is_ready` accepts its output."""
-        log = self.folder / f"{command.split()[1]}.log"
+        log = self.folder / f"{name}.log"
         with log.open("wb") as output:
             options = {"cwd": self.checkout, "env": self.environment, "stdin": subprocess.DEVNULL}
             group = process_group(["sh", "-c", f"exec {command}"], stdout=output, stderr=output, **options)
@@ -58,9 +58,17 @@ class Watch(unittest.TestCase):
 
     def start_stand_ins(self, command):
         """Runs `make local` on free ports, and points tools/local.env there."""
-        self.start(command.replace('LOCAL="', 'LOCAL="--free-ports '), lambda output: "ready" in output.splitlines())
+        command = command.replace('LOCAL="', 'LOCAL="--free-ports ')
+        self.start("local", command, lambda output: "ready" in output.splitlines())
         printed = (self.folder / "local.log").read_text("utf-8")
         self.status_url = prebuilt.use_stand_ins(self.checkout / "tools/local.env", printed)["status"]
+
+    def start_watch(self, command: str, port_option: str) -> int:
+        """Starts the command on a free port, and returns that port."""
+        with network.listen() as free:
+            port = free.getsockname()[1]
+        self.start("watch", f"{command} {port_option}={port}", lambda _: prebuilt.is_listening(port))
+        return port
 
     def wait_for(self, description, probe):
         deadline = time.monotonic() + WAIT_SECONDS
@@ -109,9 +117,7 @@ class Watch(unittest.TestCase):
         self.assertEqual(sorted(re.findall(r"^\| \[events/(.+?)\]", (ROOT / PAGE).read_text("utf-8"), re.M)), events)
 
         self.start_stand_ins(local)
-        with network.listen() as free:
-            port = free.getsockname()[1]
-        self.start(f"{watch} WATCH_PORT={port}", lambda _: prebuilt.is_listening(port))
+        port = self.start_watch(watch, "WATCH_PORT")
 
         handled = 0
         for event, reasons in REASONS.items():
@@ -126,3 +132,29 @@ class Watch(unittest.TestCase):
         for key, numbers in delivered.items():
             self.assertEqual(numbers, list(range(len(numbers))), key)
         self.assertEqual(self.refused, [])
+
+    def test_the_plain_commands_deliver_records_and_obey_a_flag(self) -> None:
+        [local] = manual.block_with(PAGE, "make local")
+        [watch], [invoke] = (manual.block_with("README.md", f"cargo lambda {it}") for it in ("watch", "invoke"))
+        # Without make, that is up to the user of a proxy.
+        self.environment |= {"no_proxy": LOOPBACK, "NO_PROXY": LOOPBACK}
+
+        self.start_stand_ins(local)
+        # An `env_file` in the manifest would override these.
+        variables = "LEASEHOLD_RUN_MS=8000,LEASEHOLD_HANDLER=jsonl:chosen.jsonl"
+        port = self.start_watch(f"{watch} --env-var {variables}", "--invoke-port")
+        handled = self.invoke_until_records_arrive(f"{invoke} --invoke-port={port}", REASONS["tick.json"])
+
+        self.assertEqual(len((self.checkout / "chosen.jsonl").read_bytes().splitlines()), handled)
+        self.assertEqual(self.refused, [])
+
+    def test_watch_starts_in_a_nested_project(self) -> None:
+        """It would find no binary if the project inherited the checkout's selection."""
+        self.checkout /= "examples/postgres"
+        self.start_watch(f"cargo lambda watch --invoke-address {LOOPBACK}", "--invoke-port")
+
+    def test_cargo_run_selects_the_reader(self) -> None:
+        command = ["cargo", "metadata", "--no-deps", "--format-version=1"]
+        printed = subprocess.check_output(command, cwd=self.checkout, env=self.environment, timeout=WAIT_SECONDS)
+        defaults = [package["default_run"] for package in json.loads(printed)["packages"] if package["default_run"]]
+        self.assertEqual(defaults, ["shard-processor"])

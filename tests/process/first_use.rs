@@ -33,6 +33,7 @@ fn binary_explains_itself_when_started_from_a_shell() {
     };
     let (code, out, _) = run(&["--help"]);
     assert!(code == Some(0) && out.contains("LEASEHOLD_STREAMS"), "{out}");
+    assert!(out.contains("\"Test it locally\" in leasehold's README.md"), "{out}");
     let version = format!("shard-processor {}\n", env!("CARGO_PKG_VERSION"));
     assert_eq!(run(&["--version"]), (Some(0), version, String::new()));
     let (code, _, err) = run(&[]);
