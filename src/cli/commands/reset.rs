@@ -13,7 +13,7 @@ use crate::cli::operator::reset_request::{ResetRequest, ResetTarget};
 use crate::cli::operator::snapshot::{Snapshot, UnknownField};
 use crate::cli::operator::survey::{Recreation, Survey};
 use crate::cli::operator::tumbling::MovedBy;
-use crate::cli::operator::unfinished_move::require_no_unfinished_move;
+use crate::cli::operator::unfinished_switch::require_no_unfinished_switch;
 use crate::cli::operator::{Exit, StreamContext, ToolError, effect};
 use crate::cli::output::hint::with_typed_options;
 use crate::cli::output::text::{
@@ -93,7 +93,7 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
     let snapshot = arguments.restore.as_deref().map(Snapshot::load).transpose()?;
     let (survey, ResetPlan { moves, left_finished }) =
         find_moves(context, &arguments, snapshot.as_ref()).await?;
-    require_no_unfinished_move(context, &survey).await?;
+    require_no_unfinished_switch(context, &survey).await?;
     // Refuse before the search. `--rewind-only` needs the search to know its shards, and a dry run prints its plan first.
     if arguments.apply && !arguments.rewind_only {
         survey.allows(&moves)?;

@@ -5,7 +5,7 @@ use futures_util::future::try_join_all;
 
 use crate::cli::operator::backfill::spool;
 use crate::cli::operator::paused::PauseState;
-use crate::cli::operator::unfinished_move::require_no_unfinished_move;
+use crate::cli::operator::unfinished_switch::require_no_unfinished_switch;
 use crate::cli::operator::{StreamContext, ToolError, backfill, pause};
 use crate::cli::output::text::{progress, report, warn};
 use crate::cli::parking::warn_of_parked_keys;
@@ -44,7 +44,7 @@ pub(super) async fn run(session: &Session, arguments: ResumeArguments) -> Result
 
     let surveys = try_join_all(session.contexts.iter().map(survey_before_edit)).await?;
     for (context, survey) in session.contexts.iter().zip(surveys) {
-        require_no_unfinished_move(context, &survey).await?;
+        require_no_unfinished_switch(context, &survey).await?;
         pause::resume(context, force).await?;
         report(match survey.pause {
             PauseState::Running => format!("{} was not paused.", context.stream_key()),

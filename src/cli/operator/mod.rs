@@ -54,7 +54,7 @@ pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tumbling;
-pub(crate) mod unfinished_move;
+pub(crate) mod unfinished_switch;
 pub(crate) mod watch;
 mod write;
 

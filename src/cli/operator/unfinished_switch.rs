@@ -1,13 +1,13 @@
-//! Keeps runs from reading a table's previous stream again, after an interrupted move to its new one.
+//! Keeps runs from reading a table's previous stream again, after an interrupted switch to its new one.
 //!
-//! A move deletes the previous stream's rows before it stores the new ARN. In between, that stream looks unread.
+//! A switch deletes the previous stream's rows before it stores the new ARN. In between, that stream looks unread.
 
 use super::paused::Pause;
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError, backfill};
 
-/// Fails if such a move may have deleted checkpoints. Every command that would end the pause must call this first.
-pub(crate) async fn require_no_unfinished_move(
+/// Fails if such a switch may have deleted checkpoints. Every command that would end the pause must call this first.
+pub(crate) async fn require_no_unfinished_switch(
     context: &StreamContext,
     survey: &Survey,
 ) -> Result<(), ToolError> {
