@@ -41,7 +41,8 @@ impl ReplyReader {
                 "reports {FAILURES}, but a transaction covers all records of its batch"
             )));
         }
-        // A function that writes by itself would not name the member, so this is no reason to call it less often.
+        // Null counts as invalid writes, and not as missing ones. Missing writes slow the retries, in case the function
+        // writes by itself, but such a function would not name `TransactItems`.
         if reply.actions.is_some_and(|items| items == b"null") {
             return Err(invalid(
                 "has null for TransactItems, which may be a forgotten return: return an empty list if there is nothing \

@@ -116,7 +116,8 @@ pub(super) async fn run(
     passes.await
 }
 
-/// `None` if a longer batching `window` would not help much. With transactions it joins only consecutive parked records.
+/// The advice to lengthen the batching `window`, or `None` if that would not help much. With transactions, a window joins
+/// only consecutive parked records.
 fn how_to_shorten_the_pause(window: Duration, is_transactional: bool) -> Option<String> {
     if is_transactional || window >= REPAIR_WINDOW {
         return None;

@@ -62,6 +62,8 @@ fn filled_table(action: &TransactWriteItem) -> Option<&String> {
     action.put().map(|put| &put.table_name).or(action.update().map(|update| &update.table_name))
 }
 
+/// The error for an item that the handler rejects.
+///
 /// A repeat would deliver the spool's copy of a corrected item. So would a restart within the `margin`, because it
 /// undoes the correction.
 fn failing_item(keys: &str, why: &str, margin: Duration) -> String {
