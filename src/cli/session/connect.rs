@@ -1,4 +1,17 @@
 //! Loads the AWS configuration and its credentials.
+//!
+//! A call gets its credentials through these layers, from the outermost:
+//!
+//! | Layer | Job |
+//! |---|---|
+//! | `operator::credentials` | Makes the tool's own retries wait while a `credential_process` runs. |
+//! | `aws::keys` | Caches a client's keys, and discards those that AWS rejects. |
+//! | `environment::credentials` | Shares one load among all callers, and continues it if they time out. |
+//! | [`credential_process`](super::credential_process) | Keeps a program's keys, so that it seldom asks for a code. |
+//! | The SDK's chain of providers | Loads the keys. [`sign_in`] explains a failure of the first load. |
+//!
+//! `aws::keys` needs both of its hooks for rejected keys. Lambda's client has no retries of the SDK, so it bypasses
+//! [`reloading_credentials`]. The stream role's STS client has no cache, so it bypasses `Keys`.
 
 use std::time::Duration;
 
@@ -6,6 +19,7 @@ use aws_config::{Region, SdkConfig};
 use aws_smithy_types::retry::RetryConfig;
 use aws_smithy_types::timeout::TimeoutConfig;
 
+use super::credential_process::PROCESS_TIMEOUT;
 use super::sign_in;
 use crate::aws::reloading_credentials;
 use crate::cli::args::global::GlobalArguments;
@@ -17,6 +31,9 @@ use crate::handler::FunctionName;
 /// The SDK's retries of the calls that only the tool makes.
 const ATTEMPTS: u32 = 5;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
+
+// The queue's client has only these retries, so together they must outlast the prompt of a `credential_process`.
+const _: () = assert!(ATTEMPTS as u64 * ATTEMPT_TIMEOUT.as_secs() > PROCESS_TIMEOUT.as_secs());
 
 pub(super) async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolError> {
     let http = crate::sdk::http_client();
