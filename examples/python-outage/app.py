@@ -39,6 +39,8 @@ def store(item: dict[str, Any]) -> None:
     except exceptions.ClientError as error:
         code = error.response["Error"]["Code"]
         if code in THROTTLES:
+            # A retry repeats the whole batch. Keep BatchSize within the writes that the table accepts at once, divided
+            # among shards and lanes, or a full batch never passes.
             raise LeaseholdThrottled(f"the table {TABLE} is throttled: {error}") from error
         # Of the rest, only a validation error is about this item. Others, such as a denial, would meet any record.
         if code != "ValidationException":

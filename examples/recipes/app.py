@@ -101,6 +101,7 @@ def read_keys(keys: list[dict[str, Any]]) -> list[dict[str, Any]]:
         if not keys:
             return found
         time.sleep(random.uniform(0, 0.05 * 2**attempt))
+    # A retry repeats the whole batch, so keep BatchSize within the reads that the table accepts at once.
     raise LeaseholdThrottled(f"the table {TABLE} leaves {len(keys)} keys unprocessed")
 
 

@@ -50,6 +50,7 @@ async function putBatch(puts) {
     if (puts.length === 0) return;
     await sleep(Math.random() * 50 * 2 ** attempt);
   }
+  // A retry repeats the whole batch, so keep BatchSize so low that the table accepts all its copies at once.
   throw Object.assign(new Error(`the table timelines leaves ${puts.length} items unprocessed`), { name: "LeaseholdThrottled" });
 }
 

@@ -46,6 +46,8 @@ async function post(id, body) {
   await response.body?.cancel();
   if (response.ok) return;
   const text = `the receiver answers with ${response.status}`;
+  // A retry repeats the whole batch, so keep BatchSize within the requests that the receiver accepts at once.
+  // If the receiver limits the rate with 503, report that as a throttle too.
   if (response.status === 429) throw named("LeaseholdThrottled", text);
   throw response.status >= 500 ? named("LeaseholdUnavailable", text) : new Error(text);
 }

@@ -56,12 +56,12 @@ pub use esm::windowed::{EsmWindowed, esm_windowed};
 pub use esm::{Esm, esm};
 #[cfg(feature = "json")]
 pub use jsonl::{Jsonl, JsonlOutput};
-#[cfg(feature = "cli")]
-pub(crate) use lambda::delivery;
 #[cfg(feature = "lambda-target")]
 pub(crate) use lambda::name::FunctionName;
 #[cfg(feature = "lambda-target")]
 pub use lambda::{LambdaTarget, LambdaTargetOptions};
+#[cfg(feature = "cli")]
+pub(crate) use lambda::{THROTTLED_BY_LAMBDA, delivery};
 pub use result_ext::ResultExt;
 #[cfg(feature = "otel")]
 pub(crate) use trace::{Propagators, TraceContext};
@@ -187,6 +187,9 @@ impl HandlerError {
 
     /// Reports that a dependency is throttled or overloaded. Treated like [`HandlerError::unavailable`], except that
     /// if other calls are running, shards take turns at a lower concurrency instead of backing off.
+    ///
+    /// A retry repeats all records that are not [done](Batch::done_to). A handler that makes a request for each record
+    /// must therefore mark its progress, or get no larger batches than its dependency accepts at once.
     pub fn throttled(text: impl Into<String>) -> Self {
         Self::of(text, FailureKind::Throttled)
     }

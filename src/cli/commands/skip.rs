@@ -19,6 +19,7 @@ use crate::cli::output::blockage::{
 use crate::cli::output::hint::{Hint, with_typed_options};
 use crate::cli::output::records::record_id;
 use crate::cli::output::text::{confirm, count, plan, report, short_shard, warn, with_progress};
+use crate::cli::output::throttle::smaller_reader_batch;
 use crate::cli::session::variables::{FILTER, HANDLER, ON_FAILURE};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::cli::{omitted, overwrites};
@@ -75,9 +76,9 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
     let shard = shard.id();
     let survey = Survey::read(context).await?;
     let Some(blockage) = survey.blockage(&shard)? else {
-        return Err(nothing_to_skip(&survey, &shard));
+        return Err(nothing_to_skip(session, &survey, &shard));
     };
-    blockage.require_bad_records(&shard)?;
+    require_skippable(session, &blockage, &shard)?;
     let entry = session.consumption(context).await?;
     require_filter(session, entry.as_ref())?;
     let deaggregate = session.deaggregates(entry.as_ref());
@@ -142,11 +143,21 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
     Ok(())
 }
 
+/// Fails unless skipping would unblock the shard. The refusal names a smaller batch if that may unblock it instead.
+fn require_skippable(session: &Session, blockage: &Blockage, shard: &str) -> Result<(), ToolError> {
+    blockage.require_bad_records(shard).map_err(|refusal| {
+        match blockage.throttled_records(session.batch_size()) {
+            Some(records) => refusal.help(smaller_reader_batch(records)),
+            None => refusal,
+        }
+    })
+}
+
 /// The refusal for a shard whose next records have not failed.
-fn nothing_to_skip(survey: &Survey, shard: &str) -> ToolError {
+fn nothing_to_skip(session: &Session, survey: &Survey, shard: &str) -> ToolError {
     if let Some(failure) = survey.lane_failure(shard) {
         let blockage = Blockage::Reported(failure.blocked.clone());
-        return blockage.require_bad_records(shard).err().unwrap_or_else(|| {
+        return require_skippable(session, &blockage, shard).err().unwrap_or_else(|| {
             let why = why_skip_must_wait(failure);
             let text =
                 format!("a faster lane of {shard} is blocked, but nothing was skipped: {why}");

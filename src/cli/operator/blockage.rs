@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::backlog::{user_records, visit_backlog};
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError};
-use crate::handler::{text_exceeds_limit, text_is_own_exit};
+use crate::handler::{THROTTLED_BY_LAMBDA, text_exceeds_limit, text_is_own_exit};
 use crate::lease::Partial;
 use crate::lease::blocked::{Blocked, BlockedBy};
 use crate::record::{Record, SequenceNumber};
@@ -90,6 +90,16 @@ impl Blockage {
             }
             _ => None,
         }
+    }
+
+    /// The size of the batch for which the handler itself reports a throttle, if that has several records.
+    pub(crate) fn throttled_records(&self, batch_size: usize) -> Option<usize> {
+        let Self::Reported(blocked) = self else { return None };
+        let is_of_handler =
+            blocked.cause == BlockedBy::Throttled && !blocked.error.contains(THROTTLED_BY_LAMBDA);
+        // The row also counts the records that a filter excludes.
+        let records = batch_size.min(blocked.batch_records.unwrap_or(blocked.records) as usize);
+        (is_of_handler && records > 1).then_some(records)
     }
 
     /// Whether the handler's process chose to exit, as opposed to being killed.

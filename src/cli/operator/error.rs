@@ -51,6 +51,10 @@ pub(crate) enum ErrorKind {
     Credentials,
     /// A service is unreachable, throttled or failing.
     Unavailable,
+    /// The handler itself keeps reporting a throttle for a batch of several records.
+    Throttled {
+        records: usize,
+    },
     /// A call of the handler got no reply, so it may have run.
     Unanswered,
     /// The handler has failed on records of this batch.

@@ -8,3 +8,4 @@ pub(super) mod payload;
 pub(super) mod records;
 mod terminal;
 pub(super) mod text;
+pub(super) mod throttle;

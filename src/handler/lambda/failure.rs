@@ -28,6 +28,9 @@ const SHOWN_WITH_CAUSE: usize = 490;
 /// How many nested causes are followed. Each takes another pass over those within it.
 const MAX_CAUSES: usize = 16;
 
+/// The words by which the tool recognises Lambda's own throttle in the rows of all releases.
+pub(crate) const THROTTLED_BY_LAMBDA: &str = "is throttled: raise its reserved concurrency";
+
 /// How messages identify the function.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FunctionLabel<'a> {
@@ -61,8 +64,7 @@ pub(super) fn refused(
             format!("the function {name} cannot be invoked without valid credentials")
         }
         Refusal::Throttled => format!(
-            "the function {name} is throttled: raise its reserved concurrency or the account's \
-             quota, or hold fewer shards"
+            "the function {name} {THROTTLED_BY_LAMBDA} or the account's quota, or hold fewer shards"
         ),
         Refusal::Transient => format!(
             "the function {name} in {region} is temporarily unavailable, and was not started"

@@ -24,6 +24,8 @@ use tokio::time::{Instant, sleep};
 use self::body::{LostBody, Reply, TakeLargeBody};
 use self::delivery::{InvokedFunction, deliver, next_request_len};
 use self::failure::FunctionLabel;
+#[cfg(feature = "cli")]
+pub(crate) use self::failure::THROTTLED_BY_LAMBDA;
 use self::name::FunctionName;
 use self::refusal::Refusal;
 use self::request::REQUEST_LIMIT;

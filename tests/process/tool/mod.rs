@@ -37,7 +37,7 @@ mod two_stacks;
 mod typed;
 mod wide_repair;
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use leasehold_testkit::World;
 use leasehold_testkit::child;
@@ -45,6 +45,7 @@ use leasehold_testkit::producer::Producer;
 use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::wait::{self, within};
 use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::command_line::{for_shell, words};
 use crate::processes::{STREAM, TABLE, appending, world};
@@ -85,6 +86,24 @@ impl Tool {
     async fn ok(&self, line: &str) -> String {
         let [out, _] = self.run(line, 0).await;
         out
+    }
+
+    /// Presses Ctrl-C once a command has printed `text` to its standard error, and returns that output's lines.
+    async fn interrupt_after(&self, line: &str, text: &str) -> Vec<String> {
+        let mut command = tokio::process::Command::from(self.command(line));
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut process = command.kill_on_drop(true).spawn().unwrap();
+        let mut lines = BufReader::new(process.stderr.take().unwrap()).lines();
+        let mut printed: Vec<String> = Vec::new();
+        while let Some(line) = wait::within("a line", lines.next_line()).await.unwrap() {
+            if line.contains(text) && !printed.iter().any(|it| it.contains(text)) {
+                child::kill("INT", process.id().unwrap());
+            }
+            printed.push(line);
+        }
+        let status = wait::within("the command's end", process.wait()).await.unwrap();
+        assert_eq!(status.code(), Some(1), "{printed:#?}");
+        printed
     }
 
     /// Asserts that a command fails with one line that contains `part`, possibly after warnings. Only a redrive may

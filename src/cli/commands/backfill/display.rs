@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::warnings::NO_DELETIONS;
+use super::warnings::{NO_DELETIONS, throttle_advice};
 use crate::cli::operator::backfill::{Estimate, Notice, RETRY_TIME, Step};
 use crate::cli::output::text::{ProgressDisplay, count, duration, progress, warn};
 use crate::time::Timestamp;
@@ -31,6 +31,8 @@ struct Shown {
 pub(super) struct Display {
     estimate: Estimate,
     is_transactional: bool,
+    /// Whether the settings are those of a deployed function.
+    is_of_function: bool,
     shown: RefCell<Option<Shown>>,
     has_warned: Cell<bool>,
     retry_reported: Cell<Option<Instant>>,
@@ -42,10 +44,11 @@ pub(super) struct Display {
 }
 
 impl Display {
-    pub(super) fn new(estimate: Estimate, is_transactional: bool) -> Self {
+    pub(super) fn new(estimate: Estimate, is_transactional: bool, is_of_function: bool) -> Self {
         Self {
             estimate,
             is_transactional,
+            is_of_function,
             shown: RefCell::default(),
             has_warned: Cell::new(false),
             retry_reported: Cell::new(None),
@@ -101,7 +104,12 @@ impl Display {
     pub(super) fn show_notice(&self, notice: Notice<'_>) {
         let warning = match notice {
             Notice::Moving(position) => self.uncounted_warning(position),
-            Notice::Retry { error, keys } => self.retry_warning(error, keys),
+            Notice::Retry { error, keys, throttled_records: None } => {
+                self.retry_warning(error, keys)
+            }
+            Notice::Retry { error, throttled_records: Some(records), .. } => {
+                self.throttle_warning(error, records)
+            }
             Notice::EmptyTable(table) => self.empty_table_warning(table),
         };
         warning.into_iter().for_each(warn);
@@ -141,6 +149,15 @@ impl Display {
         Some(format!(
             "{subject} failed: {error}; retrying for up to {}{effect}",
             duration(RETRY_TIME)
+        ))
+    }
+
+    /// A retry's warning with the remedy for a throttle. Even batches that are small enough are throttled now and then.
+    fn throttle_warning(&self, error: &str, records: usize) -> Option<String> {
+        let warning = self.retry_warning(error, None)?;
+        let advice = throttle_advice(records, self.is_of_function);
+        Some(format!(
+            "{warning}. If the count of delivered items stands still, press Ctrl-C; {advice}"
         ))
     }
 
@@ -207,7 +224,7 @@ mod tests {
 
     #[seeded::test]
     async fn an_item_that_fails_alone_is_named_at_once_and_then_every_minute() {
-        let display = Display::new(estimate(0), true);
+        let display = Display::new(estimate(0), true, false);
         let shown = |keys| display.retry_warning("bad", keys).unwrap_or_default();
         assert!(shown(None).starts_with("a batch failed: bad"));
         assert_eq!(shown(None), "");
@@ -220,7 +237,7 @@ mod tests {
 
     #[test]
     fn only_a_move_past_the_counted_changes_is_reported() {
-        let display = Display::new(estimate(0), true);
+        let display = Display::new(estimate(0), true, false);
         let warns = |seconds| display.uncounted_warning(Timestamp::from_secs(seconds)).is_some();
         assert!(!warns(101));
         display.warn_of_move_past(Timestamp::from_secs(100));

@@ -18,7 +18,7 @@ use crate::cli::operator::backfill::{
 };
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{Exit, StreamContext, ToolError};
+use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError};
 use crate::cli::output::hint::{Hint, PROGRAM};
 use crate::cli::output::text::{confirm, count, dry_run, plan, report, warn, with_progress};
 use crate::cli::session::Session;
@@ -43,7 +43,11 @@ pub(super) async fn run(
     let survey = Survey::read_allowing_recreation(context).await?;
     let tables = DynamoTables::new(&session.aws, &session.aws_for_streams, &context.stream);
     let planned = Plan::make(session, &survey, &tables, &arguments).await?;
-    let display = Display::new(planned.settings.estimate, planned.settings.transactions.is_on());
+    let display = Display::new(
+        planned.settings.estimate,
+        planned.settings.transactions.is_on(),
+        session.is_of_function,
+    );
     let backfill = Backfill {
         context,
         tables: &tables,
@@ -97,7 +101,9 @@ pub(super) async fn run(
                 Ok(()) => error,
                 Err(of_program) => error.followed_by(of_program),
             };
-            return Err(with_state(context, error, arguments.restart).await);
+            let error = with_state(context, error, arguments.restart).await;
+            let ErrorKind::Throttled { records } = error.kind else { return Err(error) };
+            return Err(error.help(warnings::throttle_advice(records, session.is_of_function)));
         }
     };
     let excluded =

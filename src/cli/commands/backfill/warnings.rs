@@ -8,6 +8,7 @@ use crate::cli::operator::reset::{self, ResetTo};
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{ScanLimit, StreamContext, receipts};
 use crate::cli::output::text::{count, duration, with_progress};
+use crate::cli::output::throttle::smaller_batch;
 use crate::cli::reposition::ForwardMove;
 use crate::filter::Filter;
 use crate::record::position::Position;
@@ -132,5 +133,17 @@ async fn omissions(
             "this backfill {}. {NO_DELETIONS}: empty it, or let runs catch up and redrive first",
             clauses.join(", and ")
         )
+    })
+}
+
+/// The remedy for a batch of so many `records` that the handler reports as throttled. With `--function`, a variable in the
+/// shell has no effect.
+pub(super) fn throttle_advice(records: usize, is_of_function: bool) -> String {
+    smaller_batch(records, |size| {
+        let setting = match is_of_function {
+            true => format!("deploy with BatchSize={size} (LEASEHOLD_BATCH_SIZE)"),
+            false => format!("set LEASEHOLD_BATCH_SIZE={size}"),
+        };
+        format!("{setting}, and repeat this command without --restart")
     })
 }

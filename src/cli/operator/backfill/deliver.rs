@@ -114,12 +114,12 @@ impl Backfill<'_> {
             let records = records.into_iter().flat_map(|record| unpack(record, false)).collect();
             // The index and the error of the last item that has failed alone.
             let failed_alone = RefCell::new(None);
-            let on_retry = |Retry { error, record }: Retry<'_>| {
+            let on_retry = |Retry { error, record, throttled_records }: Retry<'_>| {
                 if let Some(index) = record {
                     failed_alone.replace(Some((index, error.to_owned())));
                 }
                 let keys = record.map(|index| items[index].keys.as_str());
-                (self.on_notice)(Notice::Retry { error, keys });
+                (self.on_notice)(Notice::Retry { error, keys, throttled_records });
             };
             let origin = Origin {
                 stream: &context.stream,

@@ -64,7 +64,8 @@ pub(crate) enum Notice<'a> {
     /// The shards are about to move to this position.
     Moving(Timestamp),
     /// The handler's or a table's error, before a retry. `keys` are those of an item that has failed alone.
-    Retry { error: &'a str, keys: Option<&'a str> },
+    /// `throttled_records` is the size of a batch of several for which the handler has reported a throttle.
+    Retry { error: &'a str, keys: Option<&'a str>, throttled_records: Option<usize> },
     /// A table that it wrote to is empty, and the settings accept that.
     EmptyTable(&'a str),
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::errors::{ended_by, is_unanswered, limit_hit, shortened};
+use super::errors::{ended_by, is_unanswered, limit_hit, shortened, throttled_records};
 use super::journal::{Entered, Journal};
 use super::turns::Turn;
 use super::{
     Delivered, DeliverySettings, Halt, LimitHit, LostCall, OnFailure, Origin, Outcome, Retry,
 };
-use crate::cli::operator::{Exit, ToolError, credentials};
+use crate::cli::operator::{ErrorKind, Exit, ToolError, credentials};
 use crate::destination::GivenUp;
 use crate::engine::processor::call::{BatchFailure, Called, call};
 use crate::engine::processor::delivery::{
@@ -161,7 +161,12 @@ impl<'a, J: Journal> ToolHost<'a, J> {
     }
 
     /// Fails if a retry after this `wait` would be past the retry time.
-    fn check_retry_time(&mut self, problem: &Problem, wait: Duration) -> Result<(), Halt> {
+    fn check_retry_time(
+        &mut self,
+        problem: &Problem,
+        throttled_records: Option<usize>,
+        wait: Duration,
+    ) -> Result<(), Halt> {
         let is_attempt = is_attempt(problem);
         if is_attempt && !matches!(self.settings.on_failure, OnFailure::Retry) {
             // The failure policy limits these.
@@ -180,11 +185,14 @@ impl<'a, J: Journal> ToolHost<'a, J> {
         {
             return Ok(());
         }
-        match is_attempt {
+        match (is_attempt, throttled_records) {
             // Only a record that fails alone is at fault.
-            true if self.called > 1 => Ok(()),
-            true => Err(Halt::Failed(problem.clone())),
-            false => Err(Halt::Error(ended_by(problem))),
+            (true, _) if self.called > 1 => Ok(()),
+            (true, _) => Err(Halt::Failed(problem.clone())),
+            (false, Some(records)) => {
+                Err(Halt::Error(ended_by(problem).with_kind(ErrorKind::Throttled { records })))
+            }
+            (false, None) => Err(Halt::Error(ended_by(problem))),
         }
     }
 }
@@ -341,18 +349,23 @@ impl<J: Journal> Host for ToolHost<'_, J> {
 
     async fn back_off(
         &mut self,
-        _: &Work,
+        work: &Work,
         wait: Option<Duration>,
         problem: &Problem,
     ) -> Result<(), Halt> {
         check_returns_writes(problem)?;
         let longest = if self.is_throttled(problem) { THROTTLED_WAIT } else { Duration::MAX };
         let wait = wait.unwrap_or_default().min(longest);
-        self.check_retry_time(problem, wait)?;
+        let throttled_records = throttled_records(problem, work.suspects);
+        self.check_retry_time(problem, throttled_records, wait)?;
         let has_lasted = self.failing_since.is_some_and(|since| since.elapsed() >= BRIEF_CONFLICT);
         if has_lasted || matches!(problem.cause(), Cause::Handler(_)) {
             let record = (is_attempt(problem) && self.called == 1).then_some(self.outcomes.len());
-            (self.origin.on_retry)(Retry { error: problem.root_error(), record });
+            (self.origin.on_retry)(Retry {
+                error: problem.root_error(),
+                record,
+                throttled_records,
+            });
         }
         self.pause(wait).await
     }

@@ -72,6 +72,8 @@ pub(super) struct Retry<'a> {
     pub(super) error: &'a str,
     /// The index of the record on which the handler has failed, if the call had no other.
     pub(super) record: Option<usize>,
+    /// The size of the batch, if it has several records, and the handler itself has reported a throttle.
+    pub(super) throttled_records: Option<usize>,
 }
 
 /// What has become of a record.

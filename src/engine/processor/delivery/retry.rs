@@ -123,6 +123,7 @@ impl Delivery {
         let (attempts, remedy) = if failure.is_rejection() {
             hints = host.finish(work, call, CallEnd::Rejected { attempts: before, done }).await;
             // `finish` undoes what crash recovery did for this call, which may restore a longer part and its attempts.
+            // A throttle does not shrink the part, because the limit may be on calls (§what-is-an-attempt).
             (work.attempts().unwrap_or(before), Remedy::Again(work.records().len()))
         } else {
             // Valid records must not be given up together because they were too many, as an `excess` suggests.

@@ -25,6 +25,24 @@ async fn a_backfill_repeats_the_whole_batch_after_an_outage() {
     assert_eq!(orders.counted().await, "4");
 }
 
+#[tokio::test]
+async fn throttled_backfill_continues_with_the_advised_batch_size() {
+    let handler = |event: Value| match event["Records"].as_array().unwrap().len() {
+        ..=3 => count_items(&event),
+        _ => Reply::function_error("LeaseholdThrottled", "429"),
+    };
+    let orders = Orders::start(StreamViewType::NewImage, handler).await;
+    orders.fill(vec![AttributeValue::Bool(true); 20]).await;
+    let printed = orders.tool.interrupt_after(APPLY, "429").await.join("\n");
+    println!("{printed}");
+    assert_has(&printed, ["press Ctrl-C", "a retry repeats the whole batch"]);
+
+    let setting = printed.split([' ', ',']).find(|word| word.starts_with("LEASEHOLD_")).unwrap();
+    let (name, size) = setting.split_once('=').unwrap();
+    assert_has(&orders.tool.clone().with(name, size).ok(APPLY).await, ["It continues"]);
+    assert_eq!(orders.counted().await, "20");
+}
+
 /// §invalid-records
 #[tokio::test]
 async fn a_backfill_retries_an_item_that_is_declared_invalid() {

@@ -6,24 +6,36 @@ use leasehold_testkit::streams::{Options, Streams, StreamsServer};
 use super::*;
 use crate::processes::{LONG_MARGIN, WHOLE_BATCHES, binary, final_output, lost_leases, secs};
 
-const BACKLOG: [u64; 8] = [1, 2, 3, 4, 5, 6, 7, 8];
+pub(super) const BACKLOG: [u64; 8] = [1, 2, 3, 4, 5, 6, 7, 8];
 
 #[derive(Clone, Copy)]
-enum Source {
+pub(super) enum Source {
     Kinesis,
     Table,
 }
 
 /// A shard that is blocked by the whole [`BACKLOG`].
-struct BlockedShard {
-    incident: Incident,
-    id: String,
-    _server: StreamsServer,
+pub(super) struct BlockedShard {
+    pub(super) incident: Incident,
+    pub(super) id: String,
+    pub(super) _server: StreamsServer,
 }
 
 impl BlockedShard {
     /// The handler fails with `error_type` on more records than its `capacity`.
     async fn start(source: Source, error_type: &'static str, capacity: usize) -> Self {
+        let fault = move |numbers: &[u64]| {
+            (numbers.len() > capacity)
+                .then(|| (0, Reply::function_error(error_type, "RequestId: 1")))
+        };
+        Self::with_fault(source, &[], Box::new(fault)).await
+    }
+
+    pub(super) async fn with_fault(
+        source: Source,
+        settings: &[(&str, &str)],
+        fault: Fault,
+    ) -> Self {
         let streams = Streams::new(Options::default());
         let server = streams.serve().await;
         let mut incident = Incident::start(1)
@@ -32,10 +44,10 @@ impl BlockedShard {
             .with("LEASEHOLD_START_AT", "trim_horizon")
             .with("LEASEHOLD_BATCH_SIZE", "8");
         incident.tool.0.retain(|(name, _)| name != "LEASEHOLD_ON_FAILURE");
-        incident.fail_calls(move |numbers| {
-            (numbers.len() > capacity)
-                .then(|| (0, Reply::function_error(error_type, "RequestId: 1")))
-        });
+        for (name, value) in settings {
+            incident = incident.with(name, value);
+        }
+        incident.fail_calls(fault);
         let (stream, id) = match source {
             Source::Kinesis => {
                 for number in BACKLOG {

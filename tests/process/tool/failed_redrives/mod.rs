@@ -11,6 +11,7 @@ mod limits;
 mod retries;
 mod slow_credentials;
 mod storage;
+mod throttles;
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};

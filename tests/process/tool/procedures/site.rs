@@ -17,7 +17,6 @@ use leasehold_testkit::wait::{self, until};
 use leasehold_testkit::{World, child};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::page::Section;
 use crate::processes::{
@@ -254,20 +253,7 @@ impl Site {
 
     /// Presses Ctrl-C once a command has printed `text` to its standard error, and returns that output's last line.
     pub(super) async fn interrupt_after(&self, line: &str, text: &str) -> String {
-        let mut command = tokio::process::Command::from(self.tool.command(line));
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut process = command.kill_on_drop(true).spawn().unwrap();
-        let mut lines = BufReader::new(process.stderr.take().unwrap()).lines();
-        let mut printed: Vec<String> = Vec::new();
-        while let Some(line) = wait::within("a line", lines.next_line()).await.unwrap() {
-            if line.contains(text) && !printed.iter().any(|it| it.contains(text)) {
-                child::kill("INT", process.id().unwrap());
-            }
-            printed.push(line);
-        }
-        let status = wait::within("the command's end", process.wait()).await.unwrap();
-        assert_eq!(status.code(), Some(1), "{printed:#?}");
-        printed.pop().unwrap()
+        self.tool.interrupt_after(line, text).await.pop().unwrap()
     }
 
     /// Runs a command that must succeed, and returns its standard error.

@@ -7,6 +7,7 @@ use crate::cli::operator::redrive::{
 use crate::cli::operator::{ErrorKind, Exit, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::cli::output::text::count;
+use crate::cli::output::throttle::smaller_batch;
 use crate::cli::session::variables::TARGET_TIMEOUT;
 
 const UNSAVED_EDITS: &str = "any records that are left are stored UNEDITED: repeat your corrections and drops of them in the next redrive";
@@ -123,6 +124,7 @@ impl Advisor<'_> {
                 let retry = format!("if the delay was temporary, {}", self.continuing());
                 return [self.for_limit(), vec![retry]].concat();
             }
+            ErrorKind::Throttled { records } => return self.for_throttle(*records),
             ErrorKind::Unreadable { batch } => return vec![self.for_unreadable(batch)],
             ErrorKind::Archived { batch } => return self.for_archived(batch),
             ErrorKind::Credentials => "sign in again or renew the credentials, and ",
@@ -167,6 +169,18 @@ impl Advisor<'_> {
             ));
         }
         steps
+    }
+
+    fn for_throttle(&self, records: usize) -> Vec<String> {
+        let with_size = |size| {
+            let next = NextCommand { batch_size: Some(size), ..self.next() };
+            format!("continue with {}", self.arguments.hint(&next))
+        };
+        let otherwise = format!(
+            "otherwise, or if a throttle lasts for several seconds, raise the dependency's limit, and {}",
+            self.continuing()
+        );
+        vec![smaller_batch(records, with_size), otherwise]
     }
 
     fn for_records(&self, batch: &str) -> Vec<String> {

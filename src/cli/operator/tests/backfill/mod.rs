@@ -247,8 +247,8 @@ impl Orders {
             on_progress: &|_, _| {},
             on_notice: &|notice| match notice {
                 Notice::Moving(_) => {}
-                Notice::Retry { error, keys: None } => note(error),
-                Notice::Retry { error, keys: Some(keys) } => note(&format!("{keys}: {error}")),
+                Notice::Retry { error, keys: None, .. } => note(error),
+                Notice::Retry { error, keys: Some(keys), .. } => note(&format!("{keys}: {error}")),
                 Notice::EmptyTable(table) => note(&format!("{table} is empty")),
             },
         };

@@ -1,0 +1,25 @@
+//! The advice for a handler that reports a throttle for several records. Pure.
+
+/// Each size that is still too large costs a deployment or repeats records, so the advice does more than halve it.
+const SHRINK_FACTOR: usize = 10;
+
+/// Explains why a batch of so many `records` may never pass. `how_to_set` words the command's way to set a size.
+///
+/// The advice has a condition, because a handler with one request for each batch would only make more requests.
+pub(in crate::cli) fn smaller_batch(
+    records: usize,
+    how_to_set: impl FnOnce(usize) -> String,
+) -> String {
+    format!(
+        "a retry repeats the whole batch, so a handler that makes a request for each record needs a smaller one: \
+         if yours does, {}",
+        how_to_set(records.div_ceil(SHRINK_FACTOR))
+    )
+}
+
+/// The advice for a blocked shard. Its row shows the old batch until a run with the new size has the shard.
+pub(in crate::cli) fn smaller_reader_batch(records: usize) -> String {
+    smaller_batch(records, |size| {
+        format!("deploy with BatchSize={size} (LEASEHOLD_BATCH_SIZE), and wait for the next run")
+    })
+}

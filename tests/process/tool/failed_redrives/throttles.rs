@@ -1,0 +1,96 @@
+//! A handler that is throttled partway through its batch (§what-is-an-attempt).
+
+use super::limits::{BACKLOG, BlockedShard, Source};
+use super::*;
+use crate::processes::{final_output, secs};
+
+const REPEATS: &str = "a retry repeats the whole batch";
+
+/// A dependency that accepts so many requests at once, and has recovered by the next call.
+fn accepting(requests: usize) -> Fault {
+    Box::new(move |numbers| {
+        (numbers.len() > requests)
+            .then(|| (requests, Reply::function_error("LeaseholdThrottled", "429")))
+    })
+}
+
+/// The notes of `inspect`, and the refusal of `skip`.
+async fn advice_for(shard: &BlockedShard) -> [String; 2] {
+    let BlockedShard { incident, id, .. } = shard;
+    let [_, notes] = incident.tool.run(&format!("inspect {id}"), 0).await;
+    [notes, incident.run(&format!("leasehold skip {id}"), 5).await]
+}
+
+#[tokio::test]
+async fn throttled_shard_catches_up_with_the_advised_batch_size() {
+    let play = async |source, setting| {
+        let shard = BlockedShard::with_fault(source, &[setting], accepting(3)).await;
+        let [notes, refusal] = advice_for(&shard).await;
+        let advice = &notes[notes.find(REPEATS).expect(&notes)..];
+        let advice = advice.lines().next().unwrap();
+        assert!(refusal.contains(advice), "{refusal}");
+        assert!(!shard.incident.applied().await.contains(&4));
+
+        let size = advice.split(' ').find_map(|word| word.strip_prefix("BatchSize=")).unwrap();
+        let incident = shard.incident.with("LEASEHOLD_BATCH_SIZE", size);
+        let reader = incident.reader().await;
+        let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
+        wait::until("the last record", async || incident.applied().await.contains(&8)).await;
+        final_output(&reader).await;
+        let mut applied = incident.applied().await;
+        applied.sort_unstable();
+        applied.dedup();
+        assert_eq!(applied, BACKLOG);
+    };
+    tokio::join!(
+        Box::pin(play(Source::Kinesis, ("LEASEHOLD_PARALLELIZATION_FACTOR", "10"))),
+        Box::pin(play(Source::Table, ("LEASEHOLD_ERROR_DETAIL", "type")))
+    );
+}
+
+#[tokio::test]
+async fn smaller_batch_is_not_advised_for_lambdas_throttle_or_one_record() {
+    let play = async |setting, fault| {
+        let shard = BlockedShard::with_fault(Source::Kinesis, &[setting], fault).await;
+        let [notes, refusal] = advice_for(&shard).await;
+        assert!(refusal.contains("raise its concurrency"), "{refusal}");
+
+        let incident = &shard.incident;
+        incident.store(&incident.batch(0, &BACKLOG, &[]));
+        let command = format!("leasehold redrive {QUEUE} --apply");
+        let error = incident.run(&command, 1).await;
+        assert_eq!(advised(&error, ""), command);
+        for text in [notes, refusal, error] {
+            assert!(!text.contains(REPEATS), "{text}");
+        }
+    };
+    let by_lambda: Fault = Box::new(|_| Some((0, Reply::throttled())));
+    tokio::join!(
+        Box::pin(play(("LEASEHOLD_ERROR_DETAIL", "type"), by_lambda)),
+        Box::pin(play(("LEASEHOLD_BATCH_SIZE", "1"), accepting(0)))
+    );
+}
+
+#[tokio::test]
+async fn throttled_redrive_finishes_with_its_first_help() {
+    let play = async |from, options| {
+        let incident = Incident::start(1).await;
+        let numbers = Vec::from_iter(1..=160);
+        incident.store(&incident.batch(0, &numbers, &[]));
+        incident.fail_calls(accepting(34));
+        let error = incident.run(&format!("leasehold redrive {from} {options}"), 1).await;
+        println!("{error}");
+        assert!(error.contains(REPEATS), "{error}");
+
+        let repeated = incident.applied().await.len();
+        let command = advised(&error, "");
+        assert!(command.ends_with("--batch-size 10"), "{error}");
+        incident.run(command, 0).await;
+        assert_eq!(incident.applied().await[repeated..], numbers);
+    };
+    tokio::join!(
+        Box::pin(play(QUEUE, "--apply")),
+        Box::pin(play(BUCKET, "--apply --batch-size 100")),
+        Box::pin(play(FILE, "--apply --keep-going"))
+    );
+}
