@@ -7,6 +7,7 @@ mod destination;
 mod edit;
 mod errors;
 mod handler;
+mod interrupt;
 mod listing;
 mod report;
 mod states;

@@ -2,21 +2,21 @@
 
 mod draft;
 mod editor;
-mod interrupt;
 
-use std::io::{IsTerminal, stdin};
+use std::io::{IsTerminal, Write, stderr, stdin};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio_util::sync::DropGuard;
 
 use self::editor::{DraftFile, Editor};
-use super::RedriveArguments;
+use super::{RedriveArguments, interrupt};
 use crate::cli::operator::files::NewFile;
 use crate::cli::operator::redrive::{Edit, Editable, Redrive, RedriveSource};
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::cli::output::records::record_lines;
 use crate::cli::output::text::{confirm, count, progress, warn, with_progress};
+use crate::util::signals::Signal;
 
 /// Fails unless the batches can be read twice, and the edits have somewhere to go.
 pub(super) fn check_source(
@@ -93,7 +93,9 @@ impl<'a> Draft<'a> {
         &self,
         arguments: &RedriveArguments,
     ) -> Result<(Vec<Edit<'a>>, DropGuard), ToolError> {
-        let exit_on_signal = interrupt::exit_on_signal(self.file.clone()).await?;
+        let file = self.file.clone();
+        let exit_on_signal =
+            interrupt::exit_on_signal(move |signal| abandon(&file, signal)).await?;
         // On a queue or bucket, a repeated command may find the wrong record handled, and only healthy ones left.
         let is_file = matches!(arguments.from, Some(RedriveSource::File(_)));
         let edits = self.edit_until_valid(!is_file).await?;
@@ -130,6 +132,14 @@ impl<'a> Draft<'a> {
             Some(kept) => error.note(format!("your text is kept in {kept:?}")),
             None => error,
         })
+    }
+}
+
+/// Removes the draft, since it holds payloads, unless it was edited.
+fn abandon(draft: &DraftFile, signal: &Signal) {
+    if let Some(kept) = draft.keep_if_edited() {
+        // `progress` would wait for the answer to an open question.
+        let _ = writeln!(stderr(), "\nleasehold: {}: your text is kept in {kept:?}", signal.name);
     }
 }
 

@@ -1,17 +1,18 @@
-//! Removes the draft if a signal ends the tool, since it holds payloads.
+//! Lets a signal end the tool while it waits for the operator. Once anything has listened for a signal, that signal no
+//! longer ends the process by itself.
 
-use std::io::{self, Write, stderr};
-use std::sync::Arc;
+use std::io;
 
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::editor::DraftFile;
 use crate::cli::operator::{Exit, ToolError};
 use crate::util::signals::{Signal, Signals};
 
-/// Until the guard is dropped, a signal removes the draft unless it was edited, and then ends the process.
-pub(super) async fn exit_on_signal(draft: Arc<DraftFile>) -> Result<DropGuard, ToolError> {
+/// Until the guard is dropped, a signal runs `clean_up`, and then ends the process.
+pub(super) async fn exit_on_signal(
+    clean_up: impl FnOnce(&Signal) + Send + 'static,
+) -> Result<DropGuard, ToolError> {
     let done = CancellationToken::new();
     let guard = done.clone().drop_guard();
     let (started, has_started) = oneshot::channel();
@@ -25,7 +26,8 @@ pub(super) async fn exit_on_signal(draft: Arc<DraftFile>) -> Result<DropGuard, T
             if let Some(signal) = signal
                 && !done.is_cancelled()
             {
-                exit(&draft, signal);
+                clean_up(&signal);
+                signal.exit();
             }
         }
         Err(error) => drop(started.send(Err(error))),
@@ -42,12 +44,4 @@ fn listen() -> io::Result<(tokio::runtime::Runtime, Signals)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let signals = runtime.block_on(async { Signals::listen_with_hangup() })?;
     Ok((runtime, signals))
-}
-
-fn exit(draft: &DraftFile, signal: Signal) -> ! {
-    if let Some(kept) = draft.keep_if_edited() {
-        // `progress` would wait for the answer to an open question.
-        let _ = writeln!(stderr(), "\nleasehold: {}: your text is kept in {kept:?}", signal.name);
-    }
-    signal.exit()
 }
