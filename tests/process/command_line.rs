@@ -4,6 +4,10 @@ use std::path::Path;
 
 use crate::processes::BINARY;
 
+/// A Python program that runs its arguments on a pseudo-terminal.
+pub const ON_TERMINAL: &str =
+    "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))";
+
 /// Splits a line at its spaces, except those in the path of the checkout, the build or the temporary folder.
 pub fn words(line: &str) -> Vec<String> {
     let protected = replace_spaces(line, folders(), "\0");

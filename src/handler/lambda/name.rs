@@ -61,6 +61,13 @@ impl<'a> FunctionName<'a> {
         self.account.or(account) == account && self.region.or(region) == region
     }
 
+    /// Whether `arn` may be this function's, whatever their aliases or versions.
+    #[cfg(feature = "cli")]
+    pub(crate) fn may_be(&self, arn: &str) -> bool {
+        FunctionName::parse(arn).is_some_and(|found| found.name == self.name)
+            && self.is_located_as(arn)
+    }
+
     /// The full ARN. Missing parts come from the client's `region` and from the stream's ARN, because a stream that is
     /// given by name is in the caller's account.
     pub(crate) fn arn(&self, region: Option<&str>, stream_arn: &str) -> Option<String> {

@@ -3,10 +3,8 @@
 use tokio::io::AsyncWriteExt;
 
 use super::*;
+use crate::command_line::ON_TERMINAL;
 use crate::processes::assert_unowned;
-
-const ON_TERMINAL: &str =
-    "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))";
 
 const PROMPT: &str =
     r#"cat >/dev/null; printf 'Name? ' >&2; read -r name </dev/tty; echo "hello $name""#;

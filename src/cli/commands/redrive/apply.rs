@@ -1,9 +1,12 @@
 //! `redrive --apply`: its settings, and the loop over the stored batches.
 
+use std::io::{IsTerminal, stdin};
+
 use tokio_util::sync::CancellationToken;
 
+use super::mapping::{MappingFunctions, other_function_warning};
 use super::report::Report;
-use super::{RedriveArguments, warn_of_batches};
+use super::{RedriveArguments, name_functions, warn_of_batches};
 use crate::cli::operator::redrive::{
     BatchOutcome, HandlingSettings, KeepGoing, Mode, Pass, Redrive, RedriveSource, Unconfirmed,
     Worklist,
@@ -25,6 +28,8 @@ pub(super) struct Applier<'a> {
     pub(super) target: &'a Target,
     pub(super) from: &'a RedriveSource,
     pub(super) stop: CancellationToken,
+    /// The function whose mapping's batches the operator has agreed to deliver, although it may not be the handler.
+    pub(super) confirmed_function: Option<String>,
     /// Chosen in the first pass.
     settings: Option<HandlingSettings>,
     has_started_target: bool,
@@ -46,6 +51,7 @@ impl<'a> Applier<'a> {
             target,
             from,
             stop: target.stop(),
+            confirmed_function: None,
             settings: None,
             has_started_target: false,
             has_noted_order: false,
@@ -57,7 +63,8 @@ impl<'a> Applier<'a> {
         Mode {
             pass: if self.arguments.unpark { Pass::Preview } else { Pass::Plain },
             has_parking: self.has_parking(),
-            waits_for_counts: self.arguments.edit,
+            // Both give the messages back and collect them again, while they may still count as hidden.
+            waits_for_counts: self.arguments.edit || self.asks_about_function(),
             stop: self.stop.clone(),
             ..Mode::default()
         }
@@ -79,6 +86,7 @@ impl<'a> Applier<'a> {
         redrive: &Redrive<'_>,
     ) -> Result<HandlingSettings, ToolError> {
         let list = &redrive.list;
+        self.check_functions(list)?;
         warn_of_batches(self.session, list);
         self.note_order(list);
         if self.target.file().is_none() {
@@ -149,6 +157,47 @@ impl<'a> Applier<'a> {
 
     pub(super) fn is_transactional(&self) -> bool {
         self.settings.as_ref().is_some_and(|settings| settings.transactions.is_on())
+    }
+
+    /// Whether the functions of the mapping's batches are checked, instead of only named. A file loses no batch, and
+    /// `--edit` delivers nothing until the operator has closed the editor.
+    pub(super) fn checks_functions(&self) -> bool {
+        self.arguments.include_mapping
+            && !self.arguments.edit
+            && matches!(self.from, RedriveSource::Destination(_))
+    }
+
+    /// Whether another function's batches need the operator's answer.
+    pub(super) fn asks_about_function(&self) -> bool {
+        self.checks_functions() && !self.arguments.yes && stdin().is_terminal()
+    }
+
+    /// [`MappingFunctions::other_than`] this command's handler.
+    pub(super) fn other_function<'l>(
+        &self,
+        list: &'l Worklist,
+    ) -> Result<Option<&'l str>, ToolError> {
+        let can_skip = !self.arguments.unpark && !self.from.is_fifo();
+        MappingFunctions::of(list).other_than(self.target, can_skip)
+    }
+
+    /// Refuses, warns of or names the functions of the collected batches. A FIFO queue may show more batches later, but
+    /// Lambda accepts no such queue as a mapping's destination.
+    fn check_functions(&self, list: &Worklist) -> Result<(), ToolError> {
+        if !self.checks_functions() {
+            name_functions(list);
+            return Ok(());
+        }
+        let Some(function) = self.other_function(list)? else { return Ok(()) };
+        if !self.asks_about_function() {
+            warn(other_function_warning(function));
+        } else if self.confirmed_function.as_deref() != Some(function) {
+            let text = format!(
+                "a batch from the mapping of {function} has just appeared: repeat this command"
+            );
+            return Err(ToolError::new(Exit::Refused, text));
+        }
+        Ok(())
     }
 
     fn has_parking(&self) -> bool {

@@ -119,7 +119,9 @@ impl RedriveArguments {
             .from
             .as_ref()
             .is_none_or(|from| matches!(from, RedriveSource::Destination(arn) if Some(arn) == own));
-        if is_from_own && self.include_mapping {
+        // The batches that were left out may be another function's, and the repair has no options to leave them out.
+        let selects_all = self.skip.is_empty() && self.shard.is_empty();
+        if is_from_own && self.include_mapping && selects_all {
             words.push("--include-mapping".to_owned());
         }
         if is_from_own && let Some(owner) = &self.bucket_owner {

@@ -3,11 +3,12 @@
 use super::advice::StateAtFailure;
 use super::apply::Applier;
 use super::edit::Draft;
+use super::mapping::other_function_warning;
 use super::report::Report;
-use super::{collect, selection, unpark};
+use super::{collect, interrupt, name_functions, selection, unpark};
 use crate::cli::operator::redrive::{EditedExcerpt, Excerpt, Mode, Redrive, StoreAccess};
 use crate::cli::operator::{Exit, ToolError};
-use crate::cli::output::text::{count, progress, say_json, warn, with_progress};
+use crate::cli::output::text::{confirm, count, progress, say_json, warn, with_progress};
 
 pub(super) async fn apply(
     mut applier: Applier<'_>,
@@ -19,6 +20,9 @@ pub(super) async fn apply(
     let stream = session.context()?.stream_key();
     progress(format!("Redrive of {stream}: from {} to {}", access.from, target.name()));
 
+    if applier.asks_about_function() {
+        applier.confirmed_function = confirm_function(&applier, access.clone()).await?;
+    }
     let excerpt = match arguments.edit {
         true => read_excerpt(&applier, access.clone()).await?,
         false => Excerpt::default(),
@@ -47,6 +51,24 @@ fn open<'a>(
     Redrive::open(session.context()?, survey, access, selection(arguments), mode)
 }
 
+/// Asks whether to deliver the batches of a function that may not be the handler, and returns that function. It first
+/// gives all messages back, because a question that is left open would hide them.
+async fn confirm_function(
+    applier: &Applier<'_>,
+    access: StoreAccess<'_>,
+) -> Result<Option<String>, ToolError> {
+    let mut redrive = open(applier, access, None)?;
+    let collected = collect(applier.session, &mut redrive).await;
+    redrive.close_after(collected).await?;
+    redrive.list.check_interrupt()?;
+    let Some(function) = applier.other_function(&redrive.list)? else { return Ok(None) };
+
+    warn(other_function_warning(function));
+    let _exit_on_signal = interrupt::exit_on_signal(|_| {}).await?;
+    confirm("Redrive anyway?")?;
+    Ok(Some(function.to_owned()))
+}
+
 /// Gives all messages back, since the editor may stay open for longer than they can be hidden.
 async fn read_excerpt(
     applier: &Applier<'_>,
@@ -61,6 +83,13 @@ async fn read_excerpt(
     let excerpt = redrive.close_after(read).await?;
     redrive.list.check_interrupt()?;
 
+    name_functions(&redrive.list);
+    if !matches!(applier.other_function(&redrive.list), Ok(None)) {
+        warn(
+            "the mappings' batches are DELETED whether you keep or drop their records: if any are another consumer's, \
+             cancel the edit, and leave them out with --skip",
+        );
+    }
     if let Some(text) = why_not_shown(&excerpt, &redrive) {
         if excerpt.records.is_empty() {
             return Err(ToolError::new(Exit::Refused, text));

@@ -1,7 +1,10 @@
 //! The dry run of `redrive`: lists the batches, and names the command that delivers them.
 
+use std::collections::BTreeSet;
+
 use super::apply::Applier;
 use super::args::NextCommand;
+use super::mapping::other_function_warning;
 use super::report::Report;
 use super::states::Finding;
 use super::{errors, totals_of_all};
@@ -9,7 +12,7 @@ use crate::cli::operator::ToolError;
 use crate::cli::operator::redrive::{Redrive, RedriveSource, StoredBatch};
 use crate::cli::output::records::{record_json, record_lines};
 use crate::cli::output::text::{
-    count, dry_run, dry_run_advising, plan, say_table, unapplied, warn,
+    count, dry_run, dry_run_advising, plan, progress, say_table, unapplied, warn,
 };
 use crate::cli::parking::repair_advice;
 
@@ -20,11 +23,7 @@ pub(super) async fn list(
 ) -> Result<(), ToolError> {
     let Applier { session, arguments, from, .. } = *applier;
     let batches = redrive.list.batches.clone();
-    let row = |batch: &StoredBatch| {
-        let records = format!("{}{}", batch.records, if batch.is_range { "+" } else { "" });
-        [batch.shard.clone(), records, batch.reason.clone(), batch.id.clone()]
-    };
-    say_table(["SHARD", "RECORDS", "REASON", "ID"], batches.iter().map(row)).map_err(unapplied)?;
+    print_table(&batches).map_err(unapplied)?;
     for batch in &batches {
         let mut states = Vec::new();
         if batch.receipt.is_some() || session.transactions().is_on() || !batch.dropped.is_empty() {
@@ -59,7 +58,33 @@ pub(super) async fn list(
         let next = NextCommand { apply: true, ..arguments.continued_in(edited) };
         return plan(format!("Dry run: {} handles {totals}.", arguments.hint(&next)));
     }
+    if applier.checks_functions() {
+        match applier.other_function(&redrive.list) {
+            Ok(function) => function.map(other_function_warning).into_iter().for_each(warn),
+            Err(refusal) => {
+                let mut lines = refusal.lines();
+                warn(format!("--apply would be refused: {}", lines.remove(0)));
+                lines.iter().for_each(progress);
+                return plan(format!("Dry run: found {}.", totals_of_all(&redrive.list)));
+            }
+        }
+    }
     advise(applier, &totals_of_all(&redrive.list)).await
+}
+
+fn print_table(batches: &BTreeSet<StoredBatch>) -> Result<(), ToolError> {
+    let row = |batch: &StoredBatch| {
+        let records = format!("{}{}", batch.records, if batch.is_range { "+" } else { "" });
+        let function = batch.mapping_function.as_deref().unwrap_or("-").to_owned();
+        [batch.shard.clone(), records, batch.reason.clone(), batch.id.clone(), function]
+    };
+    let header = ["SHARD", "RECORDS", "REASON", "ID", "FUNCTION"];
+    let rows = batches.iter().map(row);
+    if batches.iter().any(|batch| batch.mapping_function.is_some()) {
+        return say_table(header, rows);
+    }
+    let [header @ .., _function] = header;
+    say_table(header, rows.map(|[cells @ .., _function]| cells))
 }
 
 /// Ends a dry run with the command that comes next.

@@ -9,6 +9,7 @@ mod errors;
 mod handler;
 mod interrupt;
 mod listing;
+mod mapping;
 mod report;
 mod states;
 mod unpark;
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 use self::advice::{Advisor, StateAtFailure};
 use self::apply::Applier;
 pub(super) use self::args::RedriveArguments;
+use self::mapping::MappingFunctions;
 use self::report::{Report, describe_left, totals};
 use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::files::{NewFile, is_dash};
@@ -108,6 +110,7 @@ async fn redrive(
     if arguments.edit {
         let mut original = open(&from, selection(arguments))?;
         collect(session, &mut original).await?;
+        name_functions(&original.list);
         edited = edit::run(context, &mut original, arguments).await?;
         let left = describe_left(original.list.left.unselected, original.list.left.of_mapping);
         if edited.is_some() && !left.is_empty() {
@@ -147,7 +150,10 @@ async fn redrive(
             progress(overwrites::redrive_note());
         }
         match export {
-            Some(export) => export.write(&mut redrive, &from, &mut report).await,
+            Some(export) => {
+                name_functions(&redrive.list);
+                export.write(&mut redrive, &from, &mut report).await
+            }
             None => {
                 omitted::redrive_warnings(&survey, &redrive.list.batches).iter().for_each(warn);
                 listing::list(&applier, &mut redrive, &mut report).await
@@ -242,6 +248,10 @@ fn warn_of_mapping_prefix(from: &RedriveSource) {
             arn.name()
         ));
     }
+}
+
+fn name_functions(list: &Worklist) {
+    MappingFunctions::of(list).notes().for_each(progress);
 }
 
 fn warn_of_batches(session: &Session, list: &Worklist) {

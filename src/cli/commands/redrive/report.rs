@@ -88,6 +88,9 @@ struct BatchReport {
     shard: String,
     id: String,
     reason: String,
+    /// The ARN of the function whose event source mapping gave it up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    function: Option<String>,
     /// The error with which it was given up.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
@@ -135,6 +138,7 @@ impl Report {
             shard,
             id,
             reason,
+            function: batch.mapping_function.as_deref().map(Into::into),
             error: if self.has_details { batch.error.as_deref().map(Into::into) } else { None },
             records,
             exact: !batch.is_range,

@@ -38,6 +38,8 @@ pub(crate) struct StoredBatch {
     pub(crate) receipt: Option<ReceiptId>,
     /// Whether Lambda's event source mapping gave it up.
     pub(crate) is_of_mapping: bool,
+    /// The ARN of that mapping's function, if the document has one.
+    pub(crate) mapping_function: Option<Arc<str>>,
     /// Whether it is the mapping's and names only a range. All of that range is delivered, but `records` leaves out those
     /// that the mapping had filtered out or given to other lanes.
     pub(crate) is_range: bool,
@@ -100,6 +102,8 @@ impl FailureDocument {
             json = serde_json::from_str(json["Message"].as_str()?).ok()?;
         }
         let info = batch_info(&json);
+        let is_of_mapping = json.get("leasehold").is_none();
+        let function = json["requestContext"]["functionArn"].as_str().unwrap_or_default();
         let batch = StoredBatch {
             shard: info["shardId"].as_str()?.to_owned(),
             sequence: info["startSequenceNumber"].as_str()?.parse().ok()?,
@@ -113,9 +117,10 @@ impl FailureDocument {
                 Some(id) => Some(ReceiptId::parse(id.as_str()?)?),
                 None => None,
             },
-            is_of_mapping: json.get("leasehold").is_none(),
-            is_range: json.get("leasehold").is_none() && json.get("payload").is_none(),
-            is_payload_omitted: json.get("leasehold").is_some() && json.get("payload").is_none(),
+            is_of_mapping,
+            mapping_function: (is_of_mapping && !function.is_empty()).then(|| function.into()),
+            is_range: is_of_mapping && json.get("payload").is_none(),
+            is_payload_omitted: !is_of_mapping && json.get("payload").is_none(),
             arrived_at: info["approximateArrivalOfFirstRecord"]
                 .as_str()
                 .and_then(|it| it.parse().ok()),

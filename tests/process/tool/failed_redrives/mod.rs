@@ -8,6 +8,7 @@ mod edits;
 mod exits;
 mod files;
 mod limits;
+mod mappings;
 mod retries;
 mod slow_credentials;
 mod storage;

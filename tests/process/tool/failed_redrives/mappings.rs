@@ -1,0 +1,175 @@
+//! A queue that the event source mappings of several functions share (§redrive-own-records).
+
+use aws_sdk_dynamodb::types::AttributeValue;
+use tokio::io::AsyncWriteExt;
+
+use super::*;
+
+const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function";
+const DRY_RUN: &str = "redrive --include-mapping";
+const APPLY: &str = "leasehold redrive --include-mapping --apply";
+const WARNING: &str = "DELIVERS them";
+
+/// Each function's mapping has given up one record, whose number is its batch's id. The handler is `worker`.
+async fn failures_of(functions: &[Option<&str>]) -> Incident {
+    let incident =
+        Incident::start(1).await.with("LEASEHOLD_ON_FAILURE", QUEUE.trim_start_matches("--from "));
+    for (number, function) in (1..).zip(functions) {
+        give_up(&incident, number, *function).await;
+    }
+    incident
+}
+
+async fn give_up(incident: &Incident, number: u64, function: Option<&str>) {
+    let sequence = crate::processes::put(&incident.world, number.to_string().as_bytes()).await;
+    let mut message = json!({
+        "requestContext": { "requestId": "1", "condition": "RetryAttemptsExhausted" },
+        "KinesisBatchInfo": {
+            "shardId": SHARD, "startSequenceNumber": sequence, "endSequenceNumber": sequence, "batchSize": 1,
+            "streamArn": incident.world.kinesis.arn(STREAM),
+        },
+    });
+    if let Some(function) = function {
+        message["requestContext"]["functionArn"] = json!(format!("{FUNCTION}:{function}"));
+    }
+    incident.store_text(message.to_string());
+}
+
+#[tokio::test]
+async fn advised_skips_leave_the_other_functions_batches() {
+    let incident = failures_of(&[
+        Some("worker:live"),
+        Some("billing"),
+        Some("worker:$LATEST"),
+        Some("billing:7"),
+        None,
+    ])
+    .await;
+    let [plan, warning] = incident.tool.run(DRY_RUN, 0).await;
+    println!("{plan}{warning}");
+    assert!(plan.lines().nth(2).unwrap().ends_with(&format!("{FUNCTION}:billing")), "{plan}");
+    assert!(warning.contains("--apply would be refused") && !plan.contains("--apply"), "{warning}");
+    let report: Value =
+        serde_json::from_str(&incident.tool.ok(&format!("{DRY_RUN} --json")).await).unwrap();
+    assert_eq!(report["batches"][3]["function"], format!("{FUNCTION}:billing:7"));
+
+    let refusal = incident.run(&format!("{APPLY} --yes"), 5).await;
+    assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
+    let skips = |function: &str| {
+        let help = refusal.lines().find(|line| line.contains(function)).unwrap();
+        &help[help.find("--skip").unwrap()..]
+    };
+    assert_eq!(skips("worker"), "--skip 1 --skip 3");
+
+    incident.run(&format!("{APPLY} {}", skips("billing")), 0).await;
+    assert!(!incident.printed().contains(WARNING), "{}", incident.printed());
+    assert_eq!(incident.applied().await, [1, 3, 5]);
+    assert_eq!(Vec::from_iter(incident.storage().documents.keys().copied()), [2, 4]);
+}
+
+#[tokio::test]
+async fn advised_repair_of_parked_keys_takes_no_skipped_batch() {
+    let incident = failures_of(&[Some("worker"), Some("billing")]).await;
+    let parked = [("parked".to_owned(), AttributeValue::Ss(vec!["key".into()]))];
+    incident.world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), parked.into()).await;
+    incident.run(&format!("{APPLY} --skip 2"), 0).await;
+
+    let printed = incident.printed();
+    let repair = printed.split('`').find(|part| part.starts_with("leasehold redrive"));
+    incident.run(repair.expect(&printed), 0).await;
+    assert_eq!(incident.applied().await, [1]);
+}
+
+#[tokio::test]
+async fn refusal_of_unpark_advises_no_skip() {
+    let incident = failures_of(&[Some("worker"), Some("billing")])
+        .await
+        .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed");
+    let refusal = incident.run(&format!("{APPLY} --unpark"), 5).await;
+    assert!(
+        refusal.contains("billing") && refusal.contains("leave --include-mapping out"),
+        "{refusal}"
+    );
+    incident.run("leasehold redrive --apply --unpark", 0).await;
+    assert_eq!(incident.storage().documents.len(), 2);
+}
+
+#[tokio::test]
+async fn one_function_is_warned_of_unless_it_is_the_handler() {
+    let incident = failures_of(&[]).await;
+    for (function, handler, warns) in [
+        (Some("billing"), "", true),
+        (Some("worker"), "-- cat", true),
+        (Some("worker"), "--handler jsonl:moved", true),
+        (Some("worker"), "--handler lambda:999999999999:function:worker", true),
+        (Some("worker:3"), "--handler lambda:worker:live", false),
+        (None, "-- cat", false),
+    ] {
+        give_up(&incident, 1, function).await;
+        incident.run(&format!("{APPLY} {handler}"), 0).await;
+        assert_eq!(incident.printed().contains(WARNING), warns, "{}", incident.printed());
+        assert!(incident.storage().documents.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn files_exports_and_edits_only_name_the_functions() {
+    let incident = failures_of(&[Some("worker"), Some("billing")]).await.editing_with("s/2$/20/");
+    for options in
+        ["--export copy", "--from skipped --apply", "--from skipped --edit", "--edit --apply"]
+    {
+        incident.run(&format!("leasehold {DRY_RUN} {options}"), 0).await;
+        let printed = incident.printed();
+        for function in ["worker", "billing"] {
+            assert!(
+                printed.contains(&format!("{FUNCTION}:{function} gave up 1 batch")),
+                "{printed}"
+            );
+        }
+        assert_eq!(printed.contains("batches are DELETED"), options == "--edit --apply");
+    }
+}
+
+/// Redrives on a terminal, types `keys` at the question after `meanwhile`, and returns the exit code.
+async fn answer(
+    incident: &Incident,
+    keys: &str,
+    meanwhile: impl Future<Output = ()>,
+) -> Option<i32> {
+    let mut command =
+        child::async_command(concat!(env!("CARGO_MANIFEST_DIR"), "/.venv/bin/python"));
+    command
+        .envs(incident.tool.0.clone())
+        .args(["-c", crate::command_line::ON_TERMINAL])
+        .args(APPLY.split(' '));
+    let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut screen = process.stdout.take().unwrap();
+    let mut shown = Vec::new();
+    while !String::from_utf8_lossy(&shown).contains("Redrive anyway?") {
+        let read = within("the question", screen.read_buf(&mut shown)).await.unwrap();
+        assert!(read > 0, "{}", String::from_utf8_lossy(&shown));
+    }
+    assert!(incident.storage().hidden.is_empty(), "the open question hides messages");
+
+    meanwhile.await;
+    process.stdin.as_mut().unwrap().write_all(keys.as_bytes()).await.unwrap();
+    within("the output's end", screen.read_to_end(&mut shown)).await.unwrap();
+    within("the command's end", process.wait()).await.unwrap().code()
+}
+
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn terminal_must_confirm_the_function_that_is_delivered() {
+    let incident = failures_of(&[Some("billing")]).await;
+    assert_eq!(answer(&incident, "n\n", async {}).await, Some(5));
+    assert_eq!(answer(&incident, "\x03", async {}).await, Some(130));
+    let replace_the_batch = async {
+        incident.storage().documents.clear();
+        give_up(&incident, 2, Some("old-worker")).await;
+    };
+    assert_eq!(answer(&incident, "y\n", replace_the_batch).await, Some(5));
+    assert!(incident.applied().await.is_empty());
+
+    assert_eq!(answer(&incident, "y\n", async {}).await, Some(0));
+    assert_eq!(incident.applied().await, [2]);
+}
