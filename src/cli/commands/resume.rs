@@ -64,6 +64,8 @@ async fn abandon_backfill(context: &StreamContext) -> Result<(), ToolError> {
         }
         None => progress(format!("Abandoned the backfill {id}, which had changed nothing.")),
     }
-    spool::remove(&std::env::temp_dir(), id);
+    if !spool::remove(&std::env::temp_dir(), id) {
+        progress(spool::leftover_note(id));
+    }
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::warnings::{NO_DELETIONS, throttle_advice};
-use crate::cli::operator::backfill::{Estimate, Notice, RETRY_TIME, Step};
+use crate::cli::operator::backfill::{Estimate, Notice, RETRY_TIME, Step, spool};
 use crate::cli::output::text::{ProgressDisplay, count, duration, progress, warn};
 use crate::time::Timestamp;
 
@@ -111,6 +111,7 @@ impl Display {
                 self.throttle_warning(error, records)
             }
             Notice::EmptyTable(table) => self.empty_table_warning(table),
+            Notice::LeftoverSpool { id } => return progress(spool::leftover_note(id)),
         };
         warning.into_iter().for_each(warn);
     }

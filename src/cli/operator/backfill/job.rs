@@ -68,6 +68,8 @@ pub(crate) enum Notice<'a> {
     Retry { error: &'a str, keys: Option<&'a str>, throttled_records: Option<usize> },
     /// A table that it wrote to is empty, and the settings accept that.
     EmptyTable(&'a str),
+    /// It has replaced the unfinished backfill `id`, and could not delete that one's spool.
+    LeftoverSpool { id: &'a str },
 }
 
 /// What a backfill is doing.

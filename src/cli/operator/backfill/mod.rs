@@ -96,13 +96,19 @@ impl Backfill<'_> {
     /// Puts a new backfill in place of the one in `row`, which can commit nothing more afterwards.
     async fn replace(&self, row: &mut BackfillRow) -> Result<Spool, ToolError> {
         let directory = &self.settings.spool_directory;
-        let previous = row.id.clone();
+        let previous = row.clone();
         let id = format!("{:016x}", random::uuid().as_u64_pair().1);
         let spool = Spool::create(directory, &id, self.settings.filter_text.as_deref())?;
-        let replaced = self.advance(row, row.successor(id.clone())).await;
-        let unused = if replaced.is_ok() { &previous } else { &id };
-        spool::remove(directory, unused);
-        replaced.map(|()| spool)
+        if let Err(error) = self.advance(row, row.successor(id.clone())).await {
+            spool::remove(directory, &id);
+            return Err(error);
+        }
+
+        let is_removed = spool::remove(directory, &previous.id);
+        if previous.is_unfinished() && !is_removed {
+            (self.on_notice)(Notice::LeftoverSpool { id: &previous.id });
+        }
+        Ok(spool)
     }
 
     async fn complete(

@@ -4,6 +4,7 @@ mod bench;
 mod notices;
 mod outage;
 mod plan;
+mod spools;
 
 use std::collections::HashMap;
 use std::process::Stdio;

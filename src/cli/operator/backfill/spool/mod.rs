@@ -91,7 +91,11 @@ pub(crate) struct Spool {
 
 /// The file of the backfill `id`.
 pub(crate) fn path_of(directory: &Path, id: &str) -> PathBuf {
-    directory.join(format!("leasehold-backfill-{id}.sqlite"))
+    directory.join(file_name(id))
+}
+
+fn file_name(id: &str) -> String {
+    format!("leasehold-backfill-{id}.sqlite")
 }
 
 /// The bytes that this user may still write in a directory.
@@ -430,9 +434,19 @@ fn read_counts(row: &Row<'_>) -> rusqlite::Result<Seal> {
     Ok(Seal { items: row.get(0)?, excluded: row.get(1)? })
 }
 
-/// Deletes a spool and its journal, if they exist.
-pub(crate) fn remove(directory: &Path, id: &str) {
+/// Deletes a spool and its journal, if they exist. Returns whether it has deleted the spool.
+pub(crate) fn remove(directory: &Path, id: &str) -> bool {
     let path = path_of(directory, id);
-    let _ = fs::remove_file(&path);
+    let is_removed = fs::remove_file(&path).is_ok();
     let _ = fs::remove_file(path.with_extension("sqlite-journal"));
+    is_removed
+}
+
+/// The note for the discarded backfill `id`, whose spool was not deleted. Its row does not say where that is.
+pub(crate) fn leftover_note(id: &str) -> String {
+    format!(
+        "note: a plain copy of the table's items may remain on the machine that ran the backfill {id}: delete {} and \
+         any journal beside it, in that command's --spool or TMPDIR",
+        file_name(id)
+    )
 }

@@ -246,7 +246,7 @@ impl Orders {
             stop: self.stop.clone(),
             on_progress: &|_, _| {},
             on_notice: &|notice| match notice {
-                Notice::Moving(_) => {}
+                Notice::Moving(_) | Notice::LeftoverSpool { .. } => {}
                 Notice::Retry { error, keys: None, .. } => note(error),
                 Notice::Retry { error, keys: Some(keys), .. } => note(&format!("{keys}: {error}")),
                 Notice::EmptyTable(table) => note(&format!("{table} is empty")),

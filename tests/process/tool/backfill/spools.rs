@@ -1,0 +1,48 @@
+//! What becomes of the spool of a backfill that is interrupted, and not continued.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::*;
+
+/// A backfill that was interrupted during its delivery. The handler has recovered since.
+async fn interrupted(options: &str) -> Orders {
+    let is_up = Arc::new(AtomicBool::new(false));
+    let seen = is_up.clone();
+    let handler = move |event: Value| match seen.load(Ordering::SeqCst) {
+        true => count_items(&event),
+        false => Reply::function_error("LeaseholdUnavailable", "no database"),
+    };
+    let orders = Orders::start(StreamViewType::NewImage, handler).await;
+    orders.fill([AttributeValue::Bool(true)]).await;
+    orders.tool.interrupt_after(&format!("{APPLY} {options}"), "no database").await;
+    is_up.store(true, Ordering::SeqCst);
+    orders
+}
+
+fn files_in(folder: &TempDir) -> Vec<String> {
+    let entries = std::fs::read_dir(folder).unwrap();
+    entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn discarded_spool_is_deleted_or_named() {
+    let elsewhere = async |discard: &str| {
+        let folder = tempfile::tempdir().unwrap();
+        let orders = interrupted(&format!("--spool {}", for_shell(folder.path()))).await;
+        let [_, notes] = orders.tool.run(discard, 0).await;
+        assert_has(&notes, ["note: a plain copy", files_in(&folder).iter().min().unwrap()]);
+    };
+    let at_hand = async |discard: &str| {
+        let orders = interrupted("").await;
+        let [_, notes] = orders.tool.run(discard, 0).await;
+        assert!(files_in(&orders.spools).is_empty() && !notes.contains("a plain copy"), "{notes}");
+    };
+    let restart = format!("{APPLY} --restart");
+    tokio::join!(
+        Box::pin(elsewhere("resume --force")),
+        Box::pin(elsewhere(&restart)),
+        Box::pin(at_hand("resume --force")),
+        Box::pin(at_hand(&restart))
+    );
+}
