@@ -29,7 +29,7 @@ fn files_in(folder: &TempDir) -> Vec<String> {
 async fn discarded_spool_is_deleted_or_named() {
     let elsewhere = async |discard: &str| {
         let folder = tempfile::tempdir().unwrap();
-        let orders = interrupted(&format!("--spool {}", for_shell(folder.path()))).await;
+        let orders = interrupted(&format!("--spool {}", folder.path().display())).await;
         let [_, notes] = orders.tool.run(discard, 0).await;
         assert_has(&notes, ["note: a plain copy", files_in(&folder).iter().min().unwrap()]);
     };
@@ -45,4 +45,11 @@ async fn discarded_spool_is_deleted_or_named() {
         Box::pin(at_hand("resume --force")),
         Box::pin(at_hand(&restart))
     );
+}
+
+#[tokio::test]
+async fn second_operator_must_end_the_first_process_before_emptying_the_view() {
+    let folder = tempfile::tempdir().unwrap();
+    let orders = interrupted(&format!("--spool {}", folder.path().display())).await;
+    orders.tool.fails(APPLY, 5, "its process has ended, and only then empty the view").await;
 }
