@@ -65,15 +65,26 @@ pub(crate) async fn undrained_predecessor(
     context: &StreamContext,
 ) -> Result<Option<StreamName>, ToolError> {
     let Some(stream) = predecessor(context).await? else { return Ok(None) };
-    // An interrupted reset has found it drained, and may have deleted the rows that show this. Its repeat must finish
-    // the move, and not replay the previous stream.
-    if Pause::of(&context.own_row().await?).is_of_switch() {
-        return Ok(None);
-    }
-
     let previous = StreamContext { stream, ..context.clone() };
     let survey = Survey::read(&previous).await?;
-    Ok((!survey.is_drained()).then_some(previous.stream))
+    // An interrupted reset has found it drained, and may have deleted the rows that show this. Its repeat must finish
+    // the switch, and not replay the previous stream.
+    let was_drained = survey.is_drained() || is_switching_from(context, &survey).await?;
+    Ok((!was_drained).then_some(previous.stream))
+}
+
+/// Whether a reset has begun to switch from the `survey`'s stream to a newer one.
+pub(super) async fn is_switching_from(
+    context: &StreamContext,
+    survey: &Survey,
+) -> Result<bool, ToolError> {
+    // A switch begins only once every shard is finished. With an unfinished row, the pause's id is left over from the
+    // switch to this stream, which failed only to end its pause.
+    if survey.has_unfinished_row() {
+        return Ok(false);
+    }
+    // The pause is read again, because a reset may have begun during the survey.
+    Ok(Pause::of(&context.own_row().await?).is_of_switch())
 }
 
 /// Why runs fail on this stream now, or once they have read it to its end. Calls that fail are left to other checks.

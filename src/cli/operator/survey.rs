@@ -292,9 +292,12 @@ impl Survey {
     /// Whether the rows are as an interrupted reset to a table's new stream leaves them. It begins only once every shard
     /// is finished, so each unfinished shard lacks its row.
     pub(super) fn may_have_lost_rows(&self) -> bool {
-        let has_unfinished_row =
-            self.shards.keys().any(|shard| self.row(shard).is_some() && !self.is_finished(shard));
-        self.has_unfinished_edit() && !self.is_drained() && !has_unfinished_row
+        self.has_unfinished_edit() && !self.is_drained() && !self.has_unfinished_row()
+    }
+
+    /// Whether any shard has a row, and is not finished.
+    pub(super) fn has_unfinished_row(&self) -> bool {
+        self.shards.keys().any(|shard| self.row(shard).is_some() && !self.is_finished(shard))
     }
 
     /// Whether any row shows that runs have finished records.

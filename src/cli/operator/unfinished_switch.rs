@@ -2,7 +2,7 @@
 //!
 //! A switch deletes the previous stream's rows before it stores the new ARN. In between, that stream looks unread.
 
-use super::paused::Pause;
+use super::recreated::is_switching_from;
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError, backfill};
 
@@ -16,9 +16,8 @@ pub(crate) async fn require_no_unfinished_switch(
     }
 
     // A backfill marks its view as incomplete before it moves. Only the rows show a reset whose pause has no `switch` id,
-    // because an earlier release has set that pause, or a backfill has taken it over. The pause is read again, because a
-    // reset may have begun during the survey.
-    let remedy = if Pause::of(&context.own_row().await?).is_of_switch() {
+    // because an earlier release has set that pause, or a backfill has taken it over.
+    let remedy = if is_switching_from(context, survey).await? {
         "let that reset finish, or run it again"
     } else if survey.may_have_lost_rows()
         || backfill::read_row(context).await?.incomplete_since().is_some()

@@ -1,6 +1,6 @@
 //! `resume` after a table's stream was replaced, and after a move to the new stream was interrupted.
 
-use leasehold_testkit::proxy::{Error, Rule};
+use leasehold_testkit::proxy::{Error, Gate, Rule};
 
 use super::new_stream::commands;
 use super::parked::assert_has;
@@ -126,6 +126,42 @@ async fn half_finished_reset_stays_paused_until_it_is_repeated() {
     tokio::join!(
         Box::pin(finish_a_reset(second_deletion())),
         Box::pin(finish_a_reset(last_write()))
+    );
+}
+
+/// A move fails only to end its pause. Its new stream has an unread order of 5, and is replaced too.
+async fn continue_after_a_second_replacement(command: &str) {
+    let shop = shop_with_handled_orders().await;
+    replace_with_an_unread_order(&shop).await;
+    shop.site.failing_tick().await;
+    let gate = Gate::new();
+    let proxy = &shop.site.world.dynamo_proxy;
+    let last_write = proxy.rule(last_write().hold_reply(&gate));
+    let deny_later_writes = async {
+        last_write.hit(1).await;
+        let denial = proxy.rule(Rule::on("UpdateItem").answer(Error::denied_dynamo("Write")));
+        gate.open();
+        denial
+    };
+    let (_, denial) = tokio::join!(shop.site.run(RESET, 4), deny_later_writes);
+    denial.remove();
+    last_write.remove();
+    shop.replace_stream();
+    shop.order("newest", 1_000).await;
+
+    assert_has(&shop.site.notices(command).await, &["previous stream"]);
+    shop.site.failing_tick().await;
+    assert_eq!(shop.total().await, 345);
+    shop.site.notices(RESET).await;
+    shop.site.tick().await;
+    assert_eq!(shop.total().await, 1_345);
+}
+
+#[tokio::test]
+async fn leftover_switch_id_does_not_skip_an_unread_stream() {
+    tokio::join!(
+        Box::pin(continue_after_a_second_replacement(RESET)),
+        Box::pin(continue_after_a_second_replacement("resume --force"))
     );
 }
 
