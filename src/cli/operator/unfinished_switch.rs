@@ -5,6 +5,7 @@
 use super::recreated::is_switching_from;
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError, backfill};
+use crate::engine::coordinator::opening::redrive_step;
 
 /// Fails if such a switch may have deleted checkpoints. Every command that would end the pause must call this first.
 pub(crate) async fn require_no_unfinished_switch(
@@ -18,11 +19,17 @@ pub(crate) async fn require_no_unfinished_switch(
     // A backfill marks its view as incomplete before it moves. Only the rows show a reset whose pause has no `switch` id,
     // because an earlier release has set that pause, or a backfill has taken it over.
     let remedy = if is_switching_from(context, survey).await? {
-        "let that reset finish, or run it again"
+        // `--unpark` needs its own pause, and cannot take over that of the reset.
+        let can_unpark = false;
+        format!(
+            "let that reset finish; if it has stopped, {}, because the reset FORGETS any parked keys, and only then \
+             run it again",
+            redrive_step(can_unpark)
+        )
     } else if survey.may_have_lost_rows()
         || backfill::read_row(context).await?.incomplete_since().is_some()
     {
-        "let that command finish, or rebuild the view with `leasehold backfill --apply`"
+        "let that command finish, or rebuild the view with `leasehold backfill --apply`".to_owned()
     } else {
         return Ok(());
     };

@@ -182,7 +182,13 @@ async fn why_ended(context: &Context, stream: &OpenStream) -> Problem {
 /// cannot show which, because it reads the successor.
 pub(crate) fn redrive_first(stream: &StreamName) -> String {
     // `--unpark` needs the old stream, and only a table's is retained.
-    let unpark = if stream.table().is_some() { "" } else { " without --unpark" };
+    let can_unpark = stream.table().is_some();
+    redrive_step(can_unpark)
+}
+
+/// The words of [`redrive_first`].
+pub(crate) fn redrive_step(can_unpark: bool) -> String {
+    let unpark = if can_unpark { "" } else { " without --unpark" };
     format!(
         "first redrive any given-up records{unpark} (`leasehold redrive --apply`; give skipped ones in --from; if the \
          handler overwrites and the keys were not parked, add --edit and drop them all, write their keys' current \

@@ -15,6 +15,7 @@ use super::{EditedExcerpt, Mode, Pass, Redrive, Selection, StoreAccess};
 use crate::cli::operator::pause::{self, Editor};
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
+use crate::cli::operator::unfinished_switch::require_no_unfinished_switch;
 use crate::cli::operator::{Exit, StreamContext, ToolError, leases};
 use crate::lineage::Rows;
 
@@ -64,6 +65,7 @@ impl<'a> Unpark<'a> {
         access: StoreAccess<'_>,
     ) -> Result<(), ToolError> {
         let survey = Survey::read(context).await?;
+        require_no_unfinished_switch(context, &survey).await?;
         if survey.has_unfinished_edit() {
             return Err(pause::unfinished_edit(context));
         }

@@ -1,5 +1,6 @@
 //! The move to a new stream while records of the old one await a redrive.
 
+use leasehold_testkit::proxy::{Error, Rule};
 use leasehold_testkit::streams::{Options, Streams};
 use serde_json::{Value, json};
 
@@ -7,7 +8,7 @@ use super::page::Section;
 use super::parked::{assert_has, parking_in};
 use super::redrives::give_up_old_values;
 use super::site::Site;
-use crate::moto_destinations::queue;
+use crate::moto_destinations::{bucket, queue};
 use crate::processes::STREAM;
 
 /// The commands in `advice`, without the backfill that it offers in their place.
@@ -167,4 +168,42 @@ async fn replace_a_tables_stream(has_expired: bool) {
 #[ignore = "needs moto (Python): make test"]
 async fn replaced_stream_is_redriven_before_its_reset() {
     tokio::join!(Box::pin(replace_a_tables_stream(false)), Box::pin(replace_a_tables_stream(true)));
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test"]
+async fn parked_key_is_redriven_before_an_interrupted_reset_is_repeated() {
+    const RESET: &str = "reset --to trim_horizon --apply";
+    let mut site = parking_in(&bucket("interrupted-switch").await.arn).await;
+    let service = Streams::new(Options::default());
+    let server = service.serve().await;
+    let old = service.enable("orders", 1);
+    site.set("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", server.url());
+    site.set("LEASEHOLD_STREAMS", old.stream_arn());
+    site.reject(|_| true);
+    site.write_to(&old, json!({ "key": "a", "value": 1 }));
+    old.disable();
+    site.failing_tick().await;
+    site.reject(|_| false);
+
+    let new = service.enable("orders", 1);
+    site.set("LEASEHOLD_STREAMS", new.stream_arn());
+    site.write_to(&new, json!({ "key": "a", "value": null }));
+    // This leaves the same rows as an interruption of the reset's wait.
+    let deletions = Rule::on("DeleteItem").answer(Error::denied_dynamo("DeleteItem"));
+    let denial = site.world.dynamo_proxy.rule(deletions);
+    site.run(RESET, 4).await;
+    denial.remove();
+
+    for refused in ["redrive --apply --unpark", "resume", "resume --force"] {
+        let [_, refusal] = site.run(refused, 5).await;
+        assert_has(&refusal, &["first redrive any given-up records without --unpark"]);
+        assert_eq!(commands(&refusal), ["redrive --apply"]);
+    }
+    site.notices("redrive --apply").await;
+    site.notices(RESET).await;
+    site.tick_and_assert_right().await;
+    // Any batch that is left would now bring the deleted key back.
+    site.notices("redrive --apply").await;
+    site.assert_right();
 }
