@@ -69,6 +69,7 @@ pub(super) async fn run(
 ) -> Result<Released, ToolError> {
     let session = applier.session;
     let context = session.context()?;
+    let consumption = applier.survey.consumption.as_ref();
     let display = RefCell::new(None);
     let on_step = |step| {
         let text = match step {
@@ -78,8 +79,12 @@ pub(super) async fn run(
                 "Collecting the batches"
             }
             UnparkStep::FallingBehind { objects, pause } => {
-                let remedy =
-                    how_to_shorten_the_pause(session.batching_window(), context.is_transactional);
+                let remedy = how_to_shorten_the_pause(Batching {
+                    window: session.batching_window(),
+                    size: session.batch_size(),
+                    is_transactional: context.is_transactional,
+                    has_tumbling_windows: !session.known_window_length(consumption).is_zero(),
+                });
                 return warn(format!(
                     "this command cannot catch up with the reader, and has {} left: expect a pause of about {}; Ctrl-C \
                      ends it, and leaves the keys parked{}",
@@ -116,15 +121,27 @@ pub(super) async fn run(
     passes.await
 }
 
-/// The advice to lengthen the batching `window`, or `None` if that would not help much. With transactions, a window joins
-/// only consecutive parked records.
-fn how_to_shorten_the_pause(window: Duration, is_transactional: bool) -> Option<String> {
-    if is_transactional || window >= REPAIR_WINDOW {
+/// The reader's settings that decide how many parked records share a stored batch.
+#[derive(Clone, Copy)]
+struct Batching {
+    window: Duration,
+    size: usize,
+    is_transactional: bool,
+    has_tumbling_windows: bool,
+}
+
+/// The advice to lengthen the batching window, or `None` if that would not help much. With transactions or tumbling
+/// windows, it joins only consecutive parked records.
+fn how_to_shorten_the_pause(batching: Batching) -> Option<String> {
+    let Batching { window, size, is_transactional, has_tumbling_windows } = batching;
+    if is_transactional || has_tumbling_windows || size == 1 || window >= REPAIR_WINDOW {
         return None;
     }
+    // A run starts a call only if it has `TargetTimeoutMs` left, so a long timeout would stop the reader.
     Some(format!(
-        "for a shorter pause, press Ctrl-C, deploy with MaximumBatchingWindowInSeconds={} and your handler's timeout in \
-         TargetTimeoutMs, repeat this command, and then set the window back to {}",
+        "for a shorter pause, press Ctrl-C, deploy with MaximumBatchingWindowInSeconds={} (and with your handler's \
+         timeout in TargetTimeoutMs, but only if that is under half of the reader's Timeout), repeat this command, and \
+         then set the window back to {}",
         REPAIR_WINDOW.as_secs(),
         window.as_secs_f64()
     ))
@@ -147,11 +164,29 @@ pub(super) fn print_result(context: &StreamContext, released: &Released) {
 mod tests {
     use super::*;
 
+    const PLAIN: Batching = Batching {
+        window: Duration::from_secs(2),
+        size: 100,
+        is_transactional: false,
+        has_tumbling_windows: false,
+    };
+
     #[test]
-    fn window_is_advised_only_if_it_is_longer_and_transactions_are_off() {
-        let advice = how_to_shorten_the_pause(Duration::from_secs(2), false).unwrap();
+    fn advised_window_comes_with_the_timeouts_condition() {
+        let advice = how_to_shorten_the_pause(PLAIN).unwrap();
         assert!(advice.contains("InSeconds=5 ") && advice.ends_with("back to 2"), "{advice}");
-        assert_eq!(how_to_shorten_the_pause(REPAIR_WINDOW, false), None);
-        assert_eq!(how_to_shorten_the_pause(Duration::ZERO, true), None);
+        assert!(advice.contains("only if that is under half of the reader's Timeout"), "{advice}");
+    }
+
+    #[test]
+    fn useless_window_is_not_advised() {
+        for batching in [
+            Batching { window: REPAIR_WINDOW, ..PLAIN },
+            Batching { size: 1, ..PLAIN },
+            Batching { is_transactional: true, ..PLAIN },
+            Batching { has_tumbling_windows: true, ..PLAIN },
+        ] {
+            assert_eq!(how_to_shorten_the_pause(batching), None);
+        }
     }
 }
