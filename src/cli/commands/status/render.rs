@@ -201,7 +201,7 @@ fn alerts(stream: &StreamStatus, screen: Screen<'_>) -> Vec<String> {
     let unknown = unknown.map(|error| format!("Cannot see whether the view is complete: {error}"));
     lines.extend(incomplete.or(unknown).map(|line| style(printable(&line)).red().bold()));
     let advice = redrive_advice(hint("redrive"), screen);
-    let owed = stream.owed.as_ref().and_then(|owed| owed_line(owed, &advice));
+    let owed = stream.owed.as_ref().and_then(|owed| owed_line(owed, &advice, &hint("clean")));
     lines.extend(owed.map(|line| style(printable(&line)).yellow().bold()));
     if screen.parked_keys > 0 && !stream.unparking {
         let advice = format!(
@@ -257,14 +257,15 @@ fn redrive_advice(redrive: Hint, screen: Screen<'_>) -> String {
     }
 }
 
-fn owed_line(owed: &OwedStatus, advice: &str) -> Option<String> {
+fn owed_line(owed: &OwedStatus, advice: &str, clean: &Hint) -> Option<String> {
     if let Some(error) = &owed.error {
         return Some(format!("Cannot see whether records await a redrive: {error}"));
     }
     let Some(since) = owed.since else {
         let unseen =
             "Records may await a redrive: the lease table is too large to search all of it";
-        return (!owed.exact).then(|| format!("{unseen}; {advice}"));
+        let remedy = format!("{clean} may help: it deletes spent receipts older than 14 days");
+        return (!owed.exact).then(|| format!("{unseen}; {advice}; {remedy}"));
     };
     let at_least = if owed.exact { "" } else { "At least " };
     let verb = if owed.records == 1 { "AWAITS" } else { "AWAIT" };
@@ -567,11 +568,12 @@ mod tests {
 
     #[test]
     fn a_partial_search_for_owed_records_never_looks_clean() {
-        let line = |owed: OwedStatus| owed_line(&owed, "").unwrap_or_default();
+        let line = |owed: OwedStatus| owed_line(&owed, "", &Hint::new("clean")).unwrap_or_default();
         let some =
             OwedStatus { records: 3, since: Some(Timestamp::default()), ..Default::default() };
         assert_eq!(line(OwedStatus { exact: true, ..Default::default() }), "");
         assert!(line(OwedStatus::default()).starts_with("Records may await a redrive"));
+        assert!(line(OwedStatus::default()).contains("clean` may help"));
         assert!(line(some).starts_with("At least 3 records AWAIT A REDRIVE since 1970"));
     }
 
