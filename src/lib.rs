@@ -198,3 +198,7 @@ struct WindowsPage;
 #[cfg(doctest)]
 #[doc = include_str!("../docs/how-it-works.md")]
 struct HowItWorksPage;
+
+#[cfg(doctest)]
+#[doc = include_str!("../docs/reference/security.md")]
+struct SecurityPage;

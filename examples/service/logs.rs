@@ -16,6 +16,19 @@ pub fn init() {
     let levels = EnvFilter::builder().with_default_directive(Level::INFO.into()).from_env_lossy();
     let lines = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(stderr);
     tracing_subscriber::registry().with(filter_fn(is_safe_to_log)).with(levels).with(lines).init();
+
+    let detail = std::env::var("LEASEHOLD_ERROR_DETAIL").unwrap_or_default();
+    if detail.trim().eq_ignore_ascii_case("type") {
+        withhold_panic_messages();
+    }
+}
+
+/// Logs only a panic's location. Rust's own hook prints the message too, which may quote a record.
+fn withhold_panic_messages() {
+    std::panic::set_hook(Box::new(|panic| {
+        let location = panic.location().map(ToString::to_string);
+        tracing::error!(event = "panicked", location, "the service panicked");
+    }));
 }
 
 /// The transport's DEBUG and TRACE events can contain credentials and records.

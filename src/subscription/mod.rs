@@ -272,6 +272,9 @@ impl Subscription {
 
     /// Keeps only the type of a handler's error in logs, rows and failure documents, since its message may quote a
     /// payload.
+    ///
+    /// Rust's panic hook still prints a panic's message. This crate sets no hook, because that would replace yours:
+    /// see [`std::panic::set_hook`].
     pub fn redact_errors(mut self, redact: bool) -> Self {
         self.read.redacts_errors = redact;
         self
