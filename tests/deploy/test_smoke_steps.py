@@ -234,6 +234,13 @@ class WholeTest(WithAccount):
         self.assertIn("lease_acquired", self.saved_log())
         self.assertIn("Warnings in the log: call_failing 1, cpu_limit 2\n", self.output.getvalue())
 
+    def test_the_logs_counts_are_followed_by_those_of_a_healthy_test(self):
+        healthy = "A healthy test .*batch_failed 6 or 7.*invocation_failed 1, records_given_up 2, unnamed 1"
+        for count in 1, 2:
+            self.log(0, level="ERROR", event="invocation_failed")
+            self.assertEqual(self.run_command(), 0)
+            self.assertRegex(self.output.getvalue(), f"Errors in the log: invocation_failed {count}\n{healthy}")
+
     def test_an_interrupted_test_saves_its_log(self):
         self.log(0, event="lease_acquired")
         self.steps["fan_out"].side_effect = SystemExit(130)

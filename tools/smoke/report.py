@@ -12,6 +12,11 @@ from .cloud import FAILURES, raise_interruption, say
 
 PAGE = ROOT / "docs" / "internals" / "assumptions.md"
 
+# The step `fail` sends a malformed event, and the crate lambda_runtime logs that error again, without a name. `give_up` and
+# the tool's `resume` each put a record that is retried three times. The second usually shares a batch with the probes'
+# records, and that partial success adds a retry.
+HEALTHY = ("A healthy test causes failures on purpose, and logs the warnings batch_failed 6 or 7, and the errors "
+           "invocation_failed 1, records_given_up 2, unnamed 1.")
 UNTRIED = ("This test never tries: the role's grants for SNS, S3, KMS, a VPC, a stream role and SourceTable; a deployed reader "
            "of a table's stream; TTL, which deletes its lease rows; the roll-over of a table's shard; a run of 15 minutes.")
 UNPROVEN = ("The stand-ins prove nothing about: an event's maximum age, which they ignore; the timing of ticks, and so the gap "
@@ -70,5 +75,6 @@ def closing_lines(scenario):
         for level, title in ("WARN", "Warnings"), ("ERROR", "Errors"):
             names = Counter(line.get("event", "unnamed") for line in scenario.latest_log() if line.get("level") == level)
             lines.append(f"{title} in the log: " + (", ".join(f"{name} {names[name]}" for name in sorted(names)) or "none"))
+        lines.append(HEALTHY)
     lines += [UNTRIED] if scenario.cloud.is_account else [UNTRIED, UNPROVEN]
     return lines + [f"FAILED: the step {name}, as reported above" for name in scenario.failed_steps]
