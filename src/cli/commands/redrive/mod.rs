@@ -150,10 +150,7 @@ async fn redrive(
             progress(overwrites::redrive_note());
         }
         match export {
-            Some(export) => {
-                name_functions(&redrive.list);
-                export.write(&mut redrive, &from, &mut report).await
-            }
+            Some(export) => export.write(&mut redrive, &from, &mut report).await,
             None => {
                 omitted::redrive_warnings(&survey, &redrive.list.batches).iter().for_each(warn);
                 listing::list(&applier, &mut redrive, &mut report).await
@@ -300,6 +297,7 @@ impl Export {
         from: &RedriveSource,
         result: &mut Report,
     ) -> Result<(), ToolError> {
+        name_functions(&redrive.list);
         let batches = redrive.list.batches.clone();
         let display = ProgressDisplay::start("Exporting");
         let Self(mut file) = self;
