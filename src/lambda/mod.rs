@@ -134,7 +134,7 @@ async fn serve_function(function: Result<Function, ConfigError>) -> Result<(), E
     logs::init();
     if std::env::var_os("AWS_LAMBDA_RUNTIME_API").is_none() {
         let message = "this is a Lambda function: deploy it, or start it with `cargo lambda watch` \
-             (AWS_LAMBDA_RUNTIME_API is not set)";
+             and the settings that its README gives (AWS_LAMBDA_RUNTIME_API is not set)";
         return Err(Error::Runtime { message: message.to_owned(), source: None });
     }
     if std::env::var_os(BATCHES_VARIABLE).is_some() {

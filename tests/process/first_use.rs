@@ -38,6 +38,7 @@ fn binary_explains_itself_when_started_from_a_shell() {
     assert_eq!(run(&["--version"]), (Some(0), version, String::new()));
     let (code, _, err) = run(&[]);
     assert!(err.starts_with("shard-processor: this is a Lambda function: deploy it"), "{err}");
+    assert!(err.contains("the settings that its README gives"), "{err}");
     assert_eq!((code, err.lines().count()), (Some(1), 1));
 }
 
