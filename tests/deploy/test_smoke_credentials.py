@@ -134,7 +134,7 @@ class Beginning(WithProfiles):
 
     def test_keys_that_expire_within_90_minutes_are_refused(self):
         for minutes in 89, -1:
-            self.assert_refused(exported(minutes), "Export keys that last longer")
+            self.assert_refused(exported(minutes), "last longer and update AWS_CREDENTIAL_EXPIRATION")
         self.assert_begins(exported(91))
         self.assert_begins(KEYS)
 
@@ -146,7 +146,7 @@ class Beginning(WithProfiles):
         with patch.object(command, "confirmed", answer_late):
             code, output = self.run_command(exported(100), consent=())
         self.assertEqual((code, self.play.called), (2, False))
-        self.assertIn("Export keys that last longer", output)
+        self.assertIn("last longer and update AWS_CREDENTIAL_EXPIRATION", output)
 
     def test_an_invalid_expiration_is_refused(self):
         for text in "soon", "2999-01-01T00:00:00":

@@ -81,8 +81,9 @@ def role_problem(role: RefreshableCredentials) -> str | None:
     else:
         problem = (
             f"a role with `mfa_serial` cannot renew its keys, and they expire within the {ROLE_MINUTES} minutes that "
-            "the test needs to run and delete its resources. Put `duration_seconds = 7200` or more in the role's "
-            f"profile, if its maximum session duration allows that, or {USE_PROFILE}"
+            "the test needs to run and delete its resources. Put `duration_seconds = 7200` or more beside "
+            "`mfa_serial` if the role's maximum session duration allows that, and expect `sam deploy` to ask for a "
+            f"second, new code. Otherwise {USE_PROFILE}"
         )
     if not problem:
         return None
@@ -116,7 +117,7 @@ def expiry_problem(provider: str) -> str | None:
     if time_left(expiration) <= timedelta(minutes=NEEDED_MINUTES):
         return (
             f"{EXPIRATION} says that {keys} expire at {expiration}, and {need}. "
-            f"Export keys that last longer, or {use_profile}"
+            f"Get keys that last longer and update {EXPIRATION}, or {use_profile}"
         )
     return None
 
