@@ -145,8 +145,9 @@ async fn advised_window_lets_the_repair_catch_up() {
                 break line;
             }
         };
-        let advice = "press Ctrl-C, deploy with MaximumBatchingWindowInSeconds=5 and your handler's timeout in \
-                      TargetTimeoutMs, repeat this command, and then set the window back to 0";
+        let advice = "press Ctrl-C, deploy with MaximumBatchingWindowInSeconds=5 (and with your handler's timeout in \
+                      TargetTimeoutMs, but only if that is under half of the reader's Timeout), repeat this command, \
+                      and then set the window back to 0";
         assert!(warning.ends_with(advice), "{warning}");
         assert!(child::kill("INT", process.id().unwrap()));
         assert_eq!(within("its end", process.wait()).await.unwrap().code(), Some(1));
