@@ -1,4 +1,4 @@
-//! leasehold reads Kinesis and DynamoDB Streams without a fleet of servers, and applies your handler's DynamoDB
+//! leasehold reads Kinesis and DynamoDB Streams without a fleet of servers, and can apply your handler's DynamoDB
 //! writes exactly once. It can also keep an exact archive in S3, and lets you see, pause and rewind shards. It is a
 //! Rust crate, a ready-made AWS Lambda function and a command-line tool.
 //!

@@ -10,8 +10,7 @@ use crate::subscription::run::Run;
 use crate::time::Timestamp;
 use crate::util::json;
 
-/// A deadline further ahead is implausible. Lambda's longest timeout is 15 minutes (90 on managed instances), and this
-/// leaves room for increases.
+/// A deadline further ahead is implausible. A day is far above Lambda's longest timeout.
 const MAX_TIME_LEFT: Duration = Duration::from_secs(24 * 3600);
 
 /// The largest event: Lambda's own limit for a synchronous invocation.

@@ -270,8 +270,8 @@ impl Subscription {
         self
     }
 
-    /// Keeps only the type of a handler's error in logs, rows and failure documents, since its message may quote a
-    /// payload.
+    /// Makes the broker log and store only the type of a handler's error, since its message may quote a payload. A
+    /// redrive can still show the message.
     ///
     /// Rust's panic hook still prints a panic's message. This crate sets no hook, because that would replace yours:
     /// see [`std::panic::set_hook`].

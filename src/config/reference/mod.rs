@@ -244,8 +244,8 @@ const SETTINGS: &[SettingDoc] = &[
         "ERROR_DETAIL",
         "`full`, `type`",
         Is("full"),
-        "With `type`, logs, rows and failure documents keep only the type of a handler's error, since its message \
-         may quote a payload.",
+        "With `type`, the reader logs and stores only the type of a handler's error, since its message \
+         may quote a payload. Panics and redrives [can still show the message](reference/security.md#where-your-data-goes).",
     ),
     number(
         &TARGET_TIMEOUT,
