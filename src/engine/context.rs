@@ -56,6 +56,8 @@ impl Phases {
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) source: Arc<Source>,
+    /// The user's store, inside `Guarded` and `Metered`. Neither forwards `acquire`, `renew` or `release`, so those
+    /// always run `lease::protocol`, even if the user's store overrides them.
     pub(crate) store: Arc<dyn LeaseStore>,
     pub(crate) handler: Arc<dyn ErasedHandler>,
     /// The time that the handler says a call needs.

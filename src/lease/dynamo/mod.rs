@@ -70,6 +70,17 @@ const READ_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A lease table in DynamoDB. Its only key is the string `lease_key`, of the form `stream:shard` (§row-per-shard).
 ///
+/// Each shard's row has `lease_owner`, `lease_expiry`, `lease_counter` and `checkpoint`: see [`Row`]. Reads are strongly
+/// consistent, and each lease write has a [`Condition`].
+///
+/// ```
+/// use leasehold::{Broker, DynamoLeaseStore, sdk};
+///
+/// fn shared(kinesis: sdk::kinesis::Client, dynamodb: sdk::dynamodb::Client) -> Broker {
+///     Broker::new(kinesis, DynamoLeaseStore::new(dynamodb, "leases"))
+/// }
+/// ```
+///
 /// The table must already exist. The store needs only `dynamodb:BatchGetItem`, `GetItem` and `UpdateItem` on it, and
 /// `DeleteItem` for tumbling windows. With transactions it also calls `DescribeTable` on a table that the handler `Put`s
 /// to, but works without. The client's endpoint, credentials and region are kept. Its retries are disabled and its
