@@ -186,7 +186,7 @@ pub use util::panics::Panicked;
 #[doc(hidden)]
 pub use util::random::seed_thread;
 
-/// Its programs are compiled as they stand there.
+/// Compiles the README's examples as doc tests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

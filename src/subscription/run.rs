@@ -139,7 +139,7 @@ impl Run {
     /// ```no_run
     /// # async fn example(broker: leasehold::Broker) -> Result<(), leasehold::Error> {
     /// use leasehold::Run;
-    /// use tokio_util::sync::CancellationToken;
+    /// use leasehold::CancellationToken;
     ///
     /// let stop = CancellationToken::new();
     /// let on_signal = stop.clone();

@@ -192,8 +192,8 @@ impl AttemptLog {
     }
 
     /// A future to run beside a call. If that is recorded and alone, other calls may start after [`ISOLATION_TIMEOUT`],
-    /// and could be the ones that crash. So this then takes the record back. It shares the call's task, so the record
-    /// stays if the call blocks its thread.
+    /// and could be the ones that crash. So this then clears the call's `unended` count. It shares the call's task, so
+    /// the count stays if the call blocks its thread.
     pub(super) fn unrecord_after_timeout(
         &self,
         lane: &HeldLane,
