@@ -36,7 +36,7 @@ use crate::report::spans;
 use crate::report::summary::Summary;
 use crate::source::{Source, StreamName};
 use crate::subscription::Subscription;
-use crate::subscription::run::{Ends, Run};
+use crate::subscription::run::{Run, ShutdownTimes};
 use crate::time::{Moment, SharedClock, SystemClock, at};
 use crate::util::cpu::CpuSpan;
 use crate::util::limit::{ConfigError, InvalidSetting};
@@ -437,7 +437,7 @@ async fn read_stream(context: Arc<Context>, membership: Membership) -> StreamRep
 /// all streams have ended, which may be before the first phase.
 async fn signal_shutdown(
     phases: Phases,
-    ends: Option<Ends>,
+    ends: Option<ShutdownTimes>,
     Run { margin, stop, .. }: &Run,
     capacity: &Capacity,
     streams_ended: CancellationToken,
@@ -448,7 +448,7 @@ async fn signal_shutdown(
             () = stop.cancelled() => Instant::now(),
             () = at(ends.map(|ends| ends.stop)) => Instant::now(),
         };
-        let ends = Ends::after_stop(ends, *margin, stopped_at);
+        let ends = ShutdownTimes::after_stop(ends, *margin, stopped_at);
         let cancel_at = || ends.cancel_for(capacity.release_time());
         // Set first, so that any task that sees the stop also sees this time.
         phases.cancel_at.get_or_init(cancel_at);

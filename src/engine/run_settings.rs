@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::timing::LONGEST_RUN;
-use crate::subscription::run::{Ends, Run};
+use crate::subscription::run::{Run, ShutdownTimes};
 
 /// A run's settings and schedule. The times are `None` for a run without a deadline.
 #[derive(Clone, Debug)]
@@ -30,14 +30,14 @@ pub(crate) struct RunSettings {
     /// The usual length of the runs that follow it. It exceeds `total` only in a shorter run, such as a manual one.
     pub(crate) usual: Option<Duration>,
     /// The planned phases of the whole run's shutdown.
-    pub(crate) ends: Option<Ends>,
+    pub(crate) ends: Option<ShutdownTimes>,
     pub(crate) seed: u64,
 }
 
 impl RunSettings {
     /// The settings of a run that begins now. `run` has the options that the user chose, and `ends` the times of its
     /// shutdown phases if it has a deadline.
-    pub(crate) fn new(run: &Run, ends: Option<&Ends>) -> Self {
+    pub(crate) fn new(run: &Run, ends: Option<&ShutdownTimes>) -> Self {
         let now = Instant::now();
         let total = ends.map(|ends| ends.deadline.saturating_duration_since(now));
 
@@ -82,7 +82,7 @@ impl RunSettings {
 
     /// Whether the run continues for longer than a scheduled run could, and so cannot leave work to the next one.
     pub(crate) fn outlasts_others(&self) -> bool {
-        let lasts = |ends: Ends| Instant::now() + LONGEST_RUN < ends.stop;
+        let lasts = |ends: ShutdownTimes| Instant::now() + LONGEST_RUN < ends.stop;
         !self.stop_when_caught_up && self.ends.is_none_or(lasts)
     }
 }

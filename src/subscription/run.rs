@@ -243,16 +243,16 @@ impl Run {
     }
 
     /// The times of the run's shutdown phases.
-    pub(crate) fn ends(&self) -> Option<Ends> {
+    pub(crate) fn ends(&self) -> Option<ShutdownTimes> {
         let now = Instant::now();
         let deadline = self.deadline.filter(|at| at.saturating_duration_since(now) < FOR_EVER)?;
-        Some(Ends::new(now, deadline, self.margin))
+        Some(ShutdownTimes::new(now, deadline, self.margin))
     }
 }
 
 /// The times of a run's shutdown phases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ends {
+pub(crate) struct ShutdownTimes {
     /// The run stops reading and acquiring shards.
     pub(crate) stop: Instant,
     /// The run cancels handler calls that are still in progress.
@@ -263,7 +263,7 @@ pub(crate) struct Ends {
     pub(crate) deadline: Instant,
 }
 
-impl Ends {
+impl ShutdownTimes {
     /// The margin scales: it is at most a fifth of the total, so that a run of 3 s does work too.
     fn new(now: Instant, deadline: Instant, margin: Duration) -> Self {
         let fifth = deadline.saturating_duration_since(now) / 5;
@@ -312,7 +312,7 @@ mod tests {
 
     fn steps(total: Duration, margin: Duration) -> [u128; 3] {
         let now = Instant::now();
-        let ends = Ends::new(now, now + total, margin);
+        let ends = ShutdownTimes::new(now, now + total, margin);
         [ends.stop, ends.cancel, ends.end].map(|at| (at - now).as_millis())
     }
 
@@ -327,10 +327,10 @@ mod tests {
     #[seeded::test]
     async fn a_run_that_is_stopped_early_ends_step_by_step_too() {
         let now = Instant::now();
-        let ends = Ends::new(now, now + Duration::from_secs(100), Duration::from_secs(5));
+        let ends = ShutdownTimes::new(now, now + Duration::from_secs(100), Duration::from_secs(5));
         let stopped = now + Duration::from_secs(10);
-        let Ends { cancel, end, .. } =
-            Ends::after_stop(Some(ends), Duration::from_secs(5), stopped);
+        let ShutdownTimes { cancel, end, .. } =
+            ShutdownTimes::after_stop(Some(ends), Duration::from_secs(5), stopped);
         assert_eq!(cancel - now, Duration::from_millis(13_500));
         assert_eq!(end - now, Duration::from_millis(14_700));
     }
@@ -338,7 +338,7 @@ mod tests {
     #[seeded::test]
     async fn slow_releases_take_up_to_half_of_the_calls_time() {
         let now = Instant::now();
-        let ends = Ends::after_stop(None, Duration::from_secs(5), now);
+        let ends = ShutdownTimes::after_stop(None, Duration::from_secs(5), now);
         let cancel = |millis| (ends.cancel_for(Duration::from_millis(millis)) - now).as_millis();
         assert_eq!([0, 1_200, 2_000, 60_000].map(cancel), [3_500, 3_500, 2_700, 1_750]);
     }
@@ -349,7 +349,7 @@ mod tests {
         for (margin, cancel, end) in
             [(5_000, 3_500, 4_700), (30_000, 28_500, 29_700), (300, 150, 200)]
         {
-            let steps = Ends::after_stop(None, Duration::from_millis(margin), now);
+            let steps = ShutdownTimes::after_stop(None, Duration::from_millis(margin), now);
             let expected = [cancel, end].map(|millis| now + Duration::from_millis(millis));
             assert_eq!([steps.cancel, steps.end], expected, "{margin}");
         }

@@ -107,7 +107,7 @@ impl DynamoLeaseStore {
         let keys = Keys::new(client.config().identity_cache());
         Self {
             table: table.into(),
-            clients: watched(&client, &keys, &clock, &offset),
+            clients: TableClients::new(&client, &keys, &clock, &offset),
             keys,
             given: client,
             clock,
@@ -128,7 +128,7 @@ impl DynamoLeaseStore {
     #[must_use]
     pub fn clock(mut self, clock: SharedClock) -> Self {
         self.offset = Arc::default();
-        self.clients = watched(&self.given, &self.keys, &clock, &self.offset);
+        self.clients = TableClients::new(&self.given, &self.keys, &clock, &self.offset);
         self.clock = clock;
         self
     }
@@ -152,12 +152,12 @@ impl DynamoLeaseStore {
 
     /// Reads up to [`KEYS_PER_CALL`] rows. Unprocessed keys are retried a few times, and do not
     /// invalidate the rows that were returned.
-    async fn batch(&self, keys: Vec<String>) -> Result<BulkRead, StoreError> {
+    async fn read_chunk(&self, keys: Vec<String>) -> Result<BulkRead, StoreError> {
         let call = self.call("BatchGetItem", None);
         let mut batch = BulkRead::of(keys);
         for round in 0..READ_ROUNDS {
-            pause(round).await;
-            match self.ask(&call, &batch.unread).await {
+            back_off(round).await;
+            match self.batch_get_item(&call, &batch.unread).await {
                 Ok(answer) => batch.take_in(answer),
                 Err(error) if round > 0 && error.is_transient() => batch.error = Some(error),
                 Err(error) => return Err(error),
@@ -169,7 +169,7 @@ impl DynamoLeaseStore {
         Ok(batch)
     }
 
-    async fn ask(
+    async fn batch_get_item(
         &self,
         call: &Call<'_>,
         keys: &[String],
@@ -185,7 +185,7 @@ impl DynamoLeaseStore {
 
     /// Reads the row after a write whose reply omitted it (`ReturnValues` was ignored), because the
     /// caller takes its position from that row.
-    async fn applied_unseen(
+    async fn read_after_write(
         &self,
         key: &LeaseKey,
         change: &Change,
@@ -220,7 +220,7 @@ impl DynamoLeaseStore {
             return Ok(());
         }
         let before = self.correction_ms(&now);
-        self.ask(&self.call("BatchGetItem", None), &[key.as_str().to_owned()]).await?;
+        self.batch_get_item(&self.call("BatchGetItem", None), &[key.as_str().to_owned()]).await?;
         let error_ms = before - self.correction_ms(&Moment::now(&*self.clock));
         if error_ms.abs() <= MAX_CLOCK_ERROR_MS {
             return Ok(());
@@ -253,30 +253,32 @@ struct TableClients {
     usual: Client,
 }
 
-/// Clients like the `given` one that report the service's clock to `offset` with each reply.
-fn watched(
-    given: &Client,
-    keys: &Keys,
-    clock: &SharedClock,
-    offset: &Arc<Mutex<ServerOffset>>,
-) -> TableClients {
-    let learned = Arc::clone(offset);
-    let learn = move |seen: DateSeen| lock(&learned).learn(seen);
-    let config = given
-        .config()
-        .to_builder()
-        .identity_cache(keys.clone())
-        .retry_config(no_retries())
-        // The timeouts are shorter than its grace period.
-        .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
-        .interceptor(DateWatch::new(Arc::clone(clock), learn));
-    let with =
-        |timeout| Client::from_conf(config.clone().timeout_config(timeouts(timeout)).build());
-    TableClients { first: with(FIRST_CALL_TIMEOUT), usual: with(CALL_TIMEOUT) }
+impl TableClients {
+    /// Clients like the `given` one that report the service's clock to `offset` with each reply.
+    fn new(
+        given: &Client,
+        keys: &Keys,
+        clock: &SharedClock,
+        offset: &Arc<Mutex<ServerOffset>>,
+    ) -> Self {
+        let learned = Arc::clone(offset);
+        let learn = move |seen: DateSeen| lock(&learned).learn(seen);
+        let config = given
+            .config()
+            .to_builder()
+            .identity_cache(keys.clone())
+            .retry_config(no_retries())
+            // The timeouts are shorter than its grace period.
+            .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
+            .interceptor(DateWatch::new(Arc::clone(clock), learn));
+        let with =
+            |timeout| Client::from_conf(config.clone().timeout_config(timeouts(timeout)).build());
+        Self { first: with(FIRST_CALL_TIMEOUT), usual: with(CALL_TIMEOUT) }
+    }
 }
 
 /// Waits before retrying unprocessed keys, with jitter so that readers do not retry together.
-async fn pause(round: u32) {
+async fn back_off(round: u32) {
     if let Some(doublings) = round.checked_sub(1) {
         let longest = READ_BACKOFF.saturating_mul(1 << doublings);
         tokio::time::sleep(longest.mul_f64(0.5 + 0.5 * fastrand::f64())).await;
@@ -308,7 +310,7 @@ impl LeaseStore for DynamoLeaseStore {
         // The service refuses a call that names a key twice.
         wanted.dedup();
         let chunks: Vec<Vec<String>> = wanted.chunks(KEYS_PER_CALL).map(<[_]>::to_vec).collect();
-        let calls = stream::iter(chunks.clone().into_iter().map(|chunk| self.batch(chunk)));
+        let calls = stream::iter(chunks.clone().into_iter().map(|chunk| self.read_chunk(chunk)));
         let batches: Vec<_> = calls.buffered(READS_AT_ONCE).collect().await;
         let call = self.call("BatchGetItem", None);
         let read = BulkRead::joined(batches, chunks)?;
@@ -347,7 +349,7 @@ impl LeaseStore for DynamoLeaseStore {
             Ok(answer) => {
                 return match answer.attributes.filter(|item| !item.is_empty()) {
                     Some(item) => Ok(Update::Applied(codec::row(&item))),
-                    None => self.applied_unseen(key, change).await.map(Update::Applied),
+                    None => self.read_after_write(key, change).await.map(Update::Applied),
                 };
             }
             Err(error) => error,
