@@ -138,8 +138,7 @@ impl Run {
     ///
     /// ```no_run
     /// # async fn example(broker: leasehold::Broker) -> Result<(), leasehold::Error> {
-    /// use leasehold::Run;
-    /// use leasehold::CancellationToken;
+    /// use leasehold::{CancellationToken, Run};
     ///
     /// let stop = CancellationToken::new();
     /// let on_signal = stop.clone();
