@@ -5,16 +5,19 @@
 
 mod backfill;
 mod backups;
+mod filters;
 mod incomplete;
 mod new_stream;
 mod oversized;
 mod page;
 mod parked;
+mod python;
 mod redrives;
 mod replays;
 mod resumes;
 mod shop;
 mod site;
+mod stored_ids;
 mod views;
 
 /// How the tool refers to the rule in docs/handlers.md.

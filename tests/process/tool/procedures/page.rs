@@ -26,6 +26,12 @@ impl Section {
         self.0.lines().filter_map(arguments).collect()
     }
 
+    /// The section's first block of code in this language.
+    pub(super) fn block(&self, language: &str) -> &str {
+        let (_, rest) = self.0.split_once(&format!("```{language}\n")).expect(language);
+        rest.split_once("\n```").unwrap().0
+    }
+
     /// The first line of a step in the section's numbered list.
     pub(super) fn step(&self, number: u32) -> Self {
         let step = self.0.lines().find(|line| line.starts_with(&format!("{number}. ")));

@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 
+use super::page::Section;
 use super::site::Site;
 use crate::moto_destinations::{bucket, queue};
 
@@ -160,6 +161,21 @@ async fn commands_without_unpark_keep_the_order_or_warn() {
         keep_going_does_not_reorder_a_fifo_queue(),
         standard_queue_is_edited_and_released_by_hand()
     );
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test"]
+async fn bulk_write_accepts_parked_records_one_at_a_time() {
+    let mut site = after_a_bad_release(&bucket("bulk-write").await.arn).await;
+    site.write_old_values().await;
+    site.write_new_values().await;
+    site.tick().await;
+    site.refuse_repeated_keys();
+    assert_has(&site.run(UNPARK, 1).await[1], &["a repeated key", "no key was released"]);
+
+    Section::of("repairs", "Parked keys").assert_says("add `--batch-size 1`");
+    site.notices(&format!("{UNPARK} --batch-size 1")).await;
+    assert_repaired(&mut site).await;
 }
 
 #[tokio::test]

@@ -52,6 +52,7 @@ struct Handler {
     /// The ids of the records that were applied.
     applied: BTreeSet<String>,
     rejects: Rejects,
+    refuses_repeated_keys: bool,
 }
 
 impl Handler {
@@ -68,6 +69,10 @@ impl Handler {
         let changes: Vec<_> = records.iter().map(decode).collect();
         if changes.iter().any(|change| change["bad"] == true || (self.rejects)(change)) {
             return Reply::function_error("LeaseholdInvalid", "a bad change");
+        }
+        let keys: BTreeSet<_> = changes.iter().map(|change| change["key"].as_str()).collect();
+        if self.refuses_repeated_keys && keys.len() < changes.len() {
+            return Reply::function_error("ValidationException", "a repeated key");
         }
         changes.iter().for_each(|change| self.data.apply(change));
         self.applied.extend(records.iter().map(|record| record["eventID"].to_string()));
@@ -90,8 +95,12 @@ impl Site {
     pub(super) async fn start() -> Self {
         let world = world(1).await;
         set_page_size(&world, 1_000);
-        let handler =
-            Handler { data: Data::default(), applied: BTreeSet::new(), rejects: |_| false };
+        let handler = Handler {
+            data: Data::default(),
+            applied: BTreeSet::new(),
+            rejects: |_| false,
+            refuses_repeated_keys: false,
+        };
         let handler = Arc::new(Mutex::new(handler));
         let called = handler.clone();
         let target = Target::start(move |event| called.lock().unwrap().call(&event)).await;
@@ -127,6 +136,11 @@ impl Site {
     /// Deploys a handler that fails on these changes, and on those that are marked as `bad`.
     pub(super) fn reject(&self, rejects: Rejects) {
         self.handler.lock().unwrap().rejects = rejects;
+    }
+
+    /// Deploys a handler that fails on a batch that has one key twice, as some bulk writes do.
+    pub(super) fn refuse_repeated_keys(&self) {
+        self.handler.lock().unwrap().refuses_repeated_keys = true;
     }
 
     pub(super) async fn write(&mut self, change: Value) {
