@@ -12,13 +12,14 @@ export interface LeaseholdParameters {
   readonly sourceTable?: string;
   /**
    * Your handler function, in this account and region, which gets the records in the event of AWS's own event
-   * source mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or handlerSetting.
+   * source mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or handlerSetting. For the ARN of a
+   * function or an alias, use handlerSetting=lambda:ARN instead.
    */
   readonly targetFunctionName?: string;
   /**
    * What handles the records where targetFunctionName does not: jsonl:- writes them to the log, count only counts
    * them, and own means that the deployed code is your Rust program with its own handler. lambda:ARN invokes a
-   * function of another account or region.
+   * function or an alias by its ARN, in any account or region.
    */
   readonly handlerSetting?: string;
   /**
@@ -62,7 +63,8 @@ export interface LeaseholdParameters {
    */
   readonly filter?: string;
   /**
-   * Whether KPL aggregates are split. auto splits them for handlerSetting, and not for targetFunctionName.
+   * Whether KPL aggregates are split. auto splits them, except for a handler function or a Rust handler that is
+   * wrapped in esm.
    * @default "auto"
    */
   readonly deaggregate?: "auto" | "true" | "false";
@@ -118,7 +120,8 @@ export interface LeaseholdParameters {
    */
   readonly parkFailingKeys?: boolean;
   /**
-   * With type, a handler's error is reported by its type alone, since its message may quote a record.
+   * With type, the reader logs and stores only the type of a handler's error, since its message may quote a
+   * record. Panics and redrives can still show the message.
    * @default "full"
    */
   readonly errorDetail?: "full" | "type";

@@ -24,19 +24,19 @@ variable "source_table" {
 }
 
 variable "target_function_name" {
-  description = "Your handler function, in this account and region, which gets the records in the event of AWS's own event source mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or handler_setting."
+  description = "Your handler function, in this account and region, which gets the records in the event of AWS's own event source mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or handler_setting. For the ARN of a function or an alias, use handler_setting=lambda:ARN instead."
   type        = string
   nullable    = false
   default     = ""
 
   validation {
     condition     = can(regex("^(?:^$|^[a-zA-Z0-9_-]{1,64}(:([a-zA-Z0-9_-]{1,128}|\\$LATEST))?$)$", var.target_function_name))
-    error_message = "Expected: NAME, NAME:ALIAS, NAME:VERSION or NAME:$LATEST."
+    error_message = "Expected: NAME, NAME:ALIAS, NAME:VERSION or NAME:$LATEST. For an ARN, use handler_setting=lambda:ARN instead."
   }
 }
 
 variable "handler_setting" {
-  description = "What handles the records where target_function_name does not: jsonl:- writes them to the log, count only counts them, and own means that the deployed code is your Rust program with its own handler. lambda:ARN invokes a function of another account or region."
+  description = "What handles the records where target_function_name does not: jsonl:- writes them to the log, count only counts them, and own means that the deployed code is your Rust program with its own handler. lambda:ARN invokes a function or an alias by its ARN, in any account or region."
   type        = string
   nullable    = false
   default     = ""
@@ -132,7 +132,7 @@ variable "filter" {
 }
 
 variable "deaggregate" {
-  description = "Whether KPL aggregates are split. auto splits them for handler_setting, and not for target_function_name."
+  description = "Whether KPL aggregates are split. auto splits them, except for a handler function or a Rust handler that is wrapped in esm."
   type        = string
   nullable    = false
   default     = "auto"
@@ -248,7 +248,7 @@ variable "park_failing_keys" {
 }
 
 variable "error_detail" {
-  description = "With type, a handler's error is reported by its type alone, since its message may quote a record."
+  description = "With type, the reader logs and stores only the type of a handler's error, since its message may quote a record. Panics and redrives can still show the message."
   type        = string
   nullable    = false
   default     = "full"

@@ -49,6 +49,15 @@ class Parameters(unittest.TestCase):
         defaults = {name: str(parameter["Default"]) or "not set" for name, parameter in PARAMETERS.items()}
         self.assertEqual(documented("settings.md", r"\w+"), defaults)
 
+    def test_the_refusal_of_a_handlers_arn_names_a_setting_that_takes_it(self):
+        for text in "Description", "ConstraintDescription":
+            self.assertIn("HandlerSetting=lambda:ARN", PARAMETERS["TargetFunctionName"][text])
+        for qualifier in "", ":live", ":7", ":$LATEST":
+            handler = arn("lambda", f"function:handle{qualifier}")
+            self.assertFalse(allows("TargetFunctionName", handler))
+            stack = Stack(TargetFunctionName="", HandlerSetting=f"lambda:{handler}", TargetTimeoutMs=30000)
+            self.assertEqual([it["Resource"] for it in stack.statements if it["Sid"] == "InvokeTheHandler"], [handler])
+
     def test_runs_per_tick_makes_that_many_equal_schedules(self):
         for count in PARAMETERS["RunsPerTick"]["AllowedValues"]:
             stack = Stack(RunsPerTick=count, RelayMs="off", ScheduleState="DISABLED", Schedule="rate(2 minutes)")
