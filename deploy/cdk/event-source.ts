@@ -1,4 +1,4 @@
-import { Annotations, ArnFormat, Duration, Names, Stack, Token, TokenComparison } from "aws-cdk-lib";
+import { Annotations, ArnFormat, Duration, Names, Stack, Token, TokenComparison, Tokenization } from "aws-cdk-lib";
 import type { IAlarm } from "aws-cdk-lib/aws-cloudwatch";
 import type { ITable } from "aws-cdk-lib/aws-dynamodb";
 import type { IRole } from "aws-cdk-lib/aws-iam";
@@ -190,7 +190,7 @@ function mappingSettings(props: LeaseholdEventSourceProps): Settings {
     tumblingWindowInSeconds: props.tumblingWindow?.toSeconds(),
     filter: filters?.length ? JSON.stringify({ Filters: filters }) : undefined,
     maximumRetryAttempts: props.retryAttempts,
-    maximumRecordAgeInSeconds: props.maxRecordAge && `${props.maxRecordAge.toSeconds()}`,
+    maximumRecordAgeInSeconds: props.maxRecordAge && Tokenization.stringifyNumber(props.maxRecordAge.toSeconds()),
     bisectBatchOnFunctionError: props.bisectBatchOnError,
     reportBatchItemFailures: props.reportBatchItemFailures ?? false,
   };

@@ -89,6 +89,9 @@ export class Leasehold extends Construct implements IGrantable {
     reader.addPropertyDeletionOverride("EventInvokeConfig.DestinationConfig.OnSuccess");
 
     const role = Role.fromRoleArn(this, "Role", this.output("FunctionRoleArn"));
+    // The CDK takes the name from after the ARN's first slash, which is wrong once an aspect gives the role a path.
+    // `fromRoleName` would instead leave that path out of the ARN, which resource policies need.
+    Object.assign(role, { roleName: this.output("FunctionRoleName") });
     this.grantPrincipal = role;
     this.function = lambda.Function.fromFunctionAttributes(this, "Function", {
       functionArn: this.output("FunctionArn"),
@@ -109,8 +112,11 @@ export class Leasehold extends Construct implements IGrantable {
 
   private network(vpc: IVpc, subnets?: SubnetSelection, groups?: ISecurityGroup[]): Partial<LeaseholdParameters> {
     groups ??= [new SecurityGroup(this, "SecurityGroup", { vpc })];
+    const selected = vpc.selectSubnets(subnets);
+    // The schedule starts runs as soon as it exists, and they would fail while a new VPC still lacks its routes.
+    this.nested.node.addDependency(selected.internetConnectivityEstablished);
     return {
-      subnetIds: vpc.selectSubnets(subnets).subnetIds.join(","),
+      subnetIds: selected.subnetIds.join(","),
       securityGroupIds: groups.map((group) => group.securityGroupId).join(","),
     };
   }

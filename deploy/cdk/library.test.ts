@@ -6,11 +6,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
 
-import { App, CfnOutput, Duration, PhysicalName, Stack, Tags } from "aws-cdk-lib";
+import { App, Aspects, CfnOutput, CfnParameter, Duration, PhysicalName, RemovalPolicies, Stack, Stage, Tags } from "aws-cdk-lib";
 import { Annotations, Match, Template } from "aws-cdk-lib/assertions";
 import { AttributeType, type ITable, StreamViewType, Table, TableEncryption, TableV2 } from "aws-cdk-lib/aws-dynamodb";
-import { Vpc } from "aws-cdk-lib/aws-ec2";
-import { Role } from "aws-cdk-lib/aws-iam";
+import { SubnetType, Vpc } from "aws-cdk-lib/aws-ec2";
+import { CfnRole, Role } from "aws-cdk-lib/aws-iam";
 import { type IStream, type IStreamConsumer, Stream, StreamConsumer } from "aws-cdk-lib/aws-kinesis";
 import { Alias, Key } from "aws-cdk-lib/aws-kms";
 import * as lambda from "aws-cdk-lib/aws-lambda";
@@ -32,9 +32,12 @@ after(() => rmSync(folder, { recursive: true }));
 const files = { templateFile: join(__dirname, "../../../template.yaml"), code: join(folder, "function.zip") };
 writeFileSync(files.code, "");
 
-function newStack(): Stack {
-  const app = new App({ outdir: mkdtempSync(join(folder, "out-")) });
-  return new Stack(app, "Orders", { env: { account: ACCOUNT, region: "us-east-1" } });
+function newApp(context?: Record<string, unknown>): App {
+  return new App({ outdir: mkdtempSync(join(folder, "out-")), context });
+}
+
+function newStack(scope: Stage = newApp()): Stack {
+  return new Stack(scope, "Orders", { stackName: "Orders", env: { account: ACCOUNT, region: "us-east-1" } });
 }
 
 function newHandler(stack: Stack, timeout?: Duration): lambda.Function {
@@ -53,8 +56,12 @@ function connect(
   return source;
 }
 
+function nestedStacks(stack: Stack): ReturnType<Template["findResources"]> {
+  return Template.fromStack(stack).findResources("AWS::CloudFormation::Stack");
+}
+
 function parameters(stack: Stack): Record<string, unknown> {
-  return Object.values(Template.fromStack(stack).findResources("AWS::CloudFormation::Stack"))[0].Properties.Parameters;
+  return Object.values(nestedStacks(stack))[0].Properties.Parameters;
 }
 
 function assertParameters(stack: Stack, expected: Record<string, unknown>): void {
@@ -222,7 +229,113 @@ test("an own handler gets variables, grants and a VPC", () => {
   assertParameters(stack, { HandlerSetting: "own", TargetTimeoutMs: "60000", SubnetIds: vpc.selectSubnets().subnetIds.join(",") });
   const nested = Template.fromStack(Stack.of(reader.template)).toJSON();
   assert.deepEqual(parameters(stack)[nested.Resources.Function.Properties.Environment.Variables.BUCKET.Ref], stack.resolve(bucket.bucketName));
-  assert.match(JSON.stringify(Template.fromStack(stack).findResources("AWS::IAM::Policy")), /s3:PutObject.*Outputs\.FunctionRoleArn/);
+  assert.match(JSON.stringify(Template.fromStack(stack).findResources("AWS::IAM::Policy")), /s3:PutObject.*Outputs\.FunctionRoleName/);
+});
+
+const COUNTING = { ...files, streamName: "orders", handlerSetting: "count" };
+
+test("a grant reaches a role with a path, and its policy keeps the released id and name", () => {
+  for (const [hasUniqueNames, id, name] of [
+    [false, "ReaderRolePolicy10F4E949", "ReaderRolePolicy10F4E949"],
+    [true, "ReaderRolePolicyOrdersReaderRole3AF145737D5BDBF1", "PolicyOrdersReaderRole3AF14573"],
+  ] as const) {
+    const stack = newStack(newApp({ "@aws-cdk/aws-iam:importedRoleStackSafeDefaultPolicyName": hasUniqueNames }));
+    Aspects.of(stack).add({
+      visit(node): void {
+        if (node instanceof CfnRole) node.path = "/teams/";
+      },
+    });
+    const reader = new Leasehold(stack, "Reader", COUNTING);
+    new Bucket(stack, "Bucket").grantPut(reader);
+    new Queue(stack, "Queue").grantSendMessages(reader.function);
+
+    const policies = Template.fromStack(stack).findResources("AWS::IAM::Policy");
+    assert.deepEqual(Object.keys(policies), [id]);
+    assert.equal(policies[id].Properties.PolicyName, name);
+    assert.deepEqual(policies[id].Properties.Roles, [stack.resolve(reader.output("FunctionRoleName"))]);
+    assert.deepEqual(stack.resolve(reader.grantPrincipal.policyFragment.principalJson), { AWS: [stack.resolve(reader.output("FunctionRoleArn"))] });
+    assert.deepEqual(new Set(nestedResources(reader, "AWS::IAM::Role").map((role) => role.Path)), new Set(["/teams/"]));
+  }
+});
+
+test("an app that customizes roles still synthesizes", () => {
+  const stack = newStack();
+  Role.customizeRoles(stack);
+  new Bucket(stack, "Bucket").grantPut(new Leasehold(stack, "Reader", COUNTING));
+  Template.fromStack(stack).resourceCountIs("AWS::IAM::Policy", 0);
+});
+
+test("the reader waits for the routes of its own subnets", () => {
+  const stack = newStack();
+  const subnetConfiguration = [
+    { name: "Public", subnetType: SubnetType.PUBLIC },
+    { name: "Other", subnetType: SubnetType.PRIVATE_WITH_EGRESS },
+    { name: "Chosen", subnetType: SubnetType.PRIVATE_WITH_EGRESS },
+  ];
+  const vpc = new Vpc(stack, "Vpc", { maxAzs: 2, subnetConfiguration });
+  new Leasehold(stack, "Reader", { ...COUNTING, vpc, vpcSubnets: { subnetGroupName: "Chosen" } });
+
+  const dependencies: string[] = Object.values(nestedStacks(stack))[0].DependsOn ?? [];
+  const routed = dependencies.flatMap((id) => id.match(/^\w+(?=DefaultRoute)/) ?? []);
+  assert.deepEqual(routed, ["VpcChosenSubnet1", "VpcChosenSubnet2"]);
+});
+
+test("an imported VPC, or another stack's, adds no dependency on a resource", () => {
+  const attributes = { vpcId: "vpc-0123abcd", availabilityZones: ["us-east-1a"], privateSubnetIds: ["subnet-0123abcd"] };
+  for (const vpcOf of [
+    (stack: Stack) => Vpc.fromVpcAttributes(stack, "Vpc", attributes),
+    (stack: Stack) => new Vpc(new Stack(stack.node.root, "Network", { env: { account: ACCOUNT, region: stack.region } }), "Vpc"),
+  ]) {
+    const stack = newStack();
+    new Leasehold(stack, "Reader", { ...COUNTING, vpc: vpcOf(stack) });
+    assert.equal(Object.values(nestedStacks(stack))[0].DependsOn, undefined);
+  }
+});
+
+test("the mapping's numbers and durations may come from a parameter", () => {
+  const stack = newStack();
+  const number = new CfnParameter(stack, "Given", { type: "Number" }).valueAsNumber;
+  const duration = Duration.seconds(number);
+  const numbers = { batchSize: number, parallelizationFactor: number, retryAttempts: number };
+  connect(stack, { ...LATEST, ...numbers, maxRecordAge: duration, maxBatchingWindow: duration, tumblingWindow: duration });
+  assertParameters(stack, {
+    BatchSize: number,
+    ParallelizationFactor: number,
+    MaximumRetryAttempts: number,
+    MaximumRecordAgeInSeconds: number,
+    MaximumBatchingWindowInSeconds: number,
+    TumblingWindowInSeconds: number,
+  });
+});
+
+test("a stage or an alias replaces the reader, unless the README's override keeps its id", () => {
+  const deployed = newStack();
+  connect(deployed, LATEST);
+  const [deployedId] = Object.keys(nestedStacks(deployed));
+
+  for (const change of ["stage", "alias"]) {
+    for (const isOverridden of [false, true]) {
+      const stack = newStack(change === "stage" ? new Stage(newApp(), "Production") : newApp());
+      const handler = newHandler(stack);
+      const source = connect(stack, LATEST, change === "alias" ? handler.addAlias("live") : handler);
+      if (isOverridden) Stack.of(source.reader.template).nestedStackResource?.overrideLogicalId(deployedId);
+
+      assert.equal(deployedId in nestedStacks(stack), isOverridden, change);
+      assert.ok("LeaseTable" in Template.fromStack(Stack.of(source.reader.template)).toJSON().Resources);
+    }
+  }
+});
+
+test("a removal policy deletes the lease table, unless the README's override retains it", () => {
+  for (const isOverridden of [false, true]) {
+    const stack = newStack();
+    const source = connect(stack, LATEST);
+    RemovalPolicies.of(stack.node.root).destroy();
+    if (isOverridden) source.reader.template.getResource("LeaseTable").addOverride("DeletionPolicy", "Retain");
+
+    const { LeaseTable } = Template.fromStack(Stack.of(source.reader.template)).toJSON().Resources;
+    assert.equal(LeaseTable.DeletionPolicy, isOverridden ? "Retain" : "Delete");
+  }
 });
 
 test("another account's stream gets a warning that names the role", () => {
