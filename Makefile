@@ -544,10 +544,16 @@ terraform: moto-extras ## Validate deploy/terraform, apply it to moto, compare w
 	@$(call pip-into,$(CBOR),cbor2==$(CBOR_VERSION))
 	PYTHONPATH="$(MOTO_EXTRAS):$(CBOR)" $(DEPLOY_TESTS) terraform
 
+PYTHON_CDK_VERSION := 2.275.0
+PYTHON_CDK := $(TARGET)/tools/aws-cdk-lib-$(PYTHON_CDK_VERSION)
+
+# `lint-scripts` checks the Python example without the CDK's types, so mypy checks it again here.
 .PHONY: cdk
-cdk: tools ## Compile and synthesize deploy/cdk, compare with the template (needs Node and npm)
+cdk: tools linters ## Synthesize deploy/cdk and the Python example, compare with the template (needs Node and npm)
 	cd deploy/cdk && npm ci --no-audit --no-fund
-	$(DEPLOY_TESTS) cdk
+	@$(call pip-into,$(PYTHON_CDK),--no-compile --no-warn-conflicts aws-cdk-lib==$(PYTHON_CDK_VERSION))
+	PYTHONPATH="$(PYTHON_CDK)" "$(LINTERS)/bin/python" -m mypy --cache-dir "$(PYTHON_CDK)/mypy-cache" examples/nested-cdk
+	CDK_PACKAGES="$(PYTHON_CDK)" PYTHONPATH=tools $(DEPLOY_TESTS) cdk cdk_python
 
 DIST_TESTS := PYTHONPATH=tools:tests/deploy:tests/e2e $(ISOLATED) $(PYTHON_TESTS) tests/dist
 

@@ -15,7 +15,7 @@ from test_docs_names import flags_by_command, tool_help
 
 PAGES = printed.pages()
 # These stacks hold a handler function, and have no parameters.
-HANDLER_STACKS = {"python-counts", "orders-handler", "sales-totals"}
+HANDLER_STACKS = {"python-counts", "orders-handler", "sales-totals", "nested-example"}
 ZSH = ("zsh", "-fi")
 BASH = ("bash", "--norc")
 STUBS = ("make", "cargo", "sam", "aws", "leasehold")

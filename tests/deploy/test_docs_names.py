@@ -51,6 +51,7 @@ def without_tests(path):
 
 CODE = "\n".join(without_tests(path) for path in (ROOT / "src").rglob("*.rs"))
 DEFINITIONS = ("Cargo.toml", "template.yaml", "deploy/terraform/*.tf", "deploy/cdk/*.ts")
+DEFINITIONS += ("examples/nested-cdk/*.py",)
 DEPLOYMENT = "\n".join(path.read_text("utf-8") for place in DEFINITIONS for path in ROOT.glob(place))
 HELPERS = "\n".join(
     path.read_text("utf-8") for folder in ("testkit/src", "tests/support") for path in (ROOT / folder).rglob("*.rs")

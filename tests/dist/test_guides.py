@@ -29,7 +29,7 @@ echo "$AWS_REGION $AWS_DEFAULT_REGION" >>"$CALLS.regions"
 """
 # The examples' scripts, which are run with `python`, call AWS.
 RECORDED = ("sam", "aws", "jq", "python")
-REAL = ("tar", "gzip", "wc", "cat", "env", "head", "grep")
+REAL = ("tar", "gzip", "wc", "cat", "env", "head", "grep", "mkdir", "cp")
 
 
 class Guides(unittest.TestCase):
