@@ -90,6 +90,9 @@ pub(crate) use self::verdict::Verdict;
 /// `{"eventName": ["INSERT"], "dynamodb": {"NewImage": {"status": {"S": ["paid"]}}}}`. Attribute values are strings, so
 /// numeric rules never match them. A broker refuses a filter whose fields are those of the other kind of stream.
 ///
+/// A filter selects changes, and not items. For totals or a copy of the current items, filter only on `Keys`, and test
+/// other attributes in the handler, for each image.
+///
 /// # Aggregates
 ///
 /// A KPL aggregate that is not unpacked (`LEASEHOLD_DEAGGREGATE`, off by default for `lambda:`) is always kept, because
