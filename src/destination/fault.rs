@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::error::ServiceError;
 use super::{DestinationArn, DestinationError, DestinationErrorKind, FailedBatch, Service};
 use crate::aws::{Meaning, RENEW_CREDENTIALS, SdkFailure, region_text};
 
@@ -23,12 +24,7 @@ pub(super) struct Call<'a> {
 
 impl fmt::Display for Call<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let FailedBatch { stream, shard, records, .. } = self.batch;
-        write!(f, "{} of failed records of shard {shard} of stream {stream}", self.action())?;
-        if let [first, ..] = &records[..] {
-            write!(f, " (from {})", first.sequence)?;
-        }
-        write!(f, " to the {} {}", self.noun(), self.to)
+        write!(f, "{} to the {} {}", self.action(), self.noun(), self.to)
     }
 }
 
@@ -58,16 +54,23 @@ impl Call<'_> {
             Meaning::Invalid => DestinationErrorKind::Batch,
             _ => DestinationErrorKind::Destination,
         };
-        DestinationError::new(kind, self.text(failure))
+        let cause = ServiceError { records: self.records(), text: failure.to_string() };
+        DestinationError::new(kind, self.failure_and_remedy(failure)).caused_by(cause)
     }
 
-    fn text(&self, failure: &SdkFailure) -> String {
+    fn records(&self) -> String {
+        let FailedBatch { stream, shard, records, .. } = self.batch;
+        let from = records.first().map(|first| format!(" (from {})", first.sequence));
+        format!("failed records of shard {shard} of stream {stream}{}", from.unwrap_or_default())
+    }
+
+    fn failure_and_remedy(&self, failure: &SdkFailure) -> String {
         let action = self.action();
         let noun = self.noun();
         let region = region_text(self.region);
         match failure.meaning {
-            Meaning::Throttled => format!("{self} was throttled: {failure}"),
-            Meaning::Unavailable => format!("{self} received no valid response: {failure}"),
+            Meaning::Throttled => format!("{self} was throttled"),
+            Meaning::Unavailable => format!("{self} received no valid response"),
             Meaning::Denied => {
                 let owner = match self.to.service() {
                     Service::S3 => " and that LEASEHOLD_ON_FAILURE_BUCKET_OWNER names its owner",
@@ -76,27 +79,27 @@ impl Call<'_> {
                 let remedy = failure.remedy(format!(
                     "give the role {action} on it, and check that the {noun}'s policy does not deny it{owner}"
                 ));
-                format!("{self} is not allowed: {remedy} ({failure})")
+                format!("{self} is not allowed: {remedy}")
             }
             Meaning::Key => format!(
-                "{self} cannot use the {noun}'s key: {} ({failure})",
+                "{self} cannot use the {noun}'s key: {}",
                 failure.remedy(
-                    "give the role kms:GenerateDataKey and kms:Decrypt on it, and check \
-                     that it is enabled"
+                    "give the role kms:GenerateDataKey and kms:Decrypt on it (OnFailureKmsKeyArn grants both to a \
+                     stack's role), and check that the key is enabled"
                 )
             ),
             Meaning::Missing => format!(
                 "{self} failed: there is no such {noun} in {region}; create it, or set \
-                 LEASEHOLD_ON_FAILURE to one that exists ({failure})"
+                 LEASEHOLD_ON_FAILURE to one that exists"
             ),
             Meaning::Credentials => {
-                format!("{self} found no valid AWS credentials: {RENEW_CREDENTIALS} ({failure})")
+                format!("{self} found no valid AWS credentials: {RENEW_CREDENTIALS}")
             }
             Meaning::Setup => format!(
-                "{self} could not be sent: check AWS_REGION and AWS_ENDPOINT_URL_{} ({failure})",
+                "{self} could not be sent: check AWS_REGION and AWS_ENDPOINT_URL_{}",
                 self.to.service()
             ),
-            _ => format!("{self} was refused: {failure}"),
+            _ => format!("{self} was refused"),
         }
     }
 }
@@ -135,6 +138,36 @@ mod tests {
                 assert!(text.contains(part), "{part}: {text}");
             }
             assert!(!text.contains("secret"), "{text}");
+        }
+    }
+
+    #[test]
+    fn destination_and_remedy_fit_the_start_that_a_row_keeps() {
+        let queue = format!("{:q<90}", "arn:aws:sqs:eu-west-1:123456789012:");
+        let bucket = format!("arn:aws-us-gov:s3:::{}", "b".repeat(63));
+        let explicit =
+            |policy| format!("perform: s3:PutObject with an explicit deny in a {policy}");
+        let failures = [
+            (Meaning::Denied, explicit("resource control policy")),
+            (Meaning::Denied, explicit("service control policy")),
+            (Meaning::Key, explicit("service control policy")),
+            (Meaning::Denied, "no".to_owned()),
+            (Meaning::Key, "no".to_owned()),
+            (Meaning::Missing, "no".to_owned()),
+            (Meaning::Credentials, "no".to_owned()),
+            (Meaning::Setup, "no".to_owned()),
+        ];
+        let batch = failed([record(17, "")]);
+        for arn in [queue, bucket] {
+            let to = DestinationArn::parse(&arn).unwrap();
+            let call = Call { to: &to, batch: &batch, region: Some("ap-southeast-2") };
+            for (meaning, message) in failures.clone() {
+                let failure = SdkFailure { meaning, code: None, message };
+                let text = call.failed(&failure).with_context("CONTEXT");
+                let (start, end) = text.split_once("; CONTEXT: ").unwrap();
+                assert!(start.len() <= 360 && start.contains(&arn), "{text}");
+                assert_eq!(end, failure.message);
+            }
         }
     }
 

@@ -269,7 +269,7 @@ impl GiveUp<'_> {
         // A destination that never answers must not block the shard while every run succeeds. A batching window can
         // make the write late in each run, so the second lack of time for the same records fails too.
         let had_fair_time = Operation::Batch.is_overdue(lasted, &self.lane.shard.context.run);
-        let text = "it did not answer before the run's deadline";
+        let text = "the destination did not answer before the run's deadline";
         let error = DestinationError::new(DestinationErrorKind::Unavailable, text);
         if had_fair_time || Caller::note_no_time(self.lane).is_some() {
             return ProcessEnd::Failed(write_problem(failed, error));
@@ -393,10 +393,9 @@ fn without_first(attempts: Attempts, count: usize) -> Attempts {
 
 fn write_problem(failed: &FailedBatch, error: DestinationError) -> Problem {
     let FailedBatch { records, shard, reason, .. } = failed;
-    let text = format!(
-        "{} of {shard} are to be given up ({reason}) and could not be written to their destination, so \
-         the shard is blocked: {error}",
+    let text = error.with_context(&format!(
+        "{shard} is blocked until {} ({reason}) can be written to the on-failure destination",
         describe_records(records)
-    );
+    ));
     Problem::new(Cause::Destination(error), text).about(records)
 }

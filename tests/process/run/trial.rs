@@ -81,7 +81,10 @@ async fn the_user_can_choose_another_destination() {
         &laptop.start(&line("discard"), "exit 2").ends(0).await[1],
         "1 given up: caught up",
     );
-    laptop.start(&line(QUEUE), "exit 2").prints("could not be written to their destination").await;
+    laptop
+        .start(&line(QUEUE), "exit 2")
+        .prints("can be written to the on-failure destination")
+        .await;
     assert_eq!(files(&laptop), [""; 0]);
 }
 

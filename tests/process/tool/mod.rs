@@ -10,6 +10,7 @@ mod causes;
 mod consumption;
 mod denials;
 mod dynamodb;
+mod encrypted_queue;
 mod failed_redrives;
 mod failing_lanes;
 mod input;
