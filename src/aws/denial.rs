@@ -24,9 +24,15 @@ pub(crate) fn remedy_for_denial(denial: &str, grant: impl Display) -> String {
     let action = denied_action(denial).unwrap_or("this action");
     // A Deny is usually deliberate, and applies only under a condition that the caller may be able to avoid.
     let is_explicit = mentions("explicit deny");
+    // Some buckets require an encryption header. Uploads have none, because it would override the bucket's key.
+    let examples = match action {
+        "s3:PutObject" => "MFA, a required VPC or an encryption header",
+        _ => "MFA or a required VPC",
+    };
 
     if mentions(SERVICE_CONTROL_POLICY) {
-        let conditions = if is_explicit { "its conditions, such as MFA, and " } else { "" };
+        let conditions =
+            if is_explicit { &format!("its conditions, such as {examples}, and ") } else { "" };
         format!(
             "a service control policy denies it, so check {conditions}the account's plan and region, or ask the \
              organization's administrator"
@@ -38,8 +44,8 @@ pub(crate) fn remedy_for_denial(denial: &str, grant: impl Display) -> String {
         let policy =
             limiting.or(granting).map_or("a policy".to_owned(), |kind| format!("the {kind}"));
         format!(
-            "{policy} denies it explicitly, so check that Deny statement's conditions, such as MFA, or change it \
-             to allow {action}"
+            "{policy} denies it explicitly, so check that Deny statement's conditions, such as {examples}, or \
+             change it to allow {action}"
         )
     } else if let Some(kind) = limiting {
         format!("the {kind} must allow {action}")
@@ -68,15 +74,30 @@ mod tests {
             ("No VPC Endpoint Policy allows it", "the VPC endpoint policy must allow this action"),
             (
                 "to perform: kms:Decrypt on resource: key with an explicit deny in a resource-based policy",
-                "the resource-based policy denies it explicitly, so check that Deny statement's conditions, such as MFA, or change it to allow kms:Decrypt",
+                "the resource-based policy denies it explicitly, so check that Deny statement's conditions, such as MFA or a required VPC, or change it to allow kms:Decrypt",
             ),
             (
                 "to perform: sns:Publish with an explicit deny",
-                "a policy denies it explicitly, so check that Deny statement's conditions, such as MFA, or change it to allow sns:Publish",
+                "a policy denies it explicitly, so check that Deny statement's conditions, such as MFA or a required VPC, or change it to allow sns:Publish",
             ),
             ("on resource: table/permissions-boundary", "grant"),
         ] {
             assert_eq!(remedy_for_denial(denial, "grant"), remedy);
+        }
+    }
+
+    #[test]
+    fn only_a_denied_upload_may_lack_an_encryption_header() {
+        for policy in ["resource-based policy", SERVICE_CONTROL_POLICY] {
+            for (action, conditions) in [
+                ("s3:PutObject", "such as MFA, a required VPC or an encryption header,"),
+                ("s3:GetObject", "such as MFA or a required VPC,"),
+                ("kms:GenerateDataKey", "such as MFA or a required VPC,"),
+            ] {
+                let denial = format!("to perform: {action} with an explicit deny in a {policy}");
+                let remedy = remedy_for_denial(&denial, "grant");
+                assert!(remedy.contains(conditions), "{remedy}");
+            }
         }
     }
 

@@ -45,8 +45,8 @@ async fn policy_that_overrules_a_grant_is_named_with_the_action() {
         ("because no VPC endpoint policy allows it", "the VPC endpoint policy must allow"),
         (
             "with an explicit deny in an identity-based policy",
-            "the identity-based policy denies it explicitly, so check that Deny statement's conditions, such as MFA, \
-             or change it to allow",
+            "the identity-based policy denies it explicitly, so check that Deny statement's conditions, such as MFA \
+             or a required VPC, or change it to allow",
         ),
     ] {
         let message = format!("User: ops is not authorized to perform: service:Action {reason}");
