@@ -179,9 +179,16 @@ fn in_next_event(batch: &Batch, done: usize) -> usize {
 
 /// An event that is read from its JSON.
 fn from_json<P: DeserializeOwned>(event: impl Serialize) -> Result<P, HandlerError> {
-    serde_json::from_slice(&serde_json::to_vec(&event)?).map_err(|error| {
-        HandlerError::new(format!("the event or its state is not a {}: {error}", type_name::<P>()))
-    })
+    reparse(event).map_err(wrong_type::<P>)
+}
+
+fn reparse<P: DeserializeOwned>(event: impl Serialize) -> serde_json::Result<P> {
+    serde_json::from_slice(&serde_json::to_vec(&event)?)
+}
+
+/// The error for an event that the function's type `P` refuses.
+fn wrong_type<P>(reason: impl fmt::Display) -> HandlerError {
+    HandlerError::new(format!("the event or its state is not a {}: {reason}", type_name::<P>()))
 }
 
 /// Builds the event without JSON and base64. A test checks that it equals the one that `lambda:` sends.

@@ -221,3 +221,46 @@ async fn report_batch_item_failures_defaults_to_its_setting() {
         assert!(report.contains("ok. 1 passed"), "{setting:?}: {report}");
     }
 }
+
+/// The arrival time that a windowed function gets, if its own event type reads that time as a `T`.
+async fn windowed_arrival<T: DeserializeOwned + Send + 'static>() -> Result<T, HandlerError> {
+    #[derive(serde::Deserialize)]
+    struct Event<T> {
+        #[serde(rename = "Records")]
+        records: [Entry<T>; 1],
+        state: BTreeMap<String, u32>,
+    }
+    #[derive(serde::Deserialize)]
+    struct Entry<T> {
+        kinesis: Kinesis<T>,
+    }
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Kinesis<T> {
+        approximate_arrival_timestamp: T,
+    }
+
+    let (sender, arrivals) = std::sync::mpsc::channel();
+    let handler = esm_windowed(move |event: LambdaEvent<Event<T>>| {
+        let Event { records: [entry], state } = event.payload;
+        assert_eq!(state["count"], 7);
+        sender.send(entry.kinesis.approximate_arrival_timestamp).unwrap();
+        ready(Ok::<_, Error>(json!({ "state": state })))
+    });
+    let window =
+        TumblingWindow::new(Timestamp::from_secs(0), Timestamp::from_secs(60), r#"{"count":7}"#);
+    let arrived_at = Some(Timestamp::from_millis(1_700_000_000_250));
+    handler.handle(batch([Record { arrived_at, ..plain(1) }]).with_window(window)).await?;
+    Ok(arrivals.try_recv().unwrap())
+}
+
+#[tokio::test]
+async fn windowed_event_has_the_arrival_time_that_its_type_accepts() {
+    assert_eq!(windowed_arrival::<String>().await.unwrap(), "1700000000.250");
+    assert_eq!(windowed_arrival::<serde_json::Value>().await.unwrap(), "1700000000.250");
+    assert_eq!(windowed_arrival::<f64>().await.unwrap(), 1_700_000_000.25);
+
+    let error = windowed_arrival::<bool>().await.unwrap_err();
+    assert!(error.text().contains("invalid type: string"), "{error:?}");
+    assert!(error.text().contains("invalid type: floating point"), "{error:?}");
+}

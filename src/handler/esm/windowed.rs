@@ -9,7 +9,7 @@ use lambda_runtime::{Diagnostic, LambdaEvent};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{context, event, from_json, reply};
+use super::{context, event, from_json, reparse, reply, wrong_type};
 use crate::esm::{EventSource, WindowMembers, base64_len};
 use crate::handler::reply::ReplyReader;
 use crate::handler::{Batch, Handled, Handler, HandlerError};
@@ -45,6 +45,7 @@ impl<F, P> fmt::Debug for EsmWindowed<F, P> {
 ///
 /// The event is a `KinesisTimeWindowEvent`, a `dynamodb::TimeWindowEvent` for a table's stream, or your own type with the
 /// same JSON. Every reply but the final one must have a `state`, as `KinesisTimeWindowEventResponse` does.
+/// A Kinesis record's arrival time is a string if your type accepts one, and otherwise a number, as with the mapping.
 ///
 /// ```no_run
 /// use aws_lambda_events::kinesis::KinesisTimeWindowEvent;
@@ -118,8 +119,17 @@ struct WindowEvent<'a> {
 fn payload<P: DeserializeOwned>(batch: &Batch) -> Result<P, HandlerError> {
     let window = WindowMembers::of(batch)
         .ok_or_else(|| HandlerError::unavailable(NO_WINDOW).payload_free())?;
-    match batch.stream().table() {
-        Some(_) => from_json(EventSource::of(batch, "").event(batch)),
-        None => from_json(WindowEvent { records: event(batch, batch), window }),
+    let source = EventSource::of(batch, "");
+    if batch.stream().table().is_some() {
+        return from_json(source.event(batch));
     }
+
+    // `KinesisEvent` writes the arrival time as a string, and the mapping as a number. The string comes first, because
+    // a type that accepts both, such as `Value`, may rely on it.
+    reparse(WindowEvent { records: event(batch, batch), window }).or_else(|first| {
+        // Either error may concern only the time, and hide the type's real mismatch.
+        reparse(source.event(batch)).map_err(|second| {
+            wrong_type::<P>(format_args!("{first}; with arrival times as numbers: {second}"))
+        })
+    })
 }
