@@ -10,7 +10,9 @@ use std::time::Duration;
 use opentelemetry::metrics::MeterProvider;
 use opentelemetry::trace::TracerProvider;
 use opentelemetry::{InstrumentationScope, KeyValue};
-use opentelemetry_otlp::{MetricExporter, SpanExporter, WithExportConfig, WithHttpConfig};
+use opentelemetry_otlp::{
+    MetricExporter, Protocol, SpanExporter, WithExportConfig, WithHttpConfig,
+};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::metrics::{PeriodicReader, SdkMeterProvider};
 use opentelemetry_sdk::resource::{EnvResourceDetector, TelemetryResourceDetector};
@@ -26,6 +28,9 @@ use super::settings::{OtlpTarget, Settings};
 use super::transport::{self, OtlpTransport};
 use crate::handler::{Batch, Propagators};
 use crate::report::spans::{SpanExport, SpanOutcome};
+
+/// The exporters' default becomes JSON if any crate in the program enables opentelemetry-otlp's feature `http-json`.
+const PROTOCOL: Protocol = Protocol::HttpBinary;
 
 /// The running exporters. A signal that is turned off has none.
 #[derive(Default)]
@@ -86,6 +91,7 @@ impl TracePipeline {
         let transport = OtlpTransport::new(runtime.clone(), target);
         let exporter = SpanExporter::builder()
             .with_http()
+            .with_protocol(PROTOCOL)
             .with_endpoint(target.url.to_string())
             .with_timeout(target.timeout)
             .with_http_client(transport.clone())
@@ -111,6 +117,7 @@ impl MetricPipeline {
         let transport = OtlpTransport::new(runtime.clone(), target);
         let exporter = MetricExporter::builder()
             .with_http()
+            .with_protocol(PROTOCOL)
             .with_endpoint(target.url.to_string())
             .with_timeout(target.timeout)
             .with_http_client(transport.clone())
