@@ -202,3 +202,7 @@ struct HowItWorksPage;
 #[cfg(doctest)]
 #[doc = include_str!("../docs/reference/security.md")]
 struct SecurityPage;
+
+#[cfg(all(doctest, feature = "otel"))]
+#[doc = include_str!("../docs/guides/opentelemetry.md")]
+struct OpenTelemetryPage;

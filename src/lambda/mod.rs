@@ -142,6 +142,7 @@ async fn serve_function(function: Result<Function, ConfigError>) -> Result<(), E
                        take the batches of leasehold's tool";
         return Err(Error::Runtime { message: message.to_owned(), source: None });
     }
+    logs::mention_custom_subscriber();
     warn_if_panics_abort(cfg!(panic = "abort"));
     let signals = Signals::listen()
         .map_err(|error| runtime_error("the process cannot listen for signals", error.into()))?;

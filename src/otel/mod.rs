@@ -7,12 +7,12 @@
 //! use std::time::Duration;
 //! use leasehold::otel::Telemetry;
 //! use leasehold::{CancellationToken, Environment, Error, Handler};
-//! use tracing_subscriber::prelude::*;
+//! use tracing_subscriber::{filter::LevelFilter, fmt, prelude::*, registry};
 //!
 //! async fn service(handler: impl Handler, stop: CancellationToken) -> Result<(), Error> {
 //!     let telemetry = Telemetry::from_env()?;
-//!     let log = tracing_subscriber::fmt::layer().with_filter(tracing::level_filters::LevelFilter::INFO);
-//!     tracing_subscriber::registry().with(log).with(telemetry.layer()).init();
+//!     let log = fmt::layer().json().flatten_event(true).with_filter(LevelFilter::INFO);
+//!     registry().with(log).with(telemetry.layer()).init();
 //!
 //!     let env = Environment::load().await?;
 //!     let broker = env.broker(handler)?.observe(|metrics| telemetry.record(&metrics));

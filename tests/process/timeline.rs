@@ -77,7 +77,7 @@ fn tool(log: impl AsRef<[u8]>, options: &[&str]) -> Output {
 }
 
 #[track_caller]
-fn picture(log: impl AsRef<[u8]>, options: &[&str]) -> String {
+pub(crate) fn picture(log: impl AsRef<[u8]>, options: &[&str]) -> String {
     let output = tool(log, options);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()

@@ -30,9 +30,27 @@ pub(super) fn init() {
         || level("AWS_LAMBDA_LOG_LEVEL").map(|level| lambda_level(&level).to_string());
     let levels = level("RUST_LOG").or_else(from_lambda);
     let has_layer = telemetry::has_layer();
-    // A program that has installed its own subscriber keeps it.
-    let installed = subscriber(levels.as_deref(), io::stderr).with(telemetry::layer()).try_init();
-    telemetry::log_problems(has_layer || installed.is_ok());
+    // A program that has installed its own subscriber keeps it. The result does not show that: it is also an error if
+    // this subscriber was installed, but the crate `log` already had a logger, such as env_logger.
+    let _ = subscriber(levels.as_deref(), io::stderr).with(telemetry::layer()).try_init();
+    telemetry::log_problems(has_layer || is_installed());
+}
+
+/// Whether events go to this module's subscriber.
+fn is_installed() -> bool {
+    tracing::dispatcher::get_default(|dispatcher| dispatcher.is::<Flat>())
+}
+
+/// Logs the format that the runbook needs, if the program has its own subscriber. That one's format is unknown and may
+/// be right, so this is no warning.
+pub(super) fn mention_custom_subscriber() {
+    if !is_installed() {
+        tracing::info!(
+            event = "custom_subscriber",
+            "the program has its own tracing subscriber; the runbook's queries and `leasehold timeline` need JSON \
+             with top-level fields, a timestamp and a target, as in docs/guides/opentelemetry.md"
+        );
+    }
 }
 
 /// Writes a line to the log unchanged, whatever the log level.

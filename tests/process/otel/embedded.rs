@@ -4,10 +4,14 @@
 use std::time::Duration;
 
 use leasehold::otel::Telemetry;
-use leasehold::{Batch, Environment};
+use leasehold::{Batch, Environment, HandlerError};
 use leasehold_testkit::World;
 use leasehold_testkit::function::{Builder, Function};
+use leasehold_testkit::runtime::Invocation;
+use serde_json::Value;
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::prelude::*;
+use tracing_subscriber::{fmt, registry};
 
 use super::collector::{Behaviour, Collector};
 use super::{ENDPOINT, PAYLOAD, run, world_with};
@@ -88,7 +92,66 @@ async fn custom_subscriber_needs_the_layer_or_gets_a_warning() {
         collector.until("the export", has_arrived).await;
         assert!(function.printed("run_ended").await);
         assert_eq!(function.output().contains("otel_layer_missing"), !has_layer, "{name}");
+        assert_eq!(function.output().matches("custom_subscriber\"").count(), 1, "{name}");
     }
+}
+
+#[tokio::test]
+async fn default_subscriber_gets_no_advice() {
+    if std::env::var_os(PROGRAM).is_some() {
+        return leasehold::lambda::run(handler).await.unwrap();
+    }
+    let (world, collector) = (world_with(1, 1).await, Collector::start(Behaviour::Accepts));
+    let function = program(&world, &collector).spawn().await;
+    run(&function, "run").await;
+    assert!(function.printed("run_ended").await);
+    for event in ["custom_subscriber", "otel_layer_missing"] {
+        assert!(!function.output().contains(event), "{}", function.output());
+    }
+}
+
+/// The lines of the guide's example, which the next test compares with this file.
+fn install_the_guides_subscriber() -> Result<(), leasehold::Error> {
+    let log = fmt::layer().json().flatten_event(true).with_filter(LevelFilter::INFO);
+    registry().with(log).with(Telemetry::from_env()?.layer()).init();
+    Ok(())
+}
+
+#[cfg(feature = "cli")]
+#[tokio::test]
+async fn guides_subscriber_serves_the_runbooks_query_and_the_timeline() {
+    if std::env::var_os(PROGRAM).is_some() {
+        install_the_guides_subscriber().unwrap();
+        let failing = |_: Batch| async { Err::<(), _>(HandlerError::new("no customer")) };
+        return leasehold::lambda::run(failing).await.unwrap();
+    }
+    let example = include_str!("embedded.rs").lines().skip_while(|it| !it.contains(".json()"));
+    for line in example.take(2) {
+        assert!(include_str!("../../../docs/guides/opentelemetry.md").contains(line), "{line}");
+    }
+
+    let (world, collector) = (world_with(1, 1).await, Collector::start(Behaviour::Accepts));
+    let function = program(&world, &collector).spawn().await;
+    let _run = function.runtime().queue(Invocation::default().within(Duration::from_secs(900)));
+    assert!(function.printed("shard_blocked").await, "{}", function.output());
+    function.terminate();
+    function.wait().await;
+
+    let log = function.stdout();
+    let blocked = log.lines().find(|line| line.contains("shard_blocked")).unwrap();
+    let blocked: Value = serde_json::from_str(blocked).unwrap();
+    let mut runbook = include_str!("../../../docs/operations.md").lines();
+    let filter = runbook.find(|line| line.starts_with("filter level in")).unwrap();
+    assert!(filter.contains(blocked["level"].as_str().unwrap()), "{blocked}");
+    for field in runbook.next().unwrap().strip_prefix("| fields @timestamp, ").unwrap().split(", ")
+    {
+        // As the guide says.
+        let value = if field == "shard" { &blocked["span"][field] } else { &blocked[field] };
+        assert!(value.is_string(), "{field}: {blocked}");
+    }
+
+    let picture = crate::timeline::picture(&log, &[]);
+    assert!(picture.contains("1 shard blocked") && picture.contains("no customer"), "{picture}");
 }
 
 #[tokio::test]
