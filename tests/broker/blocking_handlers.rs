@@ -8,6 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::support::warnings::Warnings;
 use crate::support::{Scene, WriteFault, is_renewal, messages, name};
 use leasehold::lease::FENCE_AFTER;
 use leasehold::{Batch, Error, Outcome, Position, Run, Subscription, Summary};
@@ -274,4 +275,16 @@ async fn blocking_observer_does_not_block_other_observers() {
     drop(go_on);
     threads.shutdown_background();
     assert_eq!(observed, 1, "while the first one blocks");
+}
+
+/// On a runtime with one thread, a blocking call lets the time pass without a renewal, as a freeze does.
+#[seeded::test]
+async fn lease_lost_on_a_single_thread_names_a_blocked_thread() {
+    let warnings = Warnings::listen();
+    let scene = scene(1);
+    let handler = |_: Batch| tokio::time::advance(FENCE_AFTER + Duration::from_secs(1));
+    let broker = scene.broker().subscribe(subscription(), handler);
+    let _ = broker.run(Run::lasting(Duration::from_secs(20))).await;
+    let reason = "the process was not running, or its thread was blocked";
+    assert!(warnings.text().contains(reason), "{}", warnings.text());
 }
