@@ -141,6 +141,22 @@ impl FailurePolicy {
         self.retries.is_some_and(|retries| count > retries) && self.destination.is_some()
     }
 
+    /// Whether this policy can have counted these attempts. It makes no call once they are used up, and if it bisects, it
+    /// counts only those of a single record. Other attempts stem from earlier settings (§attempts-persist).
+    pub(crate) fn can_have_counted(&self, attempts: Attempts) -> bool {
+        // A single crash does not count towards the limit, so the last attempt that did is then an ordinary one.
+        let before_last = match attempts.unended {
+            0 | 1 => Attempts { tries: attempts.tries.saturating_sub(1), ..attempts },
+            crashes => Attempts { unended: crashes - 1, ..attempts },
+        };
+        if self.used_up(before_last) {
+            return false;
+        }
+
+        let covers_several = attempts.all() > 0 && attempts.size.is_some_and(|size| size > 1);
+        !(self.bisect && covers_several)
+    }
+
     /// How many of the first records are too old to be handled at all.
     pub(crate) fn too_old(&self, records: &[Record], now: Timestamp) -> usize {
         let (Some(age), Some(_)) = (self.age, &self.destination) else { return 0 };
@@ -252,6 +268,46 @@ mod tests {
     fn exhausted_records_are_given_up_despite_later_crashes() {
         assert!(policy(0, false).used_up(policy(0, false).started(tries(1, 10), 10)));
         assert!(!policy(1, false).used_up(policy(1, false).started(tries(1, 10), 10)));
+    }
+
+    /// §attempts-persist: under one policy, no owner restarts the count. So the limit holds, and is reached.
+    #[test]
+    fn a_policy_accepts_all_attempts_that_it_can_reach() {
+        let policies = (0..=10).flat_map(|retries| [false, true].map(|it| policy(retries, it)));
+        for policy in policies {
+            let mut reached = vec![NONE, tries(0, 1), tries(0, 8)];
+            let mut visited = 0;
+            while let Some(&now) = reached.get(visited) {
+                visited += 1;
+                assert!(policy.can_have_counted(now), "{policy:?} {now:?}");
+                // An orderly end converts all crashes but one, and a reacquired lease takes one back.
+                let fewer = now.unended.saturating_sub(1);
+                let mut next = vec![
+                    Attempts { tries: now.tries + fewer, unended: now.unended - fewer, ..now },
+                    Attempts { unended: fewer, ..now },
+                ];
+                let longest = if policy.used_up(now) { 0 } else { now.size.unwrap_or(8) as usize };
+                for len in 1..=longest {
+                    next.push(FailurePolicy::invalid(now, len).0);
+                    for policy in [policy.clone(), policy.bisecting_if(true)] {
+                        next.extend([policy.started(now, len), policy.tried(now, len).0]);
+                    }
+                }
+                for attempts in next {
+                    if !reached.contains(&attempts) {
+                        reached.push(attempts);
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn attempts_of_earlier_settings_are_recognised() {
+        assert!(!policy(10, false).can_have_counted(tries(12, 100)));
+        assert!(!policy(10, false).can_have_counted(Attempts { unended: 12, ..tries(0, 100) }));
+        assert!(!policy(10, true).can_have_counted(tries(1, 2)));
+        assert!(FailurePolicy::default().can_have_counted(tries(12, 100)));
     }
 
     #[test]

@@ -373,7 +373,7 @@ async fn write_that_is_cut_short_again_fails_the_run() {
     assert!(error.contains("did not answer before the run's deadline"), "{error}");
 }
 
-/// The second deployment gives the batch up without a call, and in smaller parts.
+/// The second deployment finds the attempts just used up, so it gives the batch up without a call, and in smaller parts.
 #[seeded::test]
 async fn records_that_an_earlier_run_failed_on_have_its_error() {
     for (was_redacted, is_redacted, expected) in [
@@ -389,7 +389,8 @@ async fn records_that_an_earlier_run_failed_on_have_its_error() {
             broker.run(Run::lasting(secs(30))).await
         };
         run(subscription(&letters).redact_errors(was_redacted)).await.unwrap_err();
-        let limited = subscription(&letters).maximum_retry_attempts(1).batch_size(2);
+        let tries = scene.table.row(&scene.shard(0)).await.progress().attempts.unwrap().tries;
+        let limited = subscription(&letters).maximum_retry_attempts(tries - 1).batch_size(2);
         run(limited.redact_errors(is_redacted)).await.unwrap();
 
         let put = letters.put.lock().unwrap();

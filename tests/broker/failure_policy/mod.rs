@@ -8,6 +8,7 @@ mod expired;
 mod given_up;
 mod invalid;
 mod lanes;
+mod new_settings;
 mod parked;
 mod parking_limit;
 mod partial_batches;

@@ -61,7 +61,7 @@ impl StateTable {
         Self { store, faults: Arc::new(|_, _| Fault::None), written: Arc::default() }
     }
 
-    async fn row(&self, key: &LeaseKey) -> Option<Attributes> {
+    pub(crate) async fn row(&self, key: &LeaseKey) -> Option<Attributes> {
         self.store.read(std::slice::from_ref(key)).await.unwrap().remove(0).unwrap()
     }
 

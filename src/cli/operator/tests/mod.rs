@@ -9,6 +9,7 @@ mod import;
 mod invalid;
 mod lanes;
 mod live;
+mod new_settings;
 mod outages;
 mod owed;
 mod pending;
