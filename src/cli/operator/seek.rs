@@ -175,7 +175,7 @@ pub(super) async fn move_into(
 /// The position at which this record comes first.
 ///
 /// A checkpoint names the record before, and sequence numbers are not consecutive, so that one is searched for.
-/// If none arrived for as long as arrival times may step back, a time is as exact.
+/// If no record arrived in the preceding `ARRIVAL_SKEW`, that period's start serves as the position.
 async fn place_before(
     context: &StreamContext,
     shard: &str,

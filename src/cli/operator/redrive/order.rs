@@ -13,7 +13,7 @@ pub(super) fn number_of(record: &Record) -> RecordNumber {
     (record.sequence.clone(), record.sub_sequence)
 }
 
-/// Those of the `earlier` shards whose batches one of `shard` could overtake. Any two may be related if one is not listed.
+/// The `earlier` shards that must be redriven first: `shard` and its ancestors. An unlisted shard may be related to any other.
 pub(super) fn predecessors<'a>(
     survey: &'a Survey,
     shard: &'a str,
