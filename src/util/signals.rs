@@ -2,9 +2,19 @@
 
 use std::future::pending;
 use std::io;
+#[cfg(unix)]
+use std::time::Duration;
+
+#[cfg(unix)]
+use tokio::time::{Instant, timeout_at};
 
 /// A process that a signal ends exits with this plus the signal's number.
 const KILLED_BY: i32 = 128;
+
+/// A signal that repeats within this time counts once. `npm run` and make pass a signal on to their child, which has
+/// already had it as a member of their process group. A person takes longer to press Ctrl-C again.
+#[cfg(unix)]
+const REPEAT_WINDOW: Duration = Duration::from_millis(100);
 
 pub(crate) struct Signal {
     pub(crate) name: &'static str,
@@ -29,6 +39,8 @@ pub(crate) struct Signals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
     hangup: Option<tokio::signal::unix::Signal>,
+    /// The number of the last signal that was reported, and its time, while a repeat is still ignored.
+    recent: Option<(i32, Instant)>,
 }
 
 #[cfg(unix)]
@@ -40,6 +52,7 @@ impl Signals {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
             hangup: None,
+            recent: None,
         })
     }
 
@@ -52,7 +65,31 @@ impl Signals {
         Ok(Self { hangup, ..Self::listen()? })
     }
 
+    /// Waits for a signal that is not a mere repeat of the last one: see [`REPEAT_WINDOW`].
     pub(crate) async fn next(&mut self) -> Signal {
+        let signal = match self.discard_repeats().await {
+            Some(other) => other,
+            None => self.receive().await,
+        };
+        self.recent = Some((signal.number, Instant::now()));
+        signal
+    }
+
+    /// Discards repeats of the last signal until its window ends. Returns early with a signal of another kind.
+    async fn discard_repeats(&mut self) -> Option<Signal> {
+        let (number, reported_at) = self.recent?;
+        // The first signal may make this thread block, to save a file. Its repeat is then noticed late, and comparing
+        // times would count it. A timeout yields a waiting signal even after its deadline.
+        while let Ok(signal) = timeout_at(reported_at + REPEAT_WINDOW, self.receive()).await {
+            if signal.number != number {
+                return Some(signal);
+            }
+        }
+        self.recent = None;
+        None
+    }
+
+    async fn receive(&mut self) -> Signal {
         let signal = tokio::select! {
             Some(()) = self.terminate.recv() => TERMINATE,
             Some(()) = self.interrupt.recv() => INTERRUPT,

@@ -97,6 +97,8 @@ async fn second_signal_exits_immediately() {
         target.called(calls + 2).await;
         send(&function);
         assert!(function.printed("told to end").await);
+        // A repeat within 100 ms would count as the same signal.
+        tokio::time::sleep(Duration::from_secs(1)).await;
         send(&function);
         assert_eq!(function.wait().await.code(), Some(128 + number));
         assert_eq!(run.await.unwrap_err().error_type, "Runtime.ExitError");

@@ -10,6 +10,7 @@ mod files;
 mod limits;
 mod mappings;
 mod retries;
+mod signals;
 mod slow_credentials;
 mod storage;
 mod throttles;
