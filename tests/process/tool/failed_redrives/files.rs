@@ -162,3 +162,25 @@ async fn rest_that_cannot_be_saved_counts_the_doubles() {
     assert!(error.contains("cannot write") && error.contains("apply 2 records twice"), "{error}");
     assert!(!error.contains("help:"), "{error}");
 }
+
+#[tokio::test]
+async fn closed_pipe_is_reported_only_after_records_were_applied() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1], &[]));
+    let into_closed_pipe = async |options| {
+        let mut command = incident.tool.command(&format!("redrive {FILE} {options}"));
+        command.current_dir(&incident.folder).stderr(Stdio::piped());
+        command.stdout(std::io::pipe().unwrap().1);
+        let process = tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap();
+        let output = within("its end", process.wait_with_output()).await.unwrap();
+        assert_eq!(output.status.code(), Some(1));
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let notices = into_closed_pipe("--json").await;
+    assert!(!notices.contains("leasehold: "), "{notices}");
+
+    let error = into_closed_pipe("--json --apply").await;
+    assert!(error.contains("leasehold: standard output was closed"), "{error}");
+    assert!(error.contains("do not repeat this command"), "{error}");
+    assert_eq!(incident.applied().await, [1]);
+}

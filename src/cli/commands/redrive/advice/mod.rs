@@ -53,7 +53,8 @@ impl Advisor<'_> {
     pub(super) fn advise(&self, mut error: ToolError) -> ToolError {
         let StateAtFailure { rest, repeatable, edited_file, .. } = &self.state;
         match rest {
-            _ if error.is_silent() => return error,
+            // A closed pipe needs no message, unless a script that retries the command would deliver records again.
+            Rest::InPlace if error.is_silent() && *repeatable == 0 => return error,
             Rest::Nothing => return error.note("no record is left, so do not repeat this command"),
             Rest::InPlace if *repeatable > 0 => {
                 return error.note(format!("the rest is NOT saved: {}", self.doubling()));
