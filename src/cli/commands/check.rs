@@ -8,9 +8,13 @@ use clap::Args;
 use crate::cli::args::parse::{account, on_failure};
 use crate::cli::operator::backfill::{self, DynamoTables};
 use crate::cli::operator::check::{self, Access, Probe};
+use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError, clean, recreated};
-use crate::cli::output::text::{reserve_stdout, say, say_json, say_table, span, warn};
+use crate::cli::output::hint::Hint;
+use crate::cli::output::text::{
+    count, progress, reserve_stdout, say, say_json, say_table, span, warn,
+};
 use crate::cli::session::variables::{FILTER, HANDLER, MAXIMUM_AGE, ON_FAILURE, TARGET_TIMEOUT};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::config::{ConfigError, HandlerSetting};
@@ -61,6 +65,7 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
     let has_windows = session.has_windows();
     let mut probes = Vec::new();
     let mut sentences = Vec::new();
+    let mut notes = Vec::new();
     let mut ended = None;
     for context in &session.contexts {
         if context.stream.table().is_some() {
@@ -81,7 +86,10 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
             sentences.extend(key.as_deref().map(key_advice));
         }
         probes.extend(check::table(context).await);
-        ended = ended.or(recreated::why_runs_fail(context).await);
+        let of_runs = recreated::context_of_runs(context).await;
+        let survey = Survey::read(&of_runs).await;
+        notes.extend(survey.as_ref().ok().and_then(|survey| state_note(context, survey)));
+        ended = ended.or(recreated::why_runs_fail(&of_runs, survey));
         if has_windows {
             probes.push(clean::check_state_deletion(context).await);
         }
@@ -116,6 +124,7 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
     sentences.into_iter().try_for_each(say)?;
     tables.warnings.into_iter().for_each(warn);
     check_settings(session).await;
+    notes.into_iter().for_each(progress);
     let refusal = validate_settings(session, &arguments);
 
     match (failure_of(&probes).or(ended), refusal) {
@@ -127,6 +136,18 @@ pub(super) async fn run(session: &Session, arguments: CheckArguments) -> Result<
         (Some(error), None) | (None, Some(error)) => Err(error),
         (None, None) => say("No call was denied to the credentials that this tool runs with."),
     }
+}
+
+/// The note for a paused or blocked stream, which passes every check. It gives no remedy: the pause may be someone
+/// else's, and a blockage has many causes.
+fn state_note(context: &StreamContext, survey: &Survey) -> Option<String> {
+    let state = match (survey.pause, survey.blocked_shards()) {
+        (PauseState::Running, 0) => return None,
+        (PauseState::Running, blocked) => format!("has {}", count(blocked, "blocked shard")),
+        (_, 0) => "is paused".to_owned(),
+        (_, blocked) => format!("is paused, and has {}", count(blocked, "blocked shard")),
+    };
+    Some(format!("note: {} {state}: see {}", context.stream_key(), Hint::new("status")))
 }
 
 /// An operator's credentials often may use a key that the reader's role may not.

@@ -6,8 +6,9 @@ use clap::Args;
 use futures_util::future::try_join_all;
 
 use crate::cli::args::parse::seconds;
+use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::{ToolError, pause};
-use crate::cli::output::text::{report, with_progress};
+use crate::cli::output::text::{report, warn, with_progress};
 use crate::cli::session::survey::survey_before_edit;
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
@@ -37,8 +38,15 @@ impl PauseArguments {
 
 pub(super) async fn run(session: &Session, arguments: PauseArguments) -> Result<(), ToolError> {
     let PauseArguments { wait, timeout } = arguments;
-    try_join_all(session.contexts.iter().map(survey_before_edit)).await?;
-    for context in &session.contexts {
+    let surveys = try_join_all(session.contexts.iter().map(survey_before_edit)).await?;
+    for (context, survey) in session.contexts.iter().zip(surveys) {
+        // A pause has no owner, so the `resume` that follows this command would end the earlier pause too.
+        if survey.pause != PauseState::Running {
+            warn(format!(
+                "{} was already paused: if someone else paused it, ask them before you resume",
+                context.stream_key()
+            ));
+        }
         pause::pause(context).await?;
         report(format!("Paused {}.", context.stream_key()));
     }

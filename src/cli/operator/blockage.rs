@@ -155,6 +155,13 @@ impl Survey {
         Some(Blocked { batch_records: blocked.batch_records.or(self.lane_batch(shard)), ..blocked })
     }
 
+    /// How many shards are blocked, as a whole or in a faster lane.
+    pub(crate) fn blocked_shards(&self) -> usize {
+        let is_blocked =
+            |shard: &&String| self.blocked(shard).is_some() || self.lane_failure(shard).is_some();
+        self.shards.keys().filter(is_blocked).count()
+    }
+
     /// `None` if nothing has failed at the shard's position.
     pub(crate) fn blockage(&self, shard: &str) -> Result<Option<Blockage>, ToolError> {
         self.shard(shard)?;

@@ -87,13 +87,20 @@ pub(super) async fn is_switching_from(
     Ok(Pause::of(&context.own_row().await?).is_of_switch())
 }
 
-/// Why runs fail on this stream now, or once they have read it to its end. Calls that fail are left to other checks.
-pub(crate) async fn why_runs_fail(context: &StreamContext) -> Option<ToolError> {
-    let context = &match predecessor(context).await {
+/// The context of the stream that runs read now, which may be a table's previous one.
+pub(crate) async fn context_of_runs(context: &StreamContext) -> StreamContext {
+    match predecessor(context).await {
         Ok(Some(stream)) => StreamContext { stream, is_previous: true, ..context.clone() },
         _ => context.clone(),
-    };
-    match Survey::read(context).await {
+    }
+}
+
+/// Why runs fail on this stream now, or once they have read it to its end. Calls that fail are left to other checks.
+pub(crate) fn why_runs_fail(
+    context: &StreamContext,
+    survey: Result<Survey, ToolError>,
+) -> Option<ToolError> {
+    match survey {
         Ok(survey) => {
             survey.disabled_warning(context).map(|text| ToolError::new(Exit::Refused, text))
         }

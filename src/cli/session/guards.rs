@@ -56,14 +56,22 @@ impl Session {
         if error.is_silent() || error.is_transient {
             return error;
         }
+        match self.describe_pause().await {
+            Some(pause) => error.note(pause),
+            None => error,
+        }
+    }
+
+    /// Says that an operator's pause stays. Returns `None` if there is none, or if it cannot be read.
+    pub(in crate::cli) async fn describe_pause(&self) -> Option<String> {
         // `pause` takes all of a function's streams, and the next command is then refused for having several.
         let states = join_all(self.contexts.iter().map(PauseState::read)).await;
         let subject = match states.iter().filter(|it| matches!(it, Ok(PauseState::Paused))).count()
         {
-            0 => return error,
+            0 => return None,
             1 => "the stream stays".to_owned(),
             paused => format!("{paused} streams stay"),
         };
-        error.note(format!("{subject} PAUSED until {}", Hint::new("resume")))
+        Some(format!("{subject} PAUSED until {}", Hint::new("resume")))
     }
 }

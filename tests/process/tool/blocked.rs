@@ -77,6 +77,8 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
         assert_eq!(status.matches("JSONDecodeError").count(), 1, "{status}");
         assert!(!status.contains("consumed"), "{status}");
         assert!(function.printed("see `leasehold status`").await, "{}", function.output());
+        let [_, note] = Tool::of(&world).run("check", 0).await;
+        assert_eq!(note, "note: orders has 1 blocked shard: see `leasehold status`\n");
         assert!(shown("inspect 0", 0).await.contains("  not json\n"));
         assert!(shown("skip 0 --output skipped.jsonl", 0).await.contains("Skipped 100 records"));
         until("the other records", async || handled.lock().unwrap().len() == 20).await;

@@ -19,6 +19,7 @@ mod lanes;
 mod many_invalid;
 mod outage;
 mod owed;
+mod paused;
 mod pending;
 mod positions;
 mod procedures;

@@ -45,7 +45,16 @@ pub(super) async fn run(
     let from = source(session, global, &arguments)?;
     let mut state = StateAtFailure::default();
     let work = Box::pin(redrive(session, context, global, &arguments, from.clone(), &mut state));
-    let Err(error) = work.await else { return Ok(()) };
+    let Err(error) = work.await else {
+        // `--unpark` reports the pause with its result, and an error gets it from `Session::mention_pause`.
+        if arguments.apply
+            && !arguments.unpark
+            && let Some(pause) = session.describe_pause().await
+        {
+            progress(format!("note: {pause}"));
+        }
+        return Ok(());
+    };
     let has_function = global.function.is_some();
     let advisor = Advisor {
         arguments: &arguments,

@@ -9,6 +9,7 @@ mod exits;
 mod files;
 mod limits;
 mod mappings;
+mod paused;
 mod retries;
 mod signals;
 mod slow_credentials;
