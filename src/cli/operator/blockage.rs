@@ -131,7 +131,9 @@ impl Blockage {
                 "it has no room for more parked keys; see `leasehold inspect`"
             }
             BlockedBy::Destination => {
-                "the on-failure destination does not accept them; run `leasehold check`"
+                // `check` sends no message, so it passes if only the destination's key or a policy's condition refuses one.
+                "the on-failure destination does not accept them; correct what the error names, and the shard \
+                 continues by itself"
             }
             BlockedBy::Table => "a table does not accept their transaction; run `leasehold check`",
             BlockedBy::FinalCall => {

@@ -83,7 +83,8 @@ pub(in crate::cli) fn how_to_make_room(parked: usize, repair: &str) -> String {
 pub(in crate::cli) fn why_skip_must_wait(failure: &LaneFailure) -> String {
     format!(
         "skip must wait until the records before {} are finished, or it would pass those too; \
-         to go on sooner, correct the handler, or deploy MaximumRetryAttempts and OnFailure",
+         to go on sooner, correct the handler, or deploy MaximumRetryAttempts and OnFailure, and wait for \
+         those retries, which may start again from zero",
         failure.blocked.first
     )
 }

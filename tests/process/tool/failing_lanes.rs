@@ -125,6 +125,7 @@ async fn failure_behind_a_slow_key_is_shown_and_skip_says_why_it_waits() {
             "{shown}{notes}"
         );
         site.tool.fails("skip 0 --yes", 5, "skip must wait until the records before").await;
+        assert!(notes.contains("may start again from zero"), "{notes}");
         if state == "held" {
             final_output(&site.function).await;
         }

@@ -4,6 +4,7 @@
 #![cfg(unix)]
 
 mod causes;
+mod destination;
 mod edits;
 mod exits;
 mod files;
