@@ -173,7 +173,7 @@ pub(in crate::cli) fn warn(line: impl AsRef<str>) {
     let _ = DISPLAYS.suspend(|| writeln!(stderr(), "{label} {line}"));
 }
 
-/// Like [`warn`], for an input that is read twice.
+/// Like [`warn`], but prints the same line only once.
 pub(in crate::cli) fn warn_once(line: String) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if lock(&PRINTED).insert(line.clone()) {

@@ -13,7 +13,7 @@ use crate::cli::operator::redrive::{
 };
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
-use crate::cli::output::text::{ProgressDisplay, confirm, progress, warn};
+use crate::cli::output::text::{ProgressDisplay, confirm, progress, warn, warn_once};
 use crate::cli::session::Session;
 use crate::cli::target::Target;
 use crate::cli::{overwrites, parking};
@@ -247,6 +247,11 @@ async fn settings(
         keep_going: arguments
             .keep_going
             .then_some(KeepGoing { max_failures: arguments.max_failures, holds_keys }),
+        on_throttled_record: || {
+            let text =
+                "the handler reports a throttle: retrying each throttled record for about a minute";
+            warn_once(text.to_owned());
+        },
     })
 }
 

@@ -119,6 +119,7 @@ impl Backfill<'_> {
                     failed_alone.replace(Some((index, error.to_owned())));
                 }
                 let keys = record.map(|index| items[index].keys.as_str());
+                let throttled_records = throttled_records.filter(|records| *records > 1);
                 (self.on_notice)(Notice::Retry { error, keys, throttled_records });
             };
             let origin = Origin {

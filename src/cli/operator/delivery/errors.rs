@@ -31,12 +31,12 @@ pub(super) fn is_unanswered(problem: &Problem) -> bool {
     matches!(problem.cause(), Cause::Handler(error) if error.is_unanswered())
 }
 
-/// The number of `unfinished` records of a call, if they are several, and the handler itself has reported a throttle.
+/// The number of `unfinished` records of a call, if the handler itself has reported a throttle.
 /// Lambda's throttle starts no call, so smaller batches would only meet it more often.
 pub(super) fn throttled_records(problem: &Problem, unfinished: Option<usize>) -> Option<usize> {
     let Cause::Handler(error) = problem.cause() else { return None };
     let records = unfinished?;
-    (error.is_throttled() && error.failed_request().is_none() && records > 1).then_some(records)
+    (error.is_throttled() && error.failed_request().is_none()).then_some(records)
 }
 
 /// `None` unless the `problem` of so many `records` is a limit that fewer may keep to.

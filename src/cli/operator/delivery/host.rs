@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::errors::{ended_by, is_unanswered, limit_hit, shortened, throttled_records};
 use super::journal::{Entered, Journal};
+use super::throttle::shortened_wait;
 use super::turns::Turn;
 use super::{
     Delivered, DeliverySettings, Halt, LimitHit, LostCall, OnFailure, Origin, Outcome, Retry,
@@ -31,9 +32,6 @@ use crate::report::problem::{Cause, Problem};
 
 /// A table's error is reported only after this time. Most conflicts last milliseconds.
 const BRIEF_CONFLICT: Duration = Duration::from_secs(1);
-
-/// The longest wait of a throttled call that takes turns. It must find a gap between the calls of the stream's reader.
-const THROTTLED_WAIT: Duration = Duration::from_millis(250);
 
 /// What the failures of earlier batches mean for later ones.
 #[derive(Default)]
@@ -176,7 +174,8 @@ impl<'a, J: Journal> ToolHost<'a, J> {
         let is_contention = match problem.cause() {
             // Shards that are delivered side by side can also use up a table's capacity.
             Cause::Store(error) => error.is_conflict || (self.is_exclusive && error.is_transient()),
-            _ => self.is_throttled(problem),
+            // The retry of one record repeats no other, so it can wait for a quota that is renewed each minute.
+            _ => self.is_throttled(problem) || throttled_records == Some(1),
         };
         let since = self.failing_since.get_or_insert_with(Instant::now);
         // The tool takes no turns with runs, and gets as long to win against them as a shard does.
@@ -189,10 +188,10 @@ impl<'a, J: Journal> ToolHost<'a, J> {
             // Only a record that fails alone is at fault.
             (true, _) if self.called > 1 => Ok(()),
             (true, _) => Err(Halt::Failed(problem.clone())),
-            (false, Some(records)) => {
+            (false, Some(records @ 2..)) => {
                 Err(Halt::Error(ended_by(problem).with_kind(ErrorKind::Throttled { records })))
             }
-            (false, None) => Err(Halt::Error(ended_by(problem))),
+            (false, _) => Err(Halt::Error(ended_by(problem))),
         }
     }
 }
@@ -354,9 +353,11 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         problem: &Problem,
     ) -> Result<(), Halt> {
         check_returns_writes(problem)?;
-        let longest = if self.is_throttled(problem) { THROTTLED_WAIT } else { Duration::MAX };
-        let wait = wait.unwrap_or_default().min(longest);
         let throttled_records = throttled_records(problem, work.suspects);
+        let mut wait = wait.unwrap_or_default();
+        if self.is_throttled(problem) {
+            wait = shortened_wait(wait, throttled_records);
+        }
         self.check_retry_time(problem, throttled_records, wait)?;
         let has_lasted = self.failing_since.is_some_and(|since| since.elapsed() >= BRIEF_CONFLICT);
         if has_lasted || matches!(problem.cause(), Cause::Handler(_)) {

@@ -5,6 +5,7 @@
 mod errors;
 mod host;
 mod journal;
+mod throttle;
 mod turns;
 
 use std::sync::Arc;
@@ -72,7 +73,7 @@ pub(super) struct Retry<'a> {
     pub(super) error: &'a str,
     /// The index of the record on which the handler has failed, if the call had no other.
     pub(super) record: Option<usize>,
-    /// The size of the batch, if it has several records, and the handler itself has reported a throttle.
+    /// The size of the batch, if the handler itself has reported a throttle.
     pub(super) throttled_records: Option<usize>,
 }
 

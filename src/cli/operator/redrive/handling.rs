@@ -159,7 +159,11 @@ impl Handling {
             stream_arn,
             shard: &stored.shard,
             stop: &list.stop,
-            on_retry: &|_| {},
+            on_retry: &|retry| {
+                if retry.throttled_records == Some(1) {
+                    (settings.on_throttled_record)();
+                }
+            },
         };
 
         // Another redrive or a rewind may change the ledger meanwhile. The open records are then chosen again.

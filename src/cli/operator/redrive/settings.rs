@@ -27,6 +27,8 @@ pub(crate) struct HandlingSettings {
     pub(crate) unconfirmed: Unconfirmed,
     /// `None`: the redrive stops at the first failure.
     pub(crate) keep_going: Option<KeepGoing>,
+    /// Called before each retry of a single record for which the handler reports a throttle. Such retries can be long.
+    pub(crate) on_throttled_record: fn(),
 }
 
 impl HandlingSettings {

@@ -28,6 +28,7 @@ pub(super) fn settings(handler: impl Handler) -> HandlingSettings {
         transactions,
         unconfirmed,
         keep_going,
+        on_throttled_record: || {},
     }
 }
 

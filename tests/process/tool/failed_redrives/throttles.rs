@@ -5,6 +5,7 @@ use super::*;
 use crate::processes::{final_output, secs};
 
 const REPEATS: &str = "a retry repeats the whole batch";
+const RETRYING: &str = "retrying each throttled record";
 
 /// A dependency that accepts so many requests at once, and has recovered by the next call.
 fn accepting(requests: usize) -> Fault {
@@ -54,21 +55,44 @@ async fn smaller_batch_is_not_advised_for_lambdas_throttle_or_one_record() {
         let shard = BlockedShard::with_fault(Source::Kinesis, &[setting], fault).await;
         let [notes, refusal] = advice_for(&shard).await;
         assert!(refusal.contains("raise its concurrency"), "{refusal}");
-
-        let incident = &shard.incident;
-        incident.store(&incident.batch(0, &BACKLOG, &[]));
-        let command = format!("leasehold redrive {QUEUE} --apply");
-        let error = incident.run(&command, 1).await;
-        assert_eq!(advised(&error, ""), command);
-        for text in [notes, refusal, error] {
-            assert!(!text.contains(REPEATS), "{text}");
-        }
+        assert!(!notes.contains(REPEATS) && !refusal.contains(REPEATS), "{notes}{refusal}");
     };
     let by_lambda: Fault = Box::new(|_| Some((0, Reply::throttled())));
     tokio::join!(
         Box::pin(play(("LEASEHOLD_ERROR_DETAIL", "type"), by_lambda)),
         Box::pin(play(("LEASEHOLD_BATCH_SIZE", "1"), accepting(0)))
     );
+}
+
+#[tokio::test]
+async fn lambdas_throttle_gets_neither_a_smaller_batch_nor_a_minute() {
+    let play = async |numbers: &[u64]| {
+        let incident = Incident::start(1).await;
+        incident.store(&incident.batch(0, numbers, &[]));
+        incident.fail_calls(|_| Some((0, Reply::throttled())));
+        let command = format!("leasehold redrive {QUEUE} --apply");
+        let error = incident.run(&command, 1).await;
+        assert_eq!(advised(&error, ""), command);
+        let printed = incident.printed();
+        assert!(!printed.contains(REPEATS) && !printed.contains(RETRYING), "{printed}");
+    };
+    tokio::join!(Box::pin(play(&BACKLOG)), Box::pin(play(&[1])));
+}
+
+/// `src/cli/operator/tests/unpark/throttles.rs` tests the whole minute, in virtual time.
+#[tokio::test]
+async fn retries_of_single_records_are_announced_once() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1], &[]));
+    incident.store(&incident.batch(0, &[2], &[]));
+    let mut calls = 0;
+    incident.fail_calls(move |numbers| {
+        calls += 1;
+        if calls % 2 == 1 { accepting(0)(numbers) } else { None }
+    });
+    incident.run("leasehold redrive --apply", 0).await;
+    assert_eq!(incident.printed().matches(RETRYING).count(), 1, "{}", incident.printed());
+    assert_eq!(incident.applied().await, [1, 2]);
 }
 
 #[tokio::test]

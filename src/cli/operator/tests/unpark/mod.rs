@@ -10,6 +10,7 @@ mod model;
 mod outages;
 mod safeguards;
 mod storage;
+mod throttles;
 mod wide;
 
 use std::cell::{Cell, OnceCell, RefCell};
