@@ -17,7 +17,7 @@ use crate::cli::output::blockage::{
 use crate::cli::output::hint::{Hint, with_typed_options};
 use crate::cli::output::records::{record_json, record_lines};
 use crate::cli::output::text::{progress, say, say_json, short_shard, with_progress};
-use crate::cli::output::throttle::smaller_reader_batch;
+use crate::cli::output::throttle::SMALLER_READER_BATCH;
 use crate::cli::parking::repair_advice;
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::lease::lane_failure::LaneFailure;
@@ -231,8 +231,8 @@ impl Inspection<'_> {
         if blockage.follows_invalid_streak() {
             return vec![MANY_INVALID.to_owned()];
         }
-        if let Some(records) = blockage.throttled_records(self.batch_size) {
-            return vec![smaller_reader_batch(records)];
+        if blockage.is_throttle_of_several(self.batch_size) {
+            return vec![SMALLER_READER_BATCH.to_owned()];
         }
         if let Some(records) = blockage.records_over_limit() {
             // Bisecting ends at one record, whatever would fit. And the row also counts the records that a filter excludes.

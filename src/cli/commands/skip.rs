@@ -19,7 +19,7 @@ use crate::cli::output::blockage::{
 use crate::cli::output::hint::{Hint, with_typed_options};
 use crate::cli::output::records::record_id;
 use crate::cli::output::text::{confirm, count, plan, report, short_shard, warn, with_progress};
-use crate::cli::output::throttle::smaller_reader_batch;
+use crate::cli::output::throttle::SMALLER_READER_BATCH;
 use crate::cli::session::variables::{FILTER, HANDLER, ON_FAILURE};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::cli::{omitted, overwrites};
@@ -146,9 +146,9 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
 /// Fails unless skipping would unblock the shard. The refusal names a smaller batch if that may unblock it instead.
 fn require_skippable(session: &Session, blockage: &Blockage, shard: &str) -> Result<(), ToolError> {
     blockage.require_bad_records(shard).map_err(|refusal| {
-        match blockage.throttled_records(session.batch_size()) {
-            Some(records) => refusal.help(smaller_reader_batch(records)),
-            None => refusal,
+        match blockage.is_throttle_of_several(session.batch_size()) {
+            true => refusal.help(SMALLER_READER_BATCH),
+            false => refusal,
         }
     })
 }

@@ -92,14 +92,14 @@ impl Blockage {
         }
     }
 
-    /// The size of the batch for which the handler itself reports a throttle, if that has several records.
-    pub(crate) fn throttled_records(&self, batch_size: usize) -> Option<usize> {
-        let Self::Reported(blocked) = self else { return None };
+    /// Whether the handler itself reports a throttle for a batch of several records.
+    pub(crate) fn is_throttle_of_several(&self, batch_size: usize) -> bool {
+        let Self::Reported(blocked) = self else { return false };
         let is_of_handler =
             blocked.cause == BlockedBy::Throttled && !blocked.error.contains(THROTTLED_BY_LAMBDA);
         // The row also counts the records that a filter excludes.
         let records = batch_size.min(blocked.batch_records.unwrap_or(blocked.records) as usize);
-        (is_of_handler && records > 1).then_some(records)
+        is_of_handler && records > 1
     }
 
     /// Whether the handler's process chose to exit, as opposed to being killed.

@@ -18,8 +18,8 @@ pub(in crate::cli) fn smaller_batch(
 }
 
 /// The advice for a blocked shard. Its row shows the old batch until a run with the new size has the shard.
-pub(in crate::cli) fn smaller_reader_batch(records: usize) -> String {
-    smaller_batch(records, |size| {
-        format!("deploy with BatchSize={size} (LEASEHOLD_BATCH_SIZE), and wait for the next run")
-    })
-}
+///
+/// It names no size, because a spent quota throttles even a small batch, and a needlessly low size slows the reader for good.
+pub(in crate::cli) const SMALLER_READER_BATCH: &str = "a retry repeats the whole batch: if the handler makes a request for each record, and its dependency never accepts \
+     that many at once, deploy a BatchSize (LEASEHOLD_BATCH_SIZE) that it does accept, and wait for the next run; \
+     otherwise raise the dependency's limit";

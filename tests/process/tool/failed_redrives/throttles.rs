@@ -32,8 +32,9 @@ async fn throttled_shard_catches_up_with_the_advised_batch_size() {
         assert!(refusal.contains(advice), "{refusal}");
         assert!(!shard.incident.applied().await.contains(&4));
 
-        let size = advice.split(' ').find_map(|word| word.strip_prefix("BatchSize=")).unwrap();
-        let incident = shard.incident.with("LEASEHOLD_BATCH_SIZE", size);
+        assert!(!advice.contains(|c: char| c.is_ascii_digit()), "{advice}");
+        assert!(advice.ends_with("otherwise raise the dependency's limit"), "{advice}");
+        let incident = shard.incident.with("LEASEHOLD_BATCH_SIZE", "3");
         let reader = incident.reader().await;
         let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
         wait::until("the last record", async || incident.applied().await.contains(&8)).await;
