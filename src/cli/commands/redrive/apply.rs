@@ -159,12 +159,9 @@ impl<'a> Applier<'a> {
         self.settings.as_ref().is_some_and(|settings| settings.transactions.is_on())
     }
 
-    /// Whether the functions of the mapping's batches are checked, instead of only named. A file loses no batch, and
-    /// `--edit` delivers nothing until the operator has closed the editor.
+    /// Whether the functions of the mapping's batches are checked, instead of only named. A file loses no batch.
     pub(super) fn checks_functions(&self) -> bool {
-        self.arguments.include_mapping
-            && !self.arguments.edit
-            && matches!(self.from, RedriveSource::Destination(_))
+        self.arguments.include_mapping && matches!(self.from, RedriveSource::Destination(_))
     }
 
     /// Whether another function's batches need the operator's answer.
@@ -189,7 +186,8 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         let Some(function) = self.other_function(list)? else { return Ok(()) };
-        if !self.asks_about_function() {
+        // With `--edit`, the warning precedes the editor, so even an operator who is not asked can cancel. Now they cannot.
+        if !self.asks_about_function() && !self.arguments.edit {
             warn(other_function_warning(function));
         } else if self.confirmed_function.as_deref() != Some(function) {
             let text = format!(

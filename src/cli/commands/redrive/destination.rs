@@ -5,7 +5,7 @@ use super::apply::Applier;
 use super::edit::Draft;
 use super::mapping::other_function_warning;
 use super::report::Report;
-use super::{collect, interrupt, name_functions, selection, unpark};
+use super::{collect, interrupt, selection, unpark};
 use crate::cli::operator::redrive::{EditedExcerpt, Excerpt, Mode, Redrive, StoreAccess};
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::text::{confirm, count, progress, say_json, warn, with_progress};
@@ -20,13 +20,13 @@ pub(super) async fn apply(
     let stream = session.context()?.stream_key();
     progress(format!("Redrive of {stream}: from {} to {}", access.from, target.name()));
 
-    if applier.asks_about_function() {
-        applier.confirmed_function = confirm_function(&applier, access.clone()).await?;
+    let mut excerpt = Excerpt::default();
+    if arguments.edit {
+        excerpt = read_excerpt(&mut applier, access.clone()).await?;
+    } else if applier.asks_about_function() {
+        let function = find_other_function(&applier, access.clone()).await?;
+        confirm_function(&mut applier, function).await?;
     }
-    let excerpt = match arguments.edit {
-        true => read_excerpt(&applier, access.clone()).await?,
-        false => Excerpt::default(),
-    };
     if excerpt.records.is_empty() {
         return apply_and_report(&mut applier, access, None, state).await;
     }
@@ -51,9 +51,8 @@ fn open<'a>(
     Redrive::open(session.context()?, survey, access, selection(arguments), mode)
 }
 
-/// Asks whether to deliver the batches of a function that may not be the handler, and returns that function. It first
-/// gives all messages back, because a question that is left open would hide them.
-async fn confirm_function(
+/// Collects the batches only for [`Applier::other_function`], and gives all messages back.
+async fn find_other_function(
     applier: &Applier<'_>,
     access: StoreAccess<'_>,
 ) -> Result<Option<String>, ToolError> {
@@ -61,35 +60,44 @@ async fn confirm_function(
     let collected = collect(applier.session, &mut redrive).await;
     redrive.close_after(collected).await?;
     redrive.list.check_interrupt()?;
-    let Some(function) = applier.other_function(&redrive.list)? else { return Ok(None) };
-
-    warn(other_function_warning(function));
-    let _exit_on_signal = interrupt::exit_on_signal(|_| {}).await?;
-    confirm("Redrive anyway?")?;
-    Ok(Some(function.to_owned()))
+    Ok(applier.other_function(&redrive.list)?.map(str::to_owned))
 }
 
+/// Warns of the batches of a `function` that may not be the handler, and asks on a terminal whether to deliver them.
+/// Give all messages back first, because a question that is left open would hide them.
+async fn confirm_function(
+    applier: &mut Applier<'_>,
+    function: Option<String>,
+) -> Result<(), ToolError> {
+    let Some(function) = function else { return Ok(()) };
+    warn(other_function_warning(&function));
+    if applier.asks_about_function() {
+        let _exit_on_signal = interrupt::exit_on_signal(|_| {}).await?;
+        confirm("Redrive anyway?")?;
+    }
+    applier.confirmed_function = Some(function);
+    Ok(())
+}
+
+/// Reads the records for the editor, and has their function confirmed. One collection serves both, because each receive
+/// brings a message closer to its queue's dead-letter queue.
+///
 /// Gives all messages back, since the editor may stay open for longer than they can be hidden.
 async fn read_excerpt(
-    applier: &Applier<'_>,
+    applier: &mut Applier<'_>,
     access: StoreAccess<'_>,
 ) -> Result<Excerpt, ToolError> {
     let mut redrive = open(applier, access, None)?;
     let read = async {
         collect(applier.session, &mut redrive).await?;
-        with_progress("Reading the records", redrive.excerpt()).await
+        let function = applier.other_function(&redrive.list)?.map(str::to_owned);
+        Ok((function, with_progress("Reading the records", redrive.excerpt()).await?))
     };
     let read = read.await;
-    let excerpt = redrive.close_after(read).await?;
+    let (function, excerpt) = redrive.close_after(read).await?;
     redrive.list.check_interrupt()?;
+    confirm_function(applier, function).await?;
 
-    name_functions(&redrive.list);
-    if !matches!(applier.other_function(&redrive.list), Ok(None)) {
-        warn(
-            "the mappings' batches are DELETED whether you keep or drop their records: if any are another consumer's, \
-             cancel the edit, and leave them out with --skip",
-        );
-    }
     if let Some(text) = why_not_shown(&excerpt, &redrive) {
         if excerpt.records.is_empty() {
             return Err(ToolError::new(Exit::Refused, text));

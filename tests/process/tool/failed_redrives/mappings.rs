@@ -8,6 +8,8 @@ use super::*;
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function";
 const DRY_RUN: &str = "redrive --include-mapping";
 const APPLY: &str = "leasehold redrive --include-mapping --apply";
+const EDIT: &str = "leasehold redrive --include-mapping --edit --apply";
+const EDITOR_OPENS: &str = "Waiting for the editor";
 const WARNING: &str = "DELIVERS them";
 
 /// Each function's mapping has given up one record, whose number is its batch's id. The handler is `worker`.
@@ -113,11 +115,9 @@ async fn one_function_is_warned_of_unless_it_is_the_handler() {
 }
 
 #[tokio::test]
-async fn files_exports_and_edits_only_name_the_functions() {
+async fn files_and_exports_only_name_the_functions() {
     let incident = failures_of(&[Some("worker"), Some("billing")]).await.editing_with("s/2$/20/");
-    for options in
-        ["--export copy", "--from skipped --apply", "--from skipped --edit", "--edit --apply"]
-    {
+    for options in ["--export copy", "--from skipped --apply", "--from skipped --edit"] {
         incident.run(&format!("leasehold {DRY_RUN} {options}"), 0).await;
         let printed = incident.printed();
         for function in ["worker", "billing"] {
@@ -126,13 +126,55 @@ async fn files_exports_and_edits_only_name_the_functions() {
                 "{printed}"
             );
         }
-        assert_eq!(printed.contains("batches are DELETED"), options == "--edit --apply");
     }
 }
 
-/// Redrives on a terminal, types `keys` at the question after `meanwhile`, and returns the exit code.
+#[tokio::test]
+async fn several_functions_are_refused_before_the_editor_opens() {
+    let incident =
+        failures_of(&[Some("worker"), Some("billing")]).await.editing_with("s/: 1$/: 10/");
+    let refusal = incident.run(&format!("{EDIT} --yes"), 5).await;
+    assert!(refusal.contains("with --skip 2"), "{refusal}");
+    assert!(!incident.printed().contains(EDITOR_OPENS) && incident.storage().hidden.is_empty());
+
+    incident.run(&format!("{EDIT} --skip 2"), 0).await;
+    assert_eq!(incident.applied().await, [10]);
+    assert_eq!(Vec::from_iter(incident.storage().documents.keys().copied()), [2]);
+}
+
+#[tokio::test]
+async fn script_is_warned_once_before_the_editor_opens() {
+    let incident = failures_of(&[Some("old-worker")]).await.editing_with("s/: 1$/: 10/");
+    incident.run(EDIT, 0).await;
+    let printed = incident.printed();
+    let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
+    assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");
+    assert_eq!(incident.applied().await, [10]);
+}
+
+#[tokio::test]
+async fn batch_that_arrives_during_the_edit_is_refused() {
+    let editor =
+        "while [ ! -e go ] && kill -0 $PPID; do sleep 0.05; done; sed -i.old -e 's/: 1$/: 10/'";
+    for first in [Some("worker"), None] {
+        let incident = failures_of(&[first]).await.with("VISUAL", editor);
+        let arrival = async {
+            wait::until("the editor", async || incident.printed().contains(EDITOR_OPENS)).await;
+            give_up(&incident, 2, Some("billing")).await;
+            std::fs::write(incident.folder.path().join("go"), "").unwrap();
+        };
+        let (refusal, ()) = tokio::join!(incident.run(EDIT, 5), arrival);
+        assert!(refusal.contains("billing") && incident.applied().await.is_empty(), "{refusal}");
+        assert_eq!(incident.storage().documents.len(), 2);
+        let (_, kept) = refusal.split_once("your text is kept in ").expect(&refusal);
+        assert!(incident.read(kept.split('"').nth(1).unwrap()).contains(": 10"));
+    }
+}
+
+/// Runs a `line` on a terminal, types `keys` at the question after `meanwhile`, and returns the exit code.
 async fn answer(
     incident: &Incident,
+    line: &str,
     keys: &str,
     meanwhile: impl Future<Output = ()>,
 ) -> Option<i32> {
@@ -141,7 +183,7 @@ async fn answer(
     command
         .envs(incident.tool.0.clone())
         .args(["-c", crate::command_line::ON_TERMINAL])
-        .args(APPLY.split(' '));
+        .args(line.split(' '));
     let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut screen = process.stdout.take().unwrap();
     let mut shown = Vec::new();
@@ -150,6 +192,7 @@ async fn answer(
         assert!(read > 0, "{}", String::from_utf8_lossy(&shown));
     }
     assert!(incident.storage().hidden.is_empty(), "the open question hides messages");
+    assert!(!String::from_utf8_lossy(&shown).contains(EDITOR_OPENS));
 
     meanwhile.await;
     process.stdin.as_mut().unwrap().write_all(keys.as_bytes()).await.unwrap();
@@ -161,15 +204,28 @@ async fn answer(
 #[ignore = "needs Python: make test"]
 async fn terminal_must_confirm_the_function_that_is_delivered() {
     let incident = failures_of(&[Some("billing")]).await;
-    assert_eq!(answer(&incident, "n\n", async {}).await, Some(5));
-    assert_eq!(answer(&incident, "\x03", async {}).await, Some(130));
+    assert_eq!(answer(&incident, APPLY, "n\n", async {}).await, Some(5));
+    assert_eq!(answer(&incident, APPLY, "\x03", async {}).await, Some(130));
     let replace_the_batch = async {
         incident.storage().documents.clear();
         give_up(&incident, 2, Some("old-worker")).await;
     };
-    assert_eq!(answer(&incident, "y\n", replace_the_batch).await, Some(5));
+    assert_eq!(answer(&incident, APPLY, "y\n", replace_the_batch).await, Some(5));
     assert!(incident.applied().await.is_empty());
 
-    assert_eq!(answer(&incident, "y\n", async {}).await, Some(0));
+    assert_eq!(answer(&incident, APPLY, "y\n", async {}).await, Some(0));
     assert_eq!(incident.applied().await, [2]);
+}
+
+#[tokio::test]
+#[ignore = "needs Python: make test"]
+async fn terminal_confirms_before_the_editor_without_a_further_receive() {
+    let incident = failures_of(&[Some("old-worker")]).await.editing_with("s/: 1$/: 10/");
+    assert_eq!(answer(&incident, EDIT, "n\n", async {}).await, Some(5));
+    assert_eq!(answer(&incident, EDIT, "\x03", async {}).await, Some(130));
+
+    incident.storage().received = 0;
+    assert_eq!(answer(&incident, EDIT, "y\n", async {}).await, Some(0));
+    assert_eq!(incident.applied().await, [10]);
+    assert_eq!(incident.storage().received, 2, "for the editor, and for the delivery");
 }

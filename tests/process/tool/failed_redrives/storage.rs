@@ -13,6 +13,8 @@ use super::*;
 pub(super) struct Storage {
     pub(super) documents: BTreeMap<usize, String>,
     pub(super) hidden: BTreeSet<usize>,
+    /// How many messages were received, with repeats.
+    pub(super) received: usize,
     /// The requests whose action begins with this text fail with this error code.
     pub(super) fault: Option<(&'static str, &'static str)>,
     /// How many of the next downloads break off.
@@ -90,6 +92,7 @@ impl Storage {
                 let visible = self.documents.iter().filter(|(id, _)| self.hidden.insert(**id));
                 let message = |(id, body): (&usize, _)| json!({ "MessageId": id.to_string(), "ReceiptHandle": id.to_string(), "Body": body });
                 reply["Messages"] = visible.map(message).collect();
+                self.received += reply["Messages"].as_array().unwrap().len();
             }
             "DeleteMessage" => {
                 self.documents.remove(&id(request));
