@@ -72,10 +72,11 @@ impl<'a> MappingFunctions<'a> {
                 count(ids.len(), "batch")
             )
         });
-        // A handler that was renamed may have batches under both names.
+        // A handler that was renamed may have batches under both names. The reader's own batches are newer than all of those.
         steps
             .fold(refusal, ToolError::help)
-            .help("if several are this handler, redrive one at a time, the former name first")
+            .help("if several are this handler, redrive one at a time, the former name first; until the last name, also \
+             --skip the batches for which a dry run shows no FUNCTION")
     }
 }
 

@@ -263,8 +263,8 @@ fn name_functions(list: &Worklist) {
 fn warn_of_batches(session: &Session, list: &Worklist) {
     if list.left.of_mapping > 0 {
         warn(format!(
-            "{} of Lambda's event source mapping left alone: --include-mapping redrives such records from the stream, \
-             while it retains them",
+            "{} of Lambda's event source mapping left alone: such messages may be another function's, which a dry run \
+             with --include-mapping names; redrive only this handler's, while the stream retains their records",
             count(list.left.of_mapping, "message")
         ));
     }

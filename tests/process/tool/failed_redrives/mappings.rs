@@ -70,6 +70,35 @@ async fn advised_skips_leave_the_other_functions_batches() {
 }
 
 #[tokio::test]
+async fn messages_that_are_left_alone_may_be_another_functions() {
+    let incident = failures_of(&[Some("billing")]).await;
+    let [_, warning] = incident.tool.run("redrive --apply", 0).await;
+    let advice = "may be another function's, which a dry run with --include-mapping names";
+    assert!(warning.contains(advice), "{warning}");
+    assert!(incident.tool.ok(DRY_RUN).await.contains("function:billing"));
+    assert_eq!(incident.storage().documents.len(), 1);
+}
+
+#[tokio::test]
+async fn advice_for_a_renamed_handler_keeps_the_order() {
+    let incident = failures_of(&[Some("old-worker"), Some("worker")]).await;
+    let sequence = crate::processes::put(&incident.world, b"3").await.parse().unwrap();
+    let own = incident.batch(0, &[3], &[]);
+    let records = [Record { sequence, ..own.records[0].clone() }].into();
+    incident.store(&FailedBatch { records, ..own });
+    let refusal = incident.run(APPLY, 5).await;
+    let advice =
+        "until the last name, also --skip the batches for which a dry run shows no FUNCTION";
+    assert!(refusal.contains(advice), "{refusal}");
+
+    let plan = incident.tool.ok(DRY_RUN).await;
+    let unnamed = plan.lines().find_map(|row| row.strip_suffix(" -")?.split_whitespace().last());
+    incident.run(&format!("{APPLY} --skip 2 --skip {}", unnamed.expect(&plan)), 0).await;
+    incident.run(APPLY, 0).await;
+    assert_eq!(incident.applied().await, [1, 2, 3]);
+}
+
+#[tokio::test]
 async fn advised_repair_of_parked_keys_takes_no_skipped_batch() {
     let incident = failures_of(&[Some("worker"), Some("billing")]).await;
     let parked = [("parked".to_owned(), AttributeValue::Ss(vec!["key".into()]))];
