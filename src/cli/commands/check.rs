@@ -15,7 +15,9 @@ use crate::cli::output::hint::Hint;
 use crate::cli::output::text::{
     count, progress, reserve_stdout, say, say_json, say_table, span, warn,
 };
-use crate::cli::session::variables::{FILTER, HANDLER, MAXIMUM_AGE, ON_FAILURE, TARGET_TIMEOUT};
+use crate::cli::session::variables::{
+    FILTER, HANDLER, MAXIMUM_AGE, ON_FAILURE, STREAMS, TARGET_TIMEOUT,
+};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::config::{ConfigError, HandlerSetting};
 use crate::destination::{OnFailure, Service};
@@ -24,8 +26,6 @@ use crate::filter::Filter;
 use crate::lineage::MIN_RETENTION;
 use crate::record::position::{Position, is_ahead};
 use crate::source::DynamoStreamsSource;
-
-const STREAMS: &str = "LEASEHOLD_STREAMS";
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArguments {

@@ -5,7 +5,9 @@ use std::collections::HashMap;
 use aws_config::SdkConfig;
 use aws_sdk_lambda::Client;
 use aws_sdk_lambda::operation::get_function_configuration::GetFunctionConfigurationOutput;
+use aws_sdk_lambda::types::FunctionConfiguration;
 
+use super::readers;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::text::progress;
 use crate::handler::FunctionName;
@@ -82,24 +84,29 @@ async fn configuration_of(
 }
 
 /// CloudFormation generates the function's name, but the template names its log group after the stack. If no function
-/// can be found that way either, the error is `by_name`, with the reason.
+/// can be found that way either, the error is `by_name`, with the reason and the region's readers.
 async fn function_of_stack(
     lambda: &Client,
     stack: &str,
     by_name: ToolError,
 ) -> Result<String, ToolError> {
     let group = format!("/aws/lambda/{stack}");
-    let names = match functions_logging_to(lambda, &group).await {
-        Ok(names) => names,
+    let functions = match list_functions(lambda).await {
+        Ok(functions) => functions,
         // Credentials that may do nothing need no second explanation.
         Err(_) if by_name.exit == Exit::Denied => return Err(by_name),
         Err(error) => {
             return Err(by_name.note(format!("looking for a stack of that name failed: {error}")));
         }
     };
-    match &names[..] {
-        [] => Err(by_name.note(format!("no stack's function logs to {group} either"))),
-        [name] => Ok(name.clone()),
+    let of_stack = functions.iter().filter(|function| readers::log_group(function) == Some(&group));
+    let names = Vec::from_iter(of_stack.filter_map(FunctionConfiguration::function_name));
+    match names[..] {
+        [] => {
+            let error = by_name.note(format!("no stack's function logs to {group} either"));
+            Err(readers::advice(&functions, &group).into_iter().fold(error, ToolError::help))
+        }
+        [name] => Ok(name.to_owned()),
         _ => {
             let names = names.join(", ");
             let text = format!("several functions log to {group}: give --function one of {names}");
@@ -108,14 +115,7 @@ async fn function_of_stack(
     }
 }
 
-async fn functions_logging_to(lambda: &Client, group: &str) -> Result<Vec<String>, ToolError> {
-    let mut functions = lambda.list_functions().into_paginator().items().send();
-    let failed = |error| ToolError::of_call("lambda:ListFunctions", "this account", &error);
-    let mut names = Vec::new();
-    while let Some(function) = functions.try_next().await.map_err(failed)? {
-        if function.logging_config().and_then(|logging| logging.log_group()) == Some(group) {
-            names.extend(function.function_name);
-        }
-    }
-    Ok(names)
+async fn list_functions(lambda: &Client) -> Result<Vec<FunctionConfiguration>, ToolError> {
+    let functions = lambda.list_functions().into_paginator().items().send().try_collect().await;
+    functions.map_err(|error| ToolError::of_call("lambda:ListFunctions", "this account", &error))
 }

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use crate::config::{self, ConfigError};
 use crate::util::variables::EnvReader;
 
+pub(in crate::cli) const STREAMS: &str = "LEASEHOLD_STREAMS";
 pub(in crate::cli) const HANDLER: &str = "LEASEHOLD_HANDLER";
 pub(in crate::cli) const TARGET_TIMEOUT: &str = "LEASEHOLD_TARGET_TIMEOUT_MS";
 pub(in crate::cli) const ON_FAILURE: &str = "LEASEHOLD_ON_FAILURE";

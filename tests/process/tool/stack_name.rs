@@ -87,3 +87,32 @@ async fn denied_listing_is_still_not_found_and_names_the_permission() {
     tool.fails("--function reader-2 status", 4, "lambda:GetFunctionConfiguration on").await;
     tool.ok("--function named status").await;
 }
+
+/// The error for the stack `shop`, in a region with these functions.
+async fn error_among(world: &World, functions: Vec<Value>) -> String {
+    let listing = async move || Json(json!({ "Functions": functions }));
+    let tool = tool(world, Router::new().fallback(listing)).await;
+    let [out, error] = tool.run("--function shop check", 3).await;
+    assert!(out.is_empty() && error.lines().count() == 1, "{out}{error}");
+    error
+}
+
+#[tokio::test]
+async fn parent_stack_gets_a_list_of_readers() {
+    let world = world(1).await;
+    let mut functions = vec![json!({ "FunctionName": "shop-Handler" })];
+    assert!(error_among(&world, functions.clone()).await.ends_with("/aws/lambda/shop either\n"));
+
+    functions.push(described(("reader-Function-d1", "shop-Reader-X1")));
+    let nested =
+        "--function: reader-Function-d1 (reads orders, logs to /aws/lambda/shop-Reader-X1)";
+    let error = error_among(&world, functions.clone()).await;
+    assert!(error.trim_end().ends_with(nested), "{error}");
+    tool(&world, Router::new()).await.ok("--function reader-Function-d1 check").await;
+
+    let mut others = Vec::from_iter((0..11).map(|it| described((&format!("other-{it}"), "other"))));
+    others[0]["Environment"]["Variables"]["LEASEHOLD_STREAMS"] = json!("a,\nb\u{1b}[2J");
+    let error = error_among(&world, [others, functions].concat()).await;
+    assert!(error.contains(nested) && error.ends_with(", and 2 more\n"), "{error}");
+    assert!(error.matches("(reads ").count() == 10 && !error.contains('\u{1b}'), "{error}");
+}
