@@ -57,7 +57,8 @@ use crate::util::signals::Signals;
 /// invocation fails and lists them all.
 ///
 /// Returns on SIGTERM or SIGINT. The current run shuts down as it would at its deadline, releases its shards and sends
-/// its reply, and no further run starts. A second signal ends the process immediately.
+/// its reply, and no further run starts. A second signal ends the process immediately, unless it repeats the first
+/// within 100 ms.
 ///
 /// Under `leasehold run --runtime` or `leasehold redrive --runtime`, the program reads no stream, and passes the tool's
 /// batches to `handler` instead.
