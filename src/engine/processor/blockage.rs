@@ -98,7 +98,7 @@ fn cause(problem: &Problem) -> BlockedBy {
 }
 
 /// The handler's error on the next records of `work`, as the row has it. It stands in if this run gives them up without
-/// a call, as after a retry limit was deployed.
+/// a call, because an earlier run has used up their attempts.
 pub(super) fn reported_error(lane: &HeldLane, work: &Work) -> Option<String> {
     let shard = &lane.shard;
     let record = work.next_record()?;

@@ -186,7 +186,7 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         let Some(function) = self.other_function(list)? else { return Ok(()) };
-        // With `--edit`, the warning precedes the editor, so even an operator who is not asked can cancel. Now they cannot.
+        // With `--edit`, a function that appears after the editor has opened is refused: the operator can no longer cancel.
         if !self.asks_about_function() && !self.arguments.edit {
             warn(other_function_warning(function));
         } else if self.confirmed_function.as_deref() != Some(function) {
