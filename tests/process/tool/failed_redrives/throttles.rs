@@ -110,6 +110,7 @@ async fn throttled_redrive_finishes_with_its_first_help() {
         let repeated = incident.applied().await.len();
         let command = advised(&error, "");
         assert!(command.ends_with("--batch-size 10"), "{error}");
+        assert!(error.contains("a size of 1 if the limit is per minute"), "{error}");
         incident.run(command, 0).await;
         assert_eq!(incident.applied().await[repeated..], numbers);
     };

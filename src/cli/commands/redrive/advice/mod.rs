@@ -175,10 +175,13 @@ impl Advisor<'_> {
     fn for_throttle(&self, records: usize) -> Vec<String> {
         let with_size = |size| {
             let next = NextCommand { batch_size: Some(size), ..self.next() };
-            format!("continue with {}", self.arguments.hint(&next))
+            // Only the retries of a single record outlast such a limit.
+            let per_minute =
+                if size > 1 { ", or with a size of 1 if the limit is per minute" } else { "" };
+            format!("continue with {}{per_minute}", self.arguments.hint(&next))
         };
         let otherwise = format!(
-            "otherwise, or if a throttle lasts for several seconds, raise the dependency's limit, and {}",
+            "otherwise, or if a throttle lasts for over a minute, raise the dependency's limit, and {}",
             self.continuing()
         );
         vec![smaller_batch(records, with_size), otherwise]
