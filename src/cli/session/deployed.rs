@@ -102,6 +102,10 @@ async fn function_of_stack(
     let of_stack = functions.iter().filter(|function| readers::log_group(function) == Some(&group));
     let names = Vec::from_iter(of_stack.filter_map(FunctionConfiguration::function_name));
     match names[..] {
+        // The name is right, and only the call was denied.
+        [] if functions.iter().any(|function| function.function_name() == Some(stack)) => {
+            Err(by_name)
+        }
         [] => {
             let error = by_name.note(format!("no stack's function logs to {group} either"));
             Err(readers::advice(&functions, &group).into_iter().fold(error, ToolError::help))

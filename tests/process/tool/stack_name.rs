@@ -116,3 +116,12 @@ async fn parent_stack_gets_a_list_of_readers() {
     assert!(error.contains(nested) && error.ends_with(", and 2 more\n"), "{error}");
     assert!(error.matches("(reads ").count() == 10 && !error.contains('\u{1b}'), "{error}");
 }
+
+#[tokio::test]
+async fn denied_function_gets_no_list_of_readers() {
+    let world = world(1).await;
+    let listing = async || Json(json!({ "Functions": [described(("reader-2", "shop"))] }));
+    let tool = tool(&world, Router::new().fallback(listing)).await;
+    let [_, error] = tool.run("--function reader-2 status", 4).await;
+    assert!(error.contains("GetFunctionConfiguration") && !error.contains("(reads "), "{error}");
+}
