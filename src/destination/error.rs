@@ -1,11 +1,10 @@
 //! Destination errors.
 
-use std::fmt;
-
 use crate::util::truncate::{ONE_ERROR, cut};
 
 /// An error from a destination. Its message names the destination, the action and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.whole_message())]
 pub struct DestinationError {
     kind: DestinationErrorKind,
     message: String,
@@ -20,17 +19,6 @@ pub(super) struct ServiceError {
     pub(super) records: String,
     /// The words of the service or the SDK.
     pub(super) text: String,
-}
-
-impl fmt::Display for DestinationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.service_error {
-            Some(error) => {
-                f.write_str(&self.with_context(&format!("the call had {}", error.records)))
-            }
-            None => f.write_str(&self.message),
-        }
-    }
 }
 
 /// The category of a destination error, which tells the caller how to react.
@@ -57,6 +45,13 @@ impl DestinationError {
     #[cfg(any(feature = "sqs", feature = "sns", feature = "s3"))]
     pub(super) fn caused_by(self, error: ServiceError) -> Self {
         Self { service_error: Some(error), ..self }
+    }
+
+    fn whole_message(&self) -> String {
+        match &self.service_error {
+            Some(error) => self.with_context(&format!("the call had {}", error.records)),
+            None => self.message.clone(),
+        }
     }
 
     /// The destination and the remedy, then the `context`, and last the service's own words. A lease row keeps only
