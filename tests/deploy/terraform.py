@@ -131,7 +131,7 @@ class ForTheProvider(LocalAws):
 
     @Request.application
     def serve(self, request):
-        if request.path.endswith("/functions"):
+        if request.method == "POST" and request.path.endswith("/functions"):
             self.logging = json.loads(request.get_data()).get("LoggingConfig")
             request.environ["wsgi.input"] = BytesIO(request.get_data())
         if request.headers.get("X-Amz-Target") == "Kinesis_20131202.ListTagsForResource":
@@ -322,6 +322,21 @@ class Module(unittest.TestCase):
         self.assertEqual(self.tool("plan", code=1, **wrong).count("Invalid value for variable"), len(wrong))
         clashing = {"HandlerSetting": "count", "MaximumRetryAttempts": 2, "ParkFailingKeys": "true", "RunsPerTick": 2}
         self.assertEqual(self.tool("plan", code=1, **clashing).count("Resource precondition failed"), len(clashing))
+
+    def test_the_refusal_of_a_handlers_arn_names_a_variable_that_takes_it(self):
+        alias = arn("lambda", "function:handle:live")
+        self.assertIn("use handler_setting=lambda:ARN", self.tool("plan", code=1, TargetFunctionName=alias))
+        self.assertIn(f'"lambda:{alias}"', self.tool("plan", TargetFunctionName="", HandlerSetting=f"lambda:{alias}"))
+
+    def test_the_readmes_command_destroys_without_the_zip(self):
+        [option] = re.findall(r"`terraform destroy (\S+)`", (ROOT / "deploy/terraform/README.md").read_text())
+        self.tool("apply", "-auto-approve")
+        (self.folder / "function.zip").unlink()
+        self.tool("state", "rm", "aws_dynamodb_table.lease_table[0]")
+        self.assertIn("function.zip", self.tool("destroy", "-auto-approve", code=1))
+        self.tool("destroy", "-auto-approve", option)
+        self.assertEqual(self.aws.client("lambda").list_functions()["Functions"], [])
+        self.assertEqual(self.aws.client("dynamodb").list_tables()["TableNames"], ["live-LeaseTable"])
 
     def test_the_defaults_give_the_templates_resources_and_a_protected_table(self):
         self.apply_and_compare()
