@@ -12,7 +12,7 @@ const MEANINGS: &[(&str, &str)] = &[
     (
         "HandlerSetting",
         "Instead of a function: `count`, `jsonl:-`, [`own`](guides/rust-handlers.md#deploy-your-own-program), or \
-         `lambda:ARN` for a function of another account or region.",
+         `lambda:ARN` for a function or an alias in any account or region.",
     ),
     ("AlarmTopicArn", "The SNS topic for [alarms](alarms.md)."),
     ("OnFailureKmsKeyArn", "The destination's customer managed key."),
