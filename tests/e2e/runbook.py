@@ -8,6 +8,7 @@ and the tutorials' handlers never hang or crash, so the commands for those incid
 
 import json
 import re
+import shutil
 
 from emulator import ACCESS_KEY
 from on_call import PYTHON_STACK, RUNTIME, OnCall, text_of
@@ -259,8 +260,16 @@ class Runbook:
         self.stack.order("tea")
         self.follow("tool#a-recreated-stream")
         self.follow("tool#pause-and-resume")
+        self.pause_in_a_script()
         self.stack.tick()
         self.stack.assert_exact_totals()
+
+    def pause_in_a_script(self):
+        """The checks do not require jq. Without it, only the chain's guard is left out."""
+        [chain] = self.operator.take("tool#a-pause-in-a-script")
+        _guard, job = chain.command.split(" && ", 1)
+        has_jq = shutil.which("jq", path=self.stack.shell.environment["PATH"])
+        self.stack.shell.run(chain.command if has_jq else job)
 
     def repair_parked_keys(self):
         earlier = self.count("records_given_up")
