@@ -2,7 +2,7 @@
 //!
 //! Container hosts, terminals and Lambda (if an extension is installed) send one of these before they kill the process.
 //! The first signal stops the current run as its deadline would: the shards are released and the reply is sent. Then
-//! the process exits normally. A second signal ends it immediately.
+//! the process exits normally. A second signal ends it immediately, unless it repeats the first within 100 ms.
 //!
 //! Lambda waits at most 500 ms, but sends no signal during an invocation ("Understanding the Lambda execution
 //! environment lifecycle"), so no lease is held then.

@@ -11,7 +11,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ),
     (
         "HandlerSetting",
-        "Instead of a function: `count`, `jsonl:-`, [`own`](guides/rust-handlers.md#deploy-your-own-program), or \
+        "Instead of `TargetFunctionName`: `count`, `jsonl:-`, [`own`](guides/rust-handlers.md#deploy-your-own-program), or \
          `lambda:ARN` for a function or an alias in any account or region.",
     ),
     ("AlarmTopicArn", "The SNS topic for [alarms](alarms.md)."),
