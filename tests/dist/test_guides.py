@@ -21,8 +21,9 @@ from dist.__main__ import release_files
 from dist.binaries import Binary
 from test_docs import PAGES, broken_links
 
-# It fails if its call is number $FAILING.
+# It fails if its call is number $FAILING. It first reads its input, so that a pipeline's calls are recorded in order.
 RECORDER = b"""#!/bin/sh
+cat >/dev/null
 echo "${0##*/} $*" >>"$CALLS"
 echo "$AWS_REGION $AWS_DEFAULT_REGION" >>"$CALLS.regions"
 [ "$(wc -l <"$CALLS")" -ne "$FAILING" ]
