@@ -58,16 +58,17 @@ Parameters:
     Default: ""
     Description: >-
       Your handler function, in this account and region, which gets the records in the event of AWS's own event
-      source mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or HandlerSetting.
+      source mapping: NAME or NAME:ALIAS. The role may then invoke it. Give this or HandlerSetting. For the ARN of a
+      function or an alias, use HandlerSetting=lambda:ARN instead.
     AllowedPattern: ^$|^[a-zA-Z0-9_-]{1,64}(:([a-zA-Z0-9_-]{1,128}|\$LATEST))?$
-    ConstraintDescription: NAME, NAME:ALIAS, NAME:VERSION or NAME:$LATEST
+    ConstraintDescription: NAME, NAME:ALIAS, NAME:VERSION or NAME:$LATEST. For an ARN, use HandlerSetting=lambda:ARN instead
   HandlerSetting:
     Type: String
     Default: ""
     Description: >-
       What handles the records where TargetFunctionName does not: jsonl:- writes them to the log, count only counts them,
-      and own means that the deployed code is your Rust program with its own handler. lambda:ARN invokes a function of
-      another account or region.
+      and own means that the deployed code is your Rust program with its own handler. lambda:ARN invokes a function or
+      an alias by its ARN, in any account or region.
     AllowedPattern: ^$|^(jsonl:.+|count|own|lambda:(arn:aws[a-z-]*:lambda:[a-z0-9-]+:[0-9]{12}:function:)?[\w-]{1,64}(:[\w$-]{1,128})?)$
     ConstraintDescription: jsonl:-, jsonl:PATH, count, own or lambda:NAME-or-ARN
 
@@ -128,7 +129,9 @@ Parameters:
   Deaggregate:
     Type: String
     Default: auto
-    Description: Whether KPL aggregates are split. auto splits them for HandlerSetting, and not for TargetFunctionName.
+    Description: >-
+      Whether KPL aggregates are split. auto splits them, except for a handler function or a Rust handler that is wrapped
+      in esm.
     AllowedValues: [auto, "true", "false"]
   TumblingWindowInSeconds:
     Type: Number
@@ -198,7 +201,9 @@ Parameters:
   ErrorDetail:
     Type: String
     Default: full
-    Description: With type, a handler's error is reported by its type alone, since its message may quote a record.
+    Description: >-
+      With type, the reader logs and stores only the type of a handler's error, since its message may quote a record.
+      Panics and redrives can still show the message.
     AllowedValues: [full, type]
 
   StreamArn:
