@@ -29,7 +29,7 @@ Resources:
       Location: leasehold/template.yaml
       Parameters:
         StreamName: !Ref Stream
-        HandlerSetting: !Sub lambda:${Handler.Alias}
+        HandlerSetting: !Join [":", [lambda, !Ref Handler.Alias]]
         TargetTimeoutMs: "30000"
         StartAt: latest
         Monitoring: lean
