@@ -29,3 +29,5 @@ const source = new LeaseholdEventSource(stream, {
 handler.addEventSource(source);
 
 new CfnOutput(stack, "Dashboard", { value: source.reader.output("DashboardUrl") });
+new CfnOutput(stack, "ReaderFunction", { value: source.reader.output("FunctionName") });
+new CfnOutput(stack, "ReaderStack", { value: Stack.of(source.reader.template).stackName });

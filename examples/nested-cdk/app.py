@@ -1,6 +1,6 @@
 """A stream, its handler function and leasehold's reader, in each of two accounts."""
 
-from aws_cdk import App, CfnOutput, Duration, Environment, Stack, aws_kinesis, aws_lambda
+from aws_cdk import App, CfnOutput, Duration, Environment, Fn, Stack, aws_kinesis, aws_lambda
 from reader import add_reader
 
 ACCOUNTS = {"Development": "111122223333", "Production": "444455556666"}
@@ -28,4 +28,5 @@ for name, account in ACCOUNTS.items():
     reader = add_reader(stack, "Reader", parameters)
     CfnOutput(stack, "ReaderFunction", value=reader.get_att("Outputs.FunctionName").to_string())
     CfnOutput(stack, "ReaderLogGroup", value=reader.get_att("Outputs.LogGroupName").to_string())
+    CfnOutput(stack, "ReaderStack", value=Fn.select(1, Fn.split("/", reader.ref)))
 app.synth()

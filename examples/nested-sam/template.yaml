@@ -39,3 +39,5 @@ Outputs:
     Value: !GetAtt Reader.Outputs.FunctionName
   ReaderLogGroup:
     Value: !GetAtt Reader.Outputs.LogGroupName
+  ReaderStack:
+    Value: !Select [1, !Split ["/", !Ref Reader]]

@@ -58,3 +58,11 @@ class Synthesized(unittest.TestCase):
 
     def test_the_library(self):
         subprocess.run(["node", "--test", "dist/library.test.js"], cwd=ROOT / "deploy/cdk", check=True, timeout=900)
+
+    def test_the_readmes_outputs_name_the_reader_and_its_stack(self):
+        shown, example = ((ROOT / "deploy/cdk" / name).read_text().splitlines() for name in ("README.md", "app.ts"))
+        self.assertEqual([line for line in shown if "CfnOutput" in line], example[-2:])
+        [nested] = (key for key, it in self.parent["Resources"].items() if it["Type"] == "AWS::CloudFormation::Stack")
+        outputs = self.parent["Outputs"]
+        self.assertEqual(outputs["ReaderFunction"]["Value"], {"Fn::GetAtt": [nested, "Outputs.FunctionName"]})
+        self.assertEqual(outputs["ReaderStack"]["Value"], {"Fn::Select": [1, {"Fn::Split": ["/", {"Ref": nested}]}]})

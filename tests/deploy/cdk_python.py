@@ -90,6 +90,13 @@ class PythonExample(unittest.TestCase):
                 self.assertCountEqual([name for name in given if not isinstance(given[name], str)], references)
                 Stack(**given | references, TargetFunctionName="")
 
+    def test_an_output_names_the_nested_stack(self):
+        self.synthesize("app.py")
+        parent = json.loads((self.project / "cdk.out/Production.template.json").read_bytes())
+        [nested] = [key for key, it in parent["Resources"].items() if it["Type"] == "AWS::CloudFormation::Stack"]
+        name_in_arn = {"Fn::Select": [1, {"Fn::Split": ["/", {"Ref": nested}]}]}
+        self.assertEqual(parent["Outputs"]["ReaderStack"]["Value"], name_in_arn)
+
     def test_a_stage_without_an_account_finds_its_bucket_at_deployment(self):
         self.synthesize("-c", STAGE_WITHOUT_AN_ACCOUNT)
         code = self.code_location("LiveOrders")

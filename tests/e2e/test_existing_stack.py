@@ -30,3 +30,19 @@ class ExistingStack(Scenario):
             reader = emulator.client("lambda").get_function_configuration(FunctionName=outputs["ReaderFunction"])
             self.assertRegex(reader["Environment"]["Variables"]["LEASEHOLD_HANDLER"], r"^lambda:arn:.+:live$")
             emulator.wait_for("the reader's log", lambda: emulator.log_messages(outputs["ReaderLogGroup"]))
+
+            emulator.step("use the nested stack's name in other pages' commands")
+            self.assertEqual(f"/aws/lambda/{outputs['ReaderStack']}", outputs["ReaderLogGroup"])
+            self.assert_the_runbook_finds(emulator, outputs["ReaderStack"], reader)
+            self.assert_the_readers_alarm_is_raised(emulator, outputs["ReaderStack"])
+
+    def assert_the_runbook_finds(self, emulator, stack, reader):
+        lookup = "\n".join(manual.block_with("docs/operations.md", "LeaseTableName")).replace("order-counts", stack)
+        found = emulator.run(f'{lookup}\necho "$leases" "$reader"').split()
+        self.assertEqual(found, [reader["Environment"]["Variables"]["LEASEHOLD_TABLE"], reader["FunctionName"]])
+
+    def assert_the_readers_alarm_is_raised(self, emulator, stack):
+        raising = "\n".join(manual.block_with("docs/production.md", "set-alarm-state")).replace("order-counts", stack)
+        raised = emulator.run(f'{raising}\necho "$alarm"').strip()
+        resources = emulator.client("cloudformation").describe_stack_resources(StackName=stack)["StackResources"]
+        self.assertIn(raised, [it["PhysicalResourceId"] for it in resources])
