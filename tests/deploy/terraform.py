@@ -447,4 +447,4 @@ class Module(unittest.TestCase):
         plan = self.tool("plan")
         self.assertIn("module.orders.aws_lambda_function.function will be created", plan)
         self.assertIn("module.of_a_table.aws_lambda_function.function will be created", plan)
-        self.assertIn("module.archive.aws_iam_role_policy_attachment.function_role[0] will be created", plan)
+        self.assertIn("module.invoices.aws_iam_role_policy_attachment.function_role[0] will be created", plan)
