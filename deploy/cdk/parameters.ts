@@ -26,8 +26,7 @@ export interface LeaseholdParameters {
    * The timeout of your handler function in milliseconds. A call starts only if the run has that much time left,
    * since the handler goes on even if the reader ends. Keep it under half of timeout (under 450000 by default); if
    * it does not fit into timeout, no record is handled. With handlerSetting=own, it is instead how long a call of
-   * your Rust handler may make no progress before it is dropped and retried. A program built on leasehold 0.1.3 or
-   * earlier refuses it, so clear it before you roll back to one.
+   * your Rust handler may make no progress before it is dropped and retried.
    */
   readonly targetTimeoutMs?: string;
   /**
