@@ -156,7 +156,7 @@ def undo_warning(s3: Any, bucket: str) -> str | None:
         return None
     return (
         f"{bucket} is not versioned, so a deletion cannot be undone. To turn versioning on, see "
-        '"An archive" in leasehold\'s docs/upgrading.md'
+        '"An archive from 0.1.6 or earlier" in leasehold\'s CHANGELOG.md'
     )
 
 

@@ -112,16 +112,23 @@ class Upgrade(unittest.TestCase):
                 self.assertIn(("sqs:SendMessage", QUEUE), grants(kept.statements))
 
                 edited = BUCKET_RESOURCE.sub(lambda _: BUCKET_RESOURCE.search(RESOURCES)[0], merged)
-                allowing = command("(sns|s3)", "docs/upgrading.md").removesuffix(" && sam build")
+                allowing = command("(sns|s3)", "CHANGELOG.md").removesuffix(" && sam build")
                 switched = deployed(edited_by(allowing, edited), **overrides("OnFailure="))
                 self.assertEqual(list(replaced(before, switched)), [])
                 self.assertEqual(
                     switched.resources, new_stack().resources | {"ArchiveFailures": before.resources["ArchiveFailures"]}
                 )
 
-    def test_the_page_links_the_steps_from_0_1_5(self):
-        section = (ROOT / "CHANGELOG.md").read_text("utf-8").partition("### From 0.1.5")[2].partition("\n##")[0]
-        self.assertIn("examples/archive/README.md#upgrade-a-project-from-015", section)
+    def test_the_steps_from_0_1_5_and_the_forwarding_page_lead_to_the_buckets(self):
+        for page, heading in ("CHANGELOG.md", "### From 0.1.5"), ("docs/upgrading.md", "## An archive"):
+            section = (ROOT / page).read_text("utf-8").partition(heading)[2].partition("\n## ")[0]
+            self.assertIn("#an-archive-from-016-or-earlier)", section)
+
+    def test_the_script_names_the_steps_that_turn_versioning_on(self):
+        script = (ROOT / "examples/archive/delete_from.py").read_text("utf-8")
+        [title] = re.findall(r'"(.+)" in leasehold\S+ CHANGELOG.md', script)
+        section = (ROOT / "CHANGELOG.md").read_text("utf-8").partition(f"# {title}\n")[2].partition("\n#")[0]
+        self.assertIn("turns on versioning", section)
 
 
 class Rebuild(unittest.TestCase):

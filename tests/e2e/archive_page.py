@@ -13,7 +13,7 @@ from emulator.manual import Step
 from tutorial import BUILDS_PROJECT, Tutorial, sections
 
 PAGE = "docs/archive.md"
-UPGRADING = "docs/upgrading.md"
+CHANGELOG = "CHANGELOG.md"
 STACK = "order-archive"
 # Commands whose output follows some time after the step before them.
 OBSERVATION = re.compile(r"aws s3 ls .*|leasehold --function \S+ redrive")
@@ -96,7 +96,7 @@ class ArchivePage(Tutorial):
             self.aws.step("switch to the bucket")
             template = self.home / STACK / "template.yaml"
             template.write_text(BUCKET_RESOURCE.sub(lambda _: new_bucket, template.read_text("utf-8")), "utf-8")
-            self.follow(shell, [*map(Step, manual.block_with(UPGRADING, "(sns|s3)")), name_the_account, switch])
+            self.follow(shell, [*map(Step, manual.block_with(CHANGELOG, "(sns|s3)")), name_the_account, switch])
             self.assertEqual(self.physical_ids(), before)
             self.assertEqual(
                 self.aws.client("s3").get_bucket_versioning(Bucket=self.bucket(shell))["Status"], "Enabled"
@@ -104,7 +104,7 @@ class ArchivePage(Tutorial):
             self.wait_for_a_takeover()
 
             self.aws.step("empty the queue")
-            self.follow(shell, map(Step, manual.block_with(UPGRADING, "$queue")))
+            self.follow(shell, map(Step, manual.block_with(CHANGELOG, "$queue")))
             dry_run = f'leasehold --function {STACK} redrive --from "$queue"'
             self.assertIn("0 batches with 0 records", shell.run(dry_run))
             self.assert_archived(shell, lines=3 + DOCUMENTS, teas=9)
