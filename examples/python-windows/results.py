@@ -17,6 +17,7 @@ from boto3.dynamodb.conditions import Key
 def store(table_name: str, event: dict[str, Any]) -> None:
     """Store the result of a final call. A repeated call overwrites only itself."""
     key = {"shard": event["shardId"], "result": f"{event['window']['start']} {event['state']['first']}"}
+    # An item holds 400 KB. Larger totals fail every final call, which blocks the shard: store those in S3 instead.
     boto3.resource("dynamodb").Table(table_name).put_item(Item={**key, "totals": json.dumps(event["state"]["totals"])})
 
 
