@@ -1,4 +1,4 @@
-"""The same handler, with an effect that must not repeat. It needs boto3, and Powertools' idempotency table.
+"""A handler with an effect that must not repeat. It needs boto3, and Powertools' idempotency table.
 
 The key is the record's id. A hash of the whole event would differ after a hand-over, because `fencingToken` does.
 """
@@ -6,14 +6,12 @@ The key is the record's id. A hash of the whole event would differ after a hand-
 import os
 from typing import Any
 
-from aws_lambda_powertools.utilities.batch import BatchProcessor, EventType, process_partial_response
-from aws_lambda_powertools.utilities.batch.types import PartialItemFailureResponse
 from aws_lambda_powertools.utilities.data_classes.kinesis_stream_event import KinesisStreamRecord
 from aws_lambda_powertools.utilities.idempotency import DynamoDBPersistenceLayer, IdempotencyConfig, idempotent_function
 from aws_lambda_powertools.utilities.typing import LambdaContext
 
-processor = BatchProcessor(EventType.KinesisDataStreams)
 config = IdempotencyConfig(event_key_jmespath="eventID")
+# This handler does not report DynamoDB's outages. If you set a retry limit, do so as examples/python-outage does.
 store = DynamoDBPersistenceLayer(table_name=os.environ["IDEMPOTENCY_TABLE"])
 
 
@@ -24,6 +22,8 @@ def handle_record(record: KinesisStreamRecord) -> None:
 handle_once = idempotent_function(handle_record, data_keyword_argument="record", config=config, persistence_store=store)
 
 
-def handler(event: dict[str, Any], context: LambdaContext) -> PartialItemFailureResponse:
+def handler(event: dict[str, Any], context: LambdaContext) -> None:
     config.register_lambda_context(context)
-    return process_partial_response(event, handle_once, processor, context)
+    # Catch nothing. If later records went ahead, the retry would skip them, and write the failed record's value last.
+    for record in event["Records"]:
+        handle_once(record=KinesisStreamRecord(record))
