@@ -1,7 +1,8 @@
 import base64
 import json
 from collections import Counter
-from typing import Any
+from decimal import Decimal
+from typing import Any, Union
 
 
 def handler(event: dict[str, Any], context: object) -> dict[str, Any]:
@@ -9,11 +10,14 @@ def handler(event: dict[str, Any], context: object) -> dict[str, Any]:
         raise RuntimeError("the reader would drop these writes: set LEASEHOLD_TRANSACTION_TABLES=counts")
     sums: Counter[str] = Counter()
     for record in event["Records"]:
-        order = json.loads(base64.b64decode(record["kinesis"]["data"]))
+        # As floats, 19.99 and 4.99 would add up to 24.979999999999997.
+        order = json.loads(base64.b64decode(record["kinesis"]["data"]), parse_float=Decimal)
+        if type(order["quantity"]) not in (int, Decimal):
+            raise TypeError("the quantity must be a number")
         sums[order["product"]] += order["quantity"]
     return {"TransactItems": [add(product, quantity) for product, quantity in sums.items()]}
 
 
-def add(product: str, quantity: int) -> dict[str, Any]:
+def add(product: str, quantity: Union[int, Decimal]) -> dict[str, Any]:
     update = {"UpdateExpression": "ADD sold :sum", "ExpressionAttributeValues": {":sum": {"N": str(quantity)}}}
     return {"Update": {"TableName": "counts", "Key": {"id": {"S": product}}, **update}}
