@@ -9,6 +9,7 @@ import boto3
 from boto3.dynamodb.types import TypeSerializer
 
 BALANCES, MARKERS = "balances", "payments"
+# This handler does not report DynamoDB's outages. If you set a retry limit, do so as examples/python-outage does.
 dynamodb = boto3.client("dynamodb")
 
 
@@ -17,14 +18,18 @@ def handler(event: dict[str, Any], context: object) -> dict[str, Any]:
     if event.get("transactional") is not True:
         # This reader would take any reply for a success, and the writes would be lost.
         raise RuntimeError(f"the reader does not commit writes: set LEASEHOLD_TRANSACTION_TABLES={BALANCES},{MARKERS}")
-    decoded = (json.loads(base64.b64decode(record["kinesis"]["data"])) for record in event["Records"])
-    # A producer that retries may put a payment twice: in this batch, or in an earlier one.
-    payments = {payment["id"]: payment for payment in decoded}
+    # A producer that retries may put a payment twice: in this batch, or in an earlier one. The first counts.
+    payments: dict[str, Any] = {}
+    for record in event["Records"]:
+        payment = json.loads(base64.b64decode(record["kinesis"]["data"]))
+        payments.setdefault(payment["id"], payment)
     for known in marked(list(payments)):
         del payments[known]
     # A transaction may name an item only once.
     sums: Counter[str] = Counter()
     for payment in payments.values():
+        if type(payment["amount"]) is not int:
+            raise TypeError("the amount must be an integer")
         sums[payment["account"]] += payment["amount"]
     return {"TransactItems": [*map(mark, payments), *(add(*total) for total in sums.items())]}
 
