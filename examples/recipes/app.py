@@ -12,6 +12,7 @@ from boto3.dynamodb.types import TypeDeserializer, TypeSerializer
 
 TABLE = "game"
 ROWS = 16
+# This handler does not report DynamoDB's outages. If you set a retry limit, do so as examples/python-outage does.
 dynamodb = boto3.client("dynamodb")
 
 Action = dict[str, Any]
@@ -29,7 +30,11 @@ def handler(event: dict[str, Any], context: object) -> dict[str, Any]:
     points: dict[str, list[int]] = {}
     for record in event["Records"]:
         play = json.loads(base64.b64decode(record["kinesis"]["data"]))
-        points.setdefault(play["player"], []).append(play["points"])
+        # Players are keys of the leaders' map. DynamoDB returns those as text, and refuses an empty one.
+        player = str(play["player"])
+        if not player or type(play["points"]) is not int:
+            raise ValueError("a play needs a player, and its points must be an integer")
+        points.setdefault(player, []).append(play["points"])
     # The event of a table's stream has `shardId` instead.
     shard = event["Records"][0]["eventID"].partition(":")[0]
     items = read(["leaders", *(f"{kind}#{player}" for player in points for kind in ("best", "credit"))])
@@ -69,7 +74,8 @@ def leaders(items: Items, best: dict[str, int]) -> list[Action]:
     stored = items["leaders"]
     old, version = stored.get("players", {}), stored.get("version", 0)
     merged = old | {player: max(points, old.get(player, points)) for player, points in best.items()}
-    top = dict(sorted(merged.items(), key=lambda entry: -entry[1])[:3])
+    # Names break ties, which would otherwise depend on the batches.
+    top = dict(sorted(merged.items(), key=lambda entry: (-entry[1], entry[0]))[:3])
     if top == old:
         return []
     expression = "SET players = :top, version = :next"
