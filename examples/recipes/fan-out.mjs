@@ -10,13 +10,16 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { BatchWriteItemCommand, DynamoDBClient, QueryCommand } from "@aws-sdk/client-dynamodb";
 
+// This handler does not report DynamoDB's outages. If you set a retry limit, do so as examples/python-outage does.
 const dynamodb = new DynamoDBClient();
+// Without `fatal`, every invalid byte would become the same character.
+const utf8 = new TextDecoder("utf-8", { fatal: true });
 
 export async function handler(event) {
   if (event.transactional !== true) throw new Error("the reader does not commit writes: set LEASEHOLD_TRANSACTION_TABLES=authors");
   const counts = new Map();
   for (const { kinesis } of event.Records) {
-    const post = JSON.parse(Buffer.from(kinesis.data, "base64"));
+    const post = JSON.parse(utf8.decode(Buffer.from(kinesis.data, "base64")));
     // The checkpoint moves only after the reply, so every copy is written before its record is done.
     for await (const followers of followersOf(post.author)) await putAll(followers.map((follower) => copy(post, follower)));
     counts.set(post.author, (counts.get(post.author) ?? 0) + 1);

@@ -4,6 +4,8 @@
 // `outbox` (NEW_IMAGE), behind a reader of its own. Both tables have the string key `id`.
 
 const KEPT_SECONDS = 7 * 24 * 3600;
+// Without `fatal`, every invalid byte would become the same character.
+const utf8 = new TextDecoder("utf-8", { fatal: true });
 
 // A message is stored in the same transaction as its count, so neither exists without the other.
 export async function handler(event) {
@@ -11,8 +13,9 @@ export async function handler(event) {
   const sums = new Map();
   const messages = [];
   for (const { eventID, kinesis } of event.Records) {
-    const { product, quantity } = JSON.parse(Buffer.from(kinesis.data, "base64"));
-    sums.set(product, (sums.get(product) ?? 0) + quantity);
+    const { product, quantity } = JSON.parse(utf8.decode(Buffer.from(kinesis.data, "base64")));
+    if (!Number.isSafeInteger(quantity)) throw new TypeError("the quantity must be a safe integer");
+    sums.set(product, (sums.get(product) ?? 0n) + BigInt(quantity));
     messages.push(message(eventID, { product, quantity }));
   }
   return { TransactItems: [...[...sums].map(add), ...messages] };
@@ -38,7 +41,8 @@ export async function publish(event) {
 
 async function post(id, body) {
   const headers = { "content-type": "application/json", "idempotency-key": id };
-  const request = { method: "POST", headers, body, signal: AbortSignal.timeout(3000) };
+  // Following a redirect can drop the body, and still end in a success.
+  const request = { method: "POST", headers, body, redirect: "manual", signal: AbortSignal.timeout(3000) };
   const response = await fetch(process.env.WEBHOOK_URL, request).catch((error) => {
     // The message would be only "fetch failed", or would quote the URL, which may hold a secret.
     throw named("LeaseholdUnavailable", `the receiver does not answer: ${error.cause?.code ?? error.name}`);
@@ -49,7 +53,10 @@ async function post(id, body) {
   // A retry repeats the whole batch, so keep BatchSize within the requests that the receiver accepts at once.
   // If the receiver limits the rate with 503, report that as a throttle too.
   if (response.status === 429) throw named("LeaseholdThrottled", text);
-  throw response.status >= 500 ? named("LeaseholdUnavailable", text) : new Error(text);
+  // Adapt this list if your receiver answers 404 for one message, or 500 in an outage.
+  if ([400, 409, 413, 422, 500].includes(response.status)) throw new Error(text);
+  // Any message would fail now, as with a wrong URL or token.
+  throw named("LeaseholdUnavailable", text);
 }
 
 // Node reports an error's `name`, and not its class.
