@@ -132,14 +132,18 @@ impl Stack {
 async fn go_back_to_a_backup(is_table: bool) {
     let page = Section::of("exactly-once", "Replays");
     let commands = page.commands();
-    let (save_positions, restore_positions) = commands.split_at(3);
+    let (save_positions, go_back) = commands.split_at(3);
+    let (check_positions, restore_positions) = go_back.split_at(2);
     let stack = Stack::start(is_table).await;
 
     stack.deploy(Code::Throws, OLD);
     stack.put_and_tick("given up before the backup").await;
     stack.deploy(Code::Correct, OLD);
     stack.type_commands(save_positions).await;
+    // This copy is exact at once, so the test need not wait.
+    page.assert_says("wait a minute, and then back up the tables");
     let backup = stack.items(OLD).await;
+    page.assert_says("wait another minute, and only then run `resume`");
     stack.tool().ok("resume").await;
 
     stack.deploy(Code::Miscounts, OLD);
@@ -147,30 +151,39 @@ async fn go_back_to_a_backup(is_table: bool) {
     stack.deploy(Code::Throws, OLD);
     stack.put_and_tick("given up after the backup").await;
 
-    page.step(1).assert_says("`pause --wait`, and [deploy the corrected handler]");
-    stack.tool().ok("pause --wait").await;
+    page.step(1).assert_says("[buy time]");
+    // A warning exits with 0, so no command may follow the dry run.
+    page.assert_says("reset --restore saved.json ```");
+    stack.type_commands(check_positions).await;
+
+    page.step(2).assert_says("[Deploy the corrected handler]");
     let [_, error] = stack.tool().run("redrive --apply", 1).await;
     assert!(error.contains("KeyError"), "{error}");
     stack.deploy(Code::Correct, OLD);
 
-    page.step(2).assert_says("`redrive --apply`");
+    page.step(3).assert_says("`redrive --apply`");
     stack.tool().ok("redrive --apply").await;
 
-    page.step(3).assert_says("Restore the backup");
+    page.step(4).assert_says("Restore the backup");
     stack.restore(backup).await;
-
-    page.step(4).assert_says("`TransactionTables`");
-    stack.deploy(Code::Correct, RESTORED);
-    stack.put_and_tick("put during the pause").await;
+    stack.type_commands(check_positions).await;
 
     page.step(5).assert_says("Restore the positions");
     stack.type_commands(restore_positions).await;
+    stack.put_and_tick("put before the deployment").await;
+
+    page.step(6).assert_says("`TransactionTables`");
+    stack.deploy(Code::Correct, RESTORED);
+    stack.put_and_tick("put during the pause").await;
+
+    page.step(7).assert_says("`resume`");
+    stack.tool().ok("resume").await;
     stack.put_and_tick("put afterwards").await;
 
     // Nothing may be left for a later redrive to count again.
     stack.tool().ok("redrive --apply").await;
     let counts = stack.items(RESTORED).await.into_iter().map(|item| item["n"].clone());
-    assert_eq!(Vec::from_iter(counts), vec![N("1".into()); 5]);
+    assert_eq!(Vec::from_iter(counts), vec![N("1".into()); 6]);
     assert_eq!(stack.items(OLD).await.len(), 3);
 }
 
