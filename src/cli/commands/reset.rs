@@ -7,6 +7,7 @@ use clap::{ArgGroup, Args};
 
 use crate::cli::args::age::{OrAge, position, stream_now};
 use crate::cli::args::parse::{NamedRecord, record, shard};
+use crate::cli::operator::expired::expired_period;
 use crate::cli::operator::moves::Unwritten;
 use crate::cli::operator::reset::{ResetPlan, ResetTo};
 use crate::cli::operator::reset_request::{ResetRequest, ResetTarget};
@@ -91,8 +92,9 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
     }
     let context = session.context()?;
     let snapshot = arguments.restore.as_deref().map(Snapshot::load).transpose()?;
+    let snapshot = snapshot.as_ref();
     let (survey, ResetPlan { moves, left_finished }) =
-        find_moves(context, &arguments, snapshot.as_ref()).await?;
+        find_moves(context, &arguments, snapshot).await?;
     require_no_unfinished_switch(context, &survey).await?;
     // Refuse before the search. `--rewind-only` needs the search to know its shards, and a dry run prints its plan first.
     if arguments.apply && !arguments.rewind_only {
@@ -131,7 +133,7 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
         }
         warnings.extend(planned.forward_warning());
         warnings.extend(warnings::incomplete_edit(&survey, &planned.unmoved));
-        warnings.extend(snapshot.and_then(|it| warnings::unsaved(&it, &survey, &planned.moves)));
+        warnings.extend(snapshot.and_then(|it| warnings::unsaved(it, &survey, &planned.moves)));
         warnings.extend(consumer.warnings(&survey, &planned.moves, MovedBy::Reset));
         warnings.extend(owed_warning);
         if survey.recreated.is_some() {
@@ -141,6 +143,10 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
         warnings.extend(overwrites::reset_warning(&survey, &planned, consumer.has_windows()));
         warnings.extend(changes_stream.then(|| warnings::REPLACED.to_owned()));
         warnings.extend(disabled_warning);
+        // This comes last, because it overrules the other warnings' advice to delete or restore data.
+        let target = target_of(&arguments, snapshot, &survey)?;
+        warnings.extend(expired_period(&survey, &target, &planned.moves).map(warnings::expired));
+
         let consent = Consent { apply: arguments.apply, yes: arguments.yes };
         let unwritten = Unwritten { finished: &planned.left_finished, unmoved: &planned.unmoved };
         finish(session, &survey, &planned.moves, unwritten, &warnings, consent).await?
@@ -166,10 +172,7 @@ async fn find_moves(
             "The stream was recreated at {new}. All positions in the stream created at {old} are replaced."
         ))?;
     }
-    let target = match snapshot {
-        Some(snapshot) => ResetTarget::Saved(snapshot),
-        None => ResetTarget::Named(named_target(arguments, &survey)?),
-    };
+    let target = target_of(arguments, snapshot, &survey)?;
     let request = ResetRequest { context, target, shards };
     let found = with_progress("Finding the position", request.plan(&survey)).await?;
     if let Some(snapshot) = snapshot {
@@ -201,6 +204,17 @@ async fn read_survey(
     match arguments.to.is_some() && arguments.shard.is_empty() {
         true => Survey::read_allowing_recreation(context).await,
         false => Survey::read(context).await,
+    }
+}
+
+fn target_of<'a>(
+    arguments: &ResetArguments,
+    snapshot: Option<&'a Snapshot>,
+    survey: &Survey,
+) -> Result<ResetTarget<'a>, ToolError> {
+    match snapshot {
+        Some(snapshot) => Ok(ResetTarget::Saved(snapshot)),
+        None => named_target(arguments, survey).map(ResetTarget::Named),
     }
 }
 

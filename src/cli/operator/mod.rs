@@ -24,6 +24,7 @@ mod delivery;
 pub(crate) mod edits;
 pub(crate) mod effect;
 mod error;
+pub(crate) mod expired;
 mod failures;
 pub(crate) mod files;
 pub(crate) mod import;

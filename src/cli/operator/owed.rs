@@ -144,7 +144,7 @@ pub(crate) async fn exclude_expired(
     let may_cover_expired = |planned: &&mut Move| {
         let covers = |owed: &Owed| !owed.covered_by(std::slice::from_ref(planned)).is_empty();
         planned.replay.is_some()
-            && planned.to.time().is_none_or(|time| time < survey.horizon())
+            && planned.to.time().is_none_or(|time| time < survey.retained_since())
             && owed.is_none_or(covers)
     };
     let narrow = async |planned: &mut Move| {

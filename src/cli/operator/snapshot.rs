@@ -14,7 +14,8 @@ use super::reset::{ResetPlan, confine_to_named};
 use super::survey::Survey;
 use super::{Exit, ToolError};
 use crate::lease::{Checkpoint, Partial};
-use crate::source::is_same_creation;
+use crate::source::profile::TipEvidence;
+use crate::source::{Shard, is_same_creation};
 use crate::time::Timestamp;
 
 const VERSION: u32 = 1;
@@ -125,6 +126,25 @@ impl Snapshot {
         self.shards.iter().filter(is_expired).map(|(shard, _)| shard)
     }
 
+    /// The arrival time from which the shard may have records after its saved position.
+    pub(super) fn unread_since(&self, survey: &Survey, shard: &str) -> Timestamp {
+        // A table's shard has no `idle_until`, so an old position may only mean that the shard was quiet.
+        if survey.profile.tip != TipEvidence::Lag {
+            return self.saved_at;
+        }
+        let Some(saved) = self.shards.get(shard) else { return self.saved_at };
+        if let Some(time) = saved.checkpoint_at.max(saved.idle_until) {
+            return time;
+        }
+
+        // A child's start may be inherited, and so lie long before the child was created.
+        let mut parents = survey.shards.get(shard).into_iter().flat_map(Shard::parents);
+        let has_own_start = saved.checkpoint.is_none()
+            && Place::From(saved.start_at) != Place::HORIZON
+            && !parents.any(|parent| self.has(parent));
+        if has_own_start { saved.start_at } else { self.saved_at }
+    }
+
     /// A move for every listed shard. One that was created after the snapshot starts at its oldest record.
     pub(crate) fn moves(&self, survey: &Survey) -> Result<Vec<Move>, ToolError> {
         let key = &survey.key;
@@ -182,7 +202,7 @@ impl Snapshot {
 impl SavedPosition {
     fn restore(&self, survey: &Survey, shard: &str) -> Result<Move, Box<dyn std::error::Error>> {
         let checkpoint = self.checkpoint.as_deref().map(str::parse).transpose()?;
-        let has_expired = self.checkpoint_at.unwrap_or(self.start_at) < survey.horizon();
+        let has_expired = self.checkpoint_at.unwrap_or(self.start_at) < survey.retained_since();
         let place = match (checkpoint, self.idle_until) {
             (Some(Checkpoint::ShardEnd), _) if !survey.shard(shard)?.closed => {
                 return Err("it is SHARD_END, but the shard is open".into());

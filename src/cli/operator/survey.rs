@@ -13,7 +13,7 @@ use crate::engine::coordinator::opening::{disabled_remedy, foreign_rows, redrive
 use crate::engine::same_stream::{Relation, relation};
 use crate::lease::consumption::Consumption;
 use crate::lease::extras::Extras;
-use crate::lease::{LeaseKey, Row, StreamRow};
+use crate::lease::{LeaseKey, Retention, Row, StreamRow};
 use crate::lineage::{Lineage, MIN_RETENTION, Marks, Rows};
 use crate::source::{Shard, SourceProfile, StreamDescription};
 use crate::time::Timestamp;
@@ -50,6 +50,8 @@ pub(crate) struct Survey {
     /// Listed shards without a row that count as finished, because a descendant was started (§parents-first).
     pub(super) presumed_done: BTreeSet<String>,
     pub(crate) opened_at: Option<Timestamp>,
+    /// The retention as a run last stored it. `None` if the row belongs to a deleted stream.
+    retention: Option<Retention>,
     pub(crate) pause: PauseState,
     /// Whether the pause is that of a `redrive --unpark`.
     pub(super) is_unparking: bool,
@@ -171,6 +173,7 @@ async fn survey_of(
         key,
         description,
         profile: context.profile(),
+        retention: if recreated.is_some() { None } else { own.row.retention },
         is_disabled: pinned.is_some_and(|stream| context.source.is_disabled(&stream)),
         rows,
         extras,
@@ -323,6 +326,15 @@ impl Survey {
     /// Records that arrived before this time are past retention.
     pub(super) fn horizon(&self) -> Timestamp {
         self.stream_time() - self.description.retention.unwrap_or(MIN_RETENTION)
+    }
+
+    /// Like [`Self::horizon`], but later if the retention was raised, which restores nothing.
+    ///
+    /// The retention counts as raised when a run first saw that, or else now. So older records may still exist, and no
+    /// refusal may be based on this time.
+    pub(super) fn retained_since(&self) -> Timestamp {
+        let lasts = self.description.retention.unwrap_or(MIN_RETENTION);
+        self.horizon().max(Retention::updated(self.retention, lasts, self.stream_time()).gone)
     }
 
     /// A shard that the operator has named.

@@ -1,5 +1,6 @@
 //! What new positions do to a consumer's transactions, windows and age limit.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::cli::operator::edits::Place;
@@ -14,6 +15,7 @@ use crate::cli::session::variables::MAXIMUM_AGE;
 use crate::destination::DestinationArn;
 use crate::source::StreamName;
 use crate::subscription::transactions::TransactionSettings;
+use crate::time::Timestamp;
 
 /// Warns of a reset to a table's new stream.
 pub(in crate::cli) const REPLACED: &str = "writes that were made while the table had no stream are in neither, so a view will \
@@ -161,4 +163,12 @@ pub(in crate::cli) fn unsaved(
             shards.join(", ")
         )
     })
+}
+
+/// Warns that a reset cannot deliver the records that arrived in this period.
+pub(in crate::cli) fn expired(Range { start, end }: Range<Timestamp>) -> String {
+    format!(
+        "the stream reaches back to {end}, not to {start}: any records in between have expired, so whatever you build \
+         from this position will LACK them"
+    )
 }

@@ -11,6 +11,7 @@ mod consumption;
 mod denials;
 mod dynamodb;
 mod encrypted_queue;
+mod expired;
 mod failed_redrives;
 mod failing_lanes;
 mod input;

@@ -7,7 +7,8 @@ use crate::cli::args::age::{OrAge, position, time};
 use crate::cli::args::parse::{NamedRecord, record, shard};
 use crate::filter::Filter;
 use crate::record::position::Position;
-use crate::source::SourceProfile;
+use crate::source::timing::CLOCK_RESOLUTION;
+use crate::source::{SourceProfile, StreamDescription};
 use crate::time::Timestamp;
 
 /// The part of a shared read quota that is used by default.
@@ -108,6 +109,21 @@ impl TailArguments {
             Some(_) => Some("waiting for new records; --last COUNT shows the latest existing ones"),
             None => None,
         }
+    }
+
+    /// Explains a start in the future, or one whose records have expired.
+    pub(super) fn reach_note(&self, stream: &StreamDescription, now: Timestamp) -> Option<String> {
+        let Position::AtTimestamp(time) = self.typed_since.at(now) else { return None };
+        if time > now + CLOCK_RESOLUTION {
+            return Some(format!(
+                "{time} is ahead of the stream's clock ({now}), so no record is that new yet"
+            ));
+        }
+
+        let horizon = now - stream.retention?;
+        // No record is older than its stream.
+        let has_expired = time.max(stream.created_at.unwrap_or_default()) < horizon;
+        has_expired.then(|| format!("the stream reaches back to {horizon}, not to {time}: any records in between have expired"))
     }
 }
 

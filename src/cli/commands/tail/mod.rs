@@ -70,6 +70,9 @@ async fn tail(
     let description = waiting::AT_START.retry(|| kinesis.describe(stream), on_retry).await?;
     let now = description.server_time.unwrap_or_else(|| clock.wall());
     options.start_note().iter().for_each(|note| progress(format!("note: {note}")));
+    if let Some(note) = options.reach_note(&description, now) {
+        progress(format!("note: {note}"));
+    }
 
     let mut options =
         options.clone().at_time(stream_now(now, clock.wall()), kinesis.profile(stream));

@@ -4,6 +4,7 @@ mod backfill;
 mod bank;
 mod edit;
 mod effects;
+mod expired;
 mod history;
 mod import;
 mod invalid;

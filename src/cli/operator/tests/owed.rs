@@ -117,6 +117,20 @@ async fn records_that_expired_before_a_rewind_stay_pending() {
 }
 
 #[seeded::test]
+async fn records_that_expired_before_a_raised_retention_stay_pending() {
+    let payments = Payments::of("orders");
+    let start = Position::AtTimestamp(payments.site.clock.wall());
+    payments.give_up(0..10).await;
+    sleep(30 * HOUR).await;
+    payments.give_up(10..20).await;
+    payments.site.stream.retain(7 * DAY, false);
+    payments.site.reset(&[], ResetTo::Position(start)).await.unwrap();
+    payments.run(fixed()).await;
+    assert_eq!(payments.redrive(Unconfirmed::Delete).await, [10, 10, 0]);
+    payments.assert_exact(20).await;
+}
+
+#[seeded::test]
 async fn records_that_outlive_the_retention_are_in_doubt() {
     let mut payments = Payments::of("orders");
     // It reports no retention, so the tool assumes a day.
