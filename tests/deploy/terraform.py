@@ -268,7 +268,7 @@ class Module(unittest.TestCase):
             package.writestr("bootstrap", "")
         self.tool("init")
 
-    def tool(self, *arguments, code=0, **parameters):
+    def tool(self, *arguments, code=0, typed=None, **parameters):
         """Runs it with made-up keys and every endpoint on loopback."""
         variables = {"Name": "live"} | REQUIRED | parameters
         if "ManagedPolicyArns" in variables:
@@ -278,7 +278,7 @@ class Module(unittest.TestCase):
             "AWS_ENDPOINT_URL": f"http://{self.aws.address}", "AWS_CONFIG_FILE": os.devnull, "CHECKPOINT_DISABLE": "1",
         } | {"TF_VAR" + re.sub("([A-Z])", r"_\1", key).lower(): str(value) for key, value in variables.items()}
         done = subprocess.run([TOOL, *arguments, "-no-color"], cwd=self.folder, env=environment, text=True, timeout=900,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+                              input=typed, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         self.assertEqual(done.returncode, code, done.stdout[-5000:])
         return " ".join(done.stdout.split())
 
@@ -337,6 +337,17 @@ class Module(unittest.TestCase):
         self.tool("destroy", "-auto-approve", option)
         self.assertEqual(self.aws.client("lambda").list_functions()["Functions"], [])
         self.assertEqual(self.aws.client("dynamodb").list_tables()["TableNames"], ["live-LeaseTable"])
+
+    def test_the_readmes_command_names_a_lost_table_without_recreating_it(self):
+        [output] = re.findall(r"`echo (\S+) \| terraform console`", (ROOT / "deploy/terraform/README.md").read_text())
+        self.as_child_module(WITH_A_DEPENDENCY)
+        self.tool("apply", "-auto-approve")
+        dynamodb = self.aws.client("dynamodb")
+        dynamodb.update_table(TableName="live-LeaseTable", DeletionProtectionEnabled=False)
+        dynamodb.delete_table(TableName="live-LeaseTable")
+        self.assertEqual(self.tool("console", typed=output), '"live-LeaseTable"')
+        self.assertEqual(dynamodb.list_tables()["TableNames"], [])
+        self.assertIn("lease_table[0] will be created", self.tool("plan"))
 
     def test_the_defaults_give_the_templates_resources_and_a_protected_table(self):
         self.apply_and_compare()
