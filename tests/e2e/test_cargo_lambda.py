@@ -88,6 +88,14 @@ class CargoLambda(Scenario):
             self.run_signed_in(emulator, *remove_variable)
             self.assertEqual(self.configuration(emulator), deployed | {"Variables": variables})
 
+            emulator.step("upgrade, and keep the memory, the timeout and the settings")
+            limits = {"MemorySize": 512, "Timeout": 600}
+            emulator.client("lambda").update_function_configuration(FunctionName=READER, **limits)
+            *upgrade, check_again = manual.block_with("docs/upgrading.md", "cargo lambda deploy")
+            self.run_signed_in(emulator, *build, " && ".join(upgrade) + " || exit")
+            emulator.run(check_again)
+            self.assertEqual(self.configuration(emulator), deployed | limits | {"Variables": variables})
+
             emulator.step("remove everything")
             emulator.run("\n".join(remove))
             self.assert_only_the_target_is_left(emulator)
