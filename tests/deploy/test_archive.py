@@ -157,3 +157,7 @@ class Rebuild(unittest.TestCase):
     def test_the_reset_is_refused_unless_the_objects_are_deleted(self):
         for before in [], ["python() { return 1; }", *self.deletion], [*self.deletion, self.undo]:
             self.assertNotRegex(self.calls(*before, self.reset), " reset | resume")
+
+    def test_the_undo_works_after_a_refused_reset(self):
+        calls = self.calls(*self.deletion, "leasehold() { return 1; }", self.reset, self.undo)
+        self.assertIn("list-object-versions", calls)
