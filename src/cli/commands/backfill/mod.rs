@@ -20,7 +20,9 @@ use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError};
 use crate::cli::output::hint::{Hint, PROGRAM};
-use crate::cli::output::text::{confirm, count, dry_run, plan, report, warn, with_progress};
+use crate::cli::output::text::{
+    confirm, count, dry_run, dry_run_advising, plan, report, warn, with_progress,
+};
 use crate::cli::session::Session;
 use crate::cli::target::Target;
 use crate::config::HandlerSetting;
@@ -70,13 +72,23 @@ pub(super) async fn run(
         if let Some(error) = obstacles.first() {
             return Err(error.clone().note("nothing was changed"));
         }
-        backfill.check_views_before_pause(&start).await?;
+        if let Err(error) = backfill.check_views_before_pause(&start).await {
+            // That error advises emptying the view, so first make sure that the backfill could fill it again.
+            planned
+                .require_room(&start.row.id)
+                .map_err(|error| error.note("nothing was changed"))?;
+            return Err(error);
+        }
     }
     plan(format!("Backfill of {key} to {}", target.name()))?;
     let warnings = describe(context, &survey, &planned, &start).await?;
     warnings.iter().for_each(warn);
     if !arguments.apply {
         obstacles.iter().for_each(|error| warn(format!("--apply would fail: {error}")));
+        if !obstacles.is_empty() {
+            let advice = "--apply would FAIL, so do not empty a view: correct the cause, and repeat this dry run";
+            return dry_run_advising(advice.to_owned());
+        }
         return dry_run(format!("pause {key}, deliver the table's items, and resume"));
     }
     if !(warnings.is_empty() || arguments.yes) {

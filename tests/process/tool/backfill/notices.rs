@@ -36,6 +36,23 @@ async fn a_dry_run_prints_its_plan_without_permission_to_invoke() {
     let [plan, notes] = without_invoke.run("backfill", 0).await;
     assert_has(&plan, ["Commits: totals", "Dry run"]);
     assert_has(&notes, ["warning: --apply would fail: lambda:InvokeFunction"]);
+    assert!(plan.contains("--apply would FAIL") && !plan.contains("add --apply"), "{plan}");
+}
+
+#[tokio::test]
+async fn time_and_disk_are_checked_before_the_advice_to_empty_a_view() {
+    let Orders { world, tool, .. } = &with_two_items(|event| count_items(&event)).await;
+    fill_view(world).await;
+    let [_, no_disk] = tool.run(&format!("{APPLY} --spool /no/such/directory"), 2).await;
+    assert_has(&no_disk, ["see --spool", "nothing was changed"]);
+
+    let many_items = |reply: &mut Value| reply["Table"]["ItemCount"] = json!(1_000_000_000);
+    world.dynamo_proxy.rule(Rule::on("DescribeTable").change_reply(many_items));
+    let [_, no_time] = tool.run(APPLY, 5).await;
+    assert_has(&no_time, ["the backfill would take", "nothing was changed"]);
+
+    assert!(!(no_disk + &no_time).contains("empty it"));
+    assert!(world.dynamo.rows(TABLE).await.is_empty());
 }
 
 #[tokio::test]
