@@ -90,6 +90,9 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
         let first = next.records.first().cloned();
         next.records.retain(|record| filter.keeps(record) || Some(record) == first.as_ref());
     }
+    let is_unpacked = next.records.iter().any(|record| record.sub_sequence.is_some());
+    // After the filter, because a whole aggregate passes it with all its user records.
+    next.drop_committed(context, &survey);
     describe(&shard, Some(&blockage)).iter().try_for_each(|line| plan(with_typed_options(line)))?;
 
     let (store, place) = skip_store(session, &shard, output, bucket_owner.clone())?;
@@ -114,7 +117,6 @@ pub(super) async fn run(session: &Session, arguments: SkipArguments) -> Result<(
     if blockage.follows_invalid_streak() {
         warn(MANY_INVALID);
     }
-    let is_unpacked = next.records.iter().any(|record| record.sub_sequence.is_some());
     if is_unpacked && session.assumes_aggregate_mode(entry.as_ref()) {
         warn(
             "assuming that the handler gets aggregates unpacked; if it gets them whole, the shard stays blocked \
@@ -261,12 +263,16 @@ fn replay_advice(survey: &Survey, next: &NextRecords, window: Duration) -> Optio
     let arrived = next.records.first().and_then(|record| record.arrived_at);
     let start = survey.next_window(&next.shard, arrived, window);
     let start = start.map_or_else(|| "WINDOW_START".to_owned(), |start| start.to_string());
-    let reset = Hint::new("reset").option("--to", &start).word("--rewind-only").word("--apply");
+    let dry_run = || Hint::new("reset").option("--to", &start).word("--rewind-only");
     Some(format!(
-        "The window keeps its state, and its result will lack what was skipped. To count that after the fix, run {}, \
-         delete the stored results from {start} on, and run {reset} and {}.",
-        Hint::new("pause").word("--wait"),
-        Hint::new("resume")
+        "The window keeps its state, and its result will lack what was skipped. To count that after the fix, run \
+         {pause} and the dry run {dry_run}. If that refuses the time, or warns of expired records, keep the stored \
+         results. Otherwise run {reset}, and once that has succeeded, delete the stored results from {start} on. In \
+         both cases, end with {resume}.",
+        pause = Hint::new("pause").word("--wait"),
+        dry_run = dry_run(),
+        reset = dry_run().word("--apply"),
+        resume = Hint::new("resume")
     ))
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::backlog::{user_records, visit_backlog};
+use super::receipts::has_receipts;
 use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError};
 use crate::handler::{THROTTLED_BY_LAMBDA, text_exceeds_limit, text_is_own_exit};
@@ -31,6 +32,20 @@ impl NextRecords {
     /// Whether a faster lane has finished this one of the records.
     pub(crate) fn is_finished(&self, record: &Record) -> bool {
         self.finished.contains(&(record.sequence.clone(), record.sub_sequence))
+    }
+
+    /// With transactions, replaces a whole aggregate that is partly committed by its remaining user records. A redrive
+    /// would otherwise commit the others again (§redrive-once).
+    pub(crate) fn drop_committed(&mut self, context: &StreamContext, survey: &Survey) {
+        if let Some(partial) = survey.partial(&self.shard)
+            && has_receipts(context, survey)
+            && let Some(first) = self.records.first()
+            && first.sequence == partial.sequence
+            && first.sub_sequence.is_none()
+        {
+            let rest = user_records(first.clone(), Some(&partial));
+            self.records.splice(..1, rest);
+        }
     }
 }
 

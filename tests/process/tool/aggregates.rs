@@ -1,6 +1,7 @@
 //! A KPL aggregate that blocks a shard, because the handler does not unpack it.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use base64::Engine;
@@ -8,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use leasehold::Aggregate;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::target::{Reply, Target};
+use serde_json::json;
 
 use super::*;
 use crate::processes::{binary, final_output, secs};
@@ -71,4 +73,76 @@ async fn aggregate_is_not_blamed_for_an_outage() {
         .with("LEASEHOLD_START_AT", "trim_horizon");
     let notes = notes_once_it_shows(&tool, "no database").await;
     assert!(!notes.contains("Deaggregate"), "{notes}");
+}
+
+/// Counts an event's user records in the table `counts`, and unpacks an aggregate of ten by itself. Until it is fixed, it
+/// fails on the eighth.
+fn count_users(event: &Value, is_fixed: bool) -> Reply {
+    let data = STANDARD.decode(event["Records"][0]["kinesis"]["data"].as_str().unwrap()).unwrap();
+    let (users, error) = match String::from_utf8_lossy(&data).parse::<u32>() {
+        Ok(user) => (user..=user, "the eighth"),
+        Err(_) => (1..=10, "the aggregate"),
+    };
+    if users.contains(&8) && !is_fixed {
+        return Reply::function_error("ValueError", error);
+    }
+    let add = |user: u32| {
+        json!({ "Update": {
+            "TableName": "counts", "Key": { "id": { "S": user.to_string() } },
+            "UpdateExpression": "ADD n :one", "ExpressionAttributeValues": { ":one": { "N": "1" } },
+        }})
+    };
+    Reply::ok(json!({ "TransactItems": Vec::from_iter(users.map(add)) }))
+}
+
+/// Blocks a shard at the eighth of ten user records, turns `Deaggregate` off, and skips and redrives with these
+/// settings. Returns what `skip` has printed, and the counts.
+async fn skip_inside_an_aggregate(settings: &[(&str, &str)]) -> (String, Vec<String>) {
+    let world = world(1).await;
+    world.dynamo.create_table("counts", "id", None).await;
+    let users = (1..=10).fold(Aggregate::default(), |all, n| all.user("key", n.to_string()));
+    let aggregate = crate::processes::put(&world, &users.seal()).await;
+    let is_fixed = Arc::new(AtomicBool::new(false));
+    let shared = is_fixed.clone();
+    let target =
+        Target::start(move |event| count_users(&event, shared.load(Ordering::SeqCst))).await;
+    let tool = (settings.iter().fold(Tool::of(&world), |all, (name, value)| all.with(name, value)))
+        .with("AWS_ENDPOINT_URL_LAMBDA", target.url())
+        .with("LEASEHOLD_HANDLER", "lambda:handler")
+        .with("LEASEHOLD_START_AT", "trim_horizon")
+        .with("LEASEHOLD_BATCH_SIZE", 1);
+    notes_once_it_shows(&tool.clone().with("LEASEHOLD_DEAGGREGATE", true), "the eighth").await;
+
+    // A whole aggregate passes every filter, so the handler is owed all its user records.
+    let tool = (tool.with("LEASEHOLD_DEAGGREGATE", false))
+        .with("LEASEHOLD_FILTER", r#"{"partitionKey":["other"]}"#);
+    notes_once_it_shows(&tool, "the aggregate").await;
+    assert_eq!(tool.ok("inspect 0 --json").await.lines().count(), 1);
+
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("skipped.jsonl").display().to_string();
+    let printed = tool.ok(&format!("skip 0 --records 1 --output {file}")).await;
+    let positions: Value = serde_json::from_str(&tool.ok("positions").await).unwrap();
+    assert_eq!(positions["shards"][SHARD]["checkpoint"], aggregate);
+    assert_eq!(positions["shards"][SHARD]["partial"], Value::Null);
+
+    is_fixed.store(true, Ordering::SeqCst);
+    // Without transactions, a redrive refuses this handler's writes.
+    if !settings.is_empty() {
+        tool.ok(&format!("redrive --from {file} --apply")).await;
+    }
+    let counts = world.dynamo.client().scan().table_name("counts").send().await.unwrap();
+    (printed, counts.items().iter().map(|item| item["n"].as_n().unwrap().clone()).collect())
+}
+
+/// §redrive-once
+#[tokio::test]
+async fn skip_leaves_out_an_aggregates_committed_user_records() {
+    let ((printed, counts), (without_transactions, _)) = tokio::join!(
+        skip_inside_an_aggregate(&[("LEASEHOLD_TRANSACTION_TABLES", "counts")]),
+        skip_inside_an_aggregate(&[]),
+    );
+    assert_eq!(counts, ["1"; 10]);
+    assert!(printed.contains("Skipped 3 records"), "{printed}");
+    assert!(without_transactions.contains("Skipped 1 record"), "{without_transactions}");
 }

@@ -155,6 +155,9 @@ async fn a_skip_keeps_the_windows_total_and_advises_a_replay() {
         let said = tool.run(&format!("skip 0 --records 1 --output {}", output.display()), 0).await;
         let said = said.concat();
         assert!(said.contains("reset --to 20") && !said.contains("redrive"), "{said}");
+        let steps = ["pause --wait`", "--rewind-only`", "--apply`", "delete the stored", "resume`"];
+        let advice = said.split_once("The window keeps its state").unwrap().1;
+        assert!(steps.map(|step| advice.find(step).expect(advice)).is_sorted(), "{advice}");
         wait::until("the other records", async || shard_has("/checkpoint", &all[29]).await).await;
     };
     tokio::select! {
