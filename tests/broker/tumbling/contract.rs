@@ -249,6 +249,29 @@ async fn filtered_records_affect_neither_state_nor_closing() {
     assert_eq!(site.calls.all().len(), 2);
 }
 
+/// A filtered record after the open window's end must not close it before its last records are handled.
+#[seeded::test]
+async fn open_window_keeps_its_records_when_the_length_changes() {
+    for (old, new) in [(15, 900), (15, 15), (15, 20), (900, 7), (900, 15)] {
+        let site = Site::new(1);
+        let run_with = async |length, run| {
+            let filter = Filter::parse(r#"{"partitionKey":[{"anything-but":"x"}]}"#).unwrap();
+            let subscription = minutes().tumbling_window(secs(length)).filter(filter);
+            site.broker(subscription, site.calls.handler(0)).run(run).await.unwrap();
+        };
+        site.put("a");
+        run_with(old, once()).await;
+
+        site.at(old * 1_000 - 500).await;
+        site.put("b c d e f");
+        site.at(old * 1_000).await;
+        site.put("x g");
+        run_with(new, Run::lasting(secs(1_100))).await;
+        let expected = ["0: a b c d e f".to_owned(), format!("{old}: g")];
+        assert_eq!(site.calls.results(), expected, "from {old} s to {new} s");
+    }
+}
+
 #[seeded::test]
 async fn a_bounded_read_closes_only_a_window_that_it_covers() {
     let site = Site::new(1);

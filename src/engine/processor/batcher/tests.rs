@@ -83,6 +83,7 @@ fn batcher(lane: Lane, size: usize, window: u64) -> Batcher {
         size,
         batching_window: Duration::from_secs(window),
         tumbling_window: None,
+        window_end: None,
         acquired_at: Timestamp::default(),
         max_age: None,
         store: Arc::new(MemoryLeaseStore::new()),
