@@ -95,8 +95,9 @@ impl AttemptLog {
         if let Some(delay) = plan.delay {
             self.yield_priority();
             let what = format!("{} of {}", describe_records(work.records()), lane.shard.id);
-            let remedy =
-                "fix the crash, or set LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS and LEASEHOLD_ON_FAILURE";
+            // The row keeps this text across deployments, so it must hold with and without a limit.
+            let remedy = "fix the crash; with LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS and LEASEHOLD_ON_FAILURE, the records \
+                          are given up after their retries";
             let problem = report_crashes(&what, before.unended, delay, remedy);
             blockage.back_off(lane, work, delay, &problem).await?;
         }

@@ -28,10 +28,14 @@ pub(super) fn warn_if_keys_matter(context: &Context, records: &[Record]) {
             "with ParkFailingKeys, one bad record can send all later aggregates to the destination",
         ),
     ];
+    // Unpacked records have other keys than the parked aggregates, and would overtake them.
+    let repair =
+        "; if `leasehold parked` lists keys, pause first, and repair them before you resume";
+    let repair = if parks_keys { context.tool_advice(repair) } else { "" };
     tracing::warn!(
         event = "aggregate_keys_ignored", sequence = %aggregate.sequence,
         "KPL aggregates are delivered whole, so their records' keys are ignored: {}; set Deaggregate=true \
-         (LEASEHOLD_DEAGGREGATE)",
+         (LEASEHOLD_DEAGGREGATE){repair}",
         Vec::from_iter(effects.into_iter().flatten()).join(", and ")
     );
 }

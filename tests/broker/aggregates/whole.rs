@@ -23,6 +23,7 @@ async fn whole_aggregates_under_lanes_or_parking_are_warned_of_once() {
         let text = warnings(by_key.clone().deaggregate(false), true).await;
         assert_eq!(text.matches("aggregate_keys_ignored").count(), 1, "{text}");
         assert!(text.contains(setting) && text.contains("Deaggregate=true"), "{text}");
+        assert_eq!(text.contains("pause first"), setting == "ParkFailingKeys", "{text}");
 
         assert_eq!(warnings(by_key.clone().deaggregate(true), true).await, "");
         assert_eq!(warnings(by_key.deaggregate(false), false).await, "");

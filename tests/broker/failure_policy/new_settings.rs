@@ -217,3 +217,23 @@ async fn unchanged_settings_gain_no_call() {
         assert!(!reader.results().await.handled.contains(BAD));
     }
 }
+
+/// The row keeps its error across deployments, so the advice must not depend on the limit.
+#[seeded::test]
+async fn crash_loops_advice_holds_with_and_without_a_limit() {
+    for is_limited in [false, true] {
+        let reader = Reader::new(1);
+        let subscription = match is_limited {
+            true => subscription(&reader.letters).maximum_retry_attempts(10),
+            false => Subscription::new(name()).start_at(HORIZON),
+        };
+        for _ in 0..8 {
+            reader.run(&subscription, Some(Fault::Crash)).await;
+        }
+        let key = LeaseKey::shard(None, STREAM, &reader.scene.shard(0));
+        let blocked = format!("{:?}", reader.table.row(&key).await.unwrap()["blocked"]);
+        let advice =
+            "fix the crash; with LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS and LEASEHOLD_ON_FAILURE";
+        assert!(blocked.contains(advice), "{blocked}");
+    }
+}
