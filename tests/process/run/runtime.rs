@@ -209,6 +209,34 @@ async fn writes_are_committed() {
 }
 
 #[tokio::test]
+async fn rust_handlers_writes_fail_the_batch_without_transactions() {
+    let (mut laptop, all) = Laptop::with_records(&[r#"{"account":"alice","amount":250}"#]).await;
+    laptop.world.dynamo.create_table("balances", "account", None).await;
+    laptop.set(NO_RETRIES);
+    let balances = PathBuf::from(TOOL).with_file_name("examples").join("balances");
+    let start = |laptop: &Laptop, options: &str| {
+        let mut command = laptop.tool(&format!("{DRAIN} {options} --runtime --"));
+        command.arg(&balances);
+        Running::start(command)
+    };
+    // A trial stores no checkpoint, so it loses nothing.
+    assert_last_line(&start(&laptop, "--in-memory").ends(0).await[1], "1 record handled");
+
+    let tool = start(&laptop, "");
+    tool.prints("LEASEHOLD_TRANSACTION_TABLES").await;
+    assert_has(&tool.texts()[1], "returned writes, but transactions are off");
+    kill("TERM", tool.pid());
+    tool.ends(1).await;
+    assert_eq!(laptop.checkpoint().await, None);
+
+    laptop.set([("LEASEHOLD_TRANSACTION_TABLES", "balances")]);
+    start(&laptop, "").ends(0).await;
+    assert_eq!(laptop.checkpoint().await.as_ref(), all.last());
+    let scan = laptop.world.dynamo.client().scan().table_name("balances").send().await.unwrap();
+    assert_eq!(scan.items()[0]["balance"].as_n().unwrap(), "250");
+}
+
+#[tokio::test]
 async fn a_windows_state_reaches_its_final_call() {
     let (mut laptop, _) = Laptop::with_records(&["a"]).await;
     laptop.set([("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", "1")]);

@@ -91,6 +91,7 @@ async fn run_with(
         reports_failures: config.reports_batch_item_failures,
         keeps_aggregates: config.subscriptions.iter().any(|it| it.read.deaggregate == Some(false)),
         reserves_stdout: dry_run_of(config).is_some() || failures == Some(&FailureTarget::Stdout),
+        stores_checkpoints: config.table.is_some(),
     };
     let program =
         options.program.handler(global, &account.aws, &account.variables, program_settings)?;
