@@ -99,6 +99,7 @@ impl<'a> EventSource<'a> {
     /// How many bytes a record's payload adds to its [bare entry](Self::bare_entry).
     pub(crate) fn payload_len(&self, record: &Record) -> usize {
         match self.changes() {
+            // The bare entry already has the opening brace, and the closing one becomes a comma.
             Some(_) => record.data.len().saturating_sub(1),
             None => base64_len(record.data.len()),
         }

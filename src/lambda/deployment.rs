@@ -23,7 +23,10 @@ impl DeploymentDigest {
         Self::new(&code, std::env::vars_os())
     }
 
-    /// All of the function's variables count, because a Rust handler has settings of its own.
+    /// Digests the code and the variables. Not only leasehold's count, because a Rust handler has settings of its own.
+    ///
+    /// Names that begin with one of [`RESERVED`] do not count, except those in [`DEPLOYED`]. A change of such a variable
+    /// takes effect only when the old run ends, after up to 15 minutes.
     fn new(code: &[u8], variables: impl Iterator<Item = (OsString, OsString)>) -> Self {
         let is_setting = |(name, _): &(OsString, OsString)| {
             let name = name.to_string_lossy();

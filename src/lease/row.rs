@@ -19,7 +19,8 @@ impl StreamRow {
 
     /// Decodes a stream's own row. A missing row reads as empty.
     ///
-    /// # Errors If an attribute is malformed.
+    /// # Errors
+    /// If an attribute is malformed.
     pub(crate) fn read(row: Option<&Attributes>) -> Result<Self, Odd> {
         Ok(row.map(Self::decode).transpose()?.map(|(row, _)| row).unwrap_or_default())
     }
@@ -36,7 +37,8 @@ impl TryFrom<&Attributes> for Row {
 impl Row {
     /// Decodes a shard's row. Also returns the first malformed attribute that was ignored.
     ///
-    /// # Errors If an attribute that the lease depends on is malformed.
+    /// # Errors
+    /// If an attribute that the lease depends on is malformed.
     pub(super) fn read(row: &Attributes) -> Result<(Self, Option<Odd>), Odd> {
         let (row, ignored) = Self::decode(row)?;
         if row.owner.is_some() && row.expiry.is_none() {

@@ -63,7 +63,8 @@ impl BulkRead {
     /// Merges the results of several calls. A transient failure leaves its keys unread, provided
     /// that another call succeeded.
     ///
-    /// # Errors If all calls failed, or one failed permanently.
+    /// # Errors
+    /// If all calls failed, or one failed permanently.
     pub(super) fn joined(
         batches: Vec<Result<Self, StoreError>>,
         keys: Vec<Vec<String>>,
