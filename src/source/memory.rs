@@ -208,8 +208,8 @@ impl State {
     }
 }
 
-/// An iterator.
-struct Iterator<'a> {
+/// A position in a shard, which callers get as text.
+struct ShardIterator<'a> {
     shard: &'a str,
     /// The number of the next record.
     index: usize,
@@ -219,7 +219,7 @@ struct Iterator<'a> {
     through: Timestamp,
 }
 
-impl<'a> Iterator<'a> {
+impl<'a> ShardIterator<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.split('/');
         let shard = parts.next()?;
@@ -300,7 +300,7 @@ impl KinesisApi for MemoryStream {
         let horizon = state.horizon(now).max(state.created_at);
         let index = index.max(trimmed);
         let through = through.max(horizon);
-        Ok(Iterator { shard, index, at: now, through }.text())
+        Ok(ShardIterator { shard, index, at: now, through }.text())
     }
 
     async fn records(
@@ -314,7 +314,8 @@ impl KinesisApi for MemoryStream {
         let now = self.clock.wall();
         let invalid =
             || SourceError::new(SourceErrorKind::Shard, format!("{text:?} is not an iterator"));
-        let Iterator { shard, index, at, through } = Iterator::parse(text).ok_or_else(invalid)?;
+        let ShardIterator { shard, index, at, through } =
+            ShardIterator::parse(text).ok_or_else(invalid)?;
         let is_early = state.expired_before.is_some_and(|before| at <= before);
         if is_early || now.since(at) > ITERATOR_LIFE {
             let text = "the iterator has expired";
@@ -340,7 +341,7 @@ impl KinesisApi for MemoryStream {
         let behind = now.since(through).max(least);
         let ended = contents.shard.closed && rest.is_none();
         let has_children = ended && contents.children > 0;
-        let going_on = Iterator { shard, index: next, at: now, through };
+        let going_on = ShardIterator { shard, index: next, at: now, through };
         Ok(Page {
             next: (!ended).then(|| going_on.text()),
             behind_ms: Some(u64::try_from(behind.as_millis()).unwrap_or(u64::MAX)),

@@ -9,7 +9,7 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::table::RawTable;
 use crate::cli::operator::tumbling::MovedBy;
 use crate::cli::operator::{ToolError, import};
-use crate::cli::output::text::{count, plan, with_progress};
+use crate::cli::output::text::{count, plan as print_plan, with_progress};
 use crate::cli::reposition::{Consent, ConsumerSettings, finish, move_lines, owed};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 use crate::record::position::Position;
@@ -57,24 +57,28 @@ pub(super) async fn run(session: &Session, arguments: ImportArguments) -> Result
     let table = RawTable::in_its_region(&session.aws, &from);
     let items = table.scan().await?;
     let survey = Survey::read(context).await?;
+
     let now = stream_now(survey.stream_time(), SystemClock.wall());
     let start_at = start_at.map(|position| position.at(now));
     let planning = import::plan(context, &survey, &from, &items, start_at);
     let import = with_progress("Looking up the KCL's checkpoints", planning).await?;
-    import.notes.iter().try_for_each(plan)?;
-    import.malformed.iter().try_for_each(|row| plan(format!("cannot import {row}")))?;
+    import.notes.iter().try_for_each(print_plan)?;
+    import.malformed.iter().try_for_each(|row| print_plan(format!("cannot import {row}")))?;
+
     let mut warnings = Vec::from_iter(import.latest_warning(&survey));
     let mut moves = import.moves(&survey, overwrite)?;
     warnings.extend(owed::prepare_moves(context, &survey, &mut moves).await);
     for planned in moves.iter_mut().filter(|planned| survey.may_repeat_finished(planned)) {
         planned.note_repeats();
     }
-    moves.iter().flat_map(move_lines).try_for_each(plan)?;
+
+    moves.iter().flat_map(move_lines).try_for_each(print_plan)?;
     let consumer = ConsumerSettings::of(session, context).await?;
     if let Some(writes) = consumer.repeated_writes(&survey, &moves) {
         let shards = count(survey.rewinds(&moves).len(), "shard");
-        plan(format!("Total: replays {shards}, {writes}."))?;
+        print_plan(format!("Total: replays {shards}, {writes}."))?;
     }
+
     let watch = import::is_kcl_running(context, &survey, &items, async || table.scan().await);
     if with_progress("Checking whether the KCL still renews its leases", watch).await? {
         warnings.push(format!(
@@ -82,8 +86,9 @@ pub(super) async fn run(session: &Session, arguments: ImportArguments) -> Result
              will handle the same records"
         ));
     } else {
-        plan("The KCL application is stopped: no lease is being renewed.")?;
+        print_plan("The KCL application is stopped: no lease is being renewed.")?;
     }
+
     warnings.extend(consumer.warnings(&survey, &moves, MovedBy::Import));
     finish(session, &survey, &moves, Unwritten::default(), &warnings, Consent { apply, yes })
         .await

@@ -121,7 +121,7 @@ impl Owed {
         let covered = self.batches.iter().filter_map(|batch| {
             Some((batch, starts.get(batch.shard.as_str())?.coverage(batch.range.as_ref())))
         });
-        covered.filter(|(_, coverage)| *coverage != Coverage::None).collect()
+        covered.filter(|(_, coverage)| *coverage != Coverage::Nothing).collect()
     }
 }
 

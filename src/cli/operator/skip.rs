@@ -123,10 +123,11 @@ fn skipped_batch(
         executed_version: Some(qualifier.into()),
         function_error: Some("Unhandled".into()),
     });
+    // A document without an attempt has no response.
+    let min_attempts = u32::from(function.is_some());
     FailedBatch {
         error: Some(error.into()),
-        // A document without an attempt has no response.
-        attempts: attempts.map_or(0, |attempts| attempts.all()).max(function.is_some().into()),
+        attempts: attempts.map_or(0, |attempts| attempts.all()).max(min_attempts),
         function: function.map(Into::into),
         reply,
         ..failed_batch(context, &survey.description.arn, &next.shard, next.records.clone())

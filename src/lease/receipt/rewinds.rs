@@ -30,22 +30,21 @@ pub(crate) enum ReplayStart {
 /// How much of a stored batch a replay covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Coverage {
-    None,
-    /// A part, or an unknown amount.
-    Some,
+    Nothing,
+    PartOrUnknown,
     All,
 }
 
 impl ReplayStart {
     /// `range` is `None` for the receipt of an older release.
     pub(crate) fn coverage(&self, range: Option<&RecordRange>) -> Coverage {
-        let Some(range) = range else { return Coverage::Some };
+        let Some(range) = range else { return Coverage::PartOrUnknown };
         match self {
             Self::After(sequence) if range.first.sequence > *sequence => Coverage::All,
-            Self::After(sequence) if range.last.sequence <= *sequence => Coverage::None,
+            Self::After(sequence) if range.last.sequence <= *sequence => Coverage::Nothing,
             Self::Since(time) if range.earliest.is_some_and(|at| at >= *time) => Coverage::All,
-            Self::Since(time) if range.latest.is_some_and(|at| at < *time) => Coverage::None,
-            _ => Coverage::Some,
+            Self::Since(time) if range.latest.is_some_and(|at| at < *time) => Coverage::Nothing,
+            _ => Coverage::PartOrUnknown,
         }
     }
 }
@@ -129,7 +128,7 @@ impl Rewinds {
 
     /// Whether a rewind that came after a receipt's issue may replay any of its records.
     pub(crate) fn may_cover(&self, issue: &Issue, range: Option<&RecordRange>) -> bool {
-        self.0.range(issue.counter..).any(|(_, it)| it.start.coverage(range) != Coverage::None)
+        self.0.range(issue.counter..).any(|(_, it)| it.start.coverage(range) != Coverage::Nothing)
     }
 
     /// The time of a rewind that came after `record` was given up, and replays it.

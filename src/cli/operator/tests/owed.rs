@@ -210,7 +210,7 @@ async fn a_plan_finds_the_owed_batches_that_it_covers() {
         let owed = site.owed().await;
         Vec::from_iter(owed.covered_by(&moves.unwrap().moves).iter().map(|(_, coverage)| *coverage))
     };
-    assert_eq!((coverage(4).await, coverage(10).await), (vec![Coverage::Some], vec![]));
+    assert_eq!((coverage(4).await, coverage(10).await), (vec![Coverage::PartOrUnknown], vec![]));
 
     // An older release stores no range.
     let keys = site.context.all_keys().await.unwrap();
@@ -219,7 +219,7 @@ async fn a_plan_finds_the_owed_batches_that_it_covers() {
     rows::update(&*site.table, &key, &Condition::Always, &Change::default(), &removal)
         .await
         .unwrap();
-    assert_eq!(coverage(10).await, [Coverage::Some]);
+    assert_eq!(coverage(10).await, [Coverage::PartOrUnknown]);
 }
 
 #[seeded::test]
