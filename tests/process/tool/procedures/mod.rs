@@ -6,19 +6,26 @@
 mod backfill;
 mod backups;
 mod filters;
+mod history;
 mod incomplete;
+mod leaving;
 mod new_stream;
+mod operator;
 mod oversized;
+mod overtaken;
 mod page;
 mod parked;
 mod python;
+mod rebuilds;
 mod redrives;
 mod replays;
+mod restored;
 mod resumes;
 mod shop;
 mod site;
 mod stored_ids;
 mod views;
+mod windows;
 
 /// How the tool refers to the rule in docs/handlers.md.
 const RULE: &str = "\"A handler that overwrites\"";

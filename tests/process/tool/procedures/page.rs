@@ -1,8 +1,17 @@
 //! Reads the procedures from the manual, so that the tests do what a reader would.
 
 use std::path::Path;
+use std::str::Lines;
 
 const TOOL: &str = "leasehold --function ";
+
+/// The tool's arguments, if this line of a block calls it.
+pub(super) fn command_in(line: &str) -> Option<String> {
+    let line = line.trim_start_matches([' ', '$']).strip_prefix(TOOL)?;
+    let (_function, line) = line.split_once(' ')?;
+    let line = line.trim_end_matches(" &&");
+    Some(line.replace("'2h ago'", "2h"))
+}
 
 /// The text under a heading, up to the next one.
 pub(super) struct Section(String);
@@ -17,13 +26,23 @@ impl Section {
 
     /// The arguments of each call of the tool in the section's blocks.
     pub(super) fn commands(&self) -> Vec<String> {
-        let arguments = |line: &str| {
-            let line = line.trim_start_matches([' ', '$']).strip_prefix(TOOL)?;
-            let (_function, line) = line.split_once(' ')?;
-            let line = line.trim_end_matches(" &&");
-            Some(line.replace("'2h ago'", "2h"))
-        };
-        self.0.lines().filter_map(arguments).collect()
+        self.lines().filter_map(command_in).collect()
+    }
+
+    pub(super) fn lines(&self) -> Lines<'_> {
+        self.0.lines()
+    }
+
+    /// Puts the test's own value in place of the page's example.
+    #[track_caller]
+    pub(super) fn replace(&self, example: &str, value: &str) -> Self {
+        self.assert_says(example);
+        Self(self.0.replace(example, value))
+    }
+
+    /// The first code between backticks.
+    pub(super) fn code(&self) -> &str {
+        self.0.split('`').nth(1).expect("the text has code")
     }
 
     /// The section's first block of code in this language.

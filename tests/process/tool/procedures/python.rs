@@ -14,6 +14,7 @@ use super::site::Site;
 use crate::processes::{STREAM, TABLE};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+pub(super) const INTERPRETER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/.venv/bin/python");
 
 pub(super) fn example(name: &str) -> PathBuf {
     Path::new(ROOT).join("examples").join(name)
@@ -28,7 +29,7 @@ impl Python {
     /// Replaces the site's handler by the function `handler` of this `file`. Needs a multi-threaded runtime.
     pub(super) async fn deploy(site: &mut Site, file: &Path, variables: &[(&str, &str)]) -> Self {
         let handler = format!("{}.handler", file.file_stem().unwrap().display());
-        let process = Function::builder(format!("{ROOT}/.venv/bin/python"))
+        let process = Function::builder(INTERPRETER)
             .args(["-u", "-m", "awslambdaric", &handler])
             .envs(site.world.env(STREAM, TABLE))
             .env("PYTHONPATH", file.parent().unwrap().display().to_string())

@@ -166,7 +166,7 @@ async fn correct_the_filter(pauses_first: bool) -> Site {
     }
     site.set("LEASEHOLD_FILTER", r#"{"data":{"form":["old","new"]}}"#);
     go_on(&mut site).await;
-    for command in Section::of("repairs", "Replay").commands() {
+    for command in site.replay_commands() {
         // With a time this recent, --rewind-only would wait for a minute.
         site.notices(&command.replace("2h --rewind-only", &after_last_match.to_string())).await;
         go_on(&mut site).await;

@@ -53,6 +53,8 @@ struct Handler {
     applied: BTreeSet<String>,
     rejects: Rejects,
     refuses_repeated_keys: bool,
+    /// Each key's last sequence number, zero-padded, if the handler compares them.
+    sequence_numbers: Option<BTreeMap<String, String>>,
 }
 
 impl Handler {
@@ -74,9 +76,25 @@ impl Handler {
         if self.refuses_repeated_keys && keys.len() < changes.len() {
             return Reply::function_error("ValidationException", "a repeated key");
         }
-        changes.iter().for_each(|change| self.data.apply(change));
+        for (record, change) in records.iter().zip(&changes) {
+            if self.admit(record) {
+                self.data.apply(change);
+            }
+        }
         self.applied.extend(records.iter().map(|record| record["eventID"].to_string()));
         Reply::ok(json!(null))
+    }
+
+    /// Stores the record's sequence number, or returns false if its key already has one that is as high.
+    fn admit(&mut self, record: &Value) -> bool {
+        let Some(numbers) = &mut self.sequence_numbers else { return true };
+        let number = format!("{:0>129}", record["kinesis"]["sequenceNumber"].as_str().unwrap());
+        let stored = numbers.entry(record["kinesis"]["partitionKey"].to_string()).or_default();
+        let is_newer = number > *stored;
+        if is_newer {
+            *stored = number;
+        }
+        is_newer
     }
 }
 
@@ -100,6 +118,7 @@ impl Site {
             applied: BTreeSet::new(),
             rejects: |_| false,
             refuses_repeated_keys: false,
+            sequence_numbers: None,
         };
         let handler = Arc::new(Mutex::new(handler));
         let called = handler.clone();
@@ -141,6 +160,17 @@ impl Site {
     /// Deploys a handler that fails on a batch that has one key twice, as some bulk writes do.
     pub(super) fn refuse_repeated_keys(&self) {
         self.handler.lock().unwrap().refuses_repeated_keys = true;
+    }
+
+    /// Deploys a handler that ignores a record unless its sequence number is the highest of its key.
+    pub(super) fn compare_sequence_numbers(&self) {
+        self.handler.lock().unwrap().sequence_numbers = Some(BTreeMap::new());
+    }
+
+    pub(super) fn delete_sequence_numbers(&self) {
+        if let Some(numbers) = &mut self.handler.lock().unwrap().sequence_numbers {
+            numbers.clear();
+        }
     }
 
     pub(super) async fn write(&mut self, change: Value) {
@@ -234,12 +264,18 @@ impl Site {
 
     /// Asserts that a command exits with `code`, and returns its standard output and error.
     pub(super) async fn run(&self, line: &str, code: i32) -> [String; 2] {
+        let (exit_code, texts) = self.attempt(line).await;
+        assert_eq!(exit_code, Some(code), "{line}: {texts:#?}");
+        texts
+    }
+
+    /// Returns a command's exit code, and its standard output and error.
+    pub(super) async fn attempt(&self, line: &str) -> (Option<i32>, [String; 2]) {
         let mut command = self.tool.command(line);
         command.current_dir(self.folder.path());
         let output = wait::output(command).await;
         let texts = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-        assert_eq!(output.status.code(), Some(code), "{line}: {texts:#?}");
-        texts
+        (output.status.code(), texts)
     }
 
     /// Sends a signal to a command once it has paused the stream, and returns its standard error. Meanwhile an owner
@@ -276,10 +312,19 @@ impl Site {
         notices
     }
 
+    /// The commands of the runbook's replay. A reader without a destination has nothing to redrive.
+    pub(super) fn replay_commands(&self) -> Vec<String> {
+        let mut commands = Section::of("repairs", "Replay").commands();
+        if !self.tool.0.iter().any(|(name, _)| name == "LEASEHOLD_ON_FAILURE") {
+            commands.retain(|command| !command.starts_with("redrive"));
+        }
+        commands
+    }
+
     /// Types the runbook's replay, and returns its standard error. No run follows yet.
     pub(super) async fn rewind(&self) -> String {
         let mut notices = String::new();
-        for command in Section::of("repairs", "Replay").commands() {
+        for command in self.replay_commands() {
             notices += &self.notices(&command).await;
         }
         notices

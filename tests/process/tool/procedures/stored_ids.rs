@@ -14,7 +14,7 @@ const IDS: &str = "ids";
 enum Deletion {
     Never,
     InStepOne,
-    AfterThePause,
+    AfterTheReset,
 }
 
 /// Deletes the handler's ids, which it finds as the example's README says.
@@ -33,7 +33,7 @@ async fn handle_price(site: &mut Site, price: u64) {
     site.tick().await;
 }
 
-/// Replays the prices 1, 2 and 3. The id of the first has expired, and the last arrives between steps 1 and 4.
+/// Replays the prices 1, 2 and 3. The id of the first has expired, and the last arrives between steps 1 and 3.
 async fn price_after_a_replay(deletion: Deletion) -> u64 {
     let mut site = Site::start().await;
     site.world.dynamo.create_table(IDS, "id", None).await;
@@ -53,9 +53,9 @@ async fn price_after_a_replay(deletion: Deletion) -> u64 {
         delete_ids(&site).await;
     }
     handle_price(&mut site, 3).await;
-    for command in Section::of("repairs", "Replay").commands() {
+    for command in site.replay_commands() {
         site.notices(&command).await;
-        if deletion == Deletion::AfterThePause && command == "pause --wait" {
+        if deletion == Deletion::AfterTheReset && command.ends_with("--rewind-only --apply") {
             delete_ids(&site).await;
         }
     }
@@ -75,15 +75,13 @@ async fn price_after_a_replay(deletion: Deletion) -> u64 {
 #[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn replay_needs_the_ids_deleted_during_its_pause() {
-    let advice = "Delete the stored ids after `pause --wait`, and before `resume`.";
-    Section::of("repairs", "Replay").assert_says(advice);
-    Section::of("repairs", "Overtaken records")
-        .assert_says("delete the stored ids during its pause");
+    let advice = "Once `reset` has succeeded, delete the stored ids";
+    Section::of("repairs", "Replay").step(6).assert_says(advice);
 
     let prices = tokio::join!(
         Box::pin(price_after_a_replay(Deletion::Never)),
         Box::pin(price_after_a_replay(Deletion::InStepOne)),
-        Box::pin(price_after_a_replay(Deletion::AfterThePause))
+        Box::pin(price_after_a_replay(Deletion::AfterTheReset))
     );
     assert_eq!(prices, (1, 2, 3));
 }

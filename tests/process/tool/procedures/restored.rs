@@ -1,0 +1,35 @@
+//! *A restored database*, with transactions.
+
+use super::page::Section;
+use super::shop::{Shop, keep_total};
+use crate::processes::TABLE;
+
+#[tokio::test]
+async fn copy_of_the_lease_table_completes_a_restored_view() {
+    let shop = Shop::start(keep_total).await;
+    let site = &shop.site;
+    let dynamo = &site.world.dynamo;
+    shop.order("in the backup", 100).await;
+    site.tick().await;
+    let leases = dynamo.rows(TABLE).await;
+    let view = dynamo.client().scan().table_name("view").send().await.unwrap();
+    shop.order("after the backup", 20).await;
+    site.tick().await;
+
+    site.notices("pause --wait").await;
+    shop.order("in the pause", 3).await;
+    dynamo.create_lease_table("COPY").await;
+    for (key, row) in leases {
+        dynamo.put_row("COPY", &key, row).await;
+    }
+    for item in view.items.unwrap() {
+        dynamo.client().put_item().table_name("view").set_item(Some(item)).send().await.unwrap();
+    }
+    assert_eq!(shop.total().await, 100);
+
+    site.notices(Section::of("repairs", "A restored database").step(2).code()).await;
+    site.notices("reset --restore saved.json --apply").await;
+    site.notices("resume").await;
+    site.tick().await;
+    assert_eq!(shop.total().await, 123);
+}
