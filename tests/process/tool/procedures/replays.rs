@@ -120,7 +120,7 @@ async fn rebuilt_positions_are_exact_after_a_split() {
 }
 
 async fn positions_that_are_rebuilt_by_time_alone_keep_the_copy_right() {
-    Section::of("operations", "Rebuild the positions").assert_says("run the first command alone");
+    Section::of("operations", "Rebuild the positions").assert_says("skip step 4");
     let (site, _) = rebuilding_site().await;
     site.notices("resume").await;
     site.tick().await;
