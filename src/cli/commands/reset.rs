@@ -144,8 +144,8 @@ pub(super) async fn run(session: &Session, arguments: ResetArguments) -> Result<
         warnings.extend(changes_stream.then(|| warnings::REPLACED.to_owned()));
         warnings.extend(disabled_warning);
         // This comes last, because it overrules the other warnings' advice to delete or restore data.
-        let target = target_of(&arguments, snapshot, &survey)?;
-        warnings.extend(expired_period(&survey, &target, &planned.moves).map(warnings::expired));
+        let request = request_of(context, &arguments, snapshot, &survey)?;
+        warnings.extend(expired_period(&survey, &request, &planned.moves).map(warnings::expired));
 
         let consent = Consent { apply: arguments.apply, yes: arguments.yes };
         let unwritten = Unwritten { finished: &planned.left_finished, unmoved: &planned.unmoved };
@@ -172,12 +172,13 @@ async fn find_moves(
             "The stream was recreated at {new}. All positions in the stream created at {old} are replaced."
         ))?;
     }
-    let target = target_of(arguments, snapshot, &survey)?;
-    let request = ResetRequest { context, target, shards };
+    let request = request_of(context, arguments, snapshot, &survey)?;
     let found = with_progress("Finding the position", request.plan(&survey)).await?;
     if let Some(snapshot) = snapshot {
         for expired in snapshot.expired(&survey).filter(|_| shards.is_empty()) {
-            warn(format!("{expired} cannot be restored: it is no longer in the stream"));
+            warn(format!(
+                "{expired} cannot be restored: it is no longer in the stream, so its records have expired"
+            ));
         }
         if let Some(UnknownField { shard, field }) = snapshot.unknown_field() {
             warn(format!("the file's field {field:?} of {shard} is unknown, and is ignored"));
@@ -207,15 +208,17 @@ async fn read_survey(
     }
 }
 
-fn target_of<'a>(
-    arguments: &ResetArguments,
+fn request_of<'a>(
+    context: &'a StreamContext,
+    arguments: &'a ResetArguments,
     snapshot: Option<&'a Snapshot>,
     survey: &Survey,
-) -> Result<ResetTarget<'a>, ToolError> {
-    match snapshot {
-        Some(snapshot) => Ok(ResetTarget::Saved(snapshot)),
-        None => named_target(arguments, survey).map(ResetTarget::Named),
-    }
+) -> Result<ResetRequest<'a>, ToolError> {
+    let target = match snapshot {
+        Some(snapshot) => ResetTarget::Saved(snapshot),
+        None => ResetTarget::Named(named_target(arguments, survey)?),
+    };
+    Ok(ResetRequest { context, target, shards: &arguments.shard })
 }
 
 fn named_target(arguments: &ResetArguments, survey: &Survey) -> Result<ResetTo, ToolError> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::cli::operator::expired::expired_period;
-use crate::cli::operator::reset_request::ResetTarget;
+use crate::cli::operator::reset_request::{ResetRequest, ResetTarget};
 use crate::cli::operator::snapshot::Snapshot;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -28,8 +28,10 @@ impl Site {
     /// For how many whole hours a restore would lack records.
     async fn hours_expired(&self, saved: &Snapshot) -> Option<u64> {
         let survey = self.survey().await;
-        let moves = saved.plan(&survey).unwrap().moves;
-        let period = expired_period(&survey, &ResetTarget::Saved(saved), &moves)?;
+        let target = ResetTarget::Saved(saved);
+        let request = ResetRequest { context: &self.context, target, shards: &[] };
+        let moves = request.plan(&survey).await.unwrap().moves;
+        let period = expired_period(&survey, &request, &moves)?;
         Some(period.end.since(period.start).as_secs() / HOUR.as_secs())
     }
 }
@@ -98,4 +100,18 @@ async fn raised_retention_keeps_only_the_records_that_were_left() {
     sleep(3 * DAY).await;
     assert_eq!(site.hours_expired(&too_old).await, Some(25));
     assert_eq!(site.hours_expired(&in_time).await, None);
+}
+
+#[seeded::test]
+async fn unfinished_parent_counts_after_it_has_left_the_stream() {
+    let site = Site::new(1);
+    site.reset(&[0], ResetTo::After(site.put(0, "a"))).await.unwrap();
+    site.put(0, "b");
+    site.stream.split(&id(0));
+    sleep(20 * HOUR).await;
+    let saved = site.save().await;
+
+    sleep(10 * HOUR + secs(5)).await;
+    site.stream.forget(&id(0));
+    assert_eq!(site.hours_expired(&saved).await, Some(6));
 }
