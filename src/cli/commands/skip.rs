@@ -267,8 +267,8 @@ fn replay_advice(survey: &Survey, next: &NextRecords, window: Duration) -> Optio
     Some(format!(
         "The window keeps its state, and its result will lack what was skipped. To count that after the fix, run \
          {pause} and the dry run {dry_run}. If that refuses the time, or warns of expired records, keep the stored \
-         results. Otherwise run {reset}, and once that has succeeded, delete the stored results from {start} on. In \
-         both cases, end with {resume}.",
+         results, and do not use trim_horizon. Otherwise run {reset}, and once that has succeeded, delete the stored \
+         results from {start} on. In both cases, end with {resume}.",
         pause = Hint::new("pause").word("--wait"),
         dry_run = dry_run(),
         reset = dry_run().word("--apply"),

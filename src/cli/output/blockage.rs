@@ -15,7 +15,8 @@ pub(in crate::cli) const MANY_INVALID: &str = "more invalid records may follow t
 
 /// The advice for a handler that fails on a KPL aggregate. The tool cannot know whether the handler unpacks them itself.
 pub(in crate::cli) const WHOLE_AGGREGATES: &str = "the handler gets KPL aggregates whole; if it does not unpack them, \
-                                                   deploy with Deaggregate=true (LEASEHOLD_DEAGGREGATE)";
+                                                   deploy with Deaggregate=true (LEASEHOLD_DEAGGREGATE); if keys are \
+                                                   parked, pause first, and repair them before you resume";
 
 pub(in crate::cli) fn how_to_end_a_call(shard: &str) -> String {
     let release = Hint::new("release").word(&short_shard(shard)).word("--force");

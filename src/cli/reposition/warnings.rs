@@ -118,8 +118,8 @@ impl ConsumerSettings {
             _ => "their new positions".to_owned(),
         };
         Some(format!(
-            "the replay stores window results again, possibly under other keys: before reading resumes, DELETE the \
-             stored results of the replayed shards from {start} on"
+            "the replay stores window results again, possibly under other keys: once the shards have moved, and \
+             before reading resumes, DELETE the stored results of the replayed shards from {start} on"
         ))
     }
 }
