@@ -5,6 +5,7 @@
 
 mod backfill;
 mod backups;
+mod emptied;
 mod filters;
 mod history;
 mod incomplete;

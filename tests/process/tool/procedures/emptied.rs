@@ -1,0 +1,42 @@
+//! *An emptied table*, after a run has started again at `latest`.
+
+use serde_json::{Value, json};
+
+use super::page::Section;
+use super::site::Site;
+use crate::processes::TABLE;
+use crate::tool::SHARD;
+
+async fn json_of(site: &Site, command: &str) -> Value {
+    let [printed, _] = site.run(command, 0).await;
+    serde_json::from_str(&printed).unwrap()
+}
+
+#[tokio::test]
+async fn tail_lists_exactly_the_skipped_records() {
+    let mut site = Site::start().await;
+    site.write(json!({ "key": "before", "value": 1 })).await;
+    site.tick().await;
+    let positions = json_of(&site, "positions").await;
+    site.write(json!({ "key": "skipped", "value": 1 })).await;
+
+    for key in site.world.dynamo.rows(TABLE).await.keys() {
+        site.world.dynamo.delete_row(TABLE, key).await;
+    }
+    site.set("LEASEHOLD_START_AT", "latest");
+    site.next_second().await;
+    site.tick().await;
+    site.next_second().await;
+    site.write(json!({ "key": "later", "value": 1 })).await;
+    site.tick().await;
+    assert_eq!(Vec::from_iter(site.handled().copy.into_keys()), ["before", "later"]);
+
+    let tail = "tail --shard 0 --after CHECKPOINT --until OPENED_AT --no-follow";
+    Section::of("operations", "An emptied table").assert_says(tail);
+    let status = json_of(&site, "status --json").await;
+    let tail = tail
+        .replace("CHECKPOINT", positions["shards"][SHARD]["checkpoint"].as_str().unwrap())
+        .replace("OPENED_AT", &status["opened_at"].to_string());
+    let [records, _] = site.run(&tail, 0).await;
+    assert!(records.lines().count() == 1 && records.contains("skipped"), "{records}");
+}
