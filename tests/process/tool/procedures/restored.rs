@@ -1,5 +1,7 @@
 //! *A restored database*, with transactions.
 
+use serde_json::Value;
+
 use super::page::Section;
 use super::shop::{Shop, keep_total};
 use crate::processes::TABLE;
@@ -9,7 +11,10 @@ async fn skip_order(shop: &Shop, file: &str, cents: u32) {
     shop.deploy(|_| None);
     shop.order(file, cents).await;
     shop.site.tick_until_status_says("BLOCKED").await;
-    shop.site.notices(&format!("skip 0 --output {file}")).await;
+    let [status, _] = shop.site.run("status --json", 0).await;
+    let status: Value = serde_json::from_str(&status).unwrap();
+    let shard = status["shards"][0]["shard"].as_str().unwrap();
+    shop.site.notices(&format!("skip {shard} --output {file}")).await;
     shop.deploy(keep_total);
 }
 
