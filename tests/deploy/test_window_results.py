@@ -6,25 +6,16 @@ import io
 import json
 import os
 import sys
-import unittest
 from unittest import mock
 
-import boto3
-from moto.server import ThreadedMotoServer
-
+from example_handlers import SHARD, ExampleTest
 from stack import ROOT
 
 sys.path.append(str(ROOT / "examples/python-windows"))
 import results
 import totals
 
-SHARD, TABLE = "shardId-000000000000", "results"
-ENVIRONMENT = {
-    "RESULTS_TABLE": TABLE,
-    "AWS_DEFAULT_REGION": "eu-west-1",
-    "AWS_ACCESS_KEY_ID": "test",
-    "AWS_SECRET_ACCESS_KEY": "test",
-}
+TABLE = "results"
 
 
 def compute(start, numbers):
@@ -37,31 +28,13 @@ def compute(start, numbers):
         totals.handler({**event, "Records": [], "state": state, "isFinalInvokeForWindow": True}, None)
 
 
-class WindowResults(unittest.TestCase):
-    def setUp(self):
-        server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
-        server.start()
-        self.addCleanup(server.stop)
-        endpoint = f"http://127.0.0.1:{server.get_host_and_port()[1]}"
-        # The example uses the default session, which keeps the settings that it first saw.
-        for patch in [
-            mock.patch.dict(os.environ, ENVIRONMENT, AWS_ENDPOINT_URL_DYNAMODB=endpoint),
-            mock.patch.object(boto3, "DEFAULT_SESSION", None),
-        ]:
-            patch.start()
-            self.addCleanup(patch.stop)
-
+class WindowResults(ExampleTest):
     def test_a_window_is_exact_only_if_its_results_are_deleted_before_the_replay(self):
-        keys = [("shard", "HASH"), ("result", "RANGE")]
-        table = boto3.resource("dynamodb").create_table(
-            TableName=TABLE,
-            BillingMode="PAY_PER_REQUEST",
-            KeySchema=[{"AttributeName": name, "KeyType": kind} for name, kind in keys],
-            AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name, _ in keys],
-        )
+        self.patch(mock.patch.dict(os.environ, RESULTS_TABLE=TABLE))
+        self.create_table(TABLE, "shard", "result")
 
         def total(start):
-            items = [item for item in table.scan()["Items"] if item["result"].startswith(start)]
+            items = [item for item in self.items(TABLE) if item["result"].startswith(start)]
             return sum(json.loads(item["totals"])["tea"] for item in items)
 
         earlier, start = "2026-05-04T12:00:00Z", "2026-05-04T12:01:00Z"
