@@ -123,7 +123,9 @@ impl TailArguments {
         let horizon = now - stream.retention?;
         // No record is older than its stream.
         let has_expired = time.max(stream.created_at.unwrap_or_default()) < horizon;
-        has_expired.then(|| format!("the stream reaches back to {horizon}, not to {time}: any records in between have expired"))
+        has_expired.then(|| {
+            format!("the stream reaches back to {horizon}, not to {time}: any records in between have expired")
+        })
     }
 }
 
