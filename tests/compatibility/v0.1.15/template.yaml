@@ -79,8 +79,7 @@ Parameters:
       The timeout of your handler function in milliseconds. A call starts only if the run has that much time left, since
       the handler goes on even if the reader ends. Keep it under half of Timeout (under 450000 by default); if it does
       not fit into Timeout, no record is handled. With HandlerSetting=own, it is instead how long a call of your Rust
-      handler may make no progress before it is dropped and retried. A program built on leasehold 0.1.3 or earlier
-      refuses it, so clear it before you roll back to one.
+      handler may make no progress before it is dropped and retried.
     AllowedPattern: ^$|^[1-9][0-9]{0,6}$
     ConstraintDescription: milliseconds
   StartAt:
