@@ -15,7 +15,7 @@ LIST = ROOT / "docs" / "api.txt"
 CRATE = "leasehold"
 
 HEAD = """\
-The public API of the crate, with all features. `make api` writes this list, and `make test` checks it: what changes
+The public API of the crate, with all features. `make api` writes this list, and `make test-all` checks it: what changes
 here changes for users, and belongs into CHANGELOG.md.
 
 """

@@ -97,8 +97,8 @@ def failed_python_tests(log: str) -> list[FailedTest]:
 
 
 def count_rust_tests(log: str) -> Counts:
-    # An ignored test whose reason ends in "make test" runs in a step of its own.
-    run_elsewhere = len(re.findall(r"^test \S+ \.\.\. ignored, .*make test$", log, re.M))
+    # An ignored test whose reason ends in "make test-all" runs in a step of its own.
+    run_elsewhere = len(re.findall(r"^test \S+ \.\.\. ignored, .*make test-all$", log, re.M))
     return Counts(
         passed=total(r"^test result: \w+\. (\d+) passed;", log),
         failed=failed_rust_tests(log),

@@ -1,4 +1,4 @@
-"""The commands that repeat a failed step or test of `make test`, with the same build."""
+"""The commands that repeat a failed step or test of tools/run_checks.py, with the same build."""
 
 import re
 import shlex
@@ -36,3 +36,8 @@ def single_test_command(test: FailedTest, target: str, environment: Mapping[str,
         variable = "E2E" if target == "e2e" else "ARGS"
         return f"{step_command(target, environment)} {variable}={test.name}"
     return f"{step_command('only', environment)} TESTS={shlex.quote(shlex.join(cargo_arguments(test)))}"
+
+
+def core_test_command(test: FailedTest, target: str, environment: Mapping[str, str]) -> str:
+    """Repeats a test of `make test` through its step. `make only` would install tools, and build further suites."""
+    return f"{step_command(target, environment)} ARGS={shlex.quote(f'--exact {test.name}')}"

@@ -1,4 +1,4 @@
-"""Finds out which programs `make test` lacks, and how far it can rely on this Rust's lints."""
+"""Finds out which programs the tests lack, and how far they can rely on this Rust's lints."""
 
 import os
 import shutil
@@ -10,13 +10,14 @@ from pathlib import Path
 PINNED_RUST = (Path(__file__).resolve().parent.parent / ".ci/rust-version").read_text().strip()
 
 # What the build and the tests run, besides a shell, coreutils and what tools/bootstrap installs.
-PROGRAMS = ("cargo", "rustc", "rustdoc", "cc", "git", "curl")
+CORE_PROGRAMS = ("cargo", "rustc", "cc")
 UTILITIES = ("awk", "cmp", "diff", "find", "grep", "gzip", "sed", "tar", "xargs")
 PLATFORM_UTILITY = "script" if sys.platform == "linux" else "ps"
+ALL_PROGRAMS = (*CORE_PROGRAMS, "rustdoc", "git", "curl", *UTILITIES, PLATFORM_UTILITY)
 
 
-def missing_programs() -> list[str]:
-    return [name for name in (*PROGRAMS, *UTILITIES, PLATFORM_UTILITY) if not shutil.which(name)]
+def missing_programs(names: tuple[str, ...]) -> list[str]:
+    return [name for name in names if not shutil.which(name)]
 
 
 def version_of(*command: str) -> str | None:

@@ -60,7 +60,7 @@ fn folder() -> PathBuf {
     let found = [folder.join("node"), main(&folder)].iter().all(|file| file.exists());
     assert!(
         found,
-        "this test needs kinesis-local and Node, which are not in {}: run tools/bootstrap (make test \
+        "this test needs kinesis-local and Node, which are not in {}: run tools/bootstrap (make test-all \
          does), or set {FOLDER} to a folder with `node` and `package/main.js` in it",
         folder.display()
     );

@@ -85,7 +85,7 @@ pub(crate) fn require_ignored_test(tool: &str) {
     assert!(
         std::env::args().any(|argument| argument == "--ignored" || argument == "--include-ignored"),
         "plain `cargo test` must pass with Rust alone: mark this test \
-         #[ignore = \"needs {tool}: make test\"], and run it with `-- --include-ignored`"
+         #[ignore = \"needs {tool}: make test-all\"], and run it with `-- --include-ignored`"
     );
 }
 

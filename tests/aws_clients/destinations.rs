@@ -112,7 +112,7 @@ fn configured(arn: &str) -> AnyDestination {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn queue_gets_one_document_with_the_records() {
     let _time = without_timeouts();
     let queue = crate::moto_destinations::queue("one-document").await;
@@ -131,7 +131,7 @@ async fn queue_gets_one_document_with_the_records() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn large_batch_is_split_into_several_messages() {
     let _time = without_timeouts();
     let queue = crate::moto_destinations::queue("several-messages").await;
@@ -144,7 +144,7 @@ async fn large_batch_is_split_into_several_messages() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn larger_message_limit_avoids_the_split() {
     let _time = without_timeouts();
     let queue = crate::moto_destinations::queue("large-messages").await;
@@ -157,7 +157,7 @@ async fn larger_message_limit_avoids_the_split() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn oversized_record_is_sent_without_its_payload() {
     let _time = without_timeouts();
     let queue = crate::moto_destinations::queue("too-large").await;
@@ -175,7 +175,7 @@ async fn oversized_record_is_sent_without_its_payload() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn fifo_queue_keeps_order_and_deduplicates_a_retry() {
     let _time = without_timeouts();
     let queue = crate::moto_destinations::queue("in-order.fifo").await;
@@ -194,7 +194,7 @@ async fn fifo_queue_keeps_order_and_deduplicates_a_retry() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn topic_delivers_the_documents_to_its_subscribers() {
     let _time = without_timeouts();
     let queue = crate::moto_destinations::queue("subscriber").await;
@@ -207,7 +207,7 @@ async fn topic_delivers_the_documents_to_its_subscribers() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn fifo_topic_keeps_order_and_deduplicates_a_retry() {
     let _time = without_timeouts();
     let queue = crate::moto_destinations::queue("subscriber.fifo").await;
@@ -220,7 +220,7 @@ async fn fifo_topic_keeps_order_and_deduplicates_a_retry() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn bucket_gets_one_object_keyed_by_shard_and_time() {
     let _time = without_timeouts();
     let bucket = crate::moto_destinations::bucket("one-object").await;
@@ -239,7 +239,7 @@ async fn bucket_gets_one_object_keyed_by_shard_and_time() {
 
 /// Neither has a namespace, and both give up the same record in the same second.
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn applications_sharing_a_destination_do_not_collide() {
     let _time = without_timeouts();
     let queue = crate::moto_destinations::queue("common.fifo").await;
@@ -259,7 +259,7 @@ async fn applications_sharing_a_destination_do_not_collide() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn bucket_holds_the_largest_kinesis_record() {
     let _time = without_timeouts();
     let bucket = crate::moto_destinations::bucket("largest-record").await;
@@ -275,7 +275,7 @@ async fn bucket_holds_the_largest_kinesis_record() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn missing_destination_error_names_it_and_the_setting() {
     let _time = without_timeouts();
     let batch = failed(records(1, 10));
@@ -294,7 +294,7 @@ async fn missing_destination_error_names_it_and_the_setting() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn unreachable_destination_is_a_transient_error() {
     let _time = without_timeouts();
     let batch = failed(records(1, 10));
@@ -313,7 +313,7 @@ async fn unreachable_destination_is_a_transient_error() {
 }
 
 #[seeded::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn discard_makes_no_calls() {
     let _time = without_timeouts();
     let unreachable = aws().into_builder().endpoint_url("http://127.0.0.1:9").build();

@@ -1,10 +1,10 @@
-"""`make test` names a failed test at once, and ends with a command that repeats that test alone."""
+"""`make test-all` names a failed test at once, and ends with a command that repeats that test alone."""
 
 import re
 
 from tiny_checkout import LIBRARY, TinyCheckout, needs_linters
 
-# In both suites, the last test passes only once `make test` has printed the name of an earlier one.
+# In both suites, the last test passes only once `make test-all` has printed the name of an earlier one.
 RUST_SUITE = """\
 #[test]
 fn breaks() { panic!("planted") }

@@ -150,7 +150,7 @@ async fn resharded_history_is_complete_and_ordered_in_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs kinesis-local (Node): make test"]
+#[ignore = "needs kinesis-local (Node): make test-all"]
 async fn resharded_history_is_complete_and_ordered_on_kinesis_local() {
     history(&KinesisLocal::start().await.kinesis).await;
 }

@@ -100,7 +100,7 @@ fn attempts(row: &Row, name: &str) -> u64 {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn poison_record_blocks_its_shard_just_before_it() {
     let scene = Scene::new(13).await;
     let mut tries = 0;
@@ -115,7 +115,7 @@ async fn poison_record_blocks_its_shard_just_before_it() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn attempts_survive_a_kill_and_the_record_is_given_up() {
     let scene = Scene::new(13).await;
     let queue = crate::moto_destinations::queue("poison").await;
@@ -164,7 +164,7 @@ async fn attempts_survive_a_kill_and_the_record_is_given_up() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn checkpoint_waits_while_the_queue_is_missing() {
     let scene = Scene::new(13).await;
     let settings = [
@@ -180,7 +180,7 @@ async fn checkpoint_waits_while_the_queue_is_missing() {
 /// The case from AWS's documentation: three retries of the failing record alone. The batch in which
 /// it first failed does not count as an attempt.
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn failure_document_includes_the_functions_response() {
     let world = World::start().await;
     world.kinesis.create_stream(STREAM, 1).await;

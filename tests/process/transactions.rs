@@ -158,7 +158,7 @@ async fn the_rust_example_adds_up_balances() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn python_example_counts_each_payment_once_and_needs_transactions() {
     let world = payments().await;
@@ -237,7 +237,7 @@ async fn game(world: &World) -> BTreeMap<String, i64> {
 
 /// Ann plays on all four shards. Bob's plays are on one, since a floor depends on their order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn the_recipes_are_exact_when_shards_share_their_items() {
     let world = world(4).await;
@@ -398,7 +398,7 @@ fn the_guides_recipes_have_the_tested_expressions() {
 
 /// An older release gave up two records, crashed, and gave them up again with two more. The first redrive fails on those.
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn overlapping_batches_without_receipts_are_applied_once_by_two_redrives() {
     let (world, bucket) = (payments().await, bucket("overlapping").await);
     let destination =

@@ -100,7 +100,7 @@ async fn there(source: Source, plan: Plan, cut: &Cut) -> Site {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn cuts_in_and_out_leave_every_total_right() {
     for source in SOURCES {
         for inwards in [Cut::inwards(source), with_transactions(Cut::inwards(source))] {
@@ -112,7 +112,7 @@ async fn cuts_in_and_out_leave_every_total_right() {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn leaving_works_after_the_first_cuts_filter_was_removed() {
     let site = Site::new(Source::Kinesis, with_splits());
     let mut reader = move_in(&site, &Cut::inwards(site.source)).await;
@@ -122,7 +122,7 @@ async fn leaving_works_after_the_first_cuts_filter_was_removed() {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn new_mapping_drops_what_the_readers_filter_dropped() {
     let site = Site::new(Source::Table, with_splits());
     let only_buys = json!({ "dynamodb": { "NewImage": { "kind": { "S": ["buy"] } } } });
@@ -133,7 +133,7 @@ async fn new_mapping_drops_what_the_readers_filter_dropped() {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn cuts_with_ten_lanes_leave_every_total_right() {
     let source = Source::Kinesis;
     let mut inwards = Cut::inwards(source);
@@ -143,7 +143,7 @@ async fn cuts_with_ten_lanes_leave_every_total_right() {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn removing_the_guard_before_the_mapping_stops_counts_twice() {
     assert_says("in a later deployment than the one that disabled the mapping.");
     let cut = Cut::inwards(Source::Kinesis);
@@ -159,7 +159,7 @@ async fn removing_the_guard_before_the_mapping_stops_counts_twice() {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn leaving_without_the_filter_counts_twice() {
     let source = Source::Kinesis;
     let mut outwards = Cut::outwards(source);
@@ -168,7 +168,7 @@ async fn leaving_without_the_filter_counts_twice() {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn starting_at_the_cut_is_no_substitute_for_the_filter() {
     assert_says("Starting at T is no substitute");
     for source in SOURCES {
@@ -180,7 +180,7 @@ async fn starting_at_the_cut_is_no_substitute_for_the_filter() {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn whole_aggregates_pass_the_cut() {
     let mut cut = Cut::inwards(Source::Kinesis);
     cut.parameters.remove("Deaggregate").unwrap();
@@ -202,7 +202,7 @@ fn with_patterns(source: Source, pointer: &str) -> Cut {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn cuts_condition_must_cover_every_pattern() {
     assert_says("at the top level of your filter, beside `data` or `$or`.");
     for source in SOURCES {
@@ -215,7 +215,7 @@ async fn cuts_condition_must_cover_every_pattern() {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn cut_can_swap_two_records_of_a_key() {
     assert_says("**A cut at 12:00 swaps the two records.**");
     let cut = Cut::inwards(Source::Kinesis);
@@ -224,7 +224,7 @@ async fn cut_can_swap_two_records_of_a_key() {
 }
 
 #[seeded::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn rollback_of_an_unused_reader_keeps_the_cuts_time() {
     assert_says("If the reader has counted nothing, keep T, and create a new mapping:");
     let inwards = Cut::inwards(Source::Kinesis);
@@ -239,7 +239,7 @@ async fn rollback_of_an_unused_reader_keeps_the_cuts_time() {
 }
 
 #[test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 fn guard_keeps_the_records_of_a_redrive_with_transactions() {
     let cut = Cut::inwards(Source::Kinesis);
     let seconds = cut.at.as_millis() / 1000;

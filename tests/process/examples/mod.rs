@@ -124,7 +124,7 @@ async fn python_function(example: &str, handler: &str) -> (Arc<Function>, Target
 
 /// §same-event, with Powertools under AWS's own runtime client for Python.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn python_powertools() {
     let (python, lambda) = python_function("python-powertools", "app.handler").await;

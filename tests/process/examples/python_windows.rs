@@ -92,7 +92,7 @@ async fn stop_a_run(reader: Builder, lambda: &Target) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn totals_are_exact_across_hand_overs_kills_and_a_split() {
     let (python, lambda) = python_function("python-windows", "totals.handler").await;
@@ -148,7 +148,7 @@ async fn totals_are_exact_across_hand_overs_kills_and_a_split() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn a_window_that_ends_early_loses_no_total() {
     let (python, lambda) = python_function("python-windows", "totals.handler").await;

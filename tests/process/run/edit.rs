@@ -127,7 +127,7 @@ async fn a_correction_that_fails_is_continued_with_the_suggested_command() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn a_terminal_returns_to_its_text_after_a_slip() {
     let mut laptop = Laptop::with_failed(&["typo"]).await;
     // The first visit loses the record's number, and the second restores it.
@@ -172,7 +172,7 @@ async fn an_edit_that_is_cancelled_or_invalid_changes_nothing() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn a_terminal_is_asked_before_a_record_is_dropped() {
     let mut laptop = Laptop::with_failed(&["healthy", "junk"]).await;
     laptop.edit_with_sed("/junk/d");
@@ -266,7 +266,7 @@ async fn a_signal_removes_a_draft_without_work() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn ctrl_c_ends_a_question_and_names_the_edited_draft() {
     let mut laptop = Laptop::with_failed(&["typo", "junk"]).await;
     laptop.edit_with_sed("s/typo/fixed/; /junk/d");

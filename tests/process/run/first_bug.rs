@@ -47,7 +47,7 @@ async fn without_a_table_no_advice_needs_one() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn with_a_table_a_terminal_points_to_status_in_one_line() {
     let (laptop, _) = Laptop::with_records(&["a"]).await;
     let terminal = on_terminal(&laptop, DRAIN, &["sh", "-c", "cat >/dev/null; test -e fixed"]);
@@ -58,7 +58,7 @@ async fn with_a_table_a_terminal_points_to_status_in_one_line() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn the_last_attempt_has_a_short_line_too() {
     let laptop = without_table().await;
     let program = ["sh", "-c", "exit 2"];
@@ -84,7 +84,7 @@ async fn a_transactional_trial_commits_nothing_unasked() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn a_corrected_handler_takes_effect_without_a_restart() {
     let laptop = without_table().await;
     let write = |body| {
@@ -116,7 +116,7 @@ async fn a_corrected_handler_takes_effect_without_a_restart() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn a_terminal_shows_all_repeated_output_of_calls_that_succeed() {
     let (laptop, _) = Laptop::with_records(&["a", "b", "c"]).await;
     let program = ["sh", "-c", "cat >/dev/null; echo working"];
@@ -126,7 +126,7 @@ async fn a_terminal_shows_all_repeated_output_of_calls_that_succeed() {
 }
 
 #[tokio::test]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn a_runtime_client_without_the_flag_ends_the_run_and_gives_nothing_up() {
     let (mut laptop, _) = Laptop::with_records(&["a"]).await;
@@ -139,7 +139,7 @@ async fn a_runtime_client_without_the_flag_ends_the_run_and_gives_nothing_up() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn python_logs_has_a_trace_and_is_told_how_to_debug() {
     let laptop = without_table().await;
     let app = "import logging, os
@@ -162,7 +162,7 @@ def handler(event, context):
 
 /// The handler does what pdb does since Python 3.14, so that an older Python tests this too.
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn only_an_exit_from_pdb_is_told_how_to_debug() {
     let laptop = without_table().await;
     let bootstrap = format!("{ROOT}/examples/bootstrap/bootstrap.py");
@@ -178,7 +178,7 @@ async fn only_an_exit_from_pdb_is_told_how_to_debug() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python and Node: make test"]
+#[ignore = "needs Python and Node: make test-all"]
 async fn a_node_handler_may_report_through_its_callback() {
     let laptop = without_table().await;
     let bootstrap = format!("{ROOT}/examples/bootstrap/bootstrap.mjs");

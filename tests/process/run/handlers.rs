@@ -41,7 +41,7 @@ async fn a_rust_bootstrap_binary_runs_unchanged() {
 }
 
 #[tokio::test]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn powertools_runs_unchanged_under_awslambdaric() {
     assert_handles_all_but_a_bad_record(
@@ -52,7 +52,7 @@ async fn powertools_runs_unchanged_under_awslambdaric() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python and Node: make test"]
+#[ignore = "needs Python and Node: make test-all"]
 async fn the_bootstrap_scripts_run_python_and_node_handlers_unchanged() {
     assert_handles_all_but_a_bad_record(
         "python-powertools",
@@ -64,7 +64,7 @@ async fn the_bootstrap_scripts_run_python_and_node_handlers_unchanged() {
 }
 
 #[tokio::test]
-#[ignore = "needs Node: make test"]
+#[ignore = "needs Node: make test-all"]
 async fn node_example_lets_an_outage_through() {
     let script = r#"
         import { handler } from "./index.mjs";

@@ -41,7 +41,7 @@ async fn assert_only_the_bad_record_is_given_up(
 }
 
 #[tokio::test]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn the_python_example_outlasts_a_hanging_database_under_awslambdaric() {
     let hangs = Rule::on("PutItem").once().hang();
@@ -50,7 +50,7 @@ async fn the_python_example_outlasts_a_hanging_database_under_awslambdaric() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn the_python_example_outlasts_errors_and_throttling_under_the_bootstrap_script() {
     for (error, says) in [
         (Error::internal_dynamo(), "LeaseholdUnavailable: "),
@@ -76,7 +76,7 @@ def store(orders):
 
 /// boto3 raises unrelated classes for a refused connection and for a broken one, and neither is Python's own.
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn the_manuals_handler_gives_nothing_up_in_an_outage() {
     let page = std::fs::read_to_string(format!("{ROOT}/docs/handlers.md")).unwrap();
     let mut blocks = page.split("```python\n").skip(1).filter_map(|rest| rest.split("```").next());
@@ -110,7 +110,7 @@ async fn the_manuals_handler_gives_nothing_up_in_an_outage() {
 
 /// Powertools would wrap the error if all records of a batch fail, and otherwise list the record as failed.
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn the_powertools_example_reports_an_outage_through_the_batch_processor() {
     for batch_size in [1, 3] {
         let example =
@@ -139,7 +139,7 @@ export async function handler(event) {
 "#;
 
 #[tokio::test]
-#[ignore = "needs Node: make test"]
+#[ignore = "needs Node: make test-all"]
 async fn in_node_only_the_name_of_an_error_declares_an_outage() {
     let (mut laptop, all) = Laptop::with_records(&[
         "new (class LeaseholdUnavailable extends Error {})('its name is Error')",

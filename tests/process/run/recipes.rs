@@ -64,7 +64,7 @@ fn number_of(items: &[Row], id: &str, name: &str) -> Option<i64> {
 
 /// At 8 ms a read, a call for each of the 2,001 items would take 16 s.
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn the_recipes_read_a_thousand_players_in_bulk_and_repeat_unprocessed_keys() {
     let mut laptop = Laptop::new(1).await;
     laptop.world.dynamo.create_table("game", "id", None).await;
@@ -116,7 +116,7 @@ async fn webhook() -> (String, Arc<Mutex<Vec<(String, String)>>>) {
 }
 
 #[tokio::test]
-#[ignore = "needs Node: make test"]
+#[ignore = "needs Node: make test-all"]
 async fn the_outbox_recipe_announces_each_counted_order() {
     let mut laptop = Laptop::new(1).await;
     laptop.world.dynamo.create_table("counts", "id", None).await;
@@ -152,7 +152,7 @@ async fn the_outbox_recipe_announces_each_counted_order() {
 }
 
 #[tokio::test]
-#[ignore = "needs Node: make test"]
+#[ignore = "needs Node: make test-all"]
 async fn the_fan_out_recipe_repeats_its_copies_but_not_its_count() {
     let mut laptop = Laptop::new(1).await;
     let dynamo = &laptop.world.dynamo;

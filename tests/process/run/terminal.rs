@@ -25,7 +25,7 @@ async fn type_in(terminal: &mut Running, keys: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn a_terminal_shows_output_live_and_closing_it_ends_the_run() {
     let (laptop, _) = Laptop::with_records(&["a"]).await;
     let script = r#"cat >/dev/null; echo $$ > pid; printf 'working\033[2J'; until [ -e go ]; do sleep 0.05; done"#;
@@ -41,7 +41,7 @@ async fn a_terminal_shows_output_live_and_closing_it_ends_the_run() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn a_prompt_is_explained_and_works_with_debug() {
     let (mut laptop, _) = Laptop::with_records(&["a"]).await;
     laptop.set(NO_RETRIES);
@@ -58,7 +58,7 @@ async fn a_prompt_is_explained_and_works_with_debug() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn pdb_stops_in_a_handler_with_debug() {
     let (mut laptop, _) = Laptop::with_records(&["a", "b"]).await;
     laptop.set(NO_RETRIES.into_iter().chain([("LEASEHOLD_TARGET_TIMEOUT_MS", "1")]));
@@ -110,7 +110,7 @@ fn on_closing_terminal(laptop: &Laptop, line: &str, more: &[&str]) -> Running {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn closing_the_terminal_stops_a_redrive_after_its_batch() {
     let (laptop, _) = Laptop::with_records(&["a", "b"]).await;
     let give_up = format!("{DRAIN} --batch-size 1 --retries 0 --on-failure failed");
@@ -123,7 +123,7 @@ async fn closing_the_terminal_stops_a_redrive_after_its_batch() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn closing_the_terminal_stops_a_put_after_its_request() {
     let laptop = Laptop::new(1).await;
     assert!(laptop.command("mkfifo").arg("input").status().unwrap().success());

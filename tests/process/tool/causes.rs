@@ -65,7 +65,7 @@ async fn inspect_and_skip_have_the_cause_that_status_has() {
 
 /// The first batch has used its attempts before the limit is deployed, and gets no further call.
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn each_document_has_the_error_and_a_redrive_lists_it_once() {
     let (world, failures) = (world(1).await, queue("one-cause").await);
     put(&world, 30).await;
@@ -97,7 +97,7 @@ async fn each_document_has_the_error_and_a_redrive_lists_it_once() {
 
 /// §parked-keys
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn status_and_inspect_name_the_limit_of_parked_keys() {
     let world = world(1).await;
     let failures = queue("parking-limit").await;

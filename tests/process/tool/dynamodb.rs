@@ -123,7 +123,7 @@ async fn a_filter_that_cannot_match_is_reported_by_check_and_by_a_run() {
 
 /// Powertools has a model of a table's failure document, in which the function and its version must be strings.
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn powertools_reads_the_document_of_a_skip() {
     const PARSE: &str = "import sys
 from aws_lambda_powertools.utilities.parser.models import DynamoDBStreamLambdaOnFailureDestinationModel as Model
@@ -458,7 +458,7 @@ async fn a_table_of_dynoxide_is_read() {
 
 /// `DYNAMODB_STAND_IN` names another local stand-in to try instead, such as a new MiniStack.
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn a_table_of_moto_is_read() {
     match std::env::var("DYNAMODB_STAND_IN") {
         Ok(url) => read_from_stand_in(&url, ["latest", "1h"]).await,
@@ -468,7 +468,7 @@ async fn a_table_of_moto_is_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn the_python_example_keeps_the_totals() {
     const ROOT: &str = env!("CARGO_MANIFEST_DIR");

@@ -80,7 +80,7 @@ async fn s3() -> String {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn options_win_over_the_environment() {
     let world = world(1).await;
     let keys = tempfile::NamedTempFile::new().unwrap();
@@ -133,7 +133,7 @@ async fn a_function_of_another_account_is_refused() {
 
 /// §check-changes-nothing
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn check_tries_every_call_and_names_all_denials() {
     let world = world(1).await;
     let calls = || {

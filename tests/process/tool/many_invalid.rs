@@ -11,7 +11,7 @@ use crate::processes::{LONG_MARGIN, binary, count, secs};
 const ENTRY: &str = "\"Many invalid records\" in docs/repairs.md";
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn the_brake_leads_to_the_entry_that_clears_the_burst() {
     let (world, failures) = (world(1).await, queue("many-invalid").await);
     put(&world, 40).await;

@@ -162,7 +162,7 @@ async fn the_reset_of_a_recreated_stream_warns_of_receipts_that_can_still_be_red
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn copying_batches_with_receipts_to_a_file_warns_and_asks() {
     let (failed, bucket) = (Failed::with(&[]).await, bucket("receipted").await);
     let tool = failed.tool.clone().with("AWS_ENDPOINT_URL_S3", Moto::shared().url());

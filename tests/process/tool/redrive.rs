@@ -107,7 +107,7 @@ async fn stops_at_a_failure_and_goes_on_there(arn: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn a_queue_and_a_bucket_are_redriven_in_order_up_to_a_failure() {
     let (queue, bucket) = (queue("redriven").await, bucket("redriven").await);
     tokio::join!(
@@ -118,7 +118,7 @@ async fn a_queue_and_a_bucket_are_redriven_in_order_up_to_a_failure() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn a_fifo_queue_is_redriven_parents_first_and_not_while_messages_are_hidden() {
     let (world, queue) = (world(1).await, queue("redriven.fifo").await);
     let batches: Vec<_> =
@@ -161,7 +161,7 @@ async fn keeps_going(arn: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn keep_going_leaves_only_the_failing_records_in_a_queue_or_bucket() {
     let (plain, fifo, bucket) =
         (queue("going").await, queue("going.fifo").await, bucket("going").await);
@@ -169,7 +169,7 @@ async fn keep_going_leaves_only_the_failing_records_in_a_queue_or_bucket() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn a_message_of_the_mapping_is_named_and_redriven_on_request() {
     let (world, queue) = (world(1).await, queue("mapping").await);
     let all = put(&world, 5).await;
@@ -237,7 +237,7 @@ async fn a_program_gets_the_records_of_a_file() {
 
 /// As after a redrive that was killed.
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn nothing_overtakes_a_hidden_message() {
     let (world, queue) = (world(1).await, queue("hidden").await);
     let tool =
@@ -248,7 +248,7 @@ async fn nothing_overtakes_a_hidden_message() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn a_record_that_did_not_fit_into_its_message_comes_from_the_stream() {
     let (world, queue, data) = (world(1).await, queue("oversized").await, vec![0; 300_000]);
     let aggregate = Aggregate::default().user("small", "a").user("large", data.clone()).seal();
@@ -334,7 +334,7 @@ async fn a_failure_also_says_if_messages_stay_hidden() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn a_mistyped_skip_handles_nothing() {
     let (world, bucket) = (world(1).await, bucket("mistyped").await);
     let tool = given_up(&world, &bucket.arn, &[failed(&world, 0, &[1])]).await;
@@ -419,7 +419,7 @@ async fn an_oversized_object_is_refused() {
 
 /// Standard output is a pipe here.
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn records_are_not_moved_into_a_pipe_or_a_device() {
     let (world, bucket) = (world(1).await, bucket("piped").await);
     let tool = given_up(&world, &bucket.arn, &[failed(&world, 0, &[1])]).await;
@@ -459,21 +459,21 @@ async fn signalled(
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn sigterm_finishes_the_batch_and_gives_the_rest_back() {
     assert_eq!(signalled("terminated", "env", &["TERM"]).await, (Some(1), 1, 1));
 }
 
 /// When a terminal closes, both the shell and the kernel may send one.
 #[tokio::test]
-#[cfg_attr(target_os = "linux", ignore = "needs moto (Python): make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs moto (Python): make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: hangups without a terminal")]
 async fn sighup_does_the_same_even_if_it_comes_twice() {
     assert_eq!(signalled("hung-up", "env", &["HUP", "HUP"]).await, (Some(1), 1, 1));
 }
 
 #[tokio::test]
-#[cfg_attr(target_os = "linux", ignore = "needs moto (Python): make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs moto (Python): make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 async fn sighup_stays_ignored_under_nohup() {
     assert_eq!(signalled("nohup", "nohup", &["HUP"]).await, (Some(0), 2, 0));

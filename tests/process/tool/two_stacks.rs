@@ -94,7 +94,7 @@ async fn each_takes_its_own(destination: String, is_table: bool) {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn each_stack_redrives_only_its_own_records() {
     let mut cases = Vec::new();
     for is_table in [false, true] {
@@ -111,7 +111,7 @@ async fn each_stack_redrives_only_its_own_records() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn shared_fifo_queue_releases_no_key_and_lets_no_child_overtake() {
     let queue = queue("two-stacks-parked.fifo").await;
     let Stacks { world, ours, other, .. } = &Stacks::start(&queue.arn, false).await;
@@ -129,7 +129,7 @@ async fn shared_fifo_queue_releases_no_key_and_lets_no_child_overtake() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn replaced_table_is_reached_by_its_name_or_through_a_file() {
     let queue = queue("two-stacks-replaced").await;
     let topic = topic("two-stacks-replaced", &queue).await;

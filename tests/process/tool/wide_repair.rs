@@ -21,7 +21,7 @@ use crate::processes::{binary, final_output, millis, secs};
 
 #[cfg(unix)]
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn program_with_a_lock_gets_all_shards_and_json_lists_them_in_order() {
     let (by_default, _) = tokio::join!(
         redrive_to_a_lock("one-script", ""),

@@ -9,7 +9,7 @@ use crate::processes::now_ms;
 const WARNING: &str = "a deletion cannot be undone";
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn deletion_warns_unless_the_bucket_is_versioned() {
     let mut site = Site::open("versioning").await;
     let start = Timestamp::from_secs(now_ms() / 900_000 * 900).to_string();

@@ -134,7 +134,7 @@ fn each_object_gets_the_metadata_of_its_record() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_has_a_line_for_each_object_and_no_other_value() {
     let mut site = Site::open("packed").await;
     site.put_with_ids("[]", 0).await;
@@ -152,7 +152,7 @@ async fn archive_has_a_line_for_each_object_and_no_other_value() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn empty_record_has_no_line_and_splits_no_batch() {
     let mut site = Site::open("empty").await;
     site.until_a_window_has_time().await;
@@ -169,7 +169,7 @@ async fn empty_record_has_no_line_and_splits_no_batch() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_has_each_event_of_cloudwatch_logs_once() {
     let mut site = Site::open("logs").await;
     site.put_with_ids(logs("CONTROL_MESSAGE", [0], "a check of the stream"), 0).await;
@@ -185,7 +185,7 @@ async fn archive_has_each_event_of_cloudwatch_logs_once() {
 
 #[tokio::test]
 #[cfg(target_os = "linux")]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn archive_takes_a_batch_of_logs_that_decompresses_to_more_than_its_memory() {
     let mut site = Site::open("large-logs").await;
     // 18 records of 15 MiB each.

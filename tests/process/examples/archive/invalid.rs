@@ -9,7 +9,7 @@ use super::site::{Site, example, run};
 use crate::processes::{count, secs};
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_keeps_a_large_invalid_record_in_its_bucket() {
     let mut site = Site::open("large-invalid").await;
     let document = |id| json!({ "id": id, "text": "x".repeat(2_000) }).to_string();
@@ -30,7 +30,7 @@ async fn archive_keeps_a_large_invalid_record_in_its_bucket() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn many_invalid_records_are_archived_once_by_a_converting_deployment() {
     let mut site = Site::open("many-invalid").await;
     for id in 0..15 {

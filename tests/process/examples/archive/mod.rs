@@ -24,7 +24,7 @@ use crate::processes::{STREAM, TABLE, count, frozen, now_ms, secs, text};
 const NO_RETRIES: (&str, &str) = ("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", "0");
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_is_exact_after_a_kill_during_a_join() {
     let mut site = Site::open("kill").await;
     // About 13 MB in gzip. Even if a window ends among them, one object needs several chunks.
@@ -60,7 +60,7 @@ async fn archive_is_exact_after_a_kill_during_a_join() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_reads_ahead_in_a_join_of_many_parts() {
     let mut site = Site::open("many-parts").await;
     site.until_a_window_has_time().await;
@@ -79,7 +79,7 @@ async fn archive_reads_ahead_in_a_join_of_many_parts() {
 
 /// `tests/mutants/archive.txt` numbers the parts, and expects this test to fail.
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_is_exact_after_a_frozen_owners_late_write() {
     let mut site = Site::open("frozen").await;
     site.put(3, 10).await;
@@ -115,7 +115,7 @@ async fn archive_is_exact_after_a_frozen_owners_late_write() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_is_exact_across_splits() {
     let mut site = Site::open("split").await;
     let reader = site.reader().env("LEASEHOLD_BATCH_SIZE", "4").spawn().await;
@@ -136,7 +136,7 @@ async fn archive_is_exact_across_splits() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_uses_no_attempt_in_an_outage_of_s3() {
     let mut site = Site::open("outage").await;
     site.put(10, 10).await;
@@ -157,7 +157,7 @@ async fn archive_uses_no_attempt_in_an_outage_of_s3() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_takes_invalid_records_from_a_repeated_redrive_once() {
     let mut site = Site::open("redrive").await;
     // As in a project of 0.1.6.
@@ -178,7 +178,7 @@ async fn archive_takes_invalid_records_from_a_repeated_redrive_once() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_is_rebuilt_from_a_windows_start() {
     let mut site = Site::open("rebuild").await;
     site.window = 2;
@@ -238,7 +238,7 @@ async fn archive_is_rebuilt_from_a_windows_start() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_is_not_rebuilt_from_inside_a_longer_window() {
     let mut site = Site::open("shorter").await;
     site.until_a_window_has_time().await;
@@ -272,7 +272,7 @@ async fn archive_is_not_rebuilt_from_inside_a_longer_window() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto and DuckDB (Python): make test"]
+#[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_blocks_on_a_missing_part_until_it_is_rebuilt() {
     let mut site = Site::open("missing").await;
     site.put(3, 10).await;
@@ -304,7 +304,7 @@ async fn archive_blocks_on_a_missing_part_until_it_is_rebuilt() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn archive_writes_nothing_without_windows() {
     let mut site = Site::open("no-windows").await;
     site.window = 0;

@@ -45,7 +45,7 @@ async fn printed_by(script: &str, copy: &TempDir) -> String {
 }
 
 #[tokio::test]
-#[ignore = "needs DuckDB (Python): make test"]
+#[ignore = "needs DuckDB (Python): make test-all"]
 async fn query_and_parquet_keep_what_only_the_last_object_has() {
     let few =
         json!({ "product": "jam", "quantity": 4.5, "note": "new", "dt": "own", "hour": "noon" });

@@ -354,7 +354,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 ";
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn closing_the_terminal_stops_a_backfill_after_its_batch() {
     let directory = tempfile::tempdir().unwrap();
     let called = directory.path().join("called");

@@ -47,7 +47,7 @@ async fn first_help_after_a_kill_halves_the_batch() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn programs_own_exit_puts_the_record_first() {
     let root = env!("CARGO_MANIFEST_DIR");
     let line = format!(

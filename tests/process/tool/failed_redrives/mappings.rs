@@ -230,7 +230,7 @@ async fn answer(
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn terminal_must_confirm_the_function_that_is_delivered() {
     let incident = failures_of(&[Some("billing")]).await;
     assert_eq!(answer(&incident, APPLY, "n\n", async {}).await, Some(5));
@@ -247,7 +247,7 @@ async fn terminal_must_confirm_the_function_that_is_delivered() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python: make test"]
+#[ignore = "needs Python: make test-all"]
 async fn terminal_confirms_before_the_editor_without_a_further_receive() {
     let incident = failures_of(&[Some("old-worker")]).await.editing_with("s/: 1$/: 10/");
     assert_eq!(answer(&incident, EDIT, "n\n", async {}).await, Some(5));

@@ -188,7 +188,7 @@ async fn go_back_to_a_backup(is_table: bool) {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn backup_in_a_new_table_counts_each_record_once() {
     tokio::join!(go_back_to_a_backup(false), go_back_to_a_backup(true));
 }

@@ -65,7 +65,7 @@ async fn totals_with(filter: &str, code: &str) -> [i64; 3] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn totals_are_right_only_with_a_filter_on_keys() {
     let section = Section::of(GUIDE, "Filter changes");

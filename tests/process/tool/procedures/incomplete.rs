@@ -34,7 +34,7 @@ async fn overtaken_records_are_dropped_in_rounds(arn: &str, keys: u32, size: u32
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn drop_ends_the_redrive_where_the_editor_ended() {
     let queue = queue("overtaken-keys.fifo").await;
     let bucket = bucket("overtaken-keys").await;
@@ -46,7 +46,7 @@ async fn drop_ends_the_redrive_where_the_editor_ended() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn unpark_refuses_a_dead_letter_queue_before_it_receives() {
     let dead = queue("dead-letters.fifo").await;
     let queue = queue("with-policy.fifo").await;
@@ -80,7 +80,7 @@ async fn unpark_refuses_a_dead_letter_queue_before_it_receives() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn edit_of_a_record_that_is_gone_fails_and_keeps_the_text() {
     let mut site = parking_in(&bucket("taken-meanwhile").await.arn).await;
     site.edit_with("");
@@ -104,7 +104,7 @@ async fn edit_of_a_record_that_is_gone_fails_and_keeps_the_text() {
 
 /// The wrong user record comes first and holds the other back, so unpacking delivers nothing.
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn advice_makes_a_whole_aggregate_editable() {
     let bucket = bucket("whole-aggregate").await;
     let mut site = parking_in(&bucket.arn).await;
@@ -125,7 +125,7 @@ async fn advice_makes_a_whole_aggregate_editable() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn mappings_prefix_in_a_bucket_is_named() {
     let site = parking_in(&bucket("of-a-mapping").await.arn).await;
     let warning = site.notices("redrive --include-mapping").await;

@@ -114,7 +114,7 @@ async fn drop_records_of_a_replaced_stream() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn records_without_parking_are_dropped_before_the_reset() {
     tokio::join!(
         Box::pin(drop_records_of_a_recreated_stream()),
@@ -123,7 +123,7 @@ async fn records_without_parking_are_dropped_before_the_reset() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn recreated_stream_is_redriven_before_its_reset() {
     let mut site = parking_in(&queue("recreated.fifo").await.arn).await;
     give_up_old_values(&mut site).await;
@@ -165,13 +165,13 @@ async fn replace_a_tables_stream(has_expired: bool) {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn replaced_stream_is_redriven_before_its_reset() {
     tokio::join!(Box::pin(replace_a_tables_stream(false)), Box::pin(replace_a_tables_stream(true)));
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn parked_key_is_redriven_before_an_interrupted_reset_is_repeated() {
     const RESET: &str = "reset --to trim_horizon --apply";
     let mut site = parking_in(&bucket("interrupted-switch").await.arn).await;

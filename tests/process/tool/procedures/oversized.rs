@@ -34,7 +34,7 @@ async fn assert_expiry_is_named(mut site: Site, on_failure: &str, queue: &str) -
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn log_and_dry_redrive_say_when_a_queues_record_expires() {
     let queue = queue("only-in-stream").await;
     let site = assert_expiry_is_named(Site::start().await, &queue.arn, &queue.arn).await;
@@ -44,7 +44,7 @@ async fn log_and_dry_redrive_say_when_a_queues_record_expires() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn topic_with_transactions_gets_the_same_warnings() {
     let subscriber = queue("only-in-stream-subscriber").await;
     let topic = topic("only-in-stream", &subscriber).await;
@@ -55,7 +55,7 @@ async fn topic_with_transactions_gets_the_same_warnings() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn bucket_keeps_the_record_without_a_warning() {
     let mut site = Site::start().await;
     site.go_to_production(&bucket("not-only-in-stream").await.arn);
@@ -66,7 +66,7 @@ async fn bucket_keeps_the_record_without_a_warning() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn skip_to_a_queue_warns_and_advises_a_file() {
     let mut site = Site::start().await;
     let expiry = put_failing_records(&mut site).await;

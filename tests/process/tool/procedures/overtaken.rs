@@ -50,7 +50,7 @@ async fn replay_too_late(objection: Objection) {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn late_replay_stops_before_its_redrive() {
     tokio::join!(
         Box::pin(replay_too_late(Objection::Refusal)),
@@ -60,7 +60,7 @@ async fn late_replay_stops_before_its_redrive() {
 
 /// The replay begins after both records of `a`, so only the stored number protects its value.
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn sequence_numbers_outlast_the_redrive() {
     let mut site = Site::start().await;
     let history = History::of(&site);

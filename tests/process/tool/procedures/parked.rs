@@ -102,7 +102,7 @@ async fn ctrl_c_ends_the_pause_and_a_kill_leaves_it_named() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn one_command_repairs_parked_keys() {
     let queue = queue("wrong-record.fifo").await;
     let bucket = bucket("wrong-record").await;
@@ -155,7 +155,7 @@ async fn standard_queue_is_edited_and_released_by_hand() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn commands_without_unpark_keep_the_order_or_warn() {
     tokio::join!(
         keep_going_does_not_reorder_a_fifo_queue(),
@@ -164,7 +164,7 @@ async fn commands_without_unpark_keep_the_order_or_warn() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn bulk_write_accepts_parked_records_one_at_a_time() {
     let mut site = after_a_bad_release(&bucket("bulk-write").await.arn).await;
     site.write_old_values().await;

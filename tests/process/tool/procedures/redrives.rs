@@ -40,13 +40,13 @@ async fn redrive_parked_keys(lanes: u32) {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn parked_keys_keep_the_copy_and_the_totals_right() {
     tokio::join!(redrive_parked_keys(1), redrive_parked_keys(10));
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn late_redrive_is_noted_and_a_replay_repairs_the_copy() {
     let mut site = Site::start().await;
     site.go_to_production(&queue("overtaken").await.arn);
@@ -69,7 +69,7 @@ async fn late_redrive_is_noted_and_a_replay_repairs_the_copy() {
 
 /// One key is parked, and the other was given up before parking was turned on.
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn one_key_that_is_not_parked_gets_the_note() {
     let mut site = Site::start().await;
     site.go_to_production(&queue("partly-parked").await.arn);

@@ -72,7 +72,7 @@ async fn price_after_a_replay(deletion: Deletion) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn replay_needs_the_ids_deleted_during_its_pause() {
     let advice = "Once `reset` has succeeded, delete the stored ids";

@@ -26,7 +26,7 @@ async fn total_after_editing(destination: &str, script: &str) -> i64 {
 }
 
 #[tokio::test]
-#[ignore = "needs moto (Python): make test"]
+#[ignore = "needs moto (Python): make test-all"]
 async fn malformed_image_is_corrected_in_both_changes() {
     let totals = tokio::join!(
         Box::pin(total_after_editing("corrected-images", r#"s/{"S":"900"}/{"N":"900"}/"#)),

@@ -96,7 +96,7 @@ async fn repair_late(page: &Page, objection: Objection) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn guide_keeps_the_results_of_expired_windows() {
     tokio::join!(
@@ -106,7 +106,7 @@ async fn guide_keeps_the_results_of_expired_windows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(target_os = "linux", ignore = "needs Python: make test")]
+#[cfg_attr(target_os = "linux", ignore = "needs Python: make test-all")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn readme_keeps_the_results_of_expired_windows() {
     tokio::join!(
