@@ -45,6 +45,8 @@ struct Script {
     /// The lag that those pages report.
     empty_behind_ms: Option<u64>,
     failure: Option<SourceErrorKind>,
+    /// A shard, and how many more requests for its iterator fail.
+    unopenable: Option<(String, u32)>,
     /// A shard that listings omit.
     unlisted: Option<String>,
     /// The open shard, once the first has rolled over.
@@ -98,9 +100,19 @@ impl TestSource {
         lock(&self.script).failure = failure;
     }
 
+    /// Makes a shard's next requests for an iterator fail as in an outage.
+    pub(crate) fn fail_to_open(&self, shard: &str, times: u32) {
+        lock(&self.script).unopenable = Some((shard.to_owned(), times));
+    }
+
     /// Omits a shard from all later listings.
     pub(crate) fn unlist(&self, shard: &str) {
         lock(&self.script).unlisted = Some(shard.to_owned());
+    }
+
+    /// Undoes [`Self::unlist`].
+    pub(crate) fn list_all(&self) {
+        lock(&self.script).unlisted = None;
     }
 
     fn check(&self) -> Result<(), SourceError> {
@@ -133,6 +145,12 @@ impl KinesisApi for TestSource {
         start: &Start,
     ) -> Result<String, SourceError> {
         self.check()?;
+        if let Some((failing, left @ 1..)) = &mut lock(&self.script).unopenable
+            && failing == shard
+        {
+            *left -= 1;
+            return Err(SourceError::new(SourceErrorKind::Unavailable, "injected"));
+        }
         let iterator = self.stream.iterator(stream, shard, start).await?;
         Ok(format!("{}|{iterator}", lock(&self.script).empty_pages))
     }

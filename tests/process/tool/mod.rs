@@ -33,6 +33,7 @@ mod safeguards;
 mod sign_in;
 mod slow_table;
 mod stack_name;
+mod tail;
 mod timeouts;
 mod transaction_tables;
 mod tumbling;
