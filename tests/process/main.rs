@@ -10,6 +10,7 @@ mod examples;
 mod fan_out;
 mod first_use;
 mod function;
+mod haproxy;
 mod history;
 mod invalid_rows;
 mod invoke;

@@ -3,6 +3,7 @@
 mod addresses;
 #[cfg(feature = "cli")]
 mod advice;
+mod failed_writes;
 mod pooling;
 mod resending;
 mod server;

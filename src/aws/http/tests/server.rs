@@ -146,6 +146,10 @@ impl Server {
     }
 }
 
+pub fn go_away_frame(last_stream: u32) -> Vec<u8> {
+    [&[0, 0, 8, 7, 0, 0, 0, 0, 0][..], &last_stream.to_be_bytes(), &[0; 4]].concat()
+}
+
 async fn until_set(flag: &watch::Sender<bool>) {
     let _ = flag.subscribe().wait_for(|&is_set| is_set).await;
 }
@@ -231,9 +235,7 @@ impl Shared {
         };
         // h2 does not let a server choose the last stream id, so this frame is written directly.
         drop(connection);
-        let frame =
-            [&[0, 0, 8, 7, 0, 0, 0, 0, 0][..], &last_stream.to_be_bytes(), &[0; 4]].concat();
-        socket.write_all(&frame).await.ok()?;
+        socket.write_all(&go_away_frame(last_stream)).await.ok()?;
         socket.shutdown().await.ok()?;
         // Closing with unread input would reset the connection, and the frame might be lost.
         socket.read_to_end(&mut Vec::new()).await.ok().map(drop)
