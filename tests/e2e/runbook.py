@@ -71,6 +71,7 @@ class Runbook:
             self.stack.park_in_a_bucket,
             self.repair_parked_keys,
             self.repair_after_an_outage,
+            self.restore_exact_totals,
             self.check_the_fields_of_the_queries,
         )
         self.test.assertEqual(self.operator.left, [], "no test types these commands")
@@ -295,6 +296,23 @@ class Runbook:
         self.test.assertIn("stays PAUSED", self.stack.shell.run(unpark.command))
         self.operator.type(resume)
         self.assert_tea_is_repaired()
+
+    def restore_exact_totals(self):
+        """A backup stands in for point-in-time recovery. The totals go back in place, which saves a deployment."""
+        section = "repairs#restore-exact-totals"
+        backup = self.dynamodb.create_backup(TableName=self.leases, BackupName="before-the-damage")["BackupDetails"]
+        items = self.stack.items()
+        self.stack.order("tea")
+        self.aws.wait_for("the order to count", lambda: self.stack.totals() == self.stack.expected)
+        self.follow(section, through="--rewind-only", replacements={"2026-12-01T02:54:00Z": "2m"})
+
+        self.dynamodb.restore_table_from_backup(TargetTableName="COPY", BackupArn=backup["BackupArn"])
+        for item in items:
+            self.dynamodb.put_item(TableName="counts", Item=item)
+        self.follow(section)
+        self.stack.shell.run(f"leasehold --function {self.stack.stack} resume")
+        self.stack.tick()
+        self.stack.assert_exact_totals()
 
     def park_two_good_orders(self):
         self.stack.shell.run(f"leasehold --function {self.stack.stack} pause --wait")

@@ -9,10 +9,11 @@ use leasehold_testkit::function::Function;
 use leasehold_testkit::moto::Moto;
 use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::streams::{Options, Streams, StreamsServer, Table};
-use leasehold_testkit::target::{Reply, Target};
-use serde_json::{Value, json};
+use leasehold_testkit::target::Target;
+use serde_json::json;
 use tempfile::TempDir;
 
+use super::counter::{Code, Handler};
 use super::page::Section;
 use crate::moto_destinations::bucket;
 use crate::processes::{LONG_MARGIN, STREAM, TABLE, binary, put, secs, world};
@@ -20,39 +21,6 @@ use crate::tool::Tool;
 
 const OLD: &str = "counts";
 const RESTORED: &str = "restored-counts";
-
-#[derive(Clone, Copy)]
-enum Code {
-    Correct,
-    Miscounts,
-    Throws,
-}
-
-/// Counts each record in an item of its own.
-struct Handler {
-    code: Code,
-    table: &'static str,
-}
-
-impl Handler {
-    fn call(&self, event: &Value) -> Reply {
-        let amount = match self.code {
-            Code::Correct => "1",
-            Code::Miscounts => "100",
-            Code::Throws => return Reply::function_error("KeyError", "a bug"),
-        };
-        let update = |record: &Value| {
-            json!({ "Update": {
-                "TableName": self.table,
-                "Key": { "id": { "S": record["eventID"] } },
-                "UpdateExpression": "ADD n :n",
-                "ExpressionAttributeValues": { ":n": { "N": amount } },
-            }})
-        };
-        let updates = Vec::from_iter(event["Records"].as_array().unwrap().iter().map(update));
-        Reply::ok(json!({ "TransactItems": updates }))
-    }
-}
 
 struct Stack {
     world: World,

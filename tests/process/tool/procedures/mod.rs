@@ -5,6 +5,7 @@
 
 mod backfill;
 mod backups;
+mod counter;
 mod emptied;
 mod filters;
 mod history;
