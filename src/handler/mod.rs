@@ -58,10 +58,10 @@ pub use esm::{Esm, esm};
 pub use jsonl::{Jsonl, JsonlOutput};
 #[cfg(feature = "lambda-target")]
 pub(crate) use lambda::name::FunctionName;
+#[cfg(feature = "cli")]
+pub(crate) use lambda::{CANNOT_BE_STARTED, THROTTLED_BY_LAMBDA, delivery, is_unusable_role};
 #[cfg(feature = "lambda-target")]
 pub use lambda::{LambdaTarget, LambdaTargetOptions};
-#[cfg(feature = "cli")]
-pub(crate) use lambda::{THROTTLED_BY_LAMBDA, delivery};
 pub use result_ext::ResultExt;
 #[cfg(feature = "otel")]
 pub(crate) use trace::{Propagators, TraceContext};

@@ -74,3 +74,29 @@ async fn an_unknown_error_code_is_not_retried() {
         assert!(!error.is_transient() && !error.to_string().contains("proxy"), "{error}");
     }
 }
+
+#[seeded::test]
+async fn an_error_page_is_reported_by_its_status_and_message() {
+    for (proxy, message) in [
+        (Proxy(502, "<html>Bad Gateway</html>"), ""),
+        (Proxy(503, ""), ""),
+        (Proxy(404, "<html>"), ""),
+        (Proxy(502, r#"{"message":"no healthy upstream"}"#), ": no healthy upstream"),
+    ] {
+        let status = proxy.0;
+        let expected =
+            format!("HTTP status {status} without an AWS error code{message}; a proxy may");
+        for error in errors(proxy).await {
+            assert_eq!(error.kind(), SourceErrorKind::Unavailable, "{error}");
+            assert!(error.to_string().contains(&expected), "{error}");
+        }
+    }
+}
+
+#[seeded::test]
+async fn a_malformed_success_keeps_the_parsers_complaint() {
+    for error in errors(Proxy(200, "<html>")).await {
+        let complaints = ["expected object", "unexpected token '<'"];
+        assert!(complaints.iter().any(|it| error.to_string().contains(it)), "{error}");
+    }
+}

@@ -90,6 +90,16 @@ impl ImportPlan {
     }
 }
 
+/// The time of `--start-at`. It applies only to shards without a checkpoint, so an expired time has safe substitutes.
+fn start_time(survey: &Survey, position: Position) -> Result<Timestamp, ToolError> {
+    survey.time_of(position).map_err(|error| match position {
+        Position::AtTimestamp(time) if time < survey.horizon() => {
+            ToolError::new(error.exit, format!("{error}; give a later time, or trim_horizon"))
+        }
+        _ => error,
+    })
+}
+
 /// Plans the import of these items of the KCL's table `name`. `start_at` is the application's initial position.
 pub(crate) async fn plan(
     context: &StreamContext,
@@ -98,7 +108,7 @@ pub(crate) async fn plan(
     items: &[TableItem],
     start_at: Option<Position>,
 ) -> Result<ImportPlan, ToolError> {
-    let start = start_at.map(|position| survey.time_of(position)).transpose()?;
+    let start = start_at.map(|position| start_time(survey, position)).transpose()?;
     let table = KclTable::read(items, &context.stream, survey);
     let is_kcl = items.iter().any(|item| item.contains_key("leaseKey"));
     if !is_kcl || (table.leases.is_empty() && table.malformed.is_empty()) {

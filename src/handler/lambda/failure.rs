@@ -31,6 +31,10 @@ const MAX_CAUSES: usize = 16;
 /// The words by which the tool recognises Lambda's own throttle in the rows of all releases.
 pub(crate) const THROTTLED_BY_LAMBDA: &str = "is throttled: raise its reserved concurrency";
 
+/// What a run and `check` say of a function that is itself at fault.
+pub(crate) const CANNOT_BE_STARTED: &str =
+    "cannot be started by Lambda: check its state, its configuration and its own role";
+
 /// How messages identify the function.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FunctionLabel<'a> {
@@ -69,10 +73,7 @@ pub(super) fn refused(
         Refusal::Transient => format!(
             "the function {name} in {region} is temporarily unavailable, and was not started"
         ),
-        Refusal::Target => format!(
-            "the function {name} in {region} cannot be started by Lambda: check its state, its \
-             configuration and its own role"
-        ),
+        Refusal::Target => format!("the function {name} in {region} {CANNOT_BE_STARTED}"),
         Refusal::TooLarge => {
             format!("a request to the function {name} is larger than Lambda accepts")
         }

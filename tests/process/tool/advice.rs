@@ -49,3 +49,19 @@ async fn a_missing_lease_table_leads_to_the_runbook() {
         "check --table, --region and --profile; if it was deleted, do not just create it again";
     Tool::of(&world).fails("status --table lost", 3, advice).await;
 }
+
+#[tokio::test]
+async fn help_says_that_skip_asks_only_on_a_terminal() {
+    let help = Tool(Vec::new()).ok("skip --help").await;
+    let help = Vec::from_iter(help.split_whitespace()).join(" ");
+    assert!(help.contains("without a terminal, skip never asks"), "{help}");
+}
+
+#[tokio::test]
+async fn redrive_of_a_missing_file_offers_no_topic() {
+    let [_, error] = Tool(Vec::new()).run("redrive --from missing.jsonl", 2).await;
+    for part in ["missing.jsonl", "no such file", "queue", "bucket"] {
+        assert!(error.contains(part), "{error}");
+    }
+    assert!(!error.contains("topic") && !error.contains("sns"), "{error}");
+}

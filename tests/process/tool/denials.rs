@@ -42,6 +42,7 @@ async fn service_control_policy_gets_no_advice_to_grant() {
 async fn policy_that_overrules_a_grant_is_named_with_the_action() {
     for (reason, remedy) in [
         ("because no permissions boundary allows it", "the permissions boundary must allow"),
+        ("because no resource-based policy allows it", "the resource-based policy must allow"),
         ("because no VPC endpoint policy allows it", "the VPC endpoint policy must allow"),
         (
             "with an explicit deny in an identity-based policy",
@@ -59,6 +60,17 @@ async fn policy_that_overrules_a_grant_is_named_with_the_action() {
             assert!(!text.contains("give the role") && !text.contains("to the policy"), "{text}");
         }
     }
+}
+
+#[tokio::test]
+async fn check_blames_the_handlers_unusable_role() {
+    let message = "The role defined for the function cannot be assumed by Lambda.";
+    let reply = json!({"__type": "AccessDeniedException", "message": message});
+    let (_, url) = denied_with(reply.to_string()).await;
+    let world = world(1).await;
+    let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_LAMBDA", url);
+    let text = tool.run("check --handler lambda:worker", 1).await.concat();
+    assert!(text.contains("its own role") && !text.contains("to the policy"), "{text}");
 }
 
 #[tokio::test]

@@ -108,6 +108,25 @@ async fn late_move_to_a_recreated_stream_warns_of_its_first_records() {
 }
 
 #[tokio::test]
+async fn reset_to_an_expired_time_offers_no_other_start() {
+    let Stream { tool, world, .. } = &Stream::start(YEAR, DAY).await;
+    handled(world).await;
+    tool.ok("pause").await;
+    let [_, error] = tool.run("reset --to 3d", 2).await;
+    assert!(error.contains("any records in between have expired"), "{error}");
+    assert!(!error.contains("trim_horizon") && !error.contains("later time"), "{error}");
+    assert!(error.contains("stays PAUSED"), "{error}");
+}
+
+#[tokio::test]
+async fn import_offers_the_horizon_for_an_expired_start() {
+    let Stream { tool, world, .. } = &Stream::start(YEAR, DAY).await;
+    world.dynamo.create_table("kcl", "leaseKey", None).await;
+    let start = Timestamp::from_millis(hours_ago(WEEK));
+    tool.fails(&format!("import --from kcl --start-at {start}"), 2, "trim_horizon").await;
+}
+
+#[tokio::test]
 async fn tail_notes_a_start_outside_the_stream() {
     let old = Stream::start(YEAR, DAY).await;
     let young = Stream::start(10, DAY).await;

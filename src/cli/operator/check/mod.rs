@@ -21,7 +21,7 @@ use super::retry::retry;
 use super::{Exit, StreamContext, ToolError, in_region, object_prefix};
 use crate::aws::SdkFailure;
 use crate::destination::{DestinationArn, Service, url_of};
-use crate::handler::FunctionName;
+use crate::handler::{CANNOT_BE_STARTED, FunctionName, is_unusable_role};
 use crate::lease::{Change, Condition, Edit, LeaseKey, Test};
 use crate::source::Start;
 use crate::source::timing::CLOCK_RESOLUTION;
@@ -163,7 +163,18 @@ pub(crate) async fn target(aws: &SdkConfig, function: &str) -> Probe {
     let aws = in_region(aws, FunctionName::parse(function).and_then(|name| name.region()));
     let request = aws_sdk_lambda::Client::new(&aws).invoke().function_name(function);
     let sent = request.invocation_type(InvocationType::DryRun).send().await;
-    Probe::of_call("lambda:InvokeFunction", &format!("function {function}"), sent)
+
+    let action = "lambda:InvokeFunction";
+    let resource = format!("function {function}");
+    if let Some(failure) = sent.as_ref().err().map(SdkFailure::of).filter(is_unusable_role) {
+        let text = format!("the {resource} {CANNOT_BE_STARTED} ({failure})");
+        return Probe {
+            action,
+            resource,
+            access: Access::Failed(ToolError::new(Exit::Failed, text)),
+        };
+    }
+    Probe::of_call(action, &resource, sent)
 }
 
 /// The timeout of the target function. Only an operator may ask for it: the reply also holds the target's variables.
