@@ -54,6 +54,35 @@ class EmptyReplies(unittest.TestCase):
         self.assertRaisesRegex(Unexpected, "expected 65536, found 3", PROBES["log-line-size"], test)
 
 
+class ShardEnds(unittest.TestCase):
+    def with_empty_pages(self, count):
+        """A scenario whose closed shard ends after so many empty pages. Its child never ends."""
+
+        def get_records(**request):
+            shard, page = request["ShardIterator"]
+            if (shard, page) == ("parent", count):
+                return {"Records": [], "ChildShards": [{"ShardId": "child"}]}
+            return {"Records": [], "MillisBehindLatest": 0, "NextShardIterator": (shard, page + 1)}
+
+        test = Mock(shards=lambda: [{"ShardId": "child", "ParentShardId": "parent"}])
+        test.parent = "parent"
+        kinesis = test.cloud.client()
+        kinesis.get_records.side_effect = get_records
+        kinesis.get_shard_iterator = lambda **request: {"ShardIterator": (request["ShardId"], 0)}
+        return test
+
+    def test_only_the_parent_is_read_through_empty_pages(self):
+        for name, pages_of_the_child in ("shard-end", 3), ("child-shards", 0):
+            with self.subTest(name):
+                test = self.with_empty_pages(199)
+                PROBES[name](test)
+                self.assertEqual(test.cloud.client().get_records.call_count, 200 + pages_of_the_child)
+
+    def test_a_parent_without_an_end_is_reported(self):
+        for name in "shard-end", "child-shards":
+            self.assertRaisesRegex(Unexpected, "200 pages", PROBES[name], self.with_empty_pages(200))
+
+
 class Probes(unittest.TestCase):
     def item_twice(self, code, **more):
         error = ClientError({"Error": {"Code": code, "Message": TWICE}, **more}, "TransactWriteItems")

@@ -13,10 +13,13 @@ def iterator(test, shard, kind="TRIM_HORIZON", **position):
         StreamName=test.name, ShardId=shard, ShardIteratorType=kind, **position)["ShardIterator"]
 
 
-def read(test, position):
-    """The pages up to the shard's end, or up to three in a row that say that there is no more."""
+def read(test, position, is_closed: bool = False):
+    """The pages up to the shard's end, or up to three in a row that say that there is no more.
+
+    A shard that `is_closed` may give more such pages before its end, so they do not stop its read.
+    """
     pages, quiet = [], 0
-    while position and quiet < 3:
+    while position and (is_closed or quiet < 3):
         expect(len(pages) < 200, "200 pages reached neither the tip nor the end")
         test.cloud.idle(0.3)
         pages.append(page := test.cloud.client("kinesis").get_records(ShardIterator=position))
@@ -130,13 +133,13 @@ def lineage(test):
 
 @probe
 def shard_end(test):
-    equal(read(test, iterator(test, test.parent))[-1].get("NextShardIterator"), None)
+    equal(read(test, iterator(test, test.parent), is_closed=True)[-1].get("NextShardIterator"), None)
     expect(read(test, iterator(test, children(test)[0]))[-1].get("NextShardIterator"), "an open shard ended")
 
 
 @probe
 def child_shards(test):
-    last = read(test, iterator(test, test.parent))[-1]
+    last = read(test, iterator(test, test.parent), is_closed=True)[-1]
     equal(sorted(child["ShardId"] for child in last.get("ChildShards", [])), sorted(children(test)))
 
 
