@@ -1,6 +1,9 @@
 """A handler with an effect that must not repeat. It needs boto3, and Powertools' idempotency table.
 
 The key is the record's id. A hash of the whole event would differ after a hand-over, because `fencingToken` does.
+
+Set `BisectBatchOnFunctionError=true`, with or without a retry limit. Otherwise a bad record keeps the batch's good
+records unfinished, and their effect repeats when their ids expire.
 """
 
 import os

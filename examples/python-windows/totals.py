@@ -25,8 +25,10 @@ def handler(event: dict[str, Any], _context: object) -> dict[str, Any] | None:
     for record in event["Records"]:
         state.setdefault("first", record["eventID"])
         sale = json.loads(base64.b64decode(record["kinesis"]["data"]))
+        if type(sale["product"]) not in (str, int):
+            raise ValueError("a product must be a string or an integer")
         # The state passes through JSON, which turns the key 42 into "42", and a Decimal into an inexact float.
-        product = sale["product"] if isinstance(sale["product"], str) else json.dumps(sale["product"])
+        product = str(sale["product"])
         if type(sale["cents"]) not in (int, float) or sale["cents"] % 1 != 0:
             raise ValueError("cents must be a whole number")
         totals[product] = totals.get(product, 0) + int(sale["cents"])

@@ -30,6 +30,8 @@ def handler(event: dict[str, Any], context: object) -> dict[str, Any]:
     points: dict[str, list[int]] = {}
     for record in event["Records"]:
         play = json.loads(base64.b64decode(record["kinesis"]["data"]))
+        if type(play["player"]) not in (str, int):
+            raise ValueError("a player must be a string or an integer")
         # Players are keys of the leaders' map. DynamoDB returns those as text, and refuses an empty one.
         player = str(play["player"])
         if not player or type(play["points"]) is not int:

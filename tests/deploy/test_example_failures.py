@@ -122,3 +122,17 @@ class Idempotent(ExampleTest):
         digest = hashlib.md5(f'"{SHARD}:0"'.encode()).hexdigest()
         [item] = self.items("ids")
         self.assertEqual(item["id"], f"orders-handler.idempotent.handle_record#{digest}")
+
+    def test_bisecting_is_advised_with_any_retry_limit(self):
+        """Otherwise every retry has the good records too, and those repeat once their ids are gone."""
+        event = {"Records": records([b"tea=50", b"\xff"])}
+        with contextlib.redirect_stdout(Prices()) as prices:
+            self.assertRaises(Failed, self.handler, event)
+            self.delete_tables()
+            self.create_table("ids", "id")
+            self.assertRaises(Failed, self.handler, event)
+        self.assertEqual(prices.written, ["tea=50", "tea=50"])
+
+        for name in "README.md", "idempotent.py":
+            text = (ROOT / "examples/python-powertools" / name).read_text("utf-8")
+            self.assertIn("`BisectBatchOnFunctionError=true`, with or without a retry limit", text)

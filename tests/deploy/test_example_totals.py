@@ -49,8 +49,9 @@ ROWS = {
     "no numbers": [Entry(TEA, "2"), *(Entry(TEA, number, ALL) for number in ("null", "[3]", "NaN", "Infinity", ""))],
     "a numeric key": [Entry("42", "90", NEED_TEXT), Entry("42", "10", NEED_TEXT)],
     "a key with and without quotes": [Entry('"42"', "90"), Entry("42", "10", NEED_TEXT), Entry('"042"', "1")],
-    "keys that Python finds equal": [Entry(key, "3", NEED_TEXT) for key in ("1", "1.0", "true", "1.0", "true")],
-    "a null key": [Entry("null", "9", NEED_TEXT), Entry("null", "1", NEED_TEXT)],
+    "keys that Python finds equal": [Entry("1", "3", NEED_TEXT), Entry("1.0", "3", ALL), Entry("true", "3", ALL)],
+    "a null key": [Entry("null", "9", ALL), Entry("null", "1", ALL)],
+    "structured keys": [Entry('{"name":"ann","level":1}', "9", ALL), Entry(TEA, "2"), Entry('["ann"]', "1", ALL)],
     "an empty key": [Entry('""', "1", ALL - {WINDOWS}), *(Entry(f'"{key}"', "5") for key in "abc")],
     "reserved names": [Entry(f'"{key}"', "1") for key in ("__proto__", "leaders", "first", "a#b.c", "__proto__")],
     "UTF-8": [Entry('"Müller"', "1"), Entry('"Möller"', "2"), Entry(r'"M\u00fcller"', "4"), Entry('"🍵"', "8")],
@@ -95,9 +96,7 @@ def counted(example, row):
             continue
         if example == BALANCES and entry.payment:
             payments.add(entry.payment)
-        key = json.loads(entry.key)
-        # A window's keys are spelled as in JSON, and an item's id as in Python.
-        yield entry.key if example == WINDOWS and not isinstance(key, str) else str(key), Decimal(entry.number)
+        yield str(json.loads(entry.key)), Decimal(entry.number)
 
 
 def refused(deliver, batch):
