@@ -1,4 +1,4 @@
-//! The sizes of long explorations: a sample in `make test-all`, and all of it with `FULL_SIZE=1`.
+//! The sizes of long explorations: a sample by default, and all of it with `FULL_SIZE=1`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
