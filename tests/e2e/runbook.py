@@ -310,6 +310,7 @@ class Runbook:
         for item in items:
             self.dynamodb.put_item(TableName="counts", Item=item)
         self.follow(section)
+        self.dynamodb.delete_table(TableName="COPY")
         self.stack.shell.run(f"leasehold --function {self.stack.stack} resume")
         self.stack.tick()
         self.stack.assert_exact_totals()
