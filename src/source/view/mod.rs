@@ -3,28 +3,27 @@
 //! A view uses the same cursor as a run. In place of the engine's memory budget and failure tracking it has small pages,
 //! and a limit on how long it retries.
 
+mod retry;
+
 use std::future::ready;
-use std::panic::resume_unwind;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::{Instant, sleep, sleep_until};
-use tokio_util::task::AbortOnDropHandle;
+use tokio::time::{Instant, sleep_until};
 
+use self::retry::{Outage, in_task};
+pub(crate) use self::retry::{OutageClock, RetryLimits};
 use super::bound::{PageBound, PageBytes, PageMemory};
 use super::polling::Polling;
 use super::polling::pace::Pace;
-use super::timing::READ_BACKOFF;
 use super::{
     CursorFactory, KinesisApi, Opening, PageSettings, Retrieved, ShardCursor, ShardPhase,
     SourceError, SourceErrorKind, SourceProfile, Start, StreamFacts, StreamName,
 };
 use crate::record::SequenceNumber;
 use crate::time::Timestamp;
-use crate::util::backoff::Backoff;
-use crate::util::sync::lock;
 
 /// The most bytes that are kept of a page, unless it is a single record. The rest is read again.
 pub(crate) const PAGE_BYTES: usize = 1024 * 1024;
@@ -45,103 +44,6 @@ pub(crate) enum ViewStart {
     Position(Start),
     /// At this record. The service's error is returned if it rejects the number.
     Record(SequenceNumber),
-}
-
-/// For how long transient failures are retried.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RetryLimits {
-    pub(crate) unavailable: Duration,
-    pub(crate) throttled: Duration,
-}
-
-impl RetryLimits {
-    /// Makes a call that reads no records, and repeats it while it fails transiently. `on_retry` gets each
-    /// transient error, and for how long the call has failed.
-    pub(crate) async fn retry<T, F>(
-        self,
-        clock: &OutageClock,
-        call: impl Fn() -> F,
-        on_retry: impl Fn(&SourceError, Duration),
-    ) -> Result<T, SourceError>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, SourceError>> + Send + 'static,
-    {
-        let mut outage = Outage::default();
-        let mut backoff = Backoff::between(READ_BACKOFF);
-        loop {
-            match in_task(call()).await {
-                Ok(value) => return Ok(value),
-                Err(error) => outage.add(error, clock.now(), self, &on_retry)?,
-            }
-            sleep(backoff.next()).await;
-        }
-    }
-}
-
-/// Makes a call in a task of its own. On a runtime with a worker thread, the call goes on while its caller is blocked,
-/// as by a full pipe. It would otherwise time out.
-async fn in_task<T: Send + 'static>(call: impl Future<Output = T> + Send + 'static) -> T {
-    let ended = AbortOnDropHandle::new(tokio::spawn(call)).await;
-    ended.unwrap_or_else(|error| resume_unwind(error.into_panic()))
-}
-
-/// The time by which outages are measured. A blocked caller retries nothing, so that time must not count.
-#[derive(Default)]
-pub(crate) struct OutageClock {
-    stopped_for: std::sync::Mutex<Duration>,
-}
-
-impl OutageClock {
-    pub(crate) fn stop_during<T>(&self, blocking: impl FnOnce() -> T) -> T {
-        let began = Instant::now();
-        let result = blocking();
-        *lock(&self.stopped_for) += began.elapsed();
-        result
-    }
-
-    fn now(&self) -> Instant {
-        Instant::now() - *lock(&self.stopped_for)
-    }
-}
-
-/// Consecutive failures.
-#[derive(Default)]
-struct Outage {
-    since: Option<Instant>,
-    /// The first failure after the last throttled call, which showed that the service was reachable.
-    unavailable_since: Option<Instant>,
-}
-
-impl Outage {
-    /// Adds a failure. Returns it if it is not to be retried.
-    fn add(
-        &mut self,
-        error: SourceError,
-        now: Instant,
-        retry_limits: RetryLimits,
-        on_retry: impl Fn(&SourceError, Duration),
-    ) -> Result<(), SourceError> {
-        let lasted = now - *self.since.get_or_insert(now);
-        let is_retried = match error.kind() {
-            SourceErrorKind::Throttled => {
-                self.unavailable_since = None;
-                lasted < retry_limits.throttled
-            }
-            SourceErrorKind::Unavailable | SourceErrorKind::ExpiredIterator => {
-                now - *self.unavailable_since.get_or_insert(now) < retry_limits.unavailable
-            }
-            _ => false,
-        };
-        if !is_retried {
-            return Err(error);
-        }
-        // An expired iterator is routine, and often the first reply after an outage.
-        if error.is_transient() {
-            on_retry(&error, lasted);
-        }
-        Ok(())
-    }
 }
 
 /// Opens views of one stream's shards.
@@ -236,12 +138,8 @@ impl ShardView<'_> {
             if error.is_cut_short() {
                 self.limit = self.limit.div_ceil(2);
             }
-            outage.add(
-                error,
-                self.viewer.outage_clock.now(),
-                self.viewer.retry_limits,
-                &on_retry,
-            )?;
+            let now = self.viewer.outage_clock.now();
+            outage.add(error, now, self.viewer.retry_limits, &on_retry)?;
         }
     }
 
