@@ -120,11 +120,11 @@ impl Dynamo {
         request
     }
 
-    /// Every row by its key.
+    /// Every item of a table with any key.
     ///
     /// # Panics
     /// If there is no such table.
-    pub async fn rows(&self, table: &str) -> BTreeMap<String, Row> {
+    pub async fn items(&self, table: &str) -> Vec<Row> {
         let scan = self
             .client
             .scan()
@@ -133,12 +133,30 @@ impl Dynamo {
             .into_paginator()
             .items()
             .send();
-        let rows = scan.collect::<Result<Vec<Row>, _>>().await.expect("scan the table");
+        scan.try_collect().await.expect("scan the table")
+    }
+
+    /// Creates or replaces these items.
+    ///
+    /// # Panics
+    /// If there is no such table.
+    pub async fn put_items(&self, table: &str, items: &[Row]) {
+        for item in items {
+            let request = self.client.put_item().table_name(table).set_item(Some(item.clone()));
+            request.send().await.expect("write the item");
+        }
+    }
+
+    /// Every row of a lease table by its key.
+    ///
+    /// # Panics
+    /// If there is no such table.
+    pub async fn rows(&self, table: &str) -> BTreeMap<String, Row> {
         let keyed = |row: Row| {
             let key = row[KEY].as_s().expect("a string key").clone();
             (key, row)
         };
-        rows.into_iter().map(keyed).collect()
+        self.items(table).await.into_iter().map(keyed).collect()
     }
 
     /// One row.
@@ -156,8 +174,7 @@ impl Dynamo {
     /// If there is no such table.
     pub async fn put_row(&self, table: &str, key: &str, mut row: Row) {
         row.insert(KEY.to_owned(), AttributeValue::S(key.to_owned()));
-        let request = self.client.put_item().table_name(table).set_item(Some(row));
-        request.send().await.expect("write the row");
+        self.put_items(table, &[row]).await;
     }
 
     /// Deletes a row, if it exists.

@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex};
 
 use aws_sdk_dynamodb::types::AttributeValue::N;
 use leasehold_testkit::World;
-use leasehold_testkit::dynamo::Row;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::moto::Moto;
 use leasehold_testkit::runtime::Invocation;
@@ -13,14 +12,11 @@ use leasehold_testkit::target::Target;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::counter::{Code, Handler};
+use super::counter::{Code, Handler, OLD, RESTORED};
 use super::page::Section;
 use crate::moto_destinations::bucket;
 use crate::processes::{LONG_MARGIN, STREAM, TABLE, binary, put, secs, world};
 use crate::tool::Tool;
-
-const OLD: &str = "counts";
-const RESTORED: &str = "restored-counts";
 
 struct Stack {
     world: World,
@@ -83,18 +79,6 @@ impl Stack {
         let reader = Function::builder(binary()).envs(self.tool().0).envs([LONG_MARGIN]);
         reader.spawn().await.invoke(Invocation::default().within(secs(900))).await.unwrap();
     }
-
-    async fn items(&self, table: &str) -> Vec<Row> {
-        self.world.dynamo.client().scan().table_name(table).send().await.unwrap().items.unwrap()
-    }
-
-    async fn restore(&self, backup: Vec<Row>) {
-        self.world.dynamo.create_table(RESTORED, "id", None).await;
-        for item in backup {
-            let request = self.world.dynamo.client().put_item().table_name(RESTORED);
-            request.set_item(Some(item)).send().await.unwrap();
-        }
-    }
 }
 
 async fn go_back_to_a_backup(is_table: bool) {
@@ -103,6 +87,7 @@ async fn go_back_to_a_backup(is_table: bool) {
     let (save_positions, go_back) = commands.split_at(3);
     let (check_positions, restore_positions) = go_back.split_at(2);
     let stack = Stack::start(is_table).await;
+    let dynamo = &stack.world.dynamo;
 
     stack.deploy(Code::Throws, OLD);
     stack.put_and_tick("given up before the backup").await;
@@ -110,7 +95,7 @@ async fn go_back_to_a_backup(is_table: bool) {
     stack.type_commands(save_positions).await;
     // This copy is exact at once, so the test need not wait.
     page.assert_says("wait a minute, and then back up the tables");
-    let backup = stack.items(OLD).await;
+    let backup = dynamo.items(OLD).await;
     page.assert_says("wait another minute, and only then run `resume`");
     stack.tool().ok("resume").await;
 
@@ -133,7 +118,8 @@ async fn go_back_to_a_backup(is_table: bool) {
     stack.tool().ok("redrive --apply").await;
 
     page.step(4).assert_says("Restore the backup");
-    stack.restore(backup).await;
+    dynamo.create_table(RESTORED, "id", None).await;
+    dynamo.put_items(RESTORED, &backup).await;
     stack.type_commands(check_positions).await;
 
     page.step(5).assert_says("Restore the positions");
@@ -150,9 +136,9 @@ async fn go_back_to_a_backup(is_table: bool) {
 
     // Nothing may be left for a later redrive to count again.
     stack.tool().ok("redrive --apply").await;
-    let counts = stack.items(RESTORED).await.into_iter().map(|item| item["n"].clone());
+    let counts = dynamo.items(RESTORED).await.into_iter().map(|item| item["n"].clone());
     assert_eq!(Vec::from_iter(counts), vec![N("1".into()); 6]);
-    assert_eq!(stack.items(OLD).await.len(), 3);
+    assert_eq!(dynamo.items(OLD).await.len(), 3);
 }
 
 #[tokio::test]

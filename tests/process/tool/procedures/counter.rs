@@ -3,6 +3,10 @@
 use leasehold_testkit::target::Reply;
 use serde_json::{Value, json};
 
+/// The handler's table before and after a restore.
+pub(super) const OLD: &str = "counts";
+pub(super) const RESTORED: &str = "restored-counts";
+
 #[derive(Clone, Copy)]
 pub(super) enum Code {
     Correct,

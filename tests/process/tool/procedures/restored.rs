@@ -7,7 +7,7 @@ use leasehold_testkit::dynamo::Row;
 use leasehold_testkit::target::Target;
 use serde_json::{Value, json};
 
-use super::counter::{Code, Handler};
+use super::counter::{Code, Handler, OLD, RESTORED};
 use super::history::{History, Objection};
 use super::operator::{EXPIRED, follow};
 use super::page::Section;
@@ -17,9 +17,6 @@ use super::site::Site;
 use crate::moto_destinations::queue;
 use crate::processes::{TABLE, now_ms, secs};
 
-const OLD: &str = "counts";
-const RESTORED: &str = "restored-counts";
-
 fn section() -> Section {
     Section::of("repairs", "Restore exact totals")
 }
@@ -27,17 +24,6 @@ fn section() -> Section {
 /// The options of step 7.
 fn redrive_options() -> String {
     section().step(7).code().to_owned()
-}
-
-async fn items(site: &Site, table: &str) -> Vec<Row> {
-    site.world.dynamo.client().scan().table_name(table).send().await.unwrap().items.unwrap()
-}
-
-async fn fill(site: &Site, table: &str, items: &[Row]) {
-    for item in items {
-        let request = site.world.dynamo.client().put_item().table_name(table);
-        request.set_item(Some(item.clone())).send().await.unwrap();
-    }
 }
 
 /// The lease table and the handler's table at one second.
@@ -50,7 +36,8 @@ struct RecoveryPoint {
 impl RecoveryPoint {
     async fn now(site: &Site, table: &str) -> Self {
         let time = Timestamp::from_secs(now_ms() / 1_000);
-        Self { time, leases: items(site, TABLE).await, totals: items(site, table).await }
+        let dynamo = &site.world.dynamo;
+        Self { time, leases: dynamo.items(TABLE).await, totals: dynamo.items(table).await }
     }
 
     /// Follows steps 1 to 5, and puts the totals into `table`.
@@ -59,8 +46,8 @@ impl RecoveryPoint {
         let steps = section().replace("2026-12-01T02:54:00Z", &start.to_string());
         let restore_tables = async |_: &str| {
             site.world.dynamo.create_lease_table("COPY").await;
-            fill(site, "COPY", &self.leases).await;
-            fill(site, table, &self.totals).await;
+            site.world.dynamo.put_items("COPY", &self.leases).await;
+            site.world.dynamo.put_items(table, &self.totals).await;
         };
         follow(site, &steps, "Restore the lease table", restore_tables).await
     }
@@ -97,7 +84,8 @@ impl Counts {
     /// The count of each record, in ascending order.
     async fn stored_in(&self, table: &str) -> Vec<u32> {
         let count = |item: &Row| item["n"].as_n().unwrap().parse().unwrap();
-        let mut counts = Vec::from_iter(items(&self.site, table).await.iter().map(count));
+        let mut counts =
+            Vec::from_iter(self.site.world.dynamo.items(table).await.iter().map(count));
         counts.sort_unstable();
         counts
     }
