@@ -20,6 +20,13 @@ ROUTINE = re.compile(
 RUST_FAILURE = r"^---- .+ stdout ----\n(?s:.*?)(?=^---- .+ stdout ----$|^failures:$|\Z)"
 PYTHON_FAILURE = r"^(?:FAIL|ERROR): \w+ \([\w.]+\)(?s:.*?)(?=^={70}$|^Ran \d+ tests? in |\Z)"
 FAILURE = re.compile(f"({RUST_FAILURE}|{PYTHON_FAILURE})", re.M)
+# A failed test has a line at once, which another test's output can split. So the suite's closing list is read too.
+RUST_RESULTS = re.compile(
+    r"^ +(?P<heading>(?:Running|Doc-tests) .*)"
+    r"|^test (?P<name>.+?)(?: - should panic| - compile| - compile fail)? \.\.\. FAILED$"
+    r"|^failures:\n(?P<list>(?:    .+\n)+)",
+    re.M,
+)
 PANIC = re.compile(r"thread '.*' .*panicked at ")
 BACKTRACE = re.compile(
     r"^[Ss]tack backtrace:\n(?: +(?:\d+:|at) .*\n)*"
@@ -72,12 +79,13 @@ def total(pattern: str, log: str) -> int:
 def failed_rust_tests(log: str) -> list[FailedTest]:
     failed: list[FailedTest] = []
     heading = ""
-    for line in log.splitlines():
-        if re.match(r" +(Running|Doc-tests) ", line):
-            heading = line.strip()
-        elif test := re.fullmatch(r"test (.+?)( - should panic)? \.\.\. FAILED", line):
-            failed.append(RustTest(test[1], heading))
-    return failed
+    for found in RUST_RESULTS.finditer(log):
+        if found["heading"]:
+            heading = found["heading"]
+        else:
+            names = [found["name"]] if found["name"] else found["list"].splitlines()
+            failed += (RustTest(name.strip(), heading) for name in names)
+    return list(dict.fromkeys(failed))
 
 
 def python_test(method: str, place: str) -> PythonTest:
