@@ -56,12 +56,12 @@ class EmptyReplies(unittest.TestCase):
 
 class ShardEnds(unittest.TestCase):
     def with_empty_pages(self, count):
-        """A scenario whose closed shard ends after so many empty pages. Its child never ends."""
+        """A scenario whose closed shard has its only record after so many empty pages. Its child never ends."""
 
         def get_records(**request):
             shard, page = request["ShardIterator"]
             if (shard, page) == ("parent", count):
-                return {"Records": [], "ChildShards": [{"ShardId": "child"}]}
+                return {"Records": [{"SequenceNumber": "1"}], "ChildShards": [{"ShardId": "child"}]}
             return {"Records": [], "MillisBehindLatest": 0, "NextShardIterator": (shard, page + 1)}
 
         test = Mock(shards=lambda: [{"ShardId": "child", "ParentShardId": "parent"}])
@@ -72,11 +72,12 @@ class ShardEnds(unittest.TestCase):
         return test
 
     def test_only_the_parent_is_read_through_empty_pages(self):
-        for name, pages_of_the_child in ("shard-end", 3), ("child-shards", 0):
+        pages = {"shard-end": 200 + 3, "child-shards": 200, "sequence-order": 200, "iterator-reuse": 2 * 200}
+        for name, expected in pages.items():
             with self.subTest(name):
                 test = self.with_empty_pages(199)
                 PROBES[name](test)
-                self.assertEqual(test.cloud.client().get_records.call_count, 200 + pages_of_the_child)
+                self.assertEqual(test.cloud.client().get_records.call_count, expected)
 
     def test_a_parent_without_an_end_is_reported(self):
         for name in "shard-end", "child-shards":

@@ -29,7 +29,8 @@ def read(test, position, is_closed: bool = False):
 
 
 def records(test, shard, *kind, **position):
-    return [record for page in read(test, iterator(test, shard, *kind, **position)) for record in page["Records"]]
+    pages = read(test, iterator(test, shard, *kind, **position), is_closed=shard == test.parent)
+    return [record for page in pages for record in page["Records"]]
 
 
 def children(test):
@@ -103,7 +104,8 @@ def key_hash(test):
 @probe
 def iterator_reuse(test):
     position = iterator(test, test.parent)
-    first, second = ([record for page in read(test, position) for record in page["Records"]] for _ in range(2))
+    readings = (read(test, position, is_closed=True) for _ in range(2))
+    first, second = ([record for page in pages for record in page["Records"]] for pages in readings)
     expect(first and first == second, "the same iterator led to other records")
 
 
