@@ -158,7 +158,7 @@ fn key_advice(key: &str) -> String {
     )
 }
 
-/// One error that names all denied calls, or else the first other failure.
+/// One error that names all denied calls, or else an unusable resource, or else the first other failure.
 fn failure_of(probes: &[Probe]) -> Option<ToolError> {
     let mut failed = probes.iter().filter_map(|probe| match &probe.access {
         Access::Failed(error) => Some((probe, error)),
@@ -170,7 +170,11 @@ fn failure_of(probes: &[Probe]) -> Option<ToolError> {
     if !denied.is_empty() {
         return Some(ToolError::new(Exit::Denied, format!("not permitted: {}", denied.join(", "))));
     }
-    failed.next().map(|(_, error)| error.clone())
+    let unusable = probes.iter().find_map(|probe| match &probe.access {
+        Access::Unusable(error) => Some(error),
+        _ => None,
+    });
+    unusable.or(failed.next().map(|(_, error)| error)).cloned()
 }
 
 /// Warns of the settings that the reader may refuse, and returns an error for those that fail every run.
@@ -389,6 +393,7 @@ fn row(probe: &Probe) -> [String; 4] {
         Access::Likely => ("likely", "an invalid request was rejected, and not denied"),
         Access::Untried => ("untried", "it needs the call above"),
         Access::Failed(error) if error.exit == Exit::Denied => ("DENIED", &*error.to_string()),
+        Access::Unusable(error) => ("DENIED", &*error.to_string()),
         Access::Failed(error) => ("FAILED", &*error.to_string()),
     };
     [result, probe.action, &probe.resource, detail].map(str::to_owned)

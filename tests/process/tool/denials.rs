@@ -62,15 +62,21 @@ async fn policy_that_overrules_a_grant_is_named_with_the_action() {
     }
 }
 
-#[tokio::test]
-async fn check_blames_the_handlers_unusable_role() {
+/// The URL of a Lambda service that cannot assume the role of any function.
+pub(super) async fn lambda_with_unusable_role() -> String {
     let message = "The role defined for the function cannot be assumed by Lambda.";
     let reply = json!({"__type": "AccessDeniedException", "message": message});
     let (_, url) = denied_with(reply.to_string()).await;
+    url
+}
+
+#[tokio::test]
+async fn check_blames_the_handlers_unusable_role() {
     let world = world(1).await;
-    let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_LAMBDA", url);
-    let text = tool.run("check --handler lambda:worker", 1).await.concat();
-    assert!(text.contains("its own role") && !text.contains("to the policy"), "{text}");
+    let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_LAMBDA", lambda_with_unusable_role().await);
+    let [report, error] = tool.run("check --handler lambda:worker", 4).await;
+    assert!(report.contains("its own role") && !report.contains("to the policy"), "{report}");
+    assert!(error.contains("its own role") && !error.contains("not permitted"), "{error}");
 }
 
 #[tokio::test]

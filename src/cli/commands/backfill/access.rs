@@ -41,6 +41,7 @@ pub(super) async fn probe(
 fn lasting_error(probe: &Probe) -> Option<&ToolError> {
     match &probe.access {
         Access::Failed(error) if matches!(error.exit, Exit::Denied | Exit::NotFound) => Some(error),
+        Access::Unusable(error) => Some(error),
         _ => None,
     }
 }

@@ -42,6 +42,8 @@ pub(crate) enum Access {
     /// It needs the result of a call that failed.
     Untried,
     Failed(ToolError),
+    /// Denied because of the resource's own setup, so no grant to the caller would help.
+    Unusable(ToolError),
 }
 
 /// One action of an IAM policy on one resource.
@@ -168,11 +170,8 @@ pub(crate) async fn target(aws: &SdkConfig, function: &str) -> Probe {
     let resource = format!("function {function}");
     if let Some(failure) = sent.as_ref().err().map(SdkFailure::of).filter(is_unusable_role) {
         let text = format!("the {resource} {CANNOT_BE_STARTED} ({failure})");
-        return Probe {
-            action,
-            resource,
-            access: Access::Failed(ToolError::new(Exit::Failed, text)),
-        };
+        let access = Access::Unusable(ToolError::new(Exit::Denied, text));
+        return Probe { action, resource, access };
     }
     Probe::of_call(action, &resource, sent)
 }

@@ -1,6 +1,7 @@
 //! What a backfill's plan says, and what it refuses.
 
 use super::*;
+use crate::tool::denials::lambda_with_unusable_role;
 
 async fn with_one_item() -> Orders {
     let orders = Orders::start(StreamViewType::NewAndOldImages, |event| count_items(&event)).await;
@@ -48,6 +49,17 @@ async fn a_missing_permission_shows_before_the_pause() {
     proxied.fails(APPLY, 4, "GetRecords").await;
     deny("TransactWriteItems");
     assert_has(&tool.run("backfill", 0).await[1], ["no trial write to table totals"]);
+    assert!(world.dynamo.rows(TABLE).await.is_empty());
+}
+
+#[tokio::test]
+async fn an_unusable_role_shows_before_the_pause() {
+    let Orders { world, tool, .. } = &with_one_item().await;
+    let tool = tool.clone().with("AWS_ENDPOINT_URL_LAMBDA", lambda_with_unusable_role().await);
+
+    let dry_run = tool.run("backfill", 0).await.concat();
+    assert_has(&dry_run, ["its own role", "do not empty a view"]);
+    tool.fails(APPLY, 4, "its own role").await;
     assert!(world.dynamo.rows(TABLE).await.is_empty());
 }
 
