@@ -87,8 +87,7 @@ impl Local {
     /// # Panics
     /// If the table was deleted.
     pub async fn counts(&self) -> BTreeMap<String, BTreeMap<String, i64>> {
-        let scan = self.dynamo.client().scan().table_name(COUNTS).into_paginator().items().send();
-        let items = scan.collect::<Result<Vec<Row>, _>>().await.expect("scan the table");
+        let items = self.dynamo.items(COUNTS).await;
         let numbers = |item: Row| {
             let id = item["id"].as_s().expect("a string key").clone();
             let numbers = item

@@ -55,8 +55,8 @@ async fn pay(world: &World, id: &str, account: &str, amount: i64) {
 }
 
 async fn totals(world: &World) -> Value {
-    let scan = world.dynamo.client().scan().table_name(balances::TABLE).send().await.unwrap();
-    let totals = scan.items().iter().map(|item| {
+    let items = world.dynamo.items(balances::TABLE).await;
+    let totals = items.iter().map(|item| {
         (item["account"].as_s().unwrap(), item["balance"].as_n().unwrap().parse::<i64>().unwrap())
     });
     json!(totals.collect::<BTreeMap<_, _>>())
@@ -224,8 +224,8 @@ async fn play(world: &World, key: &str, plays: &[(&str, i64)]) {
 
 /// The attribute `n` of the recipes' items that have it, and each leader's points.
 async fn game(world: &World) -> BTreeMap<String, i64> {
-    let scan = world.dynamo.client().scan().table_name("game").send().await.unwrap();
-    let values = scan.items().iter().flat_map(|item| match item.get("players") {
+    let items = world.dynamo.items("game").await;
+    let values = items.iter().flat_map(|item| match item.get("players") {
         Some(players) => {
             let players = players.as_m().unwrap().iter();
             players.map(|(player, points)| (format!("leader#{player}"), points)).collect()

@@ -86,8 +86,8 @@ async fn rust_handler() {
     let orders = [json!(1), json!(2), json!("three"), json!(4)].map(order);
     let function = example(&world, "rust-handler").env("LEASEHOLD_TRANSACTION_TABLES", "counts");
     run_past_a_bad_record(&world, function, orders.each_ref().map(String::as_bytes)).await;
-    let counts = world.dynamo.client().scan().table_name("counts").send().await.unwrap();
-    let sold: Vec<_> = counts.items().iter().map(|item| &item["sold"]).collect();
+    let counts = world.dynamo.items("counts").await;
+    let sold: Vec<_> = counts.iter().map(|item| &item["sold"]).collect();
     assert_eq!(sold, [&AttributeValue::N("7".into())]);
 }
 

@@ -36,8 +36,8 @@ async fn assert_only_the_bad_record_is_given_up(
 
     assert_has(&error, says);
     assert_last_line(&error, "2 records handled, 1 given up");
-    let stored = laptop.world.dynamo.client().scan().table_name("order-archive").send().await;
-    assert_eq!(stored.unwrap().count, 2);
+    let stored = laptop.world.dynamo.items("order-archive").await;
+    assert_eq!(stored.len(), 2);
 }
 
 #[tokio::test]
@@ -104,8 +104,8 @@ async fn the_manuals_handler_gives_nothing_up_in_an_outage() {
     assert_last_line(&error, "2 records handled, 0 given up");
     assert_has(&error, "LeaseholdUnavailable: Could not connect to the endpoint URL");
     assert_eq!(broken.hits(), 1);
-    let stored = laptop.world.dynamo.client().scan().table_name("order-archive").send().await;
-    assert_eq!(stored.unwrap().count, 2);
+    let stored = laptop.world.dynamo.items("order-archive").await;
+    assert_eq!(stored.len(), 2);
 }
 
 /// Powertools would wrap the error if all records of a batch fail, and otherwise list the record as failed.

@@ -38,8 +38,7 @@ impl Laptop {
     }
 
     async fn items(&self, table: &str) -> Vec<Row> {
-        let scan = self.world.dynamo.client().scan().table_name(table);
-        scan.into_paginator().items().send().try_collect().await.unwrap()
+        self.world.dynamo.items(table).await
     }
 
     /// Starts the tool with a Node recipe, beside which `@aws-sdk/client-dynamodb` has a stand-in.

@@ -204,8 +204,8 @@ async fn writes_are_committed() {
         json!({ "Put": { "TableName": "balances", "Item": { "account": { "S": "alice" } } } });
     client.post(&invocation, "response", json!({ "TransactItems": [put] })).await;
     tool.ends(0).await;
-    let scan = laptop.world.dynamo.client().scan().table_name("balances").send().await.unwrap();
-    assert_eq!(scan.count, 1);
+    let items = laptop.world.dynamo.items("balances").await;
+    assert_eq!(items.len(), 1);
 }
 
 #[tokio::test]
@@ -232,8 +232,8 @@ async fn rust_handlers_writes_fail_the_batch_without_transactions() {
     laptop.set([("LEASEHOLD_TRANSACTION_TABLES", "balances")]);
     start(&laptop, "").ends(0).await;
     assert_eq!(laptop.checkpoint().await.as_ref(), all.last());
-    let scan = laptop.world.dynamo.client().scan().table_name("balances").send().await.unwrap();
-    assert_eq!(scan.items()[0]["balance"].as_n().unwrap(), "250");
+    let items = laptop.world.dynamo.items("balances").await;
+    assert_eq!(items[0]["balance"].as_n().unwrap(), "250");
 }
 
 #[tokio::test]

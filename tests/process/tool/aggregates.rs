@@ -132,8 +132,8 @@ async fn skip_inside_an_aggregate(settings: &[(&str, &str)]) -> (String, Vec<Str
     if !settings.is_empty() {
         tool.ok(&format!("redrive --from {file} --apply")).await;
     }
-    let counts = world.dynamo.client().scan().table_name("counts").send().await.unwrap();
-    (printed, counts.items().iter().map(|item| item["n"].as_n().unwrap().clone()).collect())
+    let counts = world.dynamo.items("counts").await;
+    (printed, counts.iter().map(|item| item["n"].as_n().unwrap().clone()).collect())
 }
 
 /// §redrive-once

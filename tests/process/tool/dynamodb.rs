@@ -498,8 +498,8 @@ async fn the_python_example_keeps_the_totals() {
         ("AWS_ENDPOINT_URL_LAMBDA", &target.url()),
     ]);
     function.spawn().await.invoke(Invocation::default()).await.unwrap();
-    let totals = world.dynamo.client().scan().table_name("totals").send().await.unwrap();
-    assert_eq!(totals.items()[0]["cents"], AttributeValue::N("305".into()));
+    let totals = world.dynamo.items("totals").await;
+    assert_eq!(totals[0]["cents"], AttributeValue::N("305".into()));
 }
 
 #[tokio::test]

@@ -71,11 +71,8 @@ impl Failed {
     }
 
     async fn total(&self) -> u32 {
-        let scan = self.world.dynamo.client().scan().table_name("balances").send().await.unwrap();
-        scan.items()
-            .iter()
-            .map(|item| item["balance"].as_n().unwrap().parse::<u32>().unwrap())
-            .sum()
+        let items = self.world.dynamo.items("balances").await;
+        items.iter().map(|item| item["balance"].as_n().unwrap().parse::<u32>().unwrap()).sum()
     }
 }
 

@@ -188,8 +188,8 @@ async fn measure(items: u64, shape: Shape) {
     let ended = Instant::now();
     assert!(child.wait().await.unwrap().success(), "{steps:?}");
     let [_, (scanning, _), (reading, _), (delivering, _)] = steps[..] else { panic!("{steps:?}") };
-    let totals = world.dynamo.client().scan().table_name("totals").send().await.unwrap();
-    assert_eq!(totals.items()[0]["n"], AttributeValue::N(items.to_string()));
+    let totals = world.dynamo.items("totals").await;
+    assert_eq!(totals[0]["n"], AttributeValue::N(items.to_string()));
 
     let batch = (ended - delivering) / target.calls() as u32;
     let event = sample.lock().unwrap().clone().unwrap();

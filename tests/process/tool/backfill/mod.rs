@@ -139,8 +139,8 @@ impl Orders {
     }
 
     async fn counted(&self) -> String {
-        let totals = self.world.dynamo.client().scan().table_name("totals").send().await.unwrap();
-        totals.items()[0]["n"].as_n().unwrap().clone()
+        let totals = self.world.dynamo.items("totals").await;
+        totals[0]["n"].as_n().unwrap().clone()
     }
 }
 

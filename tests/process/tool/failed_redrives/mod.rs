@@ -249,8 +249,8 @@ impl Incident {
 
     /// With repeats.
     async fn applied(&self) -> Vec<u64> {
-        let scan = self.world.dynamo.client().scan().table_name("lists").send().await.unwrap();
-        let committed = scan.items().iter().flat_map(|item| item["applied"].as_l().unwrap());
+        let items = self.world.dynamo.items("lists").await;
+        let committed = items.iter().flat_map(|item| item["applied"].as_l().unwrap());
         let committed = committed.map(|number| number.as_n().unwrap().parse().unwrap());
         committed.chain(self.handler.lock().unwrap().applied.clone()).collect()
     }

@@ -47,8 +47,8 @@ async fn totals_with(filter: &str, code: &str) -> [i64; 3] {
     let client = site.world.dynamo.client();
     let total = async || {
         site.tick().await;
-        let totals = client.scan().table_name("totals").send().await.unwrap();
-        totals.items()[0]["cents"].as_n().unwrap().parse().unwrap()
+        let totals = site.world.dynamo.items("totals").await;
+        totals[0]["cents"].as_n().unwrap().parse().unwrap()
     };
 
     put(&client, "o-1", 250, "paid").await;
@@ -131,8 +131,8 @@ async fn writes_to_the_source_table_leave_deleted_items_deleted() {
         calls,
         ["INSERT kept", "INSERT early", "INSERT raced", "INSERT late", "MODIFY kept"]
     );
-    let orders = client.scan().table_name("orders").send().await.unwrap();
-    let [kept] = orders.items() else { panic!("{orders:?}") };
+    let orders = site.world.dynamo.items("orders").await;
+    let [kept] = orders.as_slice() else { panic!("{orders:?}") };
     assert_eq!(kept["summary"], S("text".into()));
     section.assert_says("leave the write out if the item is gone");
     section.assert_says("the condition `attribute_exists(id)`");

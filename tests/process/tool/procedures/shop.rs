@@ -120,8 +120,8 @@ impl Shop {
 
     /// The cents of each item in the view.
     pub(super) async fn view(&self) -> BTreeMap<String, i64> {
-        let scan = self.site.world.dynamo.client().scan().table_name(VIEW).send().await.unwrap();
-        let entries = scan.items().iter().map(|item| {
+        let items = self.site.world.dynamo.items(VIEW).await;
+        let entries = items.iter().map(|item| {
             (item["id"].as_s().unwrap().clone(), item["cents"].as_n().unwrap().parse().unwrap())
         });
         entries.collect()

@@ -54,9 +54,9 @@ async fn compute_again(site: &Site, page: &Page, start: Timestamp) -> Result<(),
 
 /// The sum of each window's stored results, oldest first.
 async fn cents_by_window(site: &Site) -> Vec<u64> {
-    let scan = site.world.dynamo.client().scan().table_name(RESULTS).send().await.unwrap();
+    let items = site.world.dynamo.items(RESULTS).await;
     let mut windows = BTreeMap::<_, u64>::new();
-    for item in scan.items() {
+    for item in &items {
         let (start, _first) = item["result"].as_s().unwrap().split_once(' ').unwrap();
         let totals: Value = serde_json::from_str(item["totals"].as_s().unwrap()).unwrap();
         *windows.entry(start).or_default() += totals["tea"].as_u64().unwrap();
