@@ -10,6 +10,12 @@ build_function() {
     exec strip -o "$folder/bootstrap" "$2"
 }
 
+# Like cargo, it announces the program, so that a test can count restarts.
+run_binary() {
+    echo "     Running \`$1\`" >&2
+    exec "$1"
+}
+
 report_binary() {
     exec printf '{"target":{"name":"%s"},"executable":"%s"}\n' "$1" "$2"
 }
@@ -32,7 +38,7 @@ esac
 if [ -n "$example" ]; then
     if [ -n "${BUILD_PROJECT-}" ]; then exec "$REAL_CARGO" "$@"; fi
     case "$*" in
-        run | "run "*) exec "$example" ;;
+        run | "run "*) run_binary "$example" ;;
         "build "*) report_binary "$project" "$example" ;;
         "add "*) exec "$REAL_CARGO" "$@" ;;
         "update leasehold") exit ;;
@@ -45,7 +51,7 @@ case "$*" in
     "install "*"--bin leasehold"*) ln -sf "$BINARIES/leasehold" .venv/bin/leasehold ;;
     "build "*"--message-format="*) report_binary shard-processor "$BINARIES/shard-processor" ;;
     "build "*"--bin shard-processor"*) ;;
-    "run "*"--bin shard-processor"*) exec "$BINARIES/shard-processor" ;;
+    "run "*"--bin shard-processor"*) run_binary "$BINARIES/shard-processor" ;;
     "run --example service") exec "$BINARIES/examples/service" ;;
     "run "*"--example local --"*)
         while [ "$1" != -- ]; do shift; done

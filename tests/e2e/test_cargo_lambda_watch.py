@@ -22,6 +22,12 @@ from emulator.processes import exit_on_signals, process_group, signal_group
 PAGE = "docs/guides/local.md"
 # The reasons for which each event's run may end. On a busy machine, a short run can end before it has caught up.
 REASONS = {"tick.json": {"deadline"}, "short-run.json": {"caught_up", "deadline"}, "recover.json": {"deadline"}}
+# Without make, exempting loopback is up to the user of a proxy.
+WITHOUT_MAKE = {"no_proxy": LOOPBACK, "NO_PROXY": LOOPBACK}
+# cargo-lambda restarts a function 3 s after a change, so a run of this length would not survive one.
+RUN_MS = 15_000
+# What people do beside a run. `git status` rewrites the index.
+OTHER_WORK = "echo note >notes.txt && touch README.md && git add README.md && git status"
 
 
 class Watch(unittest.TestCase):
@@ -56,12 +62,12 @@ class Watch(unittest.TestCase):
         self.wait_for(f"`{command}`", lambda: is_ready(log.read_text("utf-8")) or process.poll() is not None)
         self.assertIsNone(process.poll(), f"`{command}` ended:\n{log.read_text('utf-8')}")
 
-    def start_stand_ins(self, command):
-        """Runs `make local` on free ports, and points tools/local.env there."""
+    def start_stand_ins(self, command, settings="tools/local.env"):
+        """Runs `make local` on free ports, and points the file `settings` there."""
         command = command.replace('LOCAL="', 'LOCAL="--free-ports ')
         self.start("local", command, lambda output: "ready" in output.splitlines())
         printed = (self.folder / "local.log").read_text("utf-8")
-        self.status_url = prebuilt.use_stand_ins(self.checkout / "tools/local.env", printed)["status"]
+        self.status_url = prebuilt.use_stand_ins(self.checkout / settings, printed)["status"]
 
     def start_watch(self, command: str, port_option: str) -> int:
         """Starts the command on a free port, and returns that port."""
@@ -81,13 +87,60 @@ class Watch(unittest.TestCase):
         with direct.open(self.status_url, timeout=WAIT_SECONDS) as reply:
             return json.load(reply)["shards"]
 
+    def spawn(self, command):
+        """Starts a command, which ends with the test at the latest."""
+        options = {"cwd": self.checkout, "env": self.environment, "stdin": subprocess.DEVNULL}
+        group = process_group(["sh", "-c", command], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **options)
+        return self.resources.enter_context(group)
+
+    def output_of(self, process):
+        printed = process.communicate(timeout=WAIT_SECONDS)[0].decode()
+        self.assertEqual(process.returncode, 0, f"{printed}\n{self.watch_log()[-5000:]}")
+        return printed
+
+    def shell(self, command):
+        return self.output_of(self.spawn(command))
+
+    def watch_log(self):
+        log = self.folder / "watch.log"
+        return log.read_text("utf-8") if log.exists() else ""
+
     def invoke(self, command):
         """Returns the run's summary."""
-        options = {"cwd": self.checkout, "env": self.environment, "stdin": subprocess.DEVNULL}
-        with process_group(["sh", "-c", command], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **options) as make:
-            printed = make.communicate(timeout=WAIT_SECONDS)[0].decode()
-        self.assertEqual(make.returncode, 0, f"{printed}\n{(self.folder / 'watch.log').read_text('utf-8')[-5000:]}")
-        return json.loads(printed.splitlines()[-1])
+        return json.loads(self.shell(command).splitlines()[-1])
+
+    def owners(self):
+        return {shard["owner"] for shard in self.shards()} - {None}
+
+    def restarts(self):
+        """cargo-lambda announces each instance once, and cargo each start of its program."""
+        log = self.watch_log()
+        return log.count(" Running `") - log.count("starting lambda function instance")
+
+    def assert_run_survives_other_work(self, invoke):
+        run = self.spawn(invoke)
+        self.wait_for("the run", lambda: self.owners() or run.poll() is not None)
+        self.shell(OTHER_WORK)
+        self.wait_for("the run's end", lambda: run.poll() is not None or self.restarts() > 0)
+        self.assertLessEqual(self.restarts(), 0, "`watch` has restarted the reader")
+        self.assertEqual(json.loads(self.output_of(run).splitlines()[-1])["reason"], "deadline")
+
+    def assert_each_edit_restarts(self, *files):
+        for file in files:
+            instances = self.watch_log().count("starting lambda function instance")
+            expected = self.restarts() + instances
+            # Like many editors, sed replaces the file by renaming another.
+            self.shell(f"sed -i.old -e '$G' {file}")
+            self.wait_for(f"a restart after an edit of {file}", lambda at=expected: self.restarts() >= at)
+
+    def start_plain_watch(self, variables):
+        """Starts the README's commands for a user without make, and returns the one that invokes."""
+        [local] = manual.block_with(PAGE, "make local")
+        [watch], [invoke] = (manual.block_with("README.md", f"cargo lambda {it}") for it in ("watch", "invoke"))
+        self.environment |= WITHOUT_MAKE
+        self.start_stand_ins(local)
+        port = self.start_watch(f"{watch} --env-var {variables}", "--invoke-port")
+        return f"{invoke} --invoke-port={port}"
 
     def invoke_until_records_arrive(self, command, reasons):
         """Returns their number. These runs have a fixed length, which on a slow machine may pass before any record."""
@@ -134,19 +187,40 @@ class Watch(unittest.TestCase):
         self.assertEqual(self.refused, [])
 
     def test_the_plain_commands_deliver_records_and_obey_a_flag(self) -> None:
-        [local] = manual.block_with(PAGE, "make local")
-        [watch], [invoke] = (manual.block_with("README.md", f"cargo lambda {it}") for it in ("watch", "invoke"))
-        # Without make, that is up to the user of a proxy.
-        self.environment |= {"no_proxy": LOOPBACK, "NO_PROXY": LOOPBACK}
-
-        self.start_stand_ins(local)
         # An `env_file` in the manifest would override these.
-        variables = "LEASEHOLD_RUN_MS=8000,LEASEHOLD_HANDLER=jsonl:chosen.jsonl"
-        port = self.start_watch(f"{watch} --env-var {variables}", "--invoke-port")
-        handled = self.invoke_until_records_arrive(f"{invoke} --invoke-port={port}", REASONS["tick.json"])
+        invoke = self.start_plain_watch("LEASEHOLD_RUN_MS=8000,LEASEHOLD_HANDLER=jsonl:chosen.jsonl")
+        handled = self.invoke_until_records_arrive(invoke, REASONS["tick.json"])
 
         self.assertEqual(len((self.checkout / "chosen.jsonl").read_bytes().splitlines()), handled)
         self.assertEqual(self.refused, [])
+
+    def test_two_plain_invocations_share_the_shards(self) -> None:
+        # The test ends as soon as the runs share, so only a failure takes this long.
+        invoke = self.start_plain_watch("LEASEHOLD_RUN_MS=120000")
+        first = self.spawn(invoke)
+        self.wait_for("the first run", lambda: self.owners() or first.poll() is not None)
+        self.spawn(invoke)
+        self.wait_for("the second run", lambda: len(self.owners()) == 2 or first.poll() is not None)
+        self.assertIsNone(first.poll(), "the second run got no shard during the first")
+
+    def test_only_an_edit_restarts_the_reader(self) -> None:
+        self.shell("git init")
+        self.assert_run_survives_other_work(self.start_plain_watch(f"LEASEHOLD_RUN_MS={RUN_MS}"))
+        self.assert_each_edit_restarts("src/lambda/logs/line.rs", "Cargo.toml")
+
+    def test_only_an_edit_restarts_a_projects_reader(self) -> None:
+        self.environment |= WITHOUT_MAKE
+        self.shell('cargo lambda new -y --template examples/rust-handler --render-var leasehold="$PWD" order-counts')
+        project = (self.checkout / "order-counts").rename(self.folder / "order-counts")
+        self.start_stand_ins('make local LOCAL=""', project / "local.env")
+        self.checkout = project
+        self.shell(f"sed -i.old 's/RUN_MS=.*/RUN_MS={RUN_MS}/' local.env")
+        self.shell("git init && mkdir src/orders && echo >src/orders/parse.rs")
+
+        port = self.start_watch(f"cargo lambda watch --invoke-address {LOOPBACK}", "--invoke-port")
+        invoke = f"cargo lambda invoke --invoke-address {LOOPBACK} --invoke-port={port} --data-ascii {{}}"
+        self.assert_run_survives_other_work(invoke)
+        self.assert_each_edit_restarts("src/orders/parse.rs", "local.env")
 
     def test_watch_starts_in_a_nested_project(self) -> None:
         """It would find no binary if the project inherited the checkout's selection."""
