@@ -11,6 +11,9 @@ use tracing_subscriber::prelude::*;
 /// How the names of the AWS SDK's crates begin, and of those that carry requests.
 const TRANSPORT: [&str; 5] = ["aws_", "h2", "hyper", "lambda_runtime", "rustls"];
 
+/// The parts of the AWS SDK that read the profile files.
+const PROFILE_READERS: [&str; 2] = ["aws_config", "aws_runtime::env_config"];
+
 /// Logs the events that `RUST_LOG` selects, or else INFO and above.
 pub fn init() {
     let levels = EnvFilter::builder().with_default_directive(Level::INFO.into()).from_env_lossy();
@@ -31,10 +34,12 @@ fn withhold_panic_messages() {
     }));
 }
 
-/// The transport's DEBUG and TRACE events can contain credentials and records.
+/// The transport's DEBUG and TRACE events can contain credentials and records. At any level, the readers of a malformed
+/// profile file can quote its keys. If that stops the service, its own error has the cause.
 fn is_safe_to_log(event: &Metadata<'_>) -> bool {
     let is_detail = matches!(*event.level(), Level::DEBUG | Level::TRACE);
-    !(is_detail && TRANSPORT.iter().any(|prefix| event.target().starts_with(prefix)))
+    let is_from = |prefixes: &[&str]| prefixes.iter().any(|it| event.target().starts_with(it));
+    !(is_from(&PROFILE_READERS) || (is_detail && is_from(&TRANSPORT)))
 }
 
 /// Prints a report in CloudWatch's embedded metric format, whatever `RUST_LOG` says.

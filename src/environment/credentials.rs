@@ -25,6 +25,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::{profiles, retries};
 use crate::aws::{behavior_version, causes, http_client};
 use crate::report::error::Error;
 use crate::time::{SharedClock, SystemClock, Timestamp};
@@ -54,16 +55,24 @@ const SOURCE_VARIABLES: [&str; 6] = [
 /// Loads the SDK's configuration, and checks that it has a region and credentials.
 pub(super) async fn config() -> Result<SdkConfig, Error> {
     let http = http_client(Arc::new(SystemClock));
-    let load = aws_config::defaults(behavior_version()).http_client(http.clone());
+    let mut load = aws_config::defaults(behavior_version()).http_client(http.clone());
+    if let Some(retries) = retries::in_place_of_legacy().await.map_err(aws_error)? {
+        load = load.retry_config(retries);
+    }
     // A placeholder, which keeps the SDK from building its own chain.
     let load = load.credentials_provider(EnvironmentVariableCredentialsProvider::new()).load();
     // Only the metadata service can make this slow.
-    let aws = timeout(METADATA_TIMEOUT, load).await.map_err(|_| no_region())?;
+    let aws = timeout(METADATA_TIMEOUT, load).await.ok().filter(|aws| aws.region().is_some());
+    let region = aws.as_ref().and_then(SdkConfig::region);
+    if let Some(message) = profiles::region_error(region, None).await {
+        return Err(aws_error(message));
+    }
+    let aws = aws.ok_or_else(no_region)?;
     with_credentials(aws, http, None, LOAD_TIMEOUT, |chain| chain).await
 }
 
-/// Adds credentials to `aws`, after loading them once. If a profile is named, no other source is used. Each load has the
-/// time `limit`, and goes through the provider that `wrap` puts around the SDK's.
+/// Adds credentials to `aws`, which has a region, after loading them once. If a profile is named, no other source is
+/// used. Each load has the time `limit`, and goes through the provider that `wrap` puts around the SDK's.
 pub(crate) async fn with_credentials<W>(
     aws: SdkConfig,
     http: SharedHttpClient,
@@ -74,22 +83,15 @@ pub(crate) async fn with_credentials<W>(
 where
     W: Fn(SharedCredentialsProvider) -> SharedCredentialsProvider + Clone + Send + Sync + 'static,
 {
-    aws.region().ok_or_else(no_region)?;
     let config = aws.clone();
     let name = profile.clone();
     let provider = Provider::new(Arc::new(SystemClock), limit, move || {
         Box::pin(build_chain(config.clone(), http.clone(), name.clone()).map(wrap.clone()))
     });
-    provider.preload().await.map_err(|error| {
-        let message = match profile {
-            Some(name) => format!(
-                "the profile {name} does not exist, or provides no credentials ({})",
-                causes(&error)
-            ),
-            None => no_credentials(&error),
-        };
-        Error::Aws { message, source: Some(error.into()) }
-    })?;
+    match provider.preload().await {
+        Ok(keys) => check_keys(&keys, profile.as_deref()).await?,
+        Err(error) => return Err(explain(error, profile.as_deref()).await),
+    }
     let provider = SharedCredentialsProvider::new(provider);
     Ok(aws.into_builder().credentials_provider(provider).build())
 }
@@ -137,6 +139,41 @@ fn provider_config(aws: &SdkConfig, http: SharedHttpClient) -> ProviderConfig {
     config
 }
 
+fn aws_error(message: String) -> Error {
+    Error::Aws { message, source: None }
+}
+
+/// Refuses keys to which the SDK has appended an indented line. AWS would only report an invalid signature.
+async fn check_keys(keys: &Credentials, named: Option<&str>) -> Result<(), Error> {
+    let parts =
+        [keys.access_key_id(), keys.secret_access_key(), keys.session_token().unwrap_or("")];
+    if !parts.iter().any(|part| part.contains('\n')) {
+        return Ok(());
+    }
+    let flaw = profiles::credentials_flaw(profiles::load(named).await.as_ref());
+    flaw.map_or(Ok(()), |flaw| Err(aws_error(flaw)))
+}
+
+/// Explains the `error` of the first load.
+async fn explain(error: CredentialsError, named: Option<&str>) -> Error {
+    let loaded = profiles::load(named).await;
+    let cause = causes(&error);
+    if let Some(flaw) = profiles::credentials_flaw(loaded.as_ref()) {
+        // Unlike `cause`, the error itself may quote a key.
+        return aws_error(format!("there are no AWS credentials, and {flaw} ({cause})"));
+    }
+    let message = match named {
+        Some(name) if loaded.is_ok_and(|profiles| profiles.get_profile(name).is_some()) => {
+            format!("the profile {name} provides no credentials ({cause})")
+        }
+        Some(name) => {
+            format!("the profile {name} does not exist, or provides no credentials ({cause})")
+        }
+        None => no_credentials(&error),
+    };
+    Error::Aws { message, source: Some(error.into()) }
+}
+
 fn no_region() -> Error {
     let profile = match std::env::var("AWS_PROFILE") {
         Ok(name) if !name.is_empty() => {
@@ -144,7 +181,7 @@ fn no_region() -> Error {
         }
         _ => String::new(),
     };
-    Error::Aws { message: format!("there is no AWS region{profile}: set AWS_REGION"), source: None }
+    aws_error(format!("there is no AWS region{profile}: set AWS_REGION"))
 }
 
 fn no_credentials(error: &CredentialsError) -> String {
@@ -257,10 +294,10 @@ impl Provider {
     }
 
     /// Loads credentials now, and keeps them for the first request.
-    async fn preload(&self) -> Result<(), CredentialsError> {
-        self.credentials().await?;
+    async fn preload(&self) -> Provided {
+        let credentials = self.credentials().await?;
         self.shared.state.lock().await.is_fresh = true;
-        Ok(())
+        Ok(credentials)
     }
 
     async fn credentials(&self) -> Provided {

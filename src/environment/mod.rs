@@ -1,6 +1,8 @@
 //! Builds settings, credentials, clients and a broker from the environment, in Lambda or elsewhere.
 
 pub(crate) mod credentials;
+pub(crate) mod profiles;
+mod retries;
 pub(crate) mod stream_role;
 
 use std::sync::Arc;

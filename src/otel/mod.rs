@@ -7,11 +7,13 @@
 //! use std::time::Duration;
 //! use leasehold::otel::Telemetry;
 //! use leasehold::{CancellationToken, Environment, Error, Handler};
-//! use tracing_subscriber::{filter::LevelFilter, fmt, prelude::*, registry};
+//! use tracing_subscriber::{EnvFilter, fmt, prelude::*, registry};
 //!
 //! async fn service(handler: impl Handler, stop: CancellationToken) -> Result<(), Error> {
 //!     let telemetry = Telemetry::from_env()?;
-//!     let log = fmt::layer().json().flatten_event(true).with_filter(LevelFilter::INFO);
+//!     // The AWS SDK's events can quote the keys in a malformed profile file.
+//!     let levels = EnvFilter::new("info,aws_config=off,aws_runtime::env_config=off");
+//!     let log = fmt::layer().json().flatten_event(true).with_filter(levels);
 //!     registry().with(log).with(telemetry.layer()).init();
 //!
 //!     let env = Environment::load().await?;

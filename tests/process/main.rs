@@ -21,6 +21,7 @@ mod not_found;
 mod order;
 mod otel;
 mod poison;
+mod profiles;
 mod reading;
 mod run;
 mod signals;

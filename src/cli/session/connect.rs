@@ -15,7 +15,9 @@
 
 use std::time::Duration;
 
+use aws_config::environment::EnvironmentVariableCredentialsProvider;
 use aws_config::{Region, SdkConfig};
+use aws_credential_types::provider::ProvideCredentials;
 use aws_smithy_types::retry::RetryConfig;
 use aws_smithy_types::timeout::TimeoutConfig;
 
@@ -24,7 +26,9 @@ use super::sign_in;
 use crate::aws::reloading_credentials;
 use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::{Exit, ToolError};
+use crate::cli::output::text::warn_once;
 use crate::config::StreamRole;
+use crate::environment::profiles;
 use crate::environment::stream_role::aws_for_streams;
 use crate::handler::FunctionName;
 
@@ -36,6 +40,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 const _: () = assert!(ATTEMPTS as u64 * ATTEMPT_TIMEOUT.as_secs() > PROCESS_TIMEOUT.as_secs());
 
 pub(super) async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolError> {
+    if global.profile.is_none() {
+        warn_of_ignored_profile().await;
+    }
     let http = crate::sdk::http_client();
     let mut loader = aws_config::defaults(crate::aws::behavior_version())
         .http_client(http.clone())
@@ -54,11 +61,30 @@ pub(super) async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolE
         loader = loader.endpoint_url(url);
     }
     let aws = loader.load().await;
+    if let Some(text) = profiles::region_error(aws.region(), global.profile.as_deref()).await {
+        return Err(ToolError::new(Exit::Usage, text));
+    }
     let Some(region) = aws.region().cloned() else {
         let text = "no AWS region is given: use --region, AWS_REGION, or a --profile that exists and has one";
         return Err(ToolError::new(Exit::Usage, text));
     };
     sign_in::load(aws, http, global.profile.as_deref(), &region).await.map(reloading_credentials)
+}
+
+/// Warns if only `AWS_DEFAULT_PROFILE` selects a profile, which the AWS CLI and SAM follow, but the SDK does not.
+/// Following it would move existing scripts to another account, and refusing would stop them.
+async fn warn_of_ignored_profile() {
+    let value = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let Some(ignored) = value("AWS_DEFAULT_PROFILE").filter(|name| name != "default") else {
+        return;
+    };
+    let keys = EnvironmentVariableCredentialsProvider::new();
+    if value("AWS_PROFILE").is_none() && keys.provide_credentials().await.is_err() {
+        warn_once(format!(
+            "this tool ignores AWS_DEFAULT_PROFILE, and may act on another account: to use the profile {ignored}, \
+             name it in AWS_PROFILE or --profile"
+        ));
+    }
 }
 
 /// `aws` with the credentials of the stream role, if one is set.

@@ -1,9 +1,8 @@
 //! Loads the operator's credentials, or explains why a profile has provided none, and how to sign in.
 
 use std::error::Error;
-use std::iter::successors;
 
-use aws_config::profile::{self, Profile, ProfileSet};
+use aws_config::profile::{Profile, ProfileSet};
 use aws_config::{Region, SdkConfig};
 use aws_smithy_runtime_api::client::http::SharedHttpClient;
 
@@ -12,6 +11,7 @@ use crate::aws::causes;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::environment::credentials::{LOAD_TIMEOUT, with_credentials};
+use crate::environment::profiles::{self, source_chain};
 
 /// The settings of a profile that the SDK prefers to its `credential_process`.
 const OVERRIDE_A_PROCESS: [&str; 5] = [
@@ -34,7 +34,7 @@ pub(super) async fn load(
     named: Option<&str>,
     region: &Region,
 ) -> Result<SdkConfig, ToolError> {
-    let profiles = load_profiles(named).await;
+    let profiles = profiles::load(named).await.ok();
     let name = named.map(str::to_owned);
     let loaded = match profiles.as_ref().and_then(profile_with_process) {
         Some(profile) => {
@@ -90,18 +90,7 @@ fn explain(
             quoted(name)
         );
     }
-    if named.is_some() && profiles.get_profile(name).is_some() {
-        return format!("the profile {name} provides no credentials ({cause})");
-    }
     text
-}
-
-async fn load_profiles(named: Option<&str>) -> Option<ProfileSet> {
-    let selected = named.map(|name| name.to_owned().into());
-    // The defaults are the real file system, this process's variables and the usual files.
-    profile::load(&Default::default(), &Default::default(), &Default::default(), selected)
-        .await
-        .ok()
 }
 
 /// The selected profile or one of its sources, if it asks for an MFA code. The SDK ignores that setting.
@@ -118,12 +107,4 @@ fn profile_with_process(profiles: &ProfileSet) -> Option<&Profile> {
     let base = source_chain(profiles).find(|it| !delegates(it))?;
     let has = |setting| base.get(setting).is_some();
     (has("credential_process") && !OVERRIDE_A_PROCESS.into_iter().any(has)).then_some(base)
-}
-
-/// The selected profile, followed by its sources.
-fn source_chain(profiles: &ProfileSet) -> impl Iterator<Item = &Profile> {
-    let selected = profiles.get_profile(profiles.selected_profile());
-    let chain = successors(selected, |it| profiles.get_profile(it.get("source_profile")?));
-    // A profile may be its own source.
-    chain.take(profiles.profiles().count())
 }

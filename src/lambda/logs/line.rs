@@ -10,6 +10,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormattedFields};
 use tracing_subscriber::registry::{LookupSpan, SpanRef};
 
+use super::profile_files;
 use crate::lambda::outcome;
 use crate::report::spans;
 
@@ -46,8 +47,10 @@ where
         let mut event_fields = String::new();
         SystemTime.format_time(&mut Writer::new(&mut timestamp))?;
         context.format_fields(Writer::new(&mut event_fields), event)?;
+        let target = event.metadata().target();
         let mut fields = Map::new();
         add(&mut fields, &event_fields);
+        profile_files::withhold_contents(target, &mut fields);
         // A batch span exists only for the OTLP export, and adds nothing to a line.
         let is_logged = |span: &SpanRef<'_, S>| {
             (span.metadata().target(), span.name()) != (spans::TARGET, "batch")
@@ -58,7 +61,6 @@ where
             }
         }
         let level = event.metadata().level().as_str();
-        let target = event.metadata().target();
         // A field of `tracing` cannot hold an object, and no query reads JSON inside a string.
         if target == outcome::TARGET
             && let Some(summary) = fields.get_mut("summary")

@@ -1,6 +1,7 @@
 //! The function's log: one JSON object per line, of bounded length and without payloads.
 
 mod line;
+mod profile_files;
 
 use std::io::{self, Write};
 

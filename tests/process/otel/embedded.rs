@@ -9,9 +9,8 @@ use leasehold_testkit::World;
 use leasehold_testkit::function::{Builder, Function};
 use leasehold_testkit::runtime::Invocation;
 use serde_json::Value;
-use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::prelude::*;
-use tracing_subscriber::{fmt, registry};
+use tracing_subscriber::{EnvFilter, fmt, registry};
 
 use super::collector::{Behaviour, Collector};
 use super::{ENDPOINT, PAYLOAD, run, world_with};
@@ -112,7 +111,8 @@ async fn default_subscriber_gets_no_advice() {
 
 /// The lines of the guide's example, which the next test compares with this file.
 fn install_the_guides_subscriber() -> Result<(), leasehold::Error> {
-    let log = fmt::layer().json().flatten_event(true).with_filter(LevelFilter::INFO);
+    let levels = EnvFilter::new("info,aws_config=off,aws_runtime::env_config=off");
+    let log = fmt::layer().json().flatten_event(true).with_filter(levels);
     registry().with(log).with(Telemetry::from_env()?.layer()).init();
     Ok(())
 }
@@ -125,8 +125,8 @@ async fn guides_subscriber_serves_the_runbooks_query_and_the_timeline() {
         let failing = |_: Batch| async { Err::<(), _>(HandlerError::new("no customer")) };
         return leasehold::lambda::run(failing).await.unwrap();
     }
-    let example = include_str!("embedded.rs").lines().skip_while(|it| !it.contains(".json()"));
-    for line in example.take(2) {
+    let example = include_str!("embedded.rs").lines().skip_while(|it| !it.contains("let levels"));
+    for line in example.take(3) {
         assert!(include_str!("../../../docs/guides/opentelemetry.md").contains(line), "{line}");
     }
 
