@@ -36,19 +36,26 @@ pub(super) fn summarise(
 
 /// The reason of the stream that went on longest: a run lasts as long as any of its streams.
 fn reason(run: &Run, reports: &[StreamReport]) -> Reason {
-    let has = |reason| reports.iter().any(|report| report.reason == reason);
-    if has(Reason::Deadline) {
-        return if run.stop.is_cancelled() { Reason::Stopped } else { Reason::Deadline };
+    match reports.iter().map(|report| report.reason).min_by_key(|reason| precedence(*reason)) {
+        Some(Reason::Deadline) if run.stop.is_cancelled() => Reason::Stopped,
+        Some(reason) => reason,
+        None => Reason::Failed,
     }
-    let others = [
-        Reason::Superseded,
-        Reason::CaughtUp,
-        Reason::Idle,
-        Reason::Paused,
-        Reason::NothingToTake,
-        Reason::Finished,
-    ];
-    others.into_iter().find(|reason| has(*reason)).unwrap_or(Reason::Failed)
+}
+
+/// The reason with the lowest number becomes the run's.
+fn precedence(reason: Reason) -> u8 {
+    match reason {
+        // A stream that was stopped reports `Deadline`.
+        Reason::Deadline | Reason::Stopped => 0,
+        Reason::Superseded => 1,
+        Reason::CaughtUp => 2,
+        Reason::Idle => 3,
+        Reason::Paused => 4,
+        Reason::NothingToTake => 5,
+        Reason::Finished => 6,
+        Reason::Failed => 7,
+    }
 }
 
 /// For many shards, those that did nothing are only counted.
