@@ -8,7 +8,8 @@
 //! use leasehold::sdk;
 //!
 //! # async fn example() {
-//! let config = aws_config::from_env().http_client(sdk::http_client()).load().await;
+//! let defaults = aws_config::defaults(aws_config::BehaviorVersion::latest());
+//! let config = defaults.http_client(sdk::http_client()).load().await;
 //! let kinesis = sdk::kinesis::Client::new(&config);
 //! # }
 //! ```

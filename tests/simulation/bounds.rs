@@ -149,7 +149,7 @@ impl Bounds<'_> {
         gap + settings.margin_ms + 2 * self.call() + TAKE_OVER + 4 * ROUND_TRIP
     }
 
-    /// Promise 3: from a record's arrival to its checkpoint, if no backlog lies before it.
+    /// `keeps-up`: from a record's arrival to its checkpoint, if no backlog lies before it.
     pub fn delay(self) -> u64 {
         let settings = &self.0.settings;
         let reading = settings.poll_ms + LINGER + settings.batching_window_ms;
@@ -163,7 +163,7 @@ impl Bounds<'_> {
         reading + handling + self.checkpoint_lag() + self.hand_over() + absence + CHECK
     }
 
-    /// Promise 2: whether a record may grow too old. A batching window alone holds it for only half of that age.
+    /// `only-bad-set-aside`: whether a record may grow too old. A batching window alone holds it for only half of that age.
     pub fn may_reach_max_age(self) -> bool {
         let Plan { settings, workload, operations, trouble, .. } = self.0;
         let is_undisturbed = *trouble == Trouble::None
@@ -205,7 +205,7 @@ impl Bounds<'_> {
         self.checkpoint_lag() + shards as u64 * suspect + self.call()
     }
 
-    /// Promise 4: how many crashes it takes to find a batch that kills its process.
+    /// `says-why`: how many crashes it takes to find a batch that kills its process.
     ///
     /// The first is not counted. Each further one halves the calls between the checkpoint and the culprit, or with
     /// bisecting its batch. Two more prove its guilt. The bisecting starts again if a release comes between two halves.
@@ -214,12 +214,12 @@ impl Bounds<'_> {
         1 + halvings(calls) + 2 * self.halvings_of(Flaw::Kills) + 2
     }
 
-    /// Promise 4: after how many crashes a retry limit gives such a batch up.
+    /// `moves-on`: after how many crashes a retry limit gives such a batch up.
     pub fn crashes_to_pass(self) -> Option<u64> {
         Some(self.crashes_to_isolate() + u64::from(self.0.settings.retries?))
     }
 
-    /// Promise 3: through how many crashes a healthy record may wait. After the culprit is found, its delay doubles
+    /// `keeps-up`: through how many crashes a healthy record may wait. After the culprit is found, its delay doubles
     /// until it is as long as any batching window.
     pub fn crashes_to_wait(self) -> u64 {
         self.crashes_to_isolate() + halvings(LONGEST_CRASH_DELAY / CRASH_DELAY)
@@ -270,7 +270,7 @@ impl Bounds<'_> {
         flaw == Flaw::Kills && self.0.settings.form != Form::Function
     }
 
-    /// Promise 4: how long a record with this flaw holds up its shard, or `None` if the settings let it do so for good.
+    /// `moves-on`: how long a record with this flaw holds up its shard, or `None` if the settings let it do so for good.
     /// An invalid record `is_doubted` if too many before it were invalid too.
     pub fn passing(self, flaw: Flaw, is_doubted: bool) -> Option<u64> {
         let settings = &self.0.settings;
@@ -301,7 +301,7 @@ impl Bounds<'_> {
         self.0.trouble == Trouble::Outage { is_throttled: true }
     }
 
-    /// Promise 4: how long a shard may stand still before its row or a failed run names it.
+    /// `says-why`: how long a shard may stand still before its row or a failed run names it.
     pub fn naming(self, flaw: Flaw) -> u64 {
         let failing = match self.attempt(flaw) {
             Some(attempt) => self.isolating(flaw) + 2 * attempt + LASTING_FAILURE + LONGEST_BACKOFF,
@@ -313,7 +313,7 @@ impl Bounds<'_> {
         failing + self.delay()
     }
 
-    /// Promise 1: how long a shard may still wait after its trouble was mended.
+    /// `moves-on`: how long a shard may still wait after its trouble was mended.
     pub fn after_mending(self, flaw: Flaw) -> u64 {
         match self.attempt(flaw) {
             _ if self.kills_reader(flaw) => LONGEST_CRASH_DELAY,
@@ -339,7 +339,7 @@ impl Bounds<'_> {
         self.0.settings.run_ms.min(RELAY + IDLE_RUN + TICK)
     }
 
-    /// Promise 7: how long two runs of a relay may both hold shards.
+    /// `one-run-at-a-time`, `new-deployment-works`: how long two runs of a relay may both hold shards.
     pub fn overlap(self) -> u64 {
         DEPLOYMENT.max(self.run_end()) + self.hand_over() + CHECK
     }
@@ -354,7 +354,7 @@ impl Bounds<'_> {
         self.0.settings.max_shards.map_or(1, |most| shards.div_ceil(most))
     }
 
-    /// Promise 7: the most runs at a time, as under *Concurrency* in the page on deployment.
+    /// `no-crowd`: the most runs at a time, as under *Concurrency* in the page on deployment.
     pub fn concurrency(self) -> usize {
         let settings = &self.0.settings;
         match settings.mode {

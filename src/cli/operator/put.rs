@@ -158,7 +158,8 @@ impl Producer {
             None => request.stream_name(self.stream.name()),
         };
         let reply = request.send().await.map_err(|error| ToolError {
-            // Only a throttled request is known to have written nothing. Repeating another could duplicate records.
+            // Only a throttled request is known to have written nothing, so no other is repeated here. The SDK also
+            // resends a request whose reply was lost, which can duplicate records.
             is_transient: matches!(
                 error.as_service_error(),
                 Some(

@@ -1,7 +1,7 @@
 //! Property: for any mix of plain, aggregated, broken and failing records, and any settings, every
 //! good record is handled in key order and none is given up because of another.
 //!
-//! `make test` tries a few hundred cases. For more:
+//! `make test` tries 30 cases. For more:
 //! `CASES=20000 cargo test --test broker aggregates::any_order` (§broken-aggregate, §nothing-lost).
 
 use std::collections::{BTreeMap, BTreeSet};

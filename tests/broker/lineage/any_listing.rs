@@ -2,7 +2,7 @@
 //! resharded and runs come and go. No record is lost, each key stays in order, no shard ends early,
 //! and all are eventually read.
 //!
-//! `make test` tries a few hundred cases. For more:
+//! `make test` tries 30 cases. For more:
 //! `CASES=20000 cargo test --test broker lineage::any_listing` (§unlisted-parent-blocks,
 //! §parents-first, §ends-where-closed).
 

@@ -1,4 +1,5 @@
-//! Decides how each call of the handler goes, and checks who makes it and in which order (promise 6).
+//! Decides how each call of the handler goes, and checks who makes it and in which order
+//! (`one-owner-at-work`, `in-order`, `parents-first`).
 
 use std::ops::Range;
 

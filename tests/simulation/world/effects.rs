@@ -1,5 +1,5 @@
-//! What becomes of each record. Checks that nothing is lost (promise 1), that only bad records are set aside
-//! (promise 2), and that nothing takes effect twice (promise 5).
+//! What becomes of each record. Checks that nothing is lost (`nothing-lost`), that only bad records are set aside
+//! (`only-bad-set-aside`), and that nothing takes effect twice (`effect-once`).
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! Checks that a healthy shard keeps up (promise 3), and that a troubled one moves on or says why not (promise 4).
+//! Checks that a healthy shard keeps up (`keeps-up`), and that a troubled one moves on or says why not
+//! (`moves-on`, `says-why`).
 //!
 //! Each shard has a clock, which stands still while the manual lets the shard wait: during a pause, after a crash, or
 //! for a bad record's attempts. By that clock, the checkpoint must keep within a fixed delay of a *reference reader*,

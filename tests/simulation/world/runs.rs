@@ -1,4 +1,5 @@
-//! The runs of a history. Checks that each keeps its deadline, and that a calm relay works one run at a time (promise 7).
+//! The runs of a history. Checks that each keeps its deadline, and that a calm relay works one run at a time
+//! (`back-in-time`, `one-run-at-a-time`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

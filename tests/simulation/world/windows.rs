@@ -1,4 +1,5 @@
-//! The results of tumbling windows. Checks that each record is in its own window, and in no other (promise 6).
+//! The results of tumbling windows. Checks that each record is in its own window, and in no other
+//! (`own-window`, `one-window`).
 
 use std::collections::BTreeMap;
 
