@@ -45,6 +45,7 @@ fn wildcards_networks_and_nested_rules_match_as_in_eventbridge() {
             json!(["dir/a.PNG", 1]),
         ),
         (json!({"wildcard": "ab*ba"}), json!(["abba"]), json!(["aba"])),
+        (json!({"wildcard": "ab*a*ab"}), json!(["abaab"]), json!(["abab"])),
         (json!({"wildcard": "*a*b*"}), json!(["ab", "bab"]), json!(["ba"])),
         (json!({"wildcard": "a?"}), json!(["a?"]), json!(["ab", "a??"])),
         (json!({"wildcard": r"\**\\"}), json!([r"*x\"]), json!([r"x\", "*x"])),
