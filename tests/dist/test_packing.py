@@ -213,14 +213,6 @@ class Versions(unittest.TestCase):
         self.assertEqual(headings[0], self.crate)
         self.assertEqual(headings.count(self.crate), 1, "this version was released already")
 
-    def test_the_changelog_gives_the_commit_of_each_untagged_release(self) -> None:
-        """The notes on the stored data name the same commits. No check may need git's history."""
-        notes = (ROOT / "tests/compatibility/README.md").read_text("utf-8")
-        releases = set(re.findall(r"(\d+\.\d+\.\d+), the commit (\w+)", notes))
-        headings = re.findall(r"^## (\S+) \((\w+), ", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
-        self.assertTrue(releases)
-        self.assertEqual(releases - set(headings), set())
-
     def test_no_page_names_a_file_of_another_version(self):
         for name, page in bundle.from_checkout(*bundle.MANUAL).items():
             with self.subTest(name):

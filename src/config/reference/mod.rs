@@ -265,7 +265,7 @@ const SETTINGS: &[SettingDoc] = &[
         "MONITORING",
         "`full`, `lean`",
         Is("full"),
-        "With `lean`, the reader publishes only the metrics that the template's alarms read: see \
+        "With `lean`, the reader only logs its metrics, and a stack publishes those that its alarms read: see \
          [Lean monitoring](reference/metrics.md#lean-monitoring).",
     ),
 ];
